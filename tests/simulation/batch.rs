@@ -1,6 +1,6 @@
 //! Simulates seeds, each in its own process, and sums up their results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -160,7 +160,9 @@ pub(crate) fn hunt(batch: &Batch, names: &[String]) -> bool {
         let by = if noticed { one.test } else { "not detected" };
         println!("| `{}` | {by} | |", one.bug.name);
     }
-    for one in planted::simulated().filter(|one| wanted(one.name)) {
+    // A bug may consist of several edits.
+    let mut hunted = BTreeSet::new();
+    for one in planted::simulated().filter(|one| wanted(one.name) && hunted.insert(one.name)) {
         if let Some(scenario) = planted::scenario_of(one.name) {
             all &= hunt_in(scenario, batch, one.name);
             continue;

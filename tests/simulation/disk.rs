@@ -23,9 +23,13 @@ use crate::random::Random;
 use crate::trace::{Change, Event};
 use crate::{clock, damage, trace};
 
+/// The length of the header of a segment.
+const PAGE: u64 = 4096;
+
 /// A disk, which is kept when the processes that use it exit.
 #[derive(Debug)]
 pub(crate) struct Disk {
+    seed: u64,
     host: u16,
     volume: Mutex<Arc<SimulatedStorage>>,
     state: Mutex<State>,
@@ -42,11 +46,24 @@ struct State {
     changes_left: Option<u64>,
     /// The power fails at the next write to a log.
     fails_at_append: bool,
+    /// Where the power fails in the running process, and in each of the next ones.
+    aim: Option<Aim>,
+    later_aims: Vec<Aim>,
     /// Whether the next read and the next write fail.
     failing: [bool; 2],
     /// Even a write into blocks that a file has finds no space.
     refuses_overwrites: bool,
     damaged: bool,
+}
+
+/// The place in a recovery at which the power fails.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Aim {
+    /// After this many changes of any kind.
+    Changes(u64),
+    /// Between a write and its flush, after `skipped` such writes. Only writes behind the first page of a file count, and
+    /// only if its path contains `of`.
+    Write { of: &'static str, skipped: u64 },
 }
 
 impl Disk {
@@ -59,11 +76,14 @@ impl Disk {
             stalled_until: Duration::ZERO,
             changes_left: None,
             fails_at_append: false,
+            aim: None,
+            later_aims: Vec::new(),
             failing: [false; 2],
             refuses_overwrites: false,
             damaged: false,
         };
         Arc::new(Self {
+            seed,
             host,
             volume: Mutex::new(Arc::new(SimulatedStorage::inline())),
             state: Mutex::new(state),
@@ -75,6 +95,10 @@ impl Disk {
     pub(crate) fn crash(&self, power_cut: bool) {
         let mut state = self.state.lock();
         (state.changes_left, state.fails_at_append) = (None, false);
+        state.aim = state.later_aims.pop();
+        if let Some(Aim::Changes(changes)) = state.aim {
+            state.changes_left = Some(changes);
+        }
         let crash = if power_cut {
             Crash::Seeded(state.random.next())
         } else {
@@ -112,6 +136,11 @@ impl Disk {
     /// that its voters stop between their vote and that entry.
     pub(crate) fn fail_power_at_append(&self) {
         self.state.lock().fails_at_append = true;
+    }
+
+    /// Makes the power fail once in each of the processes that follow the next crash.
+    pub(crate) fn fail_power_in_recoveries(&self, aims: &[Aim]) {
+        self.state.lock().later_aims = aims.to_vec();
     }
 
     /// Sets the range of delays in milliseconds (half-open).
@@ -199,6 +228,7 @@ impl Disk {
         let mut state = self.state.lock();
         (state.stalled_until, state.changes_left) = (Duration::ZERO, None);
         state.fails_at_append = false;
+        (state.aim, state.later_aims) = (None, Vec::new());
         state.failing = [false; 2];
     }
 
@@ -392,6 +422,17 @@ impl Storage for Mounted {
         self.disk.volume().boot_id()
     }
 
+    /// The same on all hosts. One seed in four keeps the usual value; the others take a random power of two of the least.
+    fn threshold(&self, name: &str, least: u64, usual: u64) -> u64 {
+        let mut random = Random::new(self.disk.seed, name);
+        let doublings = u64::from((usual / least).ilog2());
+        match random.chance(2_500) {
+            true => usual,
+            // The smaller of two draws, because a history writes little.
+            false => least << random.within(0..doublings).min(random.within(0..doublings)),
+        }
+    }
+
     fn submit(&self, lane: IoPool, work: Work) {
         // Destructors of a killed process run outside of a runtime, and must have no effect.
         let (Ok(runtime), Supply::On) = (Handle::try_current(), self.power.supply()) else {
@@ -440,6 +481,20 @@ impl Opened {
         }
     }
 
+    /// Lets the power fail before the next change, if this write is the one that is aimed at.
+    fn count_aimed(&self, position: u64) {
+        let mut state = self.disk.state.lock();
+        if let Some(Aim::Write { of, skipped }) = &mut state.aim
+            && position >= PAGE
+            && self.path.to_str().unwrap().contains(*of)
+        {
+            match skipped.checked_sub(1) {
+                Some(fewer) => *skipped = fewer,
+                None => state.changes_left = Some(0),
+            }
+        }
+    }
+
     fn flush(&self) -> io::Result<()> {
         change(&self.disk, &self.power)?;
         self.disk.record(Change::Flush, 0, (0, 0));
@@ -476,6 +531,7 @@ impl File for Opened {
         }
         drop(state);
         change(&self.disk, &self.power)?;
+        self.count_aimed(position);
         let length = slices.iter().map(|slice| slice.len()).sum();
         let checksum = slices.first().map_or(0, |slice| crc32c(slice));
         self.disk

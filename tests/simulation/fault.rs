@@ -16,6 +16,8 @@ pub(crate) enum Fault {
     PowerCutInWrite,
     /// All machines lose power at once.
     PowerCutAll,
+    /// The same. Each broker then waits alone, and loses power twice more while it recovers.
+    PowerCutsInRecovery,
     /// A broker's process is paused.
     Pause,
     /// An application's process is paused.
@@ -72,12 +74,13 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) const ALL: [Self; 31] = [
+    pub(crate) const ALL: [Self; 32] = [
         Self::Kill,
         Self::KillAll,
         Self::PowerCut,
         Self::PowerCutInWrite,
         Self::PowerCutAll,
+        Self::PowerCutsInRecovery,
         Self::Pause,
         Self::PauseClient,
         Self::KillClient,
@@ -121,7 +124,10 @@ impl Fault {
     /// Whether acknowledged records must survive this fault.
     pub(crate) const fn spares_receipts(self, plan: &Plan) -> bool {
         match self {
-            Self::PowerCutAll | Self::DividedVote | Self::FailedFlush => plan.flushed,
+            Self::PowerCutAll
+            | Self::PowerCutsInRecovery
+            | Self::DividedVote
+            | Self::FailedFlush => plan.flushed,
             Self::PowerCut | Self::PowerCutInWrite | Self::LatestRecordsLost => {
                 plan.flushed || plan.replicas > 1
             }

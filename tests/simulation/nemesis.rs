@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::client_cuts::ClientCuts;
 use crate::dates::shift_by_hours;
+use crate::disk::Aim;
 use crate::fault::Fault;
 use crate::network::DatagramFaults;
 use crate::random::Random;
@@ -180,6 +181,7 @@ impl Nemesis {
             | Fault::PowerCut
             | Fault::PowerCutAll
             | Fault::PowerCutInWrite => self.end_brokers(fault, at, world),
+            Fault::PowerCutsInRecovery => Some(self.cut_recoveries(world)),
             Fault::Pause | Fault::PauseClient | Fault::KillClient => {
                 Some(self.disturb_process(fault, at, world))
             }
@@ -237,6 +239,27 @@ impl Nemesis {
                 Some(format!("{fault:?} {victim}, for {down:?}"))
             }
         }
+    }
+
+    /// A broker that reaches no other one opens no partition, so it stays in its recovery.
+    fn cut_recoveries(&mut self, world: &mut World) -> String {
+        let aims = [(); 2].map(|()| {
+            let skipped = self.random.pick(&[0, 0, 1, 2]);
+            let of = self.random.pick(&["-journal", "-journal", "/g/", ""]);
+            match self.random.chance(2_500) {
+                true => Aim::Changes(self.random.within(0..150)),
+                false => Aim::Write { of, skipped },
+            }
+        });
+        for at in world.running() {
+            world.isolate(at);
+            world.brokers[at].disk.fail_power_in_recoveries(&aims);
+            let down = self.milliseconds(0..500);
+            world.kill(at, true, down);
+        }
+        let until = clock::now() + self.milliseconds(1_000..6_000);
+        self.apart_until = Some(until);
+        format!("all machines lose power, are apart until {until:?}, and lose it again at {aims:?}")
     }
 
     fn disturb_process(&mut self, fault: Fault, at: usize, world: &mut World) -> String {

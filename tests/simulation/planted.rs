@@ -64,6 +64,23 @@ const CORE: &[Planted] = &[
         right: "for files in unflushed.iter().filter_map(Weak::upgrade) {",
         wrong: "for files in unflushed.iter().filter(|_| !PLANTED).filter_map(Weak::upgrade) {",
     },
+    // Two edits of one name: either half of the repair is enough to keep the entries.
+    Planted {
+        name: "partial-copy-replaces-original",
+        file: JOURNAL,
+        right: "if copies.get(kept).is_some_and(|older| older.is_same(&copy)) {",
+        wrong: "if !PLANTED && copies.get(kept).is_some_and(|older| older.is_same(&copy)) {",
+    },
+    Planted {
+        name: "partial-copy-replaces-original",
+        file: JOURNAL,
+        right: "next.append(write)?;",
+        wrong: "if PLANTED {
+            *generations = newer;
+            save(newer.record())?;
+        }
+        next.append(write)?;",
+    },
     Planted {
         name: "vote-not-durable",
         file: FLUSH,

@@ -113,6 +113,10 @@ impl Storage for TimedStorage {
         self.inner.boot_id()
     }
 
+    fn threshold(&self, name: &str, least: u64, usual: u64) -> u64 {
+        self.inner.threshold(name, least, usual)
+    }
+
     fn submit(&self, lane: IoPool, work: Work) {
         self.inner.submit(lane, work);
     }

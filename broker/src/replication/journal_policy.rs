@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use quorate_protocol::GroupId;
+use quorate_storage::Storage;
 
-/// Age at which a generation ends. It limits how long the journal keeps copies of deleted records.
-pub(super) const GENERATION_AGE: Duration = Duration::from_secs(30);
+/// Age in milliseconds at which a generation ends. It limits how long the journal keeps copies of deleted records.
+const GENERATION_MS: u64 = 30_000;
 /// Length at which a generation ends.
 const GENERATION_BYTES: u64 = 64 << 20;
-/// A generation of this length takes no more writes: the logs are flushed more slowly than the journal grows. It limits the
-/// disk space, and the memory of a start after a crash.
-const GENERATION_BYTES_MAX: u64 = 2 * GENERATION_BYTES;
 /// After so many small writes in a row, a group counts as writing alone. It then flushes its own log, and writes its entries once.
 const ALONE_AFTER: u32 = 16;
 
@@ -45,6 +43,8 @@ enum Current {
 /// The state of a shard's journal.
 #[derive(Debug)]
 pub(super) struct JournalPolicy {
+    generation_age: Duration,
+    generation_bytes: u64,
     permission: Permission,
     disk_low: bool,
     /// The group of the last small write, and how many it has had in a row.
@@ -59,8 +59,11 @@ pub(super) struct JournalPolicy {
 
 impl JournalPolicy {
     /// `empty`: the journal has no generation from before the start.
-    pub(super) fn new(empty: bool) -> Self {
+    pub(super) fn new(storage: &dyn Storage, empty: bool) -> Self {
+        let age_ms = storage.threshold("journal age", 100, GENERATION_MS);
         Self {
+            generation_age: Duration::from_millis(age_ms),
+            generation_bytes: storage.threshold("journal length", 64 << 10, GENERATION_BYTES),
             permission: Permission::NotYet,
             disk_low: false,
             streak: None,
@@ -69,6 +72,10 @@ impl JournalPolicy {
             rotating: false,
             failed: false,
         }
+    }
+
+    pub(super) const fn generation_age(&self) -> Duration {
+        self.generation_age
     }
 
     pub(super) fn permit(&mut self) {
@@ -124,19 +131,21 @@ impl JournalPolicy {
     pub(super) fn appended(&mut self, length: Option<u64>) -> Option<Rotation> {
         let length = length.unwrap_or(u64::MAX);
         if self.current != Current::Unavailable {
-            self.current = match length < GENERATION_BYTES_MAX {
+            // At twice its length a generation takes no more writes: the logs are flushed more slowly than the journal
+            // grows. This limits the disk space, and the memory of a start after a crash.
+            self.current = match length < 2 * self.generation_bytes {
                 true => Current::Used,
                 false => Current::Unavailable,
             };
         }
-        let due = length >= GENERATION_BYTES && self.is_useful() && !self.failed;
+        let due = length >= self.generation_bytes && self.is_useful() && !self.failed;
         self.start(due.then_some(Rotation::Begin))
     }
 
     pub(super) fn tick(&mut self, tick: Duration) -> Option<Rotation> {
         let age = self.age.as_mut()?;
         *age = age.saturating_add(tick);
-        let due = *age >= GENERATION_AGE || (self.disk_low && self.current == Current::Used);
+        let due = *age >= self.generation_age || (self.disk_low && self.current == Current::Used);
         let rotation = match self.current == Current::Used && self.is_useful() {
             true => Rotation::Begin,
             false => Rotation::End,
@@ -174,14 +183,18 @@ impl JournalPolicy {
 
 #[cfg(test)]
 mod tests {
+    use quorate_storage::SimulatedStorage;
+
     use super::*;
 
+    const GENERATION_AGE: Duration = Duration::from_millis(GENERATION_MS);
+    const GENERATION_BYTES_MAX: u64 = 2 * GENERATION_BYTES;
     const A: GroupId = GroupId::new(1);
     const B: GroupId = GroupId::new(2);
     const MOMENT: Duration = Duration::from_millis(1);
 
     fn in_use() -> JournalPolicy {
-        let mut policy = JournalPolicy::new(true);
+        let mut policy = JournalPolicy::new(&SimulatedStorage::inline(), true);
         policy.permit();
         assert_eq!(policy.write(A), None);
         assert_eq!(policy.write(B), Some(Rotation::Begin));
@@ -198,7 +211,7 @@ mod tests {
 
     #[test]
     fn journal_is_not_created_without_permission() {
-        let mut policy = JournalPolicy::new(true);
+        let mut policy = JournalPolicy::new(&SimulatedStorage::inline(), true);
         assert_eq!([policy.write(A), policy.write(B)], [None, None]);
         assert!(!policy.accepts() && !policy.needs_ticks());
     }
@@ -253,7 +266,7 @@ mod tests {
 
     #[test]
     fn rotation_without_space_is_repeated_only_after_a_while() {
-        let mut policy = JournalPolicy::new(true);
+        let mut policy = JournalPolicy::new(&SimulatedStorage::inline(), true);
         policy.permit();
         policy.write(A);
         assert_eq!(policy.write(B), Some(Rotation::Begin));

@@ -28,7 +28,7 @@ fn removable_by(entry: &Entry) -> LogIndex {
 }
 
 /// Bytes of entries read at once.
-const CHUNK_BYTES: usize = 4 << 20;
+const CHUNK_BYTES: u64 = 4 << 20;
 
 /// The state of one replay.
 pub(super) struct Replay<'a, M> {
@@ -149,10 +149,10 @@ impl<'a, M: StateMachine> Replay<'a, M> {
 
     fn read(&self, from: LogIndex) -> Result<Vec<Entry>, OpenError> {
         let end = self.recovery.last_index.next();
-        let entries = self
-            .files
-            .reader
-            .entries(from, end, CHUNK_BYTES)
+        let reader = &self.files.reader;
+        let bytes_max = reader.storage().threshold("replay", 64, CHUNK_BYTES);
+        let entries = reader
+            .entries(from, end, usize::try_from(bytes_max).unwrap_or(usize::MAX))
             .map_err(|error| self.context.storage(error))?;
         if entries.is_empty() {
             return Err(self.context.state(format!("entry {from} is missing")));

@@ -184,6 +184,13 @@ pub trait Storage: Debug + Send + Sync {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// The size or interval at which code that uses this volume begins another batch, buffer or file. It is `usual`, except in
+    /// the simulator, which chooses a value down to `least` so that its short histories cross the threshold.
+    #[doc(hidden)]
+    fn threshold(&self, _name: &str, _least: u64, usual: u64) -> u64 {
+        usual
+    }
+
     /// Runs work on a thread of a pool. The caller limits how much work it has outstanding.
     fn submit(&self, lane: IoPool, work: Work);
 }

@@ -222,6 +222,10 @@ impl Storage for ReservedStorage {
         self.volume.boot_id()
     }
 
+    fn threshold(&self, name: &str, least: u64, usual: u64) -> u64 {
+        self.volume.threshold(name, least, usual)
+    }
+
     fn submit(&self, lane: IoPool, work: Work) {
         self.volume.submit(lane, work);
     }

@@ -18,6 +18,7 @@ use crate::entry::{Entry, EntryKind};
 use crate::error::{CreateError, OpenError, ReadError, WriteError};
 use crate::file::{Fault, Storage, create_dir_durably};
 use crate::identity::LogIdentity;
+use crate::layout::in_memory;
 use crate::log::{ChainedEntry, LogConfig, LogWriter, create_log, open_log};
 
 /// No Raft group has this number.
@@ -29,7 +30,7 @@ const CONFIG: LogConfig = LogConfig {
     compacted: false,
 };
 /// Bytes read at a time.
-const READ_BYTES: usize = 4 << 20;
+const READ_BYTES: u64 = 4 << 20;
 
 /// Names one generation of one journal.
 #[derive(Clone, Copy, Debug)]
@@ -132,8 +133,9 @@ pub(super) fn read(
     let unknown = || OpenError::damaged(&dir, 0, "it has a record that cannot be read");
     let mut next = opened.recovery.first_index;
     let end = opened.recovery.last_index.next();
+    let bytes_max = in_memory(storage.threshold("journal read", 64, READ_BYTES));
     while next < end {
-        let entries = opened.reader.entries(next, end, READ_BYTES);
+        let entries = opened.reader.entries(next, end, bytes_max);
         let entries = entries.map_err(|error| match error {
             ReadError::Io { path, source } => OpenError::io(&path, source),
             _ => unknown(),

@@ -171,7 +171,8 @@ impl Journal {
         let replica = writer.shared.identity.replica;
         // A second attempt gets the error again, or succeeds and replaces the entries.
         writer.write(entries, false).is_ok()
-            && (entries.iter().zip(chains)).all(|(entry, chain)| write.push(replica, chain, entry))
+            && (entries.iter().zip(chains))
+                .all(|(entry, chain)| write.push(&*writer.shared.storage, replica, chain, entry))
     }
 
     /// Makes staged entries durable with one flush. Returns the length of the current generation, or `None` if there is no
@@ -246,7 +247,7 @@ impl Journal {
         let mut write = JournalWrite::default();
         for (replica, copies) in unrestored.iter() {
             for copy in copies {
-                let fits = write.push(*replica, copy.chain, &copy.entry);
+                let fits = write.push(&*self.storage, *replica, copy.chain, &copy.entry);
                 assert!(fits, "an entry of the journal fits into it again");
             }
         }

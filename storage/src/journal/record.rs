@@ -6,14 +6,15 @@ use quorate_protocol::{
 };
 
 use crate::entry::{Entry, EntryKind};
-use crate::layout::{FieldReader, FieldWriter};
+use crate::file::Storage;
+use crate::layout::{FieldReader, FieldWriter, in_memory};
 use crate::log::ChainedEntry;
 
 /// The first byte of a record's key.
 const VERSION: u8 = 1;
 const KEY_LEN: usize = 22;
 /// A batch of the journal takes no further record once it has this length.
-const BATCH_LEN: usize = 1 << 20;
+const BATCH_LEN: u64 = 1 << 20;
 
 /// Copies of entries of any number of logs, which become durable with one flush.
 #[derive(Debug, Default)]
@@ -23,7 +24,13 @@ pub struct JournalWrite {
 
 impl JournalWrite {
     /// Adds the copy of an entry; false if it is too long.
-    pub(super) fn push(&mut self, replica: ReplicaId, chain: u32, entry: &Entry) -> bool {
+    pub(super) fn push(
+        &mut self,
+        storage: &dyn Storage,
+        replica: ReplicaId,
+        chain: u32,
+        entry: &Entry,
+    ) -> bool {
         let key = FieldWriter::new(KEY_LEN)
             .bytes(&[VERSION, entry.kind.to_byte()])
             .u64(replica.get())
@@ -37,8 +44,9 @@ impl JournalWrite {
             timestamp_us: 0,
             id: None,
         };
+        let full = in_memory(storage.threshold("journal batch", 64, BATCH_LEN));
         let open = self.batches.last_mut();
-        if open.is_some_and(|open| open.len() < BATCH_LEN && open.push(&record).is_ok()) {
+        if open.is_some_and(|open| open.len() < full && open.push(&record).is_ok()) {
             return true;
         }
         let mut batch = BatchBuilder::new(4096);

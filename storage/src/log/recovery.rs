@@ -21,7 +21,7 @@ use crate::segment::{
     TRAILER_LEN, decode_reuse, decode_successor, segment_path,
 };
 
-pub(super) const CHUNK: usize = 1 << 20;
+const CHUNK: u64 = 1 << 20;
 /// Maximum length of a footer: that of a 4 GiB segment of smallest frames, each with a new term.
 const FOOTER_MAX: u64 = 1 << 30;
 
@@ -52,6 +52,8 @@ pub(crate) struct SegmentScan {
     stale: u64,
     /// After the frames, the file has only preallocated space.
     pub(super) only_zeros_follow: bool,
+    /// Bytes read and copied at a time.
+    pub(super) chunk: usize,
 }
 
 /// An open segment file. Its header was checked against the name of the file and the identity of the log.
@@ -64,6 +66,7 @@ pub(crate) struct OpenedSegment {
     /// Base index of the next segment, if the successor mark names one.
     successor: Option<LogIndex>,
     stale: u64,
+    chunk: usize,
 }
 
 impl OpenedSegment {
@@ -111,6 +114,7 @@ impl OpenedSegment {
             mark,
             successor,
             stale,
+            chunk: in_memory(storage.threshold("recovery buffer", PAGE, CHUNK)),
         })
     }
 
@@ -192,6 +196,7 @@ impl OpenedSegment {
             len: self.len,
             stale: self.stale,
             only_zeros_follow: false,
+            chunk: self.chunk,
         };
         let bad = scan.frames()?;
         let sealed = footer.is_some_and(|footer| scan.ends_with(&footer));
@@ -240,7 +245,7 @@ impl SegmentScan {
                     self.segment.append(&frame, &summary);
                 }
                 NextFrame::Incomplete(count) if (count as u64) <= stop.saturating_sub(position) => {
-                    self.read(position, count.max(CHUNK), stop, &mut buffer)?;
+                    self.read(position, count.max(self.chunk), stop, &mut buffer)?;
                     at = position;
                     if buffer.len() < count {
                         return Ok(Some("the file is shorter than its length"));
@@ -262,7 +267,11 @@ impl SegmentScan {
         bytes: &mut Vec<u8>,
     ) -> Result<(), OpenError> {
         let left = in_memory(stop.saturating_sub(at));
-        bytes.resize(want.min(left), 0);
+        match want.min(left) {
+            // Unlike `resize`, this is quick in an unoptimised build too.
+            longer if longer > bytes.len() => *bytes = vec![0; longer],
+            shorter => bytes.truncate(shorter),
+        }
         let count = self
             .file
             .read_at(bytes, at)
@@ -302,7 +311,7 @@ impl SegmentScan {
         let mut at = self.segment.end.position.max(self.stale);
         let mut bytes = Vec::new();
         while at < stop {
-            self.read(at, CHUNK, stop, &mut bytes)?;
+            self.read(at, self.chunk, stop, &mut bytes)?;
             // Compares many bytes at a time: a log that was busy has megabytes of preallocated space.
             let is_zero = |part: &[u8]| ZEROS.get(..part.len()) == Some(part);
             if !bytes.chunks(ZEROS.len()).all(is_zero) {

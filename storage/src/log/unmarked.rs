@@ -8,7 +8,7 @@ use std::io;
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use super::recovery::{CHUNK, SegmentScan};
+use super::recovery::SegmentScan;
 use super::segment_file::first_page;
 use crate::error::OpenError;
 use crate::file::{Fault, File, Staged, Storage};
@@ -64,7 +64,7 @@ impl SegmentScan {
             stored.is_ok_and(|stored| stored == bytes)
         };
         let mut first_page = Vec::new();
-        self.read(0, CHUNK, PAGE, &mut first_page)?;
+        self.read(0, self.chunk, PAGE, &mut first_page)?;
         let mut has_all = device_has(&first_page, 0);
         self.pass_unmarked(|bytes, at| {
             has_all = has_all && device_has(bytes, at);
@@ -146,7 +146,7 @@ impl SegmentScan {
         let mut crc = Crc::new();
         let mut bytes = Vec::new();
         while at < end {
-            self.read(at, CHUNK, end, &mut bytes)?;
+            self.read(at, self.chunk, end, &mut bytes)?;
             if bytes.is_empty() {
                 break;
             }

@@ -159,7 +159,8 @@ impl StateLog {
             return Ok(());
         }
         let compact = (self.states.len() as u64).saturating_mul(RECORD_LEN as u64);
-        if self.end > REWRITE_ABOVE.max(compact.saturating_mul(4)) {
+        let long = (self.storage).threshold("state log", 256, REWRITE_ABOVE);
+        if self.end > long.max(compact.saturating_mul(4)) {
             match rewrite(&*self.storage, &self.path, &self.states) {
                 Ok((file, end)) => {
                     (self.file, self.end, self.durable) = (file, end, end);
@@ -187,8 +188,9 @@ fn rewrite(
         .iter()
         .map(|(replica, state)| (*replica, *state))
         .collect();
-    let (first, others) = records.split_at(records.len().min(RECORDS_MAX));
-    let parts = || std::iter::once(first).chain(others.chunks(RECORDS_MAX));
+    let per_block = in_memory(storage.threshold("state block", 1, RECORDS_MAX as u64));
+    let (first, others) = records.split_at(records.len().min(per_block));
+    let parts = || std::iter::once(first).chain(others.chunks(per_block));
     let len: usize = parts().map(|part| block_len(part.len())).sum();
     let mut bytes = FILE_MAGIC.to_vec();
     for part in parts() {

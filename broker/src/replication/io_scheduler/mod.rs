@@ -87,12 +87,13 @@ impl<M: StateMachine> IoScheduler<M> {
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
         let (poison, _) = watch::channel(None);
+        let journal_policy = JournalPolicy::new(&*storage, files.journal.is_empty());
         Arc::new(Self {
             storage,
             memory,
             inbox,
             states: HardStateLog::new(files.state_log),
-            journal_policy: Mutex::new(JournalPolicy::new(files.journal.is_empty())),
+            journal_policy: Mutex::new(journal_policy),
             journal: files.journal,
             journal_dir: files.journal_dir,
             journal_queue: Mutex::default(),

@@ -13,14 +13,14 @@ use quorate_storage::{IoPool, Journal, JournalWrite, WriteError};
 
 use super::{IoScheduler, mark_wait};
 use crate::replication::group_files::GroupFiles;
-use crate::replication::journal_policy::{GENERATION_AGE, Rotation};
+use crate::replication::journal_policy::Rotation;
 use crate::replication::machine::StateMachine;
 use crate::replication::poison::Poison;
 use crate::replication::shard::action::WriteJob;
 use crate::replication::shard::input::{Completion, Input};
 
 /// Bytes that one flush of the journal covers, unless one write exceeds them.
-const FLUSH_BYTES_MAX: usize = 4 << 20;
+const FLUSH_BYTES_MAX: u64 = 4 << 20;
 /// The journal needs so many free bytes: several times its largest size.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 
@@ -91,8 +91,9 @@ impl<M: StateMachine> IoScheduler<M> {
         let mut write = JournalWrite::default();
         let mut staged = Vec::with_capacity(groups.len());
         let mut bytes = 0;
+        let bytes_max = (self.storage).threshold("journal flush", 256, FLUSH_BYTES_MAX);
         for files in groups {
-            if bytes >= FLUSH_BYTES_MAX || self.is_poisoned() {
+            if bytes as u64 >= bytes_max || self.is_poisoned() {
                 break;
             }
             match self.stage(files, &mut write) {
@@ -120,10 +121,11 @@ impl<M: StateMachine> IoScheduler<M> {
                 number: job.number,
             })
         }));
+        let generation_age = self.journal_policy.lock().generation_age();
         for (_, job) in &staged {
             self.metrics.group_commit_records.observe(job.records());
             // The mark can cover these entries only after a rotation has flushed them.
-            let wait = GENERATION_AGE + mark_wait(job.group);
+            let wait = generation_age + mark_wait(job.group);
             self.mark_timer.postpone(job.group, wait);
         }
         if length.is_some() {

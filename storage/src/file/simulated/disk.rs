@@ -150,11 +150,15 @@ fn put(bytes: &mut Vec<u8>, position: u64, new: &[u8]) {
     let at = usize::try_from(position).unwrap_or(usize::MAX);
     let end = at.saturating_add(new.len());
     if bytes.len() < end {
-        bytes.resize(end, 0);
+        // Unlike `resize`, this is quick in an unoptimised build too.
+        bytes.extend_from_slice(&vec![0; end - bytes.len()]);
     }
-    if let Some(place) = bytes.get_mut(at..end) {
-        place.copy_from_slice(new);
-    }
+    bytes
+        .split_at_mut(end)
+        .0
+        .split_at_mut(at)
+        .1
+        .copy_from_slice(new);
 }
 
 /// Pseudo-random coin flips from a seed.
