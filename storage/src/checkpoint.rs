@@ -10,7 +10,7 @@ use quorate_protocol::{HybridTime, LogIndex, Offset, Term};
 use crate::error::{OpenError, WriteError};
 use crate::file::{Access, Fault, Storage, replace};
 use crate::identity::LogIdentity;
-use crate::layout::{FieldReader, FieldWriter, checked, in_memory};
+use crate::layout::{FieldReader, FieldWriter, checked, field_u32, in_memory};
 use crate::segment::{checkpoint_index, checkpoint_path};
 
 const MAGIC: &[u8; 8] = b"QRTCKPT\x01";
@@ -234,7 +234,7 @@ pub(crate) fn read_whole(storage: &dyn Storage, path: &Path) -> io::Result<Optio
 
 impl Checkpoint {
     fn encode(&self, identity: LogIdentity) -> Vec<u8> {
-        let len = |part: &Bytes| u32::try_from(part.len()).unwrap_or(u32::MAX);
+        let len = |part: &Bytes| field_u32(part.len());
         FieldWriter::new(FIXED_LEN + self.membership.len() + self.state.len() + 4)
             .bytes(MAGIC)
             .u16(VERSION)

@@ -17,7 +17,7 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 /// The text of a file: the fields, and their checksum as one more field.
 pub(crate) fn text(value: Value) -> Vec<u8> {
     let Value::Object(mut fields) = value else {
-        return Vec::new();
+        unreachable!("the content of a file is an object");
     };
     let crc = checksum(&fields);
     fields.insert(CHECKSUM.into(), crc.into());

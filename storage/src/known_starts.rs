@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use quorate_protocol::{BrokerId, StorageId};
@@ -35,6 +36,8 @@ pub struct KnownStarts {
     volume: Arc<dyn Storage>,
     path: PathBuf,
     known: Mutex<BTreeMap<BrokerId, KnownStart>>,
+    /// The file lacks a change of `known`. Used only while that is locked.
+    unsaved: AtomicBool,
 }
 
 impl KnownStarts {
@@ -55,6 +58,7 @@ impl KnownStarts {
             volume: Arc::clone(volume),
             path,
             known: Mutex::new(known),
+            unsaved: AtomicBool::new(false),
         }
     }
 
@@ -79,14 +83,16 @@ impl KnownStarts {
     /// Records a start. Blocks on disk I/O; the start is durable if this returns true.
     pub fn note(&self, broker: BrokerId, start: KnownStart) -> bool {
         let mut known = self.known.lock();
-        if known.get(&broker) == Some(&start) {
+        if known.get(&broker) == Some(&start) && !self.unsaved.load(Ordering::Relaxed) {
             return true;
         }
         known.insert(broker, start);
         if known.len() > BROKERS_MAX {
             known.pop_last();
         }
-        match replace(&*self.volume, &self.path, &encode(&known)) {
+        let saved = replace(&*self.volume, &self.path, &encode(&known));
+        self.unsaved.store(saved.is_err(), Ordering::Relaxed);
+        match saved {
             Ok(()) => true,
             Err(Fault::Temporary { path, source }) => {
                 tracing::warn!(path = %path.display(), error = %source, "temporarily unable to record the start of another broker");

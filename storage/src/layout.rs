@@ -51,6 +51,16 @@ pub(crate) fn in_memory(value: u64) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
 }
 
+/// A length, count or position for a field of 32 bits. The limits of each format keep these far smaller.
+#[inline]
+#[track_caller]
+pub(crate) fn field_u32(value: impl TryInto<u32>) -> u32 {
+    value
+        .try_into()
+        .ok()
+        .expect("a stored number fits its field")
+}
+
 /// Appends fields to a growing buffer.
 #[derive(Debug, Default)]
 pub(crate) struct FieldWriter(Vec<u8>);
@@ -85,7 +95,8 @@ impl FieldWriter {
 
     /// Zeros up to `len`.
     pub(crate) fn padded(mut self, len: usize) -> Vec<u8> {
-        self.0.resize(len.max(self.0.len()), 0);
+        assert!(self.0.len() <= len, "the fields fit their space");
+        self.0.resize(len, 0);
         self.0
     }
 
@@ -165,5 +176,18 @@ mod tests {
         assert_eq!(fields.u16(), None);
         assert_eq!(fields.u8(), Some(9));
         assert!(fields.is_empty());
+    }
+
+    #[test]
+    #[should_panic(expected = "a stored number fits its field")]
+    fn number_beyond_its_field_panics() {
+        assert_eq!(field_u32(u64::from(u32::MAX)), u32::MAX);
+        field_u32(u64::from(u32::MAX) + 1);
+    }
+
+    #[test]
+    #[should_panic(expected = "the fields fit their space")]
+    fn fields_beyond_their_padded_length_panic() {
+        FieldWriter::new(8).u64(1).padded(7);
     }
 }

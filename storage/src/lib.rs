@@ -4,6 +4,11 @@
 //! value or an error, never a panic; lengths are checked before they are used.
 
 #![forbid(unsafe_code)]
+#![deny(clippy::missing_assert_message)]
+#![expect(
+    clippy::expect_used,
+    reason = "a broken invariant must fail before it is stored"
+)]
 
 mod checkpoint;
 mod compacted;

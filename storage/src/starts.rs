@@ -45,10 +45,11 @@ impl StartHistory {
 
     /// The current start.
     #[must_use]
+    #[expect(clippy::missing_panics_doc, reason = "no argument causes one")]
     pub fn current(&self) -> FolderStart {
         FolderStart {
             number: self.last,
-            id: self.ids.last().copied().unwrap_or_default(),
+            id: *self.ids.last().expect("a history is never empty"),
         }
     }
 

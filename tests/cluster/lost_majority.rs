@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate::Client;
-use quorate_tests::{Brokers, ClusterPlan, LogDir, eventually, flip, overwrite, within};
+use quorate_tests::{Brokers, ClusterPlan, LogDir, eventually, flip, overwrite, program, within};
 use serde_json::Value;
 
 use crate::operator::{Operator, Publishers, assert_stored_once, contents, rounds, stored};
@@ -289,6 +289,102 @@ async fn damage_is_named_and_costs_only_its_records() {
             number == 10
         );
     }
+}
+
+/// Runs `cluster recover` until it writes one of its files, and leaves that as a power cut would: torn, under its temporary name.
+/// The files are the head, two data files, and the point. Returns whether the backup has its point.
+async fn interrupt_recovery(operator: &Operator, line: &str, topic: &Path, file: usize) -> bool {
+    let into = operator.path("rescue");
+    if file > 0 && !into.join("backup.json").exists() {
+        // Only a backup that has its head may have directories. The limit kills the command inside its first data file.
+        let mut limited = operator.command_of("/bin/sh".into(), "-c");
+        limited.arg(format!(
+            "ulimit -c 0; ulimit -f 1; exec {} {line}",
+            program().display()
+        ));
+        assert!(!within(limited.output()).await.unwrap().status.success());
+    }
+    let stored = fs::read_dir(into.join(topic)).into_iter().flatten();
+    let next = stored
+        .filter(|entry| entry.as_ref().unwrap().path().extension().is_none())
+        .count();
+    let partial = into.join(match file {
+        0 => "backup.partial".into(),
+        1 | 2 => topic.join(format!("{:012}.partial", next + file - 1)),
+        _ => "points/000000000001.partial".into(),
+    });
+    // A directory in the place of the temporary file stops the command there.
+    if partial.exists() {
+        fs::remove_file(&partial).unwrap();
+    }
+    fs::create_dir_all(&partial).unwrap();
+    let finished = operator.run(line).await;
+    assert!(
+        finished.code != Some(0) && finished.stderr.contains("cannot write"),
+        "{finished:?}"
+    );
+    fs::remove_dir(&partial).unwrap();
+    fs::write(&partial, "torn").unwrap();
+    into.join("points/000000000001.json").exists()
+}
+
+#[tokio::test]
+async fn recovery_into_a_backup_survives_two_interruptions() {
+    let mut old = ClusterPlan::of(1).start().await;
+    let client = old.client().await;
+    topic::create(&client, 1).await;
+    // A data file has at most 4 MiB of batches.
+    topic::publish(&client, 0, 0..9, 500_000).await;
+    let published = contents(&client, "orders").await;
+    assert_eq!(old.terminate(1).await, Some(0));
+    let (operator, line) = (Operator::new(), recover(&old, 1, "rescue"));
+    let into = operator.path("rescue");
+    operator.ok(&line).await;
+    let whole = files(&into.join("topics"));
+    assert_eq!(whole.len(), 2);
+    let topic = whole
+        .keys()
+        .next()
+        .unwrap()
+        .parent()
+        .unwrap()
+        .strip_prefix(&into)
+        .unwrap();
+    let partitions = || {
+        let point: Value =
+            serde_json::from_slice(&fs::read(into.join("points/000000000001.json")).unwrap())
+                .unwrap();
+        point["content"]["topics"][0]["partitions"]
+            .as_array()
+            .unwrap()
+            .clone()
+    };
+    let expected = partitions();
+
+    // Once the head exists, it is written again after the point. So the last pair stops there.
+    for stops in [[0, 0], [1, 2], [2, 3], [3, 1], [2, 0]] {
+        fs::remove_dir_all(&into).unwrap();
+        let mut has_point = false;
+        for file in stops {
+            has_point = interrupt_recovery(&operator, &line, topic, file).await;
+            let verified = operator.run("backup verify rescue").await;
+            assert_eq!(
+                verified.code == Some(0),
+                has_point,
+                "{stops:?}: {verified:?}"
+            );
+        }
+        assert_eq!(has_point, stops == [2, 0]);
+        match has_point {
+            true => operator.expect(&line, 2, &["already has a backup"]).await,
+            false => drop(operator.ok(&line).await),
+        }
+        operator.ok("backup verify rescue").await;
+        assert_eq!(partitions(), expected, "{stops:?}");
+    }
+    let (_new, client) = new_cluster(&operator).await;
+    operator.ok("backup restore rescue --yes").await;
+    assert!(contents(&client, "orders").await == published);
 }
 
 #[tokio::test]

@@ -78,7 +78,8 @@ pub(crate) fn encode(dedup: &Dedup, cursors: &Cursors, removed: &RemovedRecords)
         dedup.window.encode_with_files(&mut own);
         let own = own.into_bytes();
         state.extend_from_slice(&own);
-        state.extend_from_slice(&u32::try_from(own.len()).unwrap_or(u32::MAX).to_le_bytes());
+        let length = u32::try_from(own.len()).expect("the ids in memory are bounded");
+        state.extend_from_slice(&length.to_le_bytes());
     }
     Bytes::from(state)
 }

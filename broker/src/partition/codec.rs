@@ -74,7 +74,7 @@ impl Writer {
     }
 
     pub(crate) fn count(&mut self, count: usize) {
-        self.varint(u64::try_from(count).unwrap_or(u64::MAX));
+        self.varint(count as u64);
     }
 
     pub(crate) fn text(&mut self, text: &str) {

@@ -4,6 +4,12 @@
 //! (`rules`, `dedup`, `retention`, `compaction`); [`Partition`] and [`Registry`] connect them to
 //! replication.
 
+#![deny(clippy::missing_assert_message)]
+#![expect(
+    clippy::expect_used,
+    reason = "a broken invariant must fail before it is stored"
+)]
+
 mod append;
 mod batch_cache;
 mod change_log;

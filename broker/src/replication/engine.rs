@@ -82,8 +82,8 @@ pub(super) fn conf_change(changes: &[Change]) -> eraftpb::ConfChangeV2 {
 
 /// A membership change as the engine would encode it.
 pub(super) fn change_bytes(changes: &[Change]) -> Vec<u8> {
-    // Encoding into a vector cannot fail: all fields are optional in this protobuf.
-    conf_change(changes).write_to_bytes().unwrap_or_default()
+    let encoded = conf_change(changes).write_to_bytes();
+    encoded.expect("all fields of this protobuf are optional")
 }
 
 /// The members in the engine's form.

@@ -1,14 +1,15 @@
 //! The open files of one Raft group, and their I/O queue.
 
 use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use quorate_protocol::{GroupId, LogIndex};
 use quorate_storage::{
-    Checkpoint, CheckpointStore, LogReader, LogWriter, TrimError, WriteError, mark_flushed,
-    mark_unflushed,
+    Checkpoint, CheckpointStore, Entry, LogReader, LogWriter, ReadError, TrimError, WriteError,
+    mark_flushed, mark_unflushed,
 };
 use tokio::sync::oneshot;
 
@@ -16,6 +17,7 @@ use crate::replication::config::{Durability, GroupSpec};
 use crate::replication::poison::Poison;
 use crate::replication::recovered::ReplicaFiles;
 use crate::replication::shard::action::{CheckpointJob, SMALL_WRITE_MAX, WriteJob};
+use crate::replication::shard::halt::Halt;
 
 /// Why I/O on a group's files stopped.
 pub(super) enum IoFailure {
@@ -83,6 +85,24 @@ impl GroupFiles {
             durability: spec.durability,
             marked_unflushed: AtomicBool::new(false),
             in_journal: AtomicBool::new(false),
+        }
+    }
+
+    /// Reads entries; none if they have been removed. The replica waits for a result, also after a panic.
+    pub(super) fn read(
+        &self,
+        from: LogIndex,
+        until: LogIndex,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, Halt> {
+        let read = AssertUnwindSafe(|| self.reader.entries(from, until, bytes_max));
+        match catch_unwind(read) {
+            Ok(Err(ReadError::NoEntry { .. })) => Ok(Vec::new()),
+            Ok(Err(error @ ReadError::Io { .. })) => Err(Halt::ReadFailed(error.to_string())),
+            Ok(read) => read.map_err(|error| Halt::Broken(error.to_string())),
+            Err(_) => Err(Halt::Broken(
+                "a read of the log panicked; see standard error".to_owned(),
+            )),
         }
     }
 

@@ -5,6 +5,12 @@
 //! decisions are in [`shard`], a plain struct without clock, files or tasks. In this module,
 //! "group" means a Raft group, "member" one of its replicas, and "the engine" the `raft` crate.
 
+#![deny(clippy::missing_assert_message)]
+#![expect(
+    clippy::expect_used,
+    reason = "a broken invariant must fail before it is stored"
+)]
+
 mod config;
 mod copy_throttle;
 mod engine;

@@ -15,6 +15,14 @@ pub struct Poison {
 }
 
 impl Poison {
+    /// The failure after a panic of work that may have left any file half changed.
+    pub(super) fn of_panic(work: &str) -> Self {
+        Self {
+            path: "the data directory".into(),
+            error: format!("{work} panicked; see standard error"),
+        }
+    }
+
     /// The failure behind a write error.
     pub(super) fn of_write(error: &WriteError) -> Self {
         match error {

@@ -266,7 +266,7 @@ impl<'a, M: StateMachine> Replay<'a, M> {
         let terms = self.terms();
         let checkpoint = Checkpoint {
             index,
-            term: terms.at(index).unwrap_or_default(),
+            term: terms.at(index).expect("a segment ends in the log"),
             membership: self.membership.encode(),
             next_offset: self.applied.next_offset,
             last_time: self.applied.time,
@@ -311,7 +311,7 @@ impl<'a, M: StateMachine> Replay<'a, M> {
             membership: self.membership.clone(),
             point: Point {
                 index,
-                term: terms.at(index).unwrap_or_default(),
+                term: terms.at(index).expect("the retention point has a term"),
             },
             terms,
             bases: self.bases.clone(),
@@ -324,7 +324,7 @@ impl<'a, M: StateMachine> Replay<'a, M> {
     /// but the last are committed, because a change is only proposed once the one before is applied.
     fn hard(&self) -> HardState {
         let last = self.recovery.last_index;
-        let last_term = self.terms().at(last).unwrap_or_default();
+        let last_term = self.terms().at(last).expect("the last entry has a term");
         let term = self.saved.term.max(last_term).max(Term::new(1));
         let vote = if term == self.saved.term {
             self.saved.vote

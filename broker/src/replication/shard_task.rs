@@ -18,6 +18,7 @@ use crate::replication::io_scheduler::IoScheduler;
 use crate::replication::machine::StateMachine;
 use crate::replication::outbox::Outbox;
 use crate::replication::peer_inbox::PeerInbox;
+use crate::replication::poison::Poison;
 use crate::replication::shard::action::Action;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::input::{GroupRequest, Input, PeerEvent};
@@ -203,6 +204,16 @@ impl<M: StateMachine> ShardTask<M> {
                 self.parts.outbox.put(install.report(finished));
             }
             Action::Swap(swap) => self.parts.transfers.swap(*swap),
+        }
+    }
+}
+
+impl<M: StateMachine> Drop for ShardTask<M> {
+    /// A panic outside of a replica ends the task, and no group of the shard would answer again. So it stops the broker.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.parts.io.metrics().panics.increment();
+            self.parts.io.fail(Poison::of_panic("the task of a shard"));
         }
     }
 }

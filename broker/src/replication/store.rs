@@ -166,7 +166,10 @@ impl Store {
 
     /// Moves the retention point up to `index`.
     pub(super) fn trim(&mut self, index: LogIndex) {
-        let term = self.terms.at(index).unwrap_or(self.point.term);
+        let term = self
+            .terms
+            .at(index)
+            .expect("a retention point is in the log");
         self.terms.trim(index);
         self.bases = self.bases.split_off(&index.next());
         self.point = Point { index, term };

@@ -58,16 +58,15 @@ impl KeyFilterBuilder {
         }
     }
 
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "`place` and `bits` stay within the filter"
+    )]
     pub(crate) fn add(&mut self, key: &[u8]) {
         let (block, number) = place(key, self.bytes.len() / BLOCK_BYTES);
-        let block = self
-            .bytes
-            .get_mut(block * BLOCK_BYTES..)
-            .unwrap_or_default();
+        let block = &mut self.bytes[block * BLOCK_BYTES..][..BLOCK_BITS / 8];
         for (byte, mask) in bits(number) {
-            if let Some(byte) = block.get_mut(byte) {
-                *byte |= mask;
-            }
+            block[byte] |= mask;
         }
     }
 
@@ -78,9 +77,8 @@ impl KeyFilterBuilder {
         position: u64,
     ) -> Result<KeyFilter, Fault> {
         for block in self.bytes.chunks_exact_mut(BLOCK_BYTES) {
-            if let Some((bits, sum)) = block.split_last_chunk_mut() {
-                *sum = crc32c(bits).to_le_bytes();
-            }
+            let (bits, sum) = block.split_at_mut(BLOCK_BITS / 8);
+            sum.copy_from_slice(&crc32c(bits).to_le_bytes());
         }
         file.write_vectored_at(&[IoSlice::new(&self.bytes)], position)
             .map_err(|error| Fault::of(path, error))?;
@@ -102,6 +100,7 @@ pub(crate) struct KeyFilter {
 
 impl KeyFilter {
     /// Whether the table may have a key. There are no false negatives.
+    #[expect(clippy::indexing_slicing, reason = "`bits` stays within a block")]
     pub(crate) fn may_have(&self, path: &Path, key: &[u8]) -> Result<bool, ReadError> {
         let (block, number) = place(key, self.blocks);
         let mut bytes = [0; BLOCK_BYTES];
@@ -110,12 +109,7 @@ impl KeyFilter {
         read.map_err(|error| ReadError::io(path, error))?;
         let damaged = || ReadError::damaged(path, position, "a block of the key filter is damaged");
         let block = checked(&bytes).ok_or_else(damaged)?;
-        let is_set = |(byte, mask)| {
-            block
-                .get::<usize>(byte)
-                .is_some_and(|byte| byte & mask != 0)
-        };
-        Ok(bits(number).all(is_set))
+        Ok(bits(number).all(|(byte, mask)| block[byte] & mask != 0))
     }
 }
 

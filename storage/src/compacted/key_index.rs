@@ -104,24 +104,29 @@ impl IndexedKeys {
     }
 
     /// Adds the keys of the records in `self.next..end`. They must be the next ones of the log.
-    fn add(&mut self, batch: &RecordBatch, end: Offset) {
-        each_key(batch, (self.next, end), |key, entry| {
+    fn add(&mut self, dir: &Path, batch: &RecordBatch, end: Offset) -> Result<(), ReadError> {
+        each_key(dir, batch, (self.next, end), |key, entry| {
             self.new.insert(key, entry)
-        });
+        })?;
         self.next = batch.next_offset().min(end).max(self.next);
+        Ok(())
     }
 }
 
-/// Passes the key of each record of a batch in `from..end` to a function, the oldest first.
+/// Passes the key of each record of a batch in `from..end` to a function, the oldest first. A record that cannot be
+/// decoded is damage of the log in `dir`: a pass would remove it, and the rest of its batch.
 pub(crate) fn each_key(
+    dir: &Path,
     batch: &RecordBatch,
     (from, end): (Offset, Offset),
     mut visit: impl FnMut(&[u8], KeyEntry),
-) {
+) -> Result<(), ReadError> {
     let payload = batch.payload();
     let all = records(&payload, batch.record_count(), batch.base_timestamp_us());
     let mut offset = batch.base_offset();
-    for record in all.map_while(Result::ok) {
+    for record in all {
+        let record =
+            record.map_err(|_| ReadError::damaged(dir, 0, "a record cannot be decoded"))?;
         if offset >= from
             && offset < end
             && let Some(key) = record.key
@@ -131,6 +136,7 @@ pub(crate) fn each_key(
         }
         offset = offset.next();
     }
+    Ok(())
 }
 
 impl KeyIndex {
@@ -171,7 +177,7 @@ impl KeyIndex {
             read => read?,
         };
         for batch in &batches {
-            indexed.add(batch, end);
+            indexed.add(&self.dir, batch, end)?;
         }
         if batches.is_empty() {
             indexed.next = end;

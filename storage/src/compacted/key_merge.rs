@@ -42,6 +42,7 @@ pub(crate) struct KeyMerge {
 
 impl KeyMerge {
     /// Merges newer tables, the oldest first, with an older one that has everything below the offset `from`.
+    #[expect(clippy::indexing_slicing, reason = "the loop counts the scans")]
     pub(crate) fn new<'a>(
         older: Option<&'a KeyTable>,
         newer: impl IntoIterator<Item = &'a KeyTable>,
@@ -57,9 +58,8 @@ impl KeyMerge {
         };
         for table in 0..merge.scans.len() {
             let lowest = merge.lowest(table);
-            if let Some(scan) = merge.scans.get_mut(table)
-                && let Some(entry) = next_from(scan, lowest)?
-            {
+            let scan = &mut merge.scans[table];
+            if let Some(entry) = next_from(scan, lowest)? {
                 merge.heads.push(Reverse(Head {
                     key_prefix: key_prefix(scan.key()),
                     key: scan.key().to_vec(),
@@ -100,17 +100,17 @@ impl KeyMerge {
     }
 
     /// Replaces the first of the next entries by the one after it.
+    #[expect(clippy::indexing_slicing, reason = "each head belongs to a scan")]
     fn advance_first(&mut self) -> Result<(), ReadError> {
-        let Some(Reverse(first)) = self.heads.peek() else {
-            return Ok(());
-        };
-        let lowest = self.lowest(first.table);
-        let Some(mut first) = self.heads.peek_mut() else {
-            return Ok(());
-        };
-        let Some(scan) = self.scans.get_mut(first.0.table) else {
-            return Ok(());
-        };
+        let table = self
+            .heads
+            .peek()
+            .expect("the caller has seen a head")
+            .0
+            .table;
+        let lowest = self.lowest(table);
+        let mut first = self.heads.peek_mut().expect("the caller has seen a head");
+        let scan = &mut self.scans[table];
         if let Some(entry) = next_from(scan, lowest)? {
             first.0.key_prefix = key_prefix(scan.key());
             first.0.entry = entry;

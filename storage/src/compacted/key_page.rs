@@ -8,13 +8,19 @@
 //! Level 0 has the entries of the table. The values of higher levels are numbers of pages one level below, and their keys
 //! the first ones of these pages.
 
-use quorate_protocol::{put_varint, take_varint};
+use quorate_protocol::{COMPACTED_KEY_BYTES_MAX, put_varint, take_varint};
 
 use crate::layout::{checked, crc32c};
 
 pub(crate) const PAGE_BYTES: usize = 4096;
 const HEAD: usize = 4;
 const CRC: usize = 4;
+/// A page holds two keys of this length, so each level of a table has fewer pages than the one below.
+pub(crate) const KEY_BYTES_MAX: usize = 2_000;
+const _: () = assert!(
+    COMPACTED_KEY_BYTES_MAX <= KEY_BYTES_MAX,
+    "a table holds every key that a broker accepts"
+);
 
 /// A page that is being filled.
 #[derive(Debug)]
@@ -50,7 +56,7 @@ impl PageBuilder {
     pub(crate) fn push(&mut self, key: &[u8], value: u64) -> bool {
         let pairs = self.last.iter().zip(key);
         let shared = pairs.take_while(|(one, other)| one == other).count();
-        let rest = key.get(shared..).unwrap_or_default();
+        let (_, rest) = key.split_at(shared);
         let before = self.bytes.len();
         put_varint(&mut self.bytes, shared as u64);
         put_varint(&mut self.bytes, rest.len() as u64);
@@ -176,7 +182,6 @@ mod tests {
     /// So there are fewer pages on each higher level.
     #[test]
     fn two_longest_keys_fit_into_a_page() {
-        const KEY_BYTES_MAX: usize = quorate_protocol::COMPACTED_KEY_BYTES_MAX;
         let mut builder = PageBuilder::new(0);
         assert!(builder.push(&[1; KEY_BYTES_MAX], u64::MAX));
         assert!(builder.push(&[2; KEY_BYTES_MAX], u64::MAX));

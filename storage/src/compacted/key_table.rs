@@ -2,13 +2,14 @@
 //!
 //! Neither writing nor searching needs memory for more than one page per level.
 
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_protocol::Offset;
 
-use crate::compacted::key_page::{PAGE_BYTES, PageBuilder, PageCursor};
+use crate::compacted::key_page::{KEY_BYTES_MAX, PAGE_BYTES, PageBuilder, PageCursor};
 use crate::compacted::manifest::FileSum;
 use crate::error::ReadError;
 use crate::file::{Access, Fault, File, Staged, Storage};
@@ -75,29 +76,35 @@ impl KeyTableWriter {
 
     /// Adds an entry. Its key must be greater than those before.
     pub(crate) fn push(&mut self, key: &[u8], entry: KeyEntry) -> Result<(), Fault> {
+        // Keys are read from the disk, so this is no invariant.
+        if key.len() > KEY_BYTES_MAX {
+            let why = format!(
+                "a stored key has {} bytes, more than a compacted topic allows",
+                key.len()
+            );
+            return Err(Fault::fatal(self.staged.path(), io::Error::other(why)));
+        }
         self.entries += 1;
         self.push_at(0, key, entry.encode())
     }
 
+    #[expect(clippy::indexing_slicing, reason = "a level exists before it is used")]
     fn push_at(&mut self, level: usize, key: &[u8], value: u64) -> Result<(), Fault> {
-        if let Some((page, _)) = self.levels.get_mut(level)
-            && page.push(key, value)
-        {
-            return Ok(());
-        }
-        self.finish_page(level)?;
-        if let Some((page, _)) = self.levels.get_mut(level) {
-            page.push(key, value);
+        if !self.levels[level].0.push(key, value) {
+            self.finish_page(level)?;
+            let fits = self.levels[level].0.push(key, value);
+            assert!(fits, "a key fits an empty page");
         }
         Ok(())
     }
 
     /// Writes the page of a level and adds it to its parent level.
+    #[expect(clippy::indexing_slicing, reason = "a level exists before it is used")]
     fn finish_page(&mut self, level: usize) -> Result<(), Fault> {
-        let filled = self.levels.get_mut(level);
-        let Some((page, complete)) = filled.filter(|(page, _)| !page.is_empty()) else {
+        let (page, complete) = &mut self.levels[level];
+        if page.is_empty() {
             return Ok(());
-        };
+        }
         *complete += 1;
         let first = page.first().to_vec();
         self.buffer.extend(page.finish());
@@ -107,7 +114,7 @@ impl KeyTableWriter {
             self.write_buffer()?;
         }
         if self.levels.len() == level + 1 {
-            let above = u8::try_from(level + 1).unwrap_or(u8::MAX);
+            let above = u8::try_from(level + 1).expect("each level halves the pages");
             self.levels.push((PageBuilder::new(above), 0));
         }
         self.push_at(level + 1, &first, number)
@@ -255,6 +262,7 @@ impl KeyTable {
             chunk: Vec::new(),
             chunk_page: 0,
             next_page: 0,
+            returned: 0,
             page: 0..0,
             cursor: PageCursor::default(),
         }
@@ -269,6 +277,8 @@ pub(crate) struct KeyScan {
     chunk: Vec<u8>,
     chunk_page: u64,
     next_page: u64,
+    /// The number of entries so far.
+    returned: u64,
     /// Where the present page is in the chunk.
     page: Range<usize>,
     cursor: PageCursor,
@@ -282,10 +292,16 @@ impl KeyScan {
             if self.cursor.level == 0
                 && let Some(value) = self.cursor.advance(page)
             {
+                self.returned += 1;
                 return Ok(Some(KeyEntry::decode(value)));
             }
             if self.next_page >= self.table.pages {
-                return Ok(None);
+                // A pass removes the records of the keys that it does not see.
+                let why = "the key table does not have as many keys as its trailer says";
+                return match self.returned == self.table.entries {
+                    true => Ok(None),
+                    false => Err(ReadError::damaged(&self.table.path, 0, why)),
+                };
             }
             self.read_page()?;
         }
@@ -368,5 +384,32 @@ mod tests {
             assert_eq!(entry.offset, Offset::new(number * 7));
         }
         assert!(scan.next().unwrap().is_none());
+    }
+
+    fn table_of(keys: &[Vec<u8>]) -> Result<KeyTable, Fault> {
+        let mut writer =
+            KeyTableWriter::create_unlinked(&RamStorage::new(1 << 30), Path::new("/keys"))?;
+        keys.iter()
+            .try_for_each(|key| writer.push(key, KeyEntry::default()))?;
+        writer.finish_unlinked()
+    }
+
+    #[test]
+    fn key_beyond_the_longest_is_an_error() {
+        let keys: Vec<_> = (0..9).map(|byte| vec![byte; KEY_BYTES_MAX]).collect();
+        let table = table_of(&keys).unwrap();
+        assert!(keys.iter().all(|key| table.get(key).unwrap().is_some()));
+        assert!(table_of(&[vec![0; KEY_BYTES_MAX + 1]]).is_err());
+    }
+
+    #[test]
+    fn scan_that_misses_a_key_is_an_error() {
+        let table = KeyTable {
+            entries: 2,
+            ..table_of(&[vec![1]]).unwrap()
+        };
+        let mut scan = table.scan();
+        assert!(scan.next().unwrap().is_some());
+        assert!(matches!(scan.next(), Err(ReadError::Damaged { .. })));
     }
 }

@@ -6,6 +6,7 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
 use crate::compacted::key_table::KeyEntry;
+use crate::layout::{field_u32, in_memory};
 
 /// A key in [`NewKeys::bytes`], with its record.
 #[derive(Clone, Copy, Debug)]
@@ -17,11 +18,9 @@ struct KeySlot {
 }
 
 impl KeySlot {
+    #[expect(clippy::indexing_slicing, reason = "a slot is made with its bytes")]
     fn key(self, bytes: &[u8]) -> &[u8] {
-        let start = usize::try_from(self.start).unwrap_or(usize::MAX);
-        let length = usize::try_from(self.length).unwrap_or(usize::MAX);
-        let key = bytes.get(start..).and_then(|rest| rest.get(..length));
-        key.unwrap_or_default()
+        &bytes[in_memory(self.start.into())..][..in_memory(self.length.into())]
     }
 }
 
@@ -49,8 +48,8 @@ impl NewKeys {
             Entry::Occupied(mut known) => known.get_mut().entry = entry,
             Entry::Vacant(free) => {
                 free.insert(KeySlot {
-                    start: u32::try_from(bytes.len()).unwrap_or(u32::MAX),
-                    length: u32::try_from(key.len()).unwrap_or(u32::MAX),
+                    start: field_u32(bytes.len()),
+                    length: field_u32(key.len()),
                     entry,
                 });
                 self.bytes.extend_from_slice(key);

@@ -19,7 +19,7 @@ use quorate_protocol::{
 use crate::compacted::manifest::PartInfo;
 use crate::error::ReadError;
 use crate::file::{Access, Fault, File, Staged, Storage};
-use crate::layout::{Crc, FieldReader, FieldWriter, checked, crc32c, in_memory};
+use crate::layout::{Crc, FieldReader, FieldWriter, checked, crc32c, field_u32, in_memory};
 use crate::read_mode::ReadMode;
 
 const MAGIC: &[u8; 8] = b"QRTPART\x01";
@@ -163,7 +163,7 @@ impl PartWriter {
             self.start = BlockStart {
                 offset: run.base_offset,
                 time: run.append_time,
-                position: u32::try_from(self.position).unwrap_or(u32::MAX),
+                position: field_u32(self.position),
                 term: run.term,
             };
             self.at = self.start.before();
@@ -182,7 +182,7 @@ impl PartWriter {
             return Ok(());
         }
         let runs = std::mem::take(&mut self.block);
-        let length = u32::try_from(runs.len()).unwrap_or(u32::MAX);
+        let length = field_u32(runs.len());
         let head = FieldWriter::new(BLOCK_HEAD_BYTES)
             .u32(length)
             .u32(crc32c(&runs))
@@ -201,7 +201,7 @@ impl PartWriter {
     /// Completes the part, which covers the offsets before `next`. Durable when this returns.
     pub(crate) fn finish(mut self, storage: &dyn Storage, next: Offset) -> Result<PartInfo, Fault> {
         self.end_block()?;
-        let index_at = u32::try_from(self.position).unwrap_or(u32::MAX);
+        let index_at = field_u32(self.position);
         let capacity = self.blocks.len() * INDEXED_BYTES + END_BYTES;
         let mut fields = FieldWriter::new(capacity);
         for block in &self.blocks {
@@ -212,7 +212,7 @@ impl PartWriter {
                 .u64(block.term.get());
         }
         let tail = fields
-            .u32(u32::try_from(self.blocks.len()).unwrap_or(u32::MAX))
+            .u32(field_u32(self.blocks.len()))
             .u32(index_at)
             .u64(next.get())
             .u64(self.at.time.get())

@@ -176,7 +176,7 @@ impl CompactedView {
             let mut next = part.offset_before(time);
             while next < end {
                 let read = part.read(next, end, SEEK_BYTES, ReadMode::Blocking)?;
-                let batches = read.unwrap_or_default();
+                let batches = read.expect("a blocking read has a result");
                 if let Some(found) = batches.iter().find(|batch| batch.append_time() >= time) {
                     return Ok(Some(found.base_offset()));
                 }

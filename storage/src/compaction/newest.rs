@@ -50,11 +50,11 @@ impl LogReader {
         while from < end {
             let batches = self.read_step(from, end)?;
             for batch in &batches {
-                each_key(batch, (from, end), |other, entry| {
+                each_key(&self.shared().dir, batch, (from, end), |other, entry| {
                     if other == key {
                         newest = Some(entry);
                     }
-                });
+                })?;
             }
             from = batches.last().map_or(end, RecordBatch::next_offset);
         }
@@ -101,7 +101,7 @@ impl LogReader {
     fn read_step(&self, from: Offset, end: Offset) -> Result<Vec<RecordBatch>, ReadError> {
         match self.read(from, end, STEP_BYTES, ReadMode::Blocking)? {
             ReadOutcome::Batches(batches) => Ok(batches),
-            ReadOutcome::WouldBlock => Ok(Vec::new()),
+            ReadOutcome::WouldBlock => unreachable!("a blocking read has a result"),
         }
     }
 

@@ -12,6 +12,7 @@ use crate::compacted::key_table::{KeyScan, KeyTableWriter};
 use crate::compacted::manifest::{CompactionOrder, FileSum, Manifest, keys_path, part_path};
 use crate::compacted::part::{PartHead, PartWriter};
 use crate::compacted::pass_error::PassError;
+use crate::compacted::view::CompactedView;
 use crate::error::ReadError;
 use crate::file::Staged;
 use crate::log::{LogReader, ReadOutcome};
@@ -107,6 +108,8 @@ impl LogReader {
     /// Begins a pass. If an earlier one was interrupted, that one is completed first.
     #[must_use]
     pub fn compact(&self, order: CompactionOrder) -> CompactionPass {
+        // First, so that the pass ends if a snapshot replaces the files that it begins with.
+        let generation = self.shared().compaction.lock().generation;
         let view = self.shared().compacted();
         let interrupted = view.filter(|view| !view.manifest.is_complete());
         let (order, work) = match interrupted {
@@ -126,7 +129,7 @@ impl LogReader {
             part: None,
             part_bytes: PART_BYTES,
             work,
-            generation: self.shared().compaction.lock().generation,
+            generation,
         }
     }
 }
@@ -199,7 +202,7 @@ impl CompactionPass {
     fn read(&self, from: Offset, until: Offset) -> Result<Vec<RecordBatch>, ReadError> {
         match self.log.read(from, until, STEP_BYTES, ReadMode::Blocking)? {
             ReadOutcome::Batches(batches) => Ok(batches),
-            ReadOutcome::WouldBlock => Ok(Vec::new()),
+            ReadOutcome::WouldBlock => unreachable!("a blocking read has a result"),
         }
     }
 
@@ -303,12 +306,16 @@ impl CompactionPass {
     }
 
     fn choose_from(&mut self, from: Offset) {
-        if let Some(view) = self.log.shared().compacted() {
-            self.work = Work::Choose {
-                scan: view.keys.scan(),
-                chosen: ChosenOffsets::new(from),
-            };
-        }
+        self.work = Work::Choose {
+            scan: self.committed().keys.scan(),
+            chosen: ChosenOffsets::new(from),
+        };
+    }
+
+    /// The compacted files, once the keys of this pass are among them.
+    fn committed(&self) -> Arc<CompactedView> {
+        let view = self.log.shared().compacted();
+        view.expect("a pass commits its keys before it copies")
     }
 
     fn choose(&mut self, mut scan: KeyScan, mut chosen: ChosenOffsets) -> Result<usize, PassError> {
@@ -329,6 +336,10 @@ impl CompactionPass {
         Ok(STEP_KEYS * 8)
     }
 
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "a read returns batches that overlap its range"
+    )]
     fn copy(
         &mut self,
         next: Offset,
@@ -340,7 +351,7 @@ impl CompactionPass {
         for batch in &batches {
             let first = chosen.partition_point(|offset| *offset < next.max(batch.base_offset()));
             let end = chosen.partition_point(|offset| *offset < batch.next_offset().min(until));
-            let kept = chosen.get(first..end).unwrap_or_default();
+            let kept = &chosen[first..end];
             let records = usize::try_from(batch.record_count()).unwrap_or(usize::MAX);
             // What is read, and about what is written.
             bytes += batch.len() + batch.len() * kept.len() / records.max(1);
@@ -385,10 +396,7 @@ impl CompactionPass {
             .take()
             .map(|part| part.finish(&**self.log.storage(), next));
         let part = part.transpose()?;
-        let Some(before) = self.log.shared().compacted() else {
-            return Ok(());
-        };
-        let mut manifest = before.manifest.clone();
+        let mut manifest = self.committed().manifest.clone();
         let pass = self.order.pass;
         let done = manifest.done;
         let new = manifest

@@ -20,9 +20,7 @@ pub(super) fn read(path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>
     let blocks = (before + len).next_multiple_of(block);
     let mut buffer = vec![0; blocks + block];
     let skipped = buffer.as_ptr().addr().wrapping_neg() % block;
-    let aligned = buffer
-        .get_mut(skipped..skipped + blocks)
-        .unwrap_or_default();
+    let aligned = buffer.split_at_mut(skipped).1.split_at_mut(blocks).0;
     let from = position.saturating_sub(before as u64);
     let count = rustix::io::retry_on_intr(|| rustix::io::pread(&file, &mut *aligned, from))?;
     let wanted = aligned.get(before..count.min(before + len));

@@ -236,17 +236,18 @@ impl FilePages {
         self.pages.iter().flatten().count()
     }
 
+    #[expect(clippy::indexing_slicing, reason = "each piece lies within one page")]
     fn read(&self, buffer: &mut [u8], position: u64) -> usize {
         let rest = usize::try_from(self.len.saturating_sub(position)).unwrap_or(usize::MAX);
         let count = buffer.len().min(rest);
         let mut at = position;
-        let mut out = buffer.get_mut(..count).unwrap_or_default();
+        let (mut out, _) = buffer.split_at_mut(count);
         while !out.is_empty() {
             let (page, offset) = page_and_offset(at);
             let (now, later) = out.split_at_mut((PAGE - offset).min(out.len()));
             let held = self.pages.get(page).and_then(Option::as_deref);
-            match held.and_then(|held| held.get(offset..offset + now.len())) {
-                Some(bytes) => now.copy_from_slice(bytes),
+            match held {
+                Some(held) => now.copy_from_slice(&held[offset..][..now.len()]),
                 None => now.fill(0),
             }
             at = at.saturating_add(now.len() as u64);
@@ -255,6 +256,7 @@ impl FilePages {
         count
     }
 
+    #[expect(clippy::indexing_slicing, reason = "each piece lies within one page")]
     fn write(&mut self, bytes: &[u8], position: u64, budget: &PageBudget) -> io::Result<()> {
         let mut at = position;
         let mut rest = bytes;
@@ -264,17 +266,13 @@ impl FilePages {
             if self.pages.len() <= page {
                 self.pages.resize_with(page + 1, || None);
             }
-            if let Some(held) = self.pages.get_mut(page) {
-                if held.is_none() && now.iter().any(|byte| *byte != 0) {
-                    budget.reserve_page()?;
-                    *held = Some(vec![0; PAGE].into());
-                }
-                if let Some(to) = held
-                    .as_mut()
-                    .and_then(|held| held.get_mut(offset..offset + now.len()))
-                {
-                    to.copy_from_slice(now);
-                }
+            let held = &mut self.pages[page];
+            if held.is_none() && now.iter().any(|byte| *byte != 0) {
+                budget.reserve_page()?;
+                *held = Some(vec![0; PAGE].into());
+            }
+            if let Some(held) = held {
+                held[offset..][..now.len()].copy_from_slice(now);
             }
             at = at.saturating_add(now.len() as u64);
             self.len = self.len.max(at);
@@ -289,10 +287,8 @@ impl FilePages {
         let (page, offset) = page_and_offset(len);
         let keep = if offset == 0 { page } else { page + 1 };
         self.pages.truncate(keep);
-        if let Some(held) = self.pages.get_mut(page).and_then(Option::as_mut)
-            && let Some(behind) = held.get_mut(offset..)
-        {
-            behind.fill(0);
+        if let Some(Some(held)) = self.pages.get_mut(page) {
+            held.split_at_mut(offset).1.fill(0);
         }
         self.len = len;
         before - self.count()

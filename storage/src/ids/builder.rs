@@ -4,9 +4,9 @@ use quorate_protocol::{MessageId, Offset};
 
 use super::directory::IdDirectory;
 use super::filter::{FilterBlock, PAGE_MASK, block_of, blocks_for, hash};
-use super::page::{PAGE_WORDS, PageFile, PageWriter};
+use super::page::{PAGE_BYTES, PAGE_WORDS, PageFile, PageWriter};
 use super::records::{NewIds, runs};
-use super::table::{IdTable, TableShape, salt};
+use super::table::{IdTable, TABLE_IDS_MAX, TableShape, salt};
 use crate::file::{Fault, Staged};
 use crate::layout::{crc32c_joined, in_memory};
 
@@ -27,6 +27,10 @@ pub(super) struct TableBuilder {
 
 impl TableBuilder {
     pub(super) fn new(directory: &IdDirectory, shape: TableShape) -> Result<Self, Fault> {
+        assert!(
+            (1..=TABLE_IDS_MAX).contains(&shape.ids),
+            "the format allows this number of ids"
+        );
         let path = directory.table_path(shape.first, shape.end);
         let writer = |first| PageWriter::new(first, salt(shape.tag, shape.first));
         Ok(Self {
@@ -81,15 +85,22 @@ impl TableBuilder {
     pub(super) fn finish(mut self, directory: &IdDirectory) -> Result<IdTable, Fault> {
         let shape = self.shape;
         self.write_blocks_before(blocks_for(shape.ids))?;
-        let mut crc = 0;
-        for section in [
-            &mut self.ids,
-            &mut self.index,
-            &mut self.filter,
-            &mut self.fences,
+        assert_eq!(self.entries, shape.ids, "the index has an entry per id");
+        let (mut crc, mut written) = (0, 0);
+        for (section, end) in [
+            (&mut self.ids, shape.id_pages),
+            (&mut self.index, shape.filter_at()),
+            (&mut self.filter, shape.fences_at()),
+            (&mut self.fences, shape.footer_at()),
         ] {
             let (next, length) = section.finish(&self.file)?;
             crc = crc32c_joined(crc, next, length);
+            written += length;
+            assert_eq!(
+                written,
+                end * PAGE_BYTES,
+                "a section ends where the next begins"
+            );
         }
         let salt = salt(shape.tag, shape.first);
         let mut footer = PageWriter::new(shape.footer_at(), salt);
@@ -139,4 +150,45 @@ pub(super) fn write_table(
         .into_iter()
         .try_for_each(|entry| builder.push_entry(entry))?;
     builder.finish(directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_protocol::{GroupTag, HybridTime};
+
+    use super::*;
+    use crate::file::SimulatedStorage;
+
+    fn builder(ids: u64) -> (TableBuilder, IdDirectory) {
+        let directory = IdDirectory {
+            storage: Arc::new(SimulatedStorage::inline()),
+            path: ".".into(),
+            tag: GroupTag::new(1),
+        };
+        let shape = TableShape {
+            tag: directory.tag,
+            first: Offset::ZERO,
+            end: Offset::new(ids),
+            ids,
+            id_pages: 1,
+            oldest: HybridTime::default(),
+            newest: HybridTime::default(),
+        };
+        (TableBuilder::new(&directory, shape).unwrap(), directory)
+    }
+
+    #[test]
+    #[should_panic(expected = "the format allows this number of ids")]
+    fn table_beyond_the_largest_panics() {
+        builder(TABLE_IDS_MAX + 1);
+    }
+
+    #[test]
+    #[should_panic(expected = "the index has an entry per id")]
+    fn table_that_lacks_an_entry_panics() {
+        let (builder, directory) = builder(1);
+        builder.finish(&directory).unwrap();
+    }
 }

@@ -1,8 +1,9 @@
 //! [`IdFiles`]: writes, merges and removes the tables of one log, in short steps on the background pool.
 
-use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use parking_lot::Mutex;
 use quorate_protocol::{GroupTag, HybridTime, Offset};
@@ -207,7 +208,12 @@ impl IdFiles {
             return false;
         }
         let before = self.tables();
-        let stepped = self.try_step(&mut worker, &before);
+        // After a panic the step must count as failed: otherwise it would count as running for ever, and never be repeated.
+        let attempt = AssertUnwindSafe(|| self.try_step(&mut worker, &before));
+        let stepped = catch_unwind(attempt).unwrap_or_else(|_| {
+            let why = io::Error::other("the update panicked; see standard error");
+            Err(Fault::fatal(&self.directory.path, why).into())
+        });
         if let Err(error) = &stepped {
             let dir = self.directory.path.display();
             let cause = match error {
@@ -380,5 +386,42 @@ impl Drop for IdFilesGuard {
             merge: None,
         };
         self.0.requests.lock().on_change = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::{MessageId, Term};
+
+    use super::*;
+    use crate::file::SimulatedStorage;
+    use crate::ids::records::IdPosition;
+
+    #[test]
+    fn work_continues_after_a_step_has_panicked() {
+        let storage: Arc<dyn Storage> = Arc::new(SimulatedStorage::inline());
+        let files =
+            IdFiles::open(&storage, Path::new("."), GroupTag::new(1), Offset::ZERO).unwrap();
+        let one_id = || {
+            let mut new = NewIds::default();
+            let position = IdPosition {
+                offset: Offset::ZERO,
+                term: Term::new(1),
+                time: HybridTime::default(),
+            };
+            new.push(position, [MessageId::new(5)].into_iter());
+            new
+        };
+        files.add(
+            NewIds {
+                count: 2,
+                ..one_id()
+            },
+            IdMergeLimits::default(),
+        );
+        assert_eq!(storage.list(Path::new(".")).unwrap(), []);
+        files.add(one_id(), IdMergeLimits::default());
+        files.retry();
+        assert_eq!(files.tables().count(), 1);
     }
 }

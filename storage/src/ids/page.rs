@@ -20,6 +20,7 @@ pub(super) const RUN_PAGES: u64 = 64;
 pub(super) type Page = [u8; CONTENT_BYTES];
 
 fn checksum(content: &[u8], number: u64, salt: u32) -> u32 {
+    // The number of a page that is read comes from a file, and may be any.
     crc32c(content) ^ u32::try_from(number).unwrap_or(u32::MAX) ^ salt
 }
 
@@ -123,11 +124,11 @@ impl PageWriter {
     }
 
     /// Adds a page; zeros follow the content.
+    #[expect(clippy::indexing_slicing, reason = "the length is asserted")]
     pub(super) fn push_page(&mut self, file: &Staged, content: &[u8]) -> Result<(), Fault> {
+        assert!(content.len() <= CONTENT_BYTES, "the content fits a page");
         let mut page = [0; CONTENT_BYTES];
-        if let Some(front) = page.get_mut(..content.len()) {
-            front.copy_from_slice(content);
-        }
+        page[..content.len()].copy_from_slice(content);
         let sum = checksum(&page, self.next, self.salt);
         self.buffer.extend_from_slice(&sum.to_le_bytes());
         self.buffer.extend_from_slice(&page);
@@ -139,10 +140,9 @@ impl PageWriter {
     }
 
     #[inline]
+    #[expect(clippy::indexing_slicing, reason = "a full page is ended at once")]
     pub(super) fn push_word(&mut self, file: &Staged, word: u64) -> Result<(), Fault> {
-        if let Some(slot) = self.words.get_mut(self.filled) {
-            *slot = word.to_le_bytes();
-        }
+        self.words[self.filled] = word.to_le_bytes();
         self.filled += 1;
         match self.filled == self.words.len() {
             true => self.end_page(file),
@@ -150,9 +150,10 @@ impl PageWriter {
         }
     }
 
+    #[expect(clippy::indexing_slicing, reason = "a full page is ended at once")]
     fn end_page(&mut self, file: &Staged) -> Result<(), Fault> {
         let (words, filled) = (self.words, std::mem::take(&mut self.filled));
-        self.push_page(file, words.get(..filled).unwrap_or_default().as_flattened())
+        self.push_page(file, words[..filled].as_flattened())
     }
 
     fn write(&mut self, file: &Staged) -> Result<(), Fault> {
@@ -174,5 +175,26 @@ impl PageWriter {
         }
         self.write(file)?;
         Ok((self.crc.value(), (self.next - self.first) * PAGE_BYTES))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::file::SimulatedStorage;
+
+    fn push(bytes: usize) {
+        let file = Staged::create(&SimulatedStorage::inline(), Path::new("table")).unwrap();
+        PageWriter::new(0, 0)
+            .push_page(&file, &vec![1; bytes])
+            .unwrap();
+    }
+
+    #[test]
+    #[should_panic(expected = "the content fits a page")]
+    fn content_beyond_a_page_panics() {
+        push(CONTENT_BYTES + 1);
     }
 }

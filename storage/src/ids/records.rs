@@ -35,6 +35,7 @@ pub struct NewIds {
 
 impl NewIds {
     /// Adds the ids of consecutive records of one batch, which follow those that were added before.
+    #[expect(clippy::missing_panics_doc, reason = "no argument causes one")]
     pub fn push(&mut self, first: IdPosition, mut ids: impl ExactSizeIterator<Item = MessageId>) {
         if self.count == 0 {
             self.oldest = first.time;
@@ -49,7 +50,8 @@ impl NewIds {
                 continue;
             };
             let count = room.min(ids.len());
-            page.extend_from_slice(&u16::try_from(count).unwrap_or(u16::MAX).to_le_bytes());
+            let stored = u16::try_from(count).expect("a run fits a page");
+            page.extend_from_slice(&stored.to_le_bytes());
             for field in [offset, first.term.get(), first.time.get()] {
                 page.extend_from_slice(&field.to_le_bytes());
             }

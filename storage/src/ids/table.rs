@@ -194,9 +194,7 @@ impl IdTable {
         let mut slots = filter.iter_mut().flat_map(|block| &mut block.0);
         self.pages
             .read_words(shape.filter_at(), blocks * 8, |word| {
-                if let Some(slot) = slots.next() {
-                    *slot = word;
-                }
+                *slots.next().expect("the filter has a slot per word") = word;
             })?;
         let mut fences = Vec::with_capacity(in_memory(shape.index_pages()));
         self.pages
@@ -207,6 +205,10 @@ impl IdTable {
     }
 
     /// Searches for the ids that are not found yet.
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "a search has a hash and a result per id"
+    )]
     pub(super) fn search(&self, search: &mut IdSearch<'_>) -> Result<(), SearchStop> {
         let summary = self.summary(search.reads_left.is_none())?;
         let candidates = passing(&summary.filter, &search.hashes, &search.bits);
@@ -214,13 +216,10 @@ impl IdTable {
         let counts = |found: &IdPosition| found.offset < self.end && found.time.micros() >= since;
         let mut last: Option<Page> = None;
         for at in candidates {
-            let (Some(id), Some(hash), Some(found @ None)) = (
-                search.ids.get(at),
-                search.hashes.get(at),
-                search.found.get_mut(at),
-            ) else {
+            let (id, hash, found) = (&search.ids[at], &search.hashes[at], &mut search.found[at]);
+            if found.is_some() {
                 continue;
-            };
+            }
             *found = last
                 .as_ref()
                 .and_then(|page| records::find(page, *id, counts));

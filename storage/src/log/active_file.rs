@@ -207,7 +207,7 @@ impl ActiveFile {
         while position < self.end.position {
             let left = in_memory(self.end.position.saturating_sub(position));
             let want = left.min(CHUNK);
-            let part = chunk.get_mut(..want).unwrap_or_default();
+            let (part, _) = chunk.split_at_mut(want);
             if self.file.read_at(part, position).map_err(fatal)? != want {
                 let short = io::ErrorKind::UnexpectedEof.into();
                 return Err(Fault::fatal(&self.path, short));

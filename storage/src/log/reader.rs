@@ -221,6 +221,7 @@ impl LogReader {
     ///
     /// # Errors
     /// `from` is not in the log, stored bytes are damaged, or the operating system reports an error.
+    #[expect(clippy::missing_panics_doc, reason = "no argument causes one")]
     pub fn entries(
         &self,
         from: LogIndex,
@@ -240,7 +241,7 @@ impl LogReader {
             let more = self.visit(&wanted, bytes_left, ReadMode::Blocking, |_, frames| {
                 collect_entries(frames, next, to, bytes_left)
             })?;
-            let more = more.unwrap_or_default();
+            let more = more.expect("a blocking read has a result");
             let bytes: usize = more.iter().map(|entry| entry.batch.len()).sum();
             let Some(end) = more.last().map(|entry| entry.index.next()) else {
                 break;

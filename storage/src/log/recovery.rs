@@ -232,12 +232,10 @@ impl SegmentScan {
         while self.segment.end.position < stop {
             let position = self.segment.end.position;
             let skip = in_memory(position.saturating_sub(at));
-            let ready: &[u8] = buffer.get(skip..).unwrap_or_default();
+            let (_, ready) = buffer.split_at(skip);
             match check_frame(ready, &self.segment.end) {
                 NextFrame::Valid((frame, summary)) => {
-                    let bytes = ready
-                        .get(..in_memory(frame.total_len()))
-                        .unwrap_or_default();
+                    let (bytes, _) = ready.split_at(in_memory(frame.total_len()));
                     self.crc.update(bytes);
                     if position >= self.mark.length {
                         self.unmarked_crc.update(bytes);
@@ -354,10 +352,7 @@ fn check_frame(bytes: &[u8], cursor: &LogCursor) -> NextFrame {
     let Some(whole) = bytes.get(..len) else {
         return NextFrame::Incomplete(len);
     };
-    let (batch, padding) = whole
-        .get(FRAME_LEN..)
-        .and_then(|rest| rest.split_at_checked(frame.batch_len))
-        .unwrap_or_default();
+    let (batch, padding) = whole.split_at(FRAME_LEN).1.split_at(frame.batch_len);
     if padding.iter().any(|byte| *byte != 0) {
         return NextFrame::Invalid("the padding of a frame is not zero");
     }

@@ -49,14 +49,18 @@ pub(crate) fn first_page(header: &SegmentHeader, mark: DurableMark) -> Vec<u8> {
     page.resize(in_memory(PAGE), 0);
     let sector = mark.encode(header.fingerprint());
     for at in MARK_SECTORS {
-        let place = page
-            .get_mut(in_memory(at)..)
-            .and_then(|rest| rest.get_mut(..SECTOR));
-        if let Some(place) = place {
-            place.copy_from_slice(&sector);
-        }
+        put_sector(&mut page, at, &sector);
     }
     page
+}
+
+/// Puts a sector at its position in page 0.
+#[expect(
+    clippy::indexing_slicing,
+    reason = "the positions are constants of the format"
+)]
+pub(super) fn put_sector(page: &mut [u8], at: u64, sector: &[u8]) {
+    page[in_memory(at)..][..SECTOR].copy_from_slice(sector);
 }
 
 /// Clears the successor mark of a sealed segment. Durable when this returns.

@@ -11,9 +11,8 @@ use std::time::Duration;
 use quorate_protocol::{HybridTime, LogIndex};
 
 use super::preallocation::has_ample_space;
-use super::segment_file::first_page;
+use super::segment_file::{first_page, put_sector};
 use crate::file::{Fault, Staged, Storage, TEMPORARY};
-use crate::layout::in_memory;
 use crate::segment::{DurableMark, LogCursor, REUSE_SECTOR, SegmentHeader, encode_reuse};
 
 /// How long the bytes of a removed segment stay, in a spare file and then after the frames of the
@@ -132,10 +131,7 @@ impl SpareFiles {
         let start = LogCursor::start(header, HybridTime::new(0));
         let mut page = first_page(header, DurableMark::at(&start));
         let mark = encode_reuse(stale, header.fingerprint());
-        let sector = page.get_mut(in_memory(REUSE_SECTOR)..);
-        if let Some(place) = sector.and_then(|rest| rest.get_mut(..mark.len())) {
-            place.copy_from_slice(&mark);
-        }
+        put_sector(&mut page, REUSE_SECTOR, &mark);
         if let Err(fault) = staged.write(&page, 0) {
             if matches!(fault, Fault::Temporary { .. }) {
                 staged.discard(storage)?;

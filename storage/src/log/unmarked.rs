@@ -40,9 +40,8 @@ impl SegmentScan {
             Err(OpenError::Temporary { .. }) => return self.write_again(),
             copied => copied?,
         };
-        if let Some(loaded) = &mut self.segment.loaded {
-            loaded.file = file;
-        }
+        let loaded = self.segment.loaded.as_mut();
+        loaded.expect("a scanned segment is open").file = file;
         Ok(())
     }
 

@@ -258,12 +258,12 @@ impl LogWriter {
         let pieces = stage(&mut self.scratch, entries, &frames);
         let mut slices: Vec<IoSlice<'_>> = pieces
             .iter()
-            .filter_map(|piece| piece.bytes(&self.scratch, entries))
+            .map(|piece| piece.bytes(&self.scratch, entries))
             .map(IoSlice::new)
             .collect();
         let frame_slices = slices.len();
         let rest = in_memory(self.active_file.rest_of_page(end.position));
-        slices.extend(ZEROS.get(..rest).map(IoSlice::new));
+        slices.push(IoSlice::new(ZEROS.split_at(rest).0));
         self.active_file
             .file
             .write_vectored_at(&slices, self.active_file.end.position)
@@ -375,10 +375,14 @@ enum WritePiece {
 }
 
 impl WritePiece {
-    fn bytes<'a>(&self, scratch: &'a [u8], entries: &'a [Entry]) -> Option<&'a [u8]> {
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "`stage` makes the pieces from these buffers"
+    )]
+    fn bytes<'a>(&self, scratch: &'a [u8], entries: &'a [Entry]) -> &'a [u8] {
         match self {
-            Self::Scratch(from, to) => scratch.get(*from..*to),
-            Self::Batch(at) => entries.get(*at).map(|entry| &entry.batch.bytes()[..]),
+            Self::Scratch(from, to) => &scratch[*from..*to],
+            Self::Batch(at) => entries[*at].batch.bytes(),
         }
     }
 }
@@ -390,6 +394,7 @@ fn stage(
     entries: &[Entry],
     frames: &[(Frame, BatchSummary)],
 ) -> Vec<WritePiece> {
+    assert_eq!(entries.len(), frames.len(), "each entry has a frame");
     scratch.clear();
     let mut pieces = Vec::new();
     let mut from = 0;
@@ -405,7 +410,7 @@ fn stage(
             from = scratch.len();
         }
         let padding = padded(batch.len()) - batch.len();
-        scratch.extend_from_slice(PADDING.get(..padding).unwrap_or_default());
+        scratch.extend_from_slice(PADDING.split_at(padding).0);
     }
     if from < scratch.len() {
         pieces.push(WritePiece::Scratch(from, scratch.len()));

@@ -3,7 +3,7 @@
 
 use quorate_protocol::{HybridTime, LogIndex, Offset, Term};
 
-use crate::layout::{FieldReader, FieldWriter, checked, in_memory};
+use crate::layout::{FieldReader, FieldWriter, checked, field_u32, in_memory};
 
 const MAGIC: &[u8; 8] = b"QRTFOOT\x01";
 /// Length of the fixed part, which is at the end of the file. The changes of term are before it.
@@ -30,7 +30,7 @@ pub(crate) struct Footer {
 
 impl Footer {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let term_count = u32::try_from(self.terms.len()).unwrap_or(u32::MAX);
+        let term_count = field_u32(self.terms.len());
         let mut fields = FieldWriter::new(self.terms.len() * TERM_LEN + TRAILER_LEN);
         for (index, term) in &self.terms {
             fields = fields.u64(index.get()).u64(term.get());

@@ -4,7 +4,7 @@
 use quorate_protocol::{BATCH_BYTES_MAX, BATCH_HEADER_LEN, HybridTime, LogIndex, Offset, Term};
 
 use crate::entry::EntryKind;
-use crate::layout::{Crc, FieldReader, FieldWriter, crc32c};
+use crate::layout::{Crc, FieldReader, FieldWriter, crc32c, field_u32};
 
 /// Length of the frame header; the batch follows it.
 pub(crate) const FRAME_LEN: usize = 24;
@@ -70,7 +70,7 @@ impl Frame {
     }
 
     fn fields_before_chain(&self) -> FieldWriter {
-        let len = u32::try_from(self.batch_len).unwrap_or(u32::MAX);
+        let len = field_u32(self.batch_len);
         FieldWriter::new(FRAME_LEN)
             .u64(self.index.get())
             .u32(len)

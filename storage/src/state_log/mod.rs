@@ -19,7 +19,7 @@ use quorate_protocol::{LogIndex, ReplicaId, Term};
 
 use crate::error::WriteError;
 use crate::file::{Access, Fault, File, Staged, Storage, create_dir_durably};
-use crate::layout::{FieldReader, FieldWriter, checked, in_memory};
+use crate::layout::{FieldReader, FieldWriter, checked, field_u32, in_memory};
 
 pub use self::error::StateLogError;
 pub use self::hard_state::{HardState, HardStates};
@@ -209,10 +209,11 @@ fn rewrite(
 
 /// Encodes one block: header, records, checksum, padding to eight bytes.
 fn block(records: &[(ReplicaId, HardState)], durable: u64) -> Vec<u8> {
+    assert!(records.len() <= RECORDS_MAX, "a reader accepts the block");
     let len = block_len(records.len());
     let mut fields = FieldWriter::new(len)
         .u32(BLOCK_MAGIC)
-        .u32(u32::try_from(records.len()).unwrap_or(u32::MAX))
+        .u32(field_u32(records.len()))
         .u64(durable);
     for (replica, state) in records {
         fields = fields
@@ -478,5 +479,16 @@ mod tests {
         memory.limit_space(None);
         log.write(&states, true).unwrap();
         assert_eq!(reopen(&storage).1[&ReplicaId::new(1)], state(1, 1, 0));
+    }
+
+    #[test]
+    #[should_panic(expected = "a reader accepts the block")]
+    fn block_beyond_the_largest_panics() {
+        let state = HardState {
+            term: Term::new(1),
+            vote: ReplicaId::new(0),
+            commit: LogIndex::ZERO,
+        };
+        block(&vec![(ReplicaId::new(1), state); RECORDS_MAX + 1], 0);
     }
 }

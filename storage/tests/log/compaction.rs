@@ -7,12 +7,13 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use quorate_protocol::{Offset, RecordBatch, ReplicaId, Term, records};
 use quorate_storage::{
-    Access, CompactionOrder, Crash, Entry, LogIdentity, LogReader, OpenError, OpenedLog, PassError,
+    Access, CompactionOrder, Entry, LogIdentity, LogReader, OpenError, OpenedLog, PassError,
     ReadError, ReservedStorage, SimulatedStorage, SnapshotImport, SnapshotVerifier, Storage,
     create_log, install_snapshot,
 };
 
 use crate::fixture::*;
+use crate::twice::crash_twice;
 
 const SEGMENT: u64 = 6_000;
 /// A pass over these logs has several parts.
@@ -135,8 +136,12 @@ fn order(pass: u64, until: Offset, drop_below: u64) -> CompactionOrder {
 
 /// Does a pass, or completes the interrupted one and then this one.
 fn compact(reader: &LogReader, order: CompactionOrder) -> Result<(), PassError> {
+    compact_into(reader, order, PART)
+}
+
+fn compact_into(reader: &LogReader, order: CompactionOrder, part: u64) -> Result<(), PassError> {
     while reader.newest_pass() != Some((order, true)) {
-        let mut pass = reader.compact(order).with_parts_of(PART);
+        let mut pass = reader.compact(order).with_parts_of(part);
         while !pass.step()?.ended {}
     }
     Ok(())
@@ -242,44 +247,110 @@ proptest! {
     }
 }
 
-#[test]
-fn crash_at_every_change_of_a_pass_loses_no_value() {
-    let all = history(7, 160, 120);
+/// Crashes a start and a pass twice. Afterwards the log has every value, and the pass gives the files that it gives without a
+/// crash, which are returned.
+fn compact_twice(
+    rounds: u64,
+    all: &[Entry],
+    order: CompactionOrder,
+    part: u64,
+    prepare: impl Fn() -> Arc<SimulatedStorage>,
+) -> BTreeMap<String, Vec<u8>> {
+    let resume = |storage: &Arc<dyn Storage>| {
+        try_open(storage, SEGMENT)
+            .is_ok_and(|opened| compact_into(&opened.reader, order, part).is_ok())
+    };
+    let memory = prepare();
+    let storage: Arc<dyn Storage> = memory.clone();
+    assert!(resume(&storage));
+    let expected = files(&memory, &storage);
     let prepare = || {
+        let memory = prepare();
+        (memory.clone(), memory)
+    };
+    crash_twice(rounds, prepare, resume, |storage, memory, what| {
+        let opened = try_open(storage, SEGMENT).unwrap_or_else(|error| panic!("{what}: {error}"));
+        check(&opened, all, what);
+        compact_into(&opened.reader, order, part).unwrap();
+        drop(opened);
+        open(storage, SEGMENT);
+        assert!(files(memory, storage) == expected, "{what}");
+    });
+    check(&open(&storage, SEGMENT), all, "without a crash");
+    expected
+}
+
+#[test]
+fn pass_over_earlier_parts_survives_two_crashes() {
+    let all = history(7, 160, 120);
+    let second = order(2, offset(Place::after(all.last().unwrap()).offset), 60);
+    let files = compact_twice(2, &all, second, PART, || {
         let (memory, storage) = memory();
         let mut opened = write(&storage, &all[..90], SEGMENT);
         let first = order(1, opened.reader.log_end(), 0);
         compact(&opened.reader, first).unwrap();
         trim(&memory, &mut opened);
         opened.writer.write(&all[90..], true).unwrap();
-        (memory, storage, opened)
+        memory
+    });
+    assert!(files.len() > 4, "{} files", files.len());
+}
+
+/// A step reads 1 MiB, a block of a part has 32 KiB, and keys are read in pieces of 256 KiB.
+#[test]
+fn resumed_pass_beyond_its_buffers_survives_two_crashes() {
+    let mut place = Place::start();
+    let mut batch = |keys: std::ops::Range<usize>, len| {
+        let record = |key| {
+            (
+                format!("key-{key}{}", "-".repeat(if key < 3 { 0 } else { 990 })),
+                Some("v".repeat(len)),
+            )
+        };
+        place.keyed(&keys.map(record).collect::<Vec<_>>())
     };
-    let (memory, storage, opened) = prepare();
-    let second = order(2, opened.reader.log_end(), 60);
-    let before = memory.changes();
-    compact(&opened.reader, second).unwrap();
-    let whole = memory.changes() - before;
-    let expected = contents(&memory, &storage);
-    assert!(expected.len() > 4, "{} files", expected.len());
-    for stop in 0..=whole {
-        for crash in [Crash::Process, Crash::Synced, Crash::Seeded(stop)] {
-            let (memory, storage, opened) = prepare();
-            memory.stop_after(stop);
-            let done = compact(&opened.reader, second);
-            assert_eq!(done.is_ok(), stop == whole, "{stop} of {whole}");
-            drop(opened);
-            memory.crash(crash);
-            let what = format!("stopped after {stop} of {whole} changes, {crash:?}");
-            let opened = try_open(&storage, SEGMENT).unwrap_or_else(|e| panic!("{what}: {e}"));
-            check(&opened, &all, &what);
-            compact(&opened.reader, second).unwrap();
-            check(&opened, &all, &what);
-            drop(opened);
-            let opened = open(&storage, SEGMENT);
-            assert_eq!(contents(&memory, &storage), expected, "{what}");
-            check(&opened, &all, &what);
+    let all = [
+        batch(0..3, 9),
+        batch(0..1, 1 << 20),
+        batch(3..140, 9),
+        batch(140..270, 9),
+        batch(0..2, 9),
+    ];
+    let first = order(1, offset(place.offset), 0);
+    let files = compact_twice(2, &all, first, 100_000, || {
+        let (memory, storage) = memory();
+        let opened = write(&storage, &all, 4 << 20);
+        let mut pass = opened.reader.compact(first);
+        while opened.reader.newest_pass().is_none() {
+            pass.step().unwrap();
         }
-    }
+        memory
+    });
+    let longer = |ending, len| {
+        files
+            .iter()
+            .filter(|(name, bytes)| name.ends_with(ending) && bytes.len() > len)
+            .count()
+    };
+    assert_eq!(
+        (longer(".keys", 256 << 10), longer(".part", 64 << 10)),
+        (1, 2)
+    );
+}
+
+#[test]
+fn record_that_cannot_be_decoded_stops_a_pass() {
+    let (_, storage) = memory();
+    let opened = write(&storage, &[Place::start().opaque(&[0xff; 40])], SEGMENT);
+    let refused = compact(&opened.reader, order(1, opened.reader.log_end(), 0));
+    assert!(
+        matches!(
+            refused,
+            Err(PassError::Unreadable(ReadError::Damaged { .. }))
+        ),
+        "{refused:?}"
+    );
+    assert_eq!(opened.reader.newest_pass(), None);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The tables of message ids: every id is found, whatever happens to the files, or the damage is reported.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use quorate_storage::{
 };
 
 use crate::fixture::*;
+use crate::twice::crash_twice;
 
 const SEGMENT: u64 = 1 << 20;
 const UNLIMITED: IdMergeLimits = IdMergeLimits {
@@ -153,68 +155,107 @@ fn quick_search_gives_up_without_filters_or_if_long() {
     assert_eq!(quick(vec![id(1)]), None);
 }
 
-/// Eight tables that are merged, one more, and the removal of the merged one.
-fn churn(files: &Arc<IdFiles>) {
-    for table in 0..9 {
-        if files.tables().end() == offset(table * 20) {
-            add(files, table * 20..table * 20 + 20);
-        }
-    }
-    if files.tables().extents().count() == 2 {
-        files.forget(offset(160), time(159));
-    }
+/// The ids of a table in the crash tests. Eight such tables have more than the 64 pages of ids that are written at once.
+const TABLE: u64 = 450;
+
+fn log_with_tables(records: u64, tables: u64) -> (Arc<SimulatedStorage>, OpenedLog) {
+    let (memory, _, opened) = log_with(records as u32);
+    (0..tables).for_each(|table| add(&opened.reader.ids(), table * TABLE..(table + 1) * TABLE));
+    (memory, opened)
 }
 
+/// A replay writes the eighth table, which is merged with the others, and one more; then the merged one expires.
 #[test]
-fn durable_ids_survive_a_crash_at_every_file_operation() {
-    let (memory, _, opened) = log_with(200);
-    let before = memory.changes();
-    churn(&opened.reader.ids());
-    assert_finds(&opened.reader.ids().tables(), 160..180, 200);
-    for step in 0..=memory.changes() - before {
-        for crash in [Crash::Process, Crash::Synced, Crash::Seeded(step)] {
-            let (memory, storage, opened) = log_with(200);
-            memory.stop_after(step);
-            churn(&opened.reader.ids());
-            let durable = opened.reader.ids().tables().end();
-            drop(opened);
-            memory.crash(crash);
-            let opened = open(&storage, SEGMENT);
+fn writing_and_merging_of_tables_survives_two_crashes() {
+    let (durable, cut) = (Cell::new(offset(0)), time(8 * TABLE - 1));
+    let replay = |storage: &Arc<dyn Storage>| {
+        let Ok(opened) = try_open(storage, SEGMENT) else {
+            return false;
+        };
+        let files = opened.reader.ids();
+        for table in 7..9 {
+            if files.tables().end() == offset(table * TABLE) {
+                add(&files, table * TABLE..(table + 1) * TABLE);
+            }
+        }
+        durable.set(durable.get().max(files.tables().end()));
+        if files.tables().extents().count() == 2 {
+            files.forget(offset(8 * TABLE), cut);
+        }
+        files.tables().cut() == cut
+    };
+    crash_twice(
+        2,
+        || {
+            durable.set(offset(7 * TABLE));
+            (log_with_tables(9 * TABLE, 7).0, ())
+        },
+        replay,
+        |storage, (), what| {
+            let opened = open(storage, SEGMENT);
             let files = opened.reader.ids();
-            files.require(durable).unwrap();
+            files
+                .require(durable.get())
+                .unwrap_or_else(|error| panic!("{what}: {error}"));
             let tables = files.tables();
-            let start = if tables.cut() == time(159) { 160 } else { 0 };
-            assert_finds(&tables, start..tables.end().get(), 200);
+            let start = if tables.cut() == cut { 8 * TABLE } else { 0 };
+            assert_finds(&tables, start..tables.end().get(), 9 * TABLE);
             assert_eq!(
-                id_files(&storage).len(),
-                tables.extents().count() + usize::from(start > 0)
+                id_files(storage).len(),
+                tables.extents().count() + usize::from(start > 0),
+                "{what}"
             );
-        }
-    }
+        },
+    );
 }
 
+/// The log ends inside a merged table, whose inputs a crash has left, and before another table.
 #[test]
-fn ids_beyond_the_end_of_the_log_are_cut_off_for_good() {
-    for step in 0.. {
-        let (memory, storage, opened) = log_with(50);
-        add(&opened.reader.ids(), 0..100);
-        add(&opened.reader.ids(), 100..200);
-        drop(opened);
-        memory.stop_after(step);
-        let completed = try_open(&storage, SEGMENT).is_ok();
-        memory.crash(Crash::Seeded(step));
-        let mut opened = open(&storage, SEGMENT);
-        assert_finds(&opened.reader.ids().tables(), 0..50, 200);
-        let mut place = Place::after(&all_entries(&opened.reader)[0]);
-        opened.writer.write(&[place.data(200, 0)], true).unwrap();
-        (5..14).for_each(|table| add(&opened.reader.ids(), table * 10..table * 10 + 10));
-        drop(opened);
-        memory.crash(Crash::Synced);
-        assert_finds(&open(&storage, SEGMENT).reader.ids().tables(), 0..140, 200);
-        if completed {
-            break;
-        }
-    }
+fn cut_of_ids_beyond_the_log_survives_two_crashes() {
+    let end = 7 * TABLE + 50;
+    let (source, opened) = log_with_tables(1, 7);
+    let storage: Arc<dyn Storage> = source.clone();
+    let tables = || {
+        id_files(&storage)
+            .into_iter()
+            .map(|path| (source.contents(&path).unwrap(), path))
+    };
+    let mut left: Vec<_> = tables().collect();
+    (7..9).for_each(|table| add(&opened.reader.ids(), table * TABLE..(table + 1) * TABLE));
+    left.extend(tables());
+    let footer = left[7].0.last_chunk::<1_024>().unwrap();
+    assert!(
+        u64::from_le_bytes(footer[44..52].try_into().unwrap()) > 64,
+        "pages of ids"
+    );
+    crash_twice(
+        2,
+        || {
+            let (memory, _) = log_with_tables(end, 0);
+            left.iter()
+                .for_each(|(bytes, path)| memory.plant(path, bytes));
+            (memory.clone(), memory)
+        },
+        |storage| try_open(storage, SEGMENT).is_ok(),
+        |storage, memory, what| {
+            let mut opened = open(storage, SEGMENT);
+            assert_eq!(opened.reader.ids().tables().end(), offset(end), "{what}");
+            // Later records have other ids at these offsets, so those that were cut off must not return.
+            let mut place = Place::after(&all_entries(&opened.reader)[0]);
+            opened
+                .writer
+                .write(&[place.data(2 * TABLE as u32, 0)], true)
+                .unwrap();
+            add(&opened.reader.ids(), end..end + 10);
+            drop(opened);
+            memory.crash(Crash::Synced);
+            assert_finds(
+                &open(storage, SEGMENT).reader.ids().tables(),
+                0..end + 10,
+                9 * TABLE,
+            );
+        },
+    );
 }
 
 /// A log with a start file and three tables.

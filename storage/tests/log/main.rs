@@ -20,6 +20,7 @@ mod index;
 mod journal;
 mod model;
 mod reading;
+mod recovery;
 mod reuse;
 mod salvage;
 mod skips;

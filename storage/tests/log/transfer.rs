@@ -14,6 +14,7 @@ use quorate_storage::{
 
 use crate::fixture::*;
 use crate::ids;
+use crate::twice::crash_twice;
 
 const SEGMENT: u64 = 8_000;
 const SEEDS: u64 = 2;
@@ -335,10 +336,6 @@ fn interrupted_installation_gives_the_old_or_the_new_log() {
                 drop((done, reader));
                 memory.crash(crash);
                 let what = format!("stopped after {stop} of {whole} changes, {crash:?}");
-                // The start that completes the installation may be interrupted too.
-                memory.stop_after(stop % 7);
-                drop(try_open(&storage, SEGMENT));
-                memory.crash(crash);
                 let mut opened =
                     try_open(&storage, SEGMENT).unwrap_or_else(|error| panic!("{what}: {error}"));
                 let found = all_entries(&opened.reader);
@@ -359,6 +356,55 @@ fn interrupted_installation_gives_the_old_or_the_new_log() {
                 }
             }
         }
+    }
+}
+
+#[test]
+fn resumed_installation_survives_two_crashes() {
+    let source = Source::new(20);
+    [0..10, 10..1_000]
+        .into_iter()
+        .for_each(|offsets| ids::add(&source.opened.reader.ids(), offsets));
+    let own = uncommitted(12);
+    // With segments, and with a checkpoint alone, for which the recovery writes the first segment.
+    for commit in [source.opened.reader.last_index(), source.point] {
+        let export = source.export_up_to(commit).unwrap();
+        let new = source.entries_of(&export);
+        let rest = &source.all[source.point.get() as usize - 1 + new.len()..];
+        assert!(commit == source.point || export.files().len() > 4);
+        let stopped = |stop| {
+            let (memory, storage, old) = receiver(&own);
+            ids::add(&old.reader.ids(), 0..20);
+            let snapshot = receive(&storage, &mut source.export_up_to(commit).unwrap());
+            drop(old.writer);
+            memory.stop_after(stop);
+            install_snapshot(&storage, &dir(), config(SEGMENT), &snapshot, &old.reader)
+                .unwrap_err();
+            memory.crash(Crash::Synced);
+            (memory.clone(), memory)
+        };
+        let stop = (0..)
+            .find(|stop| stopped(*stop).0.contents(&record()).is_some())
+            .unwrap();
+        crash_twice(
+            4,
+            || stopped(stop),
+            |storage| try_open(storage, SEGMENT).is_ok(),
+            |storage, memory, what| {
+                let mut opened =
+                    try_open(storage, SEGMENT).unwrap_or_else(|error| panic!("{what}: {error}"));
+                assert!(same(&all_entries(&opened.reader), new), "{what}");
+                ids::assert_finds(
+                    &opened.reader.ids().tables(),
+                    0..opened.reader.log_end().get(),
+                    30,
+                );
+                opened.writer.write(rest, true).unwrap();
+                memory.crash(Crash::Synced);
+                let again = all_entries(&open(storage, SEGMENT).reader);
+                assert!(same(&again, &[new, rest].concat()), "{what}");
+            },
+        );
     }
 }
 

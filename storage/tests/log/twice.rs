@@ -1,4 +1,5 @@
-//! Crashes a recovery at each of its file operations, and then the recovery from that crash.
+//! Crashes a recovery at each of its file operations, and then the recovery from that crash. The unit tests of the broker
+//! include this file too.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ fn crash(number: u64) -> Crash {
 ///
 /// Every operation is the place of the first crash `rounds` times, each time with another outcome and another place of the
 /// second crash. In each round the second crashes cover every operation too. `recover` returns whether it has succeeded.
-pub fn crash_twice<T>(
+pub(crate) fn crash_twice<T>(
     rounds: u64,
     prepare: impl Fn() -> (Arc<SimulatedStorage>, T),
     recover: impl Fn(&Arc<dyn Storage>) -> bool,
@@ -35,16 +36,28 @@ pub fn crash_twice<T>(
         for first in 0..places {
             let second = (first + round * places / rounds) % places;
             let number = round + 4 * first;
-            let crashes = [(first, crash(number)), (second, crash(number + first))];
-            let (memory, expected) = prepare();
-            let storage: Arc<dyn Storage> = memory.clone();
-            for (stop, crash) in crashes {
-                memory.stop_after(stop);
-                recover(&storage);
-                memory.crash(crash);
+            // Returns the number of operations of the second recovery.
+            let run = |second| {
+                let crashes = [(first, crash(number)), (second, crash(number + first))];
+                let (memory, expected) = prepare();
+                let storage: Arc<dyn Storage> = memory.clone();
+                let mut done = 0;
+                for (stop, crash) in crashes {
+                    let before = memory.changes();
+                    memory.stop_after(stop);
+                    recover(&storage);
+                    done = memory.changes() - before;
+                    memory.crash(crash);
+                }
+                let what = format!("{operations} operations, stopped after {crashes:?}");
+                check(&storage, &expected, &what);
+                done
+            };
+            // A recovery that resumes has less to do, and may have ended before its crash.
+            let done = run(second);
+            if (1..second).contains(&done) {
+                run(second % done);
             }
-            let what = format!("{operations} operations, stopped after {crashes:?}");
-            check(&storage, &expected, &what);
         }
     }
 }

@@ -172,22 +172,25 @@ impl Chunk {
         match count(&bits) {
             0 => None,
             few if few <= LIST_MAX => {
-                let list = ones(&bits).filter_map(|at| u16::try_from(at).ok());
+                let list =
+                    ones(&bits).map(|at| u16::try_from(at).expect("a chunk has 4,096 offsets"));
                 Some(Self::List(list.collect()))
             }
             _ => Some(Self::Bitmap(bits)),
         }
     }
 
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "a list has offsets below `SPAN` only"
+    )]
     fn bits(&self) -> Box<Bits> {
         match self {
             Self::Bitmap(bits) => bits.clone(),
             Self::List(list) => {
                 let mut bits = Box::new([0; WORDS]);
                 for at in list {
-                    if let Some(word) = bits.get_mut(usize::from(at / 64)) {
-                        *word |= 1 << (at % 64);
-                    }
+                    bits[usize::from(at / 64)] |= 1 << (at % 64);
                 }
                 bits
             }
@@ -205,7 +208,11 @@ impl Chunk {
         }
         let mut list = Vec::with_capacity(length);
         for _ in 0..length {
-            list.push(reader.u16()?);
+            let at = reader.u16()?;
+            if u64::from(at) >= SPAN {
+                return Err(CodecError::Invalid("an offset is outside of its chunk"));
+            }
+            list.push(at);
         }
         Ok(Self::List(list.into()))
     }
@@ -322,5 +329,16 @@ mod tests {
             refused,
             Err(CodecError::Invalid("a chunk of offsets has the wrong form"))
         );
+    }
+
+    #[test]
+    fn listed_offset_beyond_its_chunk_is_refused() {
+        for (at, is_valid) in [(4_095, true), (4_096, false)] {
+            let mut writer = Writer::default();
+            writer.count(1);
+            writer.u16(at);
+            let bytes = writer.into_bytes();
+            assert_eq!(Chunk::decode(&mut Reader::new(&bytes)).is_ok(), is_valid);
+        }
     }
 }

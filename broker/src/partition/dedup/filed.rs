@@ -4,6 +4,8 @@
 //! Invariant: the memory has every id from the end of `tables` on. Each replica writes its tables by itself, so they differ
 //! between replicas, but the answers do not.
 
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
@@ -231,7 +233,17 @@ impl FiledIds {
                 Arc::clone(&found),
             );
             let search = move || {
-                result.get_or_init(|| find(&tables, &ids, since));
+                // The proposals of the partition wait for a result, also after a panic.
+                let found = catch_unwind(AssertUnwindSafe(|| find(&tables, &ids, since)));
+                result.get_or_init(|| {
+                    found.unwrap_or_else(|_| {
+                        let source = io::Error::other("the search panicked; see standard error");
+                        Err(Arc::new(ReadError::Io {
+                            path: "the tables of message ids".into(),
+                            source,
+                        }))
+                    })
+                });
                 drop(tables);
                 shared.resume();
             };
@@ -275,5 +287,6 @@ impl FiledIds {
 
 fn find(tables: &IdTables, ids: &[MessageId], since: u64) -> Found {
     let found = tables.find(ids, since, ReadMode::Blocking);
-    found.map(Option::unwrap_or_default).map_err(Arc::new)
+    let found = found.map_err(Arc::new)?;
+    Ok(found.expect("a blocking search has a result"))
 }

@@ -4,4 +4,11 @@ mod answers;
 mod filed_ids;
 mod model;
 mod pair;
+mod quarantine;
 mod spools;
+#[expect(
+    clippy::duplicate_mod,
+    reason = "the tests of `replication` are private"
+)]
+#[path = "../../../../storage/tests/log/twice.rs"]
+mod twice;

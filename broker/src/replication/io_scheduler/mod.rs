@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{GroupId, LogIndex, ReplicaId};
-use quorate_storage::{HardState, IoPool, Journal, LogWriter, ReadError, Storage, WriteError};
+use quorate_storage::{HardState, IoPool, Journal, LogWriter, Storage, WriteError};
 use tokio::sync::{oneshot, watch};
 
 use self::shared_flush::JournalQueue;
@@ -229,11 +229,27 @@ impl<M: StateMachine> IoScheduler<M> {
     /// Records a newer commit index; a crash may lose it.
     pub(super) fn hint(self: &Arc<Self>, replica: ReplicaId, hard: HardState) {
         let io = Arc::clone(self);
-        let hint = move || match io.states.hint(replica, hard) {
-            Ok(()) | Err(WriteError::Temporary { .. }) => {}
-            Err(error) => io.fail(Poison::of_write(&error)),
+        self.in_background(&*self.storage, move || {
+            match io.states.hint(replica, hard) {
+                Ok(()) | Err(WriteError::Temporary { .. }) => {}
+                Err(error) => io.fail(Poison::of_write(&error)),
+            }
+        });
+    }
+
+    /// Runs a write that no caller waits for; a panic is a failure of the volume.
+    fn in_background(
+        self: &Arc<Self>,
+        storage: &dyn Storage,
+        write: impl FnOnce() + Send + 'static,
+    ) {
+        let io = Arc::clone(self);
+        let work = move || {
+            if catch_unwind(AssertUnwindSafe(write)).is_err() {
+                io.fail(Poison::of_panic("a write in the background"));
+            }
         };
-        self.storage.submit(IoPool::Background, Box::new(hint));
+        storage.submit(IoPool::Background, Box::new(work));
     }
 
     /// Retries the work that waits for space on the disk.
@@ -517,11 +533,7 @@ impl<M: StateMachine> IoScheduler<M> {
         let io = Arc::clone(self);
         let storage = Arc::clone(files.reader.storage());
         let read = move || {
-            let entries = match files.reader.entries(from, until, bytes_max) {
-                Err(ReadError::NoEntry { .. }) => Ok(Vec::new()),
-                Err(error @ ReadError::Io { .. }) => Err(Halt::ReadFailed(error.to_string())),
-                read => read.map_err(|error| Halt::Broken(error.to_string())),
-            };
+            let entries = files.read(from, until, bytes_max);
             io.complete(Completion::Fetched {
                 group,
                 epoch,
@@ -538,8 +550,7 @@ impl<M: StateMachine> IoScheduler<M> {
         };
         let io = Arc::clone(self);
         let storage = Arc::clone(files.reader.storage());
-        let save = move || io.checkpoint_now(&files, job);
-        storage.submit(IoPool::Background, Box::new(save));
+        self.in_background(&*storage, move || io.checkpoint_now(&files, job));
     }
 
     fn checkpoint_now(&self, files: &GroupFiles, job: CheckpointJob) {

@@ -11,6 +11,7 @@ mod idle;
 mod logs;
 mod node;
 mod reads;
+mod replay;
 mod rules;
 mod schedule;
 mod sim;
@@ -18,6 +19,8 @@ mod single;
 mod test_machine;
 mod transfers;
 mod trio;
+#[path = "../../../../storage/tests/log/twice.rs"]
+mod twice;
 mod weak;
 
 /// A SplitMix64 generator.

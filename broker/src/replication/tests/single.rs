@@ -332,6 +332,32 @@ async fn settled(group: &Group<TestMachine>) {
 }
 
 #[test]
+fn panic_of_the_shard_outside_a_replica_poisons_the_volume() {
+    run(async {
+        let started = Arc::new(std::sync::OnceLock::new());
+        let fails = Arc::clone(&started);
+        let environment = Environment {
+            storage: Arc::new(SimulatedStorage::inline()),
+            now: Arc::new(move || fails.get().map_or(time(1), |()| panic!("planted"))),
+            tracker: TaskTracker::new(),
+            state_log: PathBuf::from("/state.log").into(),
+            peers: None,
+            metrics: Arc::default(),
+        };
+        let replication = Replication::start(environment, ReplicationConfig::default()).unwrap();
+        started.set(()).unwrap();
+        let mut poisoned = replication.poisoned();
+        drop(
+            replication
+                .open(spec("/g", 1 << 20), TestMachine::default())
+                .await,
+        );
+        let poison = poisoned.wait_for(Option::is_some).await.unwrap().clone();
+        assert!(poison.unwrap().error.contains("panicked"));
+    });
+}
+
+#[test]
 fn a_failed_flush_acknowledges_nothing_and_poisons_the_volume() {
     run(async {
         let storage = Arc::new(SimulatedStorage::inline());

@@ -170,7 +170,7 @@ impl SnapshotExport {
         let mut bytes = vec![0; left];
         let page = self.page(number, at);
         let (front, rest) = bytes.split_at_mut(page.len().min(left));
-        front.copy_from_slice(page.get(..front.len()).unwrap_or_default());
+        front.copy_from_slice(page.split_at(front.len()).0);
         if !rest.is_empty() {
             let position = at.max(PAGE);
             let count = self.file(number)?.read_at(rest, position)?;

@@ -115,6 +115,10 @@ impl SnapshotImport {
     /// # Errors
     /// The chunk does not follow the received bytes, the volume is full, or the operating system reports an
     /// error.
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "the number of the file is checked first"
+    )]
     pub fn write(
         &mut self,
         file: usize,
@@ -146,9 +150,7 @@ impl SnapshotImport {
             }
             Err(fault) => return Err(fault.into()),
         }
-        if let Some(have) = self.received.get_mut(file) {
-            *have = end;
-        }
+        self.received[file] = end;
         Ok(end == len)
     }
 
@@ -253,6 +255,10 @@ fn check_compacted(files: &[SnapshotFile]) -> Result<(), &'static str> {
 }
 
 /// Removes received files that are not in the list; returns how many bytes of each file in it are present.
+#[expect(
+    clippy::indexing_slicing,
+    reason = "the numbers are those of the files"
+)]
 fn keep_received(
     storage: &dyn Storage,
     dir: &Path,
@@ -269,11 +275,7 @@ fn keep_received(
             continue;
         }
         match names.get(&entry.name) {
-            Some((number, len)) if entry.len <= *len => {
-                if let Some(have) = have.get_mut(*number) {
-                    *have = entry.len;
-                }
-            }
+            Some((number, len)) if entry.len <= *len => have[*number] = entry.len,
             _ => storage.remove(&dir.join(&entry.name)).map_err(fatal)?,
         }
     }

@@ -143,7 +143,7 @@ impl SnapshotVerifier {
         let mut chunk = vec![0; CHUNK];
         loop {
             let count = open.read_at(&mut chunk, at).map_err(fatal)?;
-            crc.update(chunk.get(..count).unwrap_or_default());
+            crc.update(chunk.split_at(count).0);
             at += count as u64;
             if count < CHUNK {
                 break;
