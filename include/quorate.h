@@ -97,7 +97,7 @@
 #define QUORATE_VERSION_MAJOR 0
 
 /** See `QUORATE_VERSION_MAJOR`. */
-#define QUORATE_VERSION_MINOR 3
+#define QUORATE_VERSION_MINOR 4
 
 /** See `QUORATE_VERSION_MAJOR`. */
 #define QUORATE_VERSION_PATCH 0
@@ -210,9 +210,15 @@ typedef struct quorate_delivery_t {
   void *user_data;
   /** The message's offset in the partition; see `QUORATE_NO_OFFSET`. */
   uint64_t offset;
-  /** When the leader appended the message, in microseconds since the Unix epoch. */
+  /**
+   * When the leader appended the message, in microseconds since the Unix epoch. Unknown, and 0,
+   * if `term` is 0.
+   */
   int64_t timestamp_us;
-  /** The leader's term. */
+  /**
+   * The leader's term, which is at least 1. 0 means unknown: with `QUORATE_NO_OFFSET`, and for a
+   * duplicate of which the broker has reported only the offset.
+   */
   uint64_t term;
   /** `QUORATE_OK`, or why the message failed. */
   quorate_status_t status;
@@ -473,6 +479,9 @@ typedef struct quorate_notice_t {
 
 /** A spool is open already, in this process or another. */
 #define QUORATE_E_SPOOL_LOCKED (-0x080D)
+
+/** The cluster lacks messages that a spool has forwarded. */
+#define QUORATE_E_SPOOL_LOST (-0x080E)
 
 /** A defect in the broker or the library. */
 #define QUORATE_E_INTERNAL (-0x0F01)
@@ -909,6 +918,8 @@ quorate_status_t quorate_spool_send(struct quorate_spool_t *spool,
  *
  * Errors, after which the messages stay in the spool: `QUORATE_E_WAIT_TIMEOUT`,
  * `QUORATE_E_CLOSED`, or what blocks the spool, such as `QUORATE_E_CERTIFICATE_EXPIRED`.
+ * `QUORATE_E_SPOOL_LOST`: nothing waits, but "lost_by_cluster" has grown since the spool was opened
+ * or this error was last returned.
  */
 quorate_status_t quorate_spool_drain(struct quorate_spool_t *spool, int32_t timeout_ms);
 

@@ -66,7 +66,7 @@ pub const QUORATE_LOG_TRACE: i32 = 5;
 /// The version of this header.
 pub const QUORATE_VERSION_MAJOR: u32 = 0;
 /// See `QUORATE_VERSION_MAJOR`.
-pub const QUORATE_VERSION_MINOR: u32 = 3;
+pub const QUORATE_VERSION_MINOR: u32 = 4;
 /// See `QUORATE_VERSION_MAJOR`.
 pub const QUORATE_VERSION_PATCH: u32 = 0;
 /// `major * 10000 + minor * 100 + patch`.
@@ -189,9 +189,11 @@ pub struct quorate_delivery_t {
     pub user_data: *mut c_void,
     /// The message's offset in the partition; see `QUORATE_NO_OFFSET`.
     pub offset: u64,
-    /// When the leader appended the message, in microseconds since the Unix epoch.
+    /// When the leader appended the message, in microseconds since the Unix epoch. Unknown, and 0,
+    /// if `term` is 0.
     pub timestamp_us: i64,
-    /// The leader's term.
+    /// The leader's term, which is at least 1. 0 means unknown: with `QUORATE_NO_OFFSET`, and for a
+    /// duplicate of which the broker has reported only the offset.
     pub term: u64,
     /// `QUORATE_OK`, or why the message failed.
     pub status: quorate_status_t,

@@ -121,6 +121,8 @@ pub unsafe extern "C" fn quorate_spool_send(
 ///
 /// Errors, after which the messages stay in the spool: `QUORATE_E_WAIT_TIMEOUT`,
 /// `QUORATE_E_CLOSED`, or what blocks the spool, such as `QUORATE_E_CERTIFICATE_EXPIRED`.
+/// `QUORATE_E_SPOOL_LOST`: nothing waits, but "lost_by_cluster" has grown since the spool was opened
+/// or this error was last returned.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_spool_drain(
     spool: *mut quorate_spool_t,

@@ -136,6 +136,8 @@ pub const QUORATE_E_SPOOL_FULL: quorate_status_t = -0x080B;
 pub const QUORATE_E_SPOOL_FILES: quorate_status_t = -0x080C;
 /// A spool is open already, in this process or another.
 pub const QUORATE_E_SPOOL_LOCKED: quorate_status_t = -0x080D;
+/// The cluster lacks messages that a spool has forwarded.
+pub const QUORATE_E_SPOOL_LOST: quorate_status_t = -0x080E;
 /// A defect in the broker or the library.
 pub const QUORATE_E_INTERNAL: quorate_status_t = -0x0F01;
 

@@ -102,6 +102,19 @@ def test_each_message_gets_its_own_receipt(topic: str) -> None:
     asyncio.run(main())
 
 
+def test_duplicate_beside_a_new_message_invents_no_term(topic: str) -> None:
+    async def main() -> None:
+        known, new = quorate.Message("a", id="a"), quorate.Message("b", id="b")
+        async with quorate.Client() as client, client.producer(topic) as producer:
+            (first,) = await producer.send_many([known])
+            again, _ = await producer.send_many([known, new])
+        assert (again.duplicate, again.offset) == (True, first.offset)
+        # The broker reports term and time only for a duplicate in a batch of its own.
+        assert (again.term, again.timestamp) in [(None, None), (first.term, first.timestamp)]
+
+    asyncio.run(main())
+
+
 def test_second_message_with_an_id_is_a_duplicate(topic: str) -> None:
     async def main() -> None:
         async with quorate.Client() as client, client.producer(topic) as producer:

@@ -367,6 +367,8 @@ kinds! {
     SpoolFiles = SPOOL_FILES,
     /// The spool is open already, in this process or another.
     SpoolLocked = SPOOL_LOCKED,
+    /// The cluster lacks messages that the spool has forwarded.
+    SpoolLost = SPOOL_LOST,
 }
 
 impl ErrorKind {

@@ -70,12 +70,48 @@ async fn full_disk_refuses_publishing_until_there_is_space() {
 
 #[tokio::test]
 async fn broker_restarts_on_a_full_disk_to_read_and_delete() {
-    let disk = match SmallDisk::mount(64) {
+    match SmallDisk::mount(64) {
+        Ok(disk) => restart_read_and_delete(&disk).await,
+        Err(why) => could_not_run("broker_restarts_on_a_full_disk_to_read_and_delete", &why),
+    }
+}
+
+#[tokio::test]
+async fn broker_restarts_on_a_full_btrfs() {
+    match SmallDisk::mount_btrfs(256) {
+        Ok(disk) => restart_read_and_delete(&disk).await,
+        Err(why) => could_not_run("broker_restarts_on_a_full_btrfs", &why),
+    }
+}
+
+#[tokio::test]
+async fn spool_drains_on_a_full_btrfs() {
+    let disk = match SmallDisk::mount_btrfs(128) {
         Ok(disk) => disk,
-        Err(why) => {
-            return could_not_run("broker_restarts_on_a_full_disk_to_read_and_delete", &why);
-        }
+        Err(why) => return could_not_run("spool_drains_on_a_full_btrfs", &why),
     };
+    let dir = disk.path().join("spool");
+    let spool = Client::builder().spool(&dir, "orders").await.unwrap();
+    let rejected = Message::new(vec![1; 300_000]).partition(9);
+    spool.send(rejected).await.unwrap();
+    for _ in 0..20 {
+        spool.send(vec![1; 100_000]).await.unwrap();
+    }
+    spool.close().await.unwrap();
+    disk.fill();
+    let cluster = TestCluster::new();
+    let broker = cluster.start().await;
+    let client = broker.client().await;
+    topic::create(&client, 1).await;
+    let spool = client.spool(&dir, "orders").await.unwrap();
+    within(spool.send(vec![1; 100_000])).await.unwrap();
+    within(spool.drain(std::time::Duration::MAX)).await.unwrap();
+    spool.close().await.unwrap();
+    assert_eq!(spool.status().await.unwrap().rejected, 1);
+    assert_eq!(topic::records(&client).await, 21);
+}
+
+async fn restart_read_and_delete(disk: &SmallDisk) {
     let cluster = TestCluster::new().with_data(disk.path().join("data"));
     let mut broker = cluster.start().await;
     let client = broker.client().await;

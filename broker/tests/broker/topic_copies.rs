@@ -304,8 +304,12 @@ async fn copy_keeps_the_position_of_a_spool() {
         for _ in 0..count {
             spool.send("x").await.unwrap();
         }
-        spool.drain(Duration::from_secs(20)).await.unwrap();
+        let drained = spool.drain(Duration::from_secs(20)).await;
         let status = spool.status().await.unwrap();
+        assert_eq!(
+            drained.map_err(|error| error.kind()).err(),
+            (status.lost_by_cluster > 0).then_some(ErrorKind::SpoolLost)
+        );
         spool.close().await.unwrap();
         (status.lost_by_cluster, status.maybe_repeated)
     };

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::{OpenSpool, Spool, SpoolStatus};
+use quorate::{ErrorCode, OpenSpool, Spool, SpoolStatus};
 use quorate_json::{RejectedMessageView, SpoolView};
 
 use crate::client::settings::{PrivateKey, Target};
@@ -158,12 +158,16 @@ async fn drain(arguments: DrainArguments, invocation: &Invocation) -> Result<Exi
         Err(_) => spool.status().await?,
     };
     let drained = tokio::select! {
-        drained = spool.drain(arguments.timeout) => drained.map_err(Failure::from),
+        drained = spool.drain(arguments.timeout) => match drained {
+            // The warnings below have the number.
+            Err(error) if error.code() == ErrorCode::SPOOL_LOST => Ok(()),
+            drained => drained.map_err(Failure::from),
+        },
         () = stop.requested() => Err(Failure::silent(Exit::Interrupted)),
     };
     spool.close().await?;
     let now = spool.status().await?;
-    let has_lost = warn_of_exceptions(output, directory, &before, &now);
+    let missing = warn_of_exceptions(output, directory, &before, &now);
     warn_of_waiting(output, directory, &now);
     if output.is_json() {
         output.object(&SpoolView::from(&now))?;
@@ -171,10 +175,17 @@ async fn drain(arguments: DrainArguments, invocation: &Invocation) -> Result<Exi
     drained?;
     let lost = now.rejected + now.damaged - before.rejected - before.damaged;
     let forwarded = counted(before.waiting.saturating_sub(lost), "message");
+    let (exit, but) = match missing {
+        0 => (Exit::Done, String::new()),
+        _ => (
+            Exit::Partly,
+            format!(", but the topic lacks {}", counted(missing, "message")),
+        ),
+    };
     output.note(format_args!(
-        "{topic}: {forwarded} forwarded, nothing waits"
+        "{topic}: {forwarded} forwarded, nothing waits{but}"
     ));
-    Ok(if has_lost { Exit::Partly } else { Exit::Done })
+    Ok(exit)
 }
 
 fn rejected(directory: &Path, output: &Output) -> Result<Exit, Failure> {

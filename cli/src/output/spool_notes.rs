@@ -33,18 +33,18 @@ pub(crate) fn exceptions(status: &SpoolStatus) -> [(u64, &'static str, &'static 
         (
             status.lost_by_cluster,
             "lost_by_cluster",
-            "forwarded, but no longer in the cluster",
+            "forwarded, but missing from the cluster",
         ),
     ]
 }
 
-/// Warns about each counter that has grown. Returns whether messages were dropped, rejected or damaged.
+/// Warns about each counter that has grown. Returns how many more messages are not in the topic and never will be.
 pub(crate) fn warn_of_exceptions(
     output: &Output,
     directory: &Path,
     before: &SpoolStatus,
     now: &SpoolStatus,
-) -> bool {
+) -> u64 {
     for ((earlier, ..), (count, name, meaning)) in
         exceptions(before).into_iter().zip(exceptions(now))
     {
@@ -54,7 +54,10 @@ pub(crate) fn warn_of_exceptions(
             output.remark(&format!("{name}: {messages} {meaning}"), &help);
         }
     }
-    now.dropped > before.dropped || now.rejected > before.rejected || now.damaged > before.damaged
+    let missing = |status: &SpoolStatus| {
+        status.dropped + status.rejected + status.damaged + status.lost_by_cluster
+    };
+    missing(now).saturating_sub(missing(before))
 }
 
 /// Warns if messages wait, also with `--quiet`.

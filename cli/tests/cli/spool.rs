@@ -118,6 +118,37 @@ fn waiting_messages_are_reported_and_drained_later() {
     assert_says(&run(&home, "spool status ."), 1, &["is not a spool"]);
 }
 
+#[test]
+fn messages_that_the_cluster_lacks_end_with_status_3() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let recreate = || {
+        assert_says(&run(&home, "topic delete readings -y"), 0, &[]);
+        assert_says(&run(&home, "topic create readings"), 0, &[]);
+    };
+    for line in ["pub readings a --spool out", "pub readings b --spool out"] {
+        assert_says(&run(&home, line), 0, &["nothing waits"]);
+    }
+    recreate();
+    let lacks = [
+        "lost_by_cluster: 2 messages",
+        "but the topic lacks 2 messages",
+    ];
+    assert_says(&run(&home, "spool drain out"), 3, &lacks);
+    assert_says(
+        &run(&home, "pub readings c --spool out"),
+        0,
+        &["nothing waits"],
+    );
+    recreate();
+    assert_says(
+        &run(&home, "pub readings d --spool out"),
+        3,
+        &["lost_by_cluster: 1 message"],
+    );
+    assert_says(&run(&home, "spool drain out"), 0, &["0 messages forwarded"]);
+}
+
 #[cfg(feature = "tools")]
 #[test]
 fn bench_measures_a_spool_and_deletes_it() {

@@ -208,6 +208,8 @@ codes! {
     SPOOL_FILES = 0x080C "SpoolFiles",
     /// A spool is open already.
     SPOOL_LOCKED = 0x080D "SpoolLocked",
+    /// The cluster lacks messages that a spool has forwarded.
+    SPOOL_LOST = 0x080E "SpoolLost",
     /// The broker has a defect.
     INTERNAL = 0x0F01 "Internal",
 }

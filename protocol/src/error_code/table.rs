@@ -234,6 +234,9 @@ const TABLE: &[ErrorInfo] = table! {
     SPOOL_LOCKED: "the spool is open already",
         cause "Only one process at a time can have a spool open. That process forwards its messages.",
         fix "Give each program its own directory, or stop the other process. `quorate spool status DIR` works beside it.";
+    SPOOL_LOST: "the cluster lacks messages that the spool has forwarded",
+        cause "The topic was restored from an older backup or created again, or the spool was moved to another cluster.",
+        fix "The spool continues with later messages, and cannot send these again. `quorate spool status DIR` counts them as `lost_by_cluster`.";
     INTERNAL: "the broker has a defect",
         cause "The broker reached a state that should be impossible.",
         fix "Retry a publish only with its original sequence or message id. Report the defect with the log of the broker.";

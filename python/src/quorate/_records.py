@@ -34,9 +34,11 @@ class Receipt(NamedTuple):
     offset: int | None
     """None for level `none`, and for duplicates whose offset the topic has forgotten."""
     term: int | None
-    """The term of the leader that appended the message."""
+    """The term of the leader that appended the message. None without an offset, and for a
+    duplicate of which the broker has reported only the offset."""
     timestamp_us: int | None
-    """When the leader appended the message, in microseconds since the Unix epoch."""
+    """When the leader appended the message, in microseconds since the Unix epoch. None if `term`
+    is None."""
     level: Level
     """`quorum`: on the disks of a majority. `quorum-memory`: in the memory of a majority.
     `leader`: in the leader's log. `none`: sent, perhaps not received."""
@@ -58,6 +60,8 @@ def receipt(
     duplicate = bool(flags & _abi.DUPLICATE)
     if flags & _abi.NO_OFFSET:
         return Receipt(topic, partition, None, None, None, LEVELS[level], duplicate)
+    if term == 0:
+        return Receipt(topic, partition, offset, None, None, LEVELS[level], duplicate)
     return Receipt(topic, partition, offset, term, timestamp_us, LEVELS[level], duplicate)
 
 

@@ -142,7 +142,8 @@ class Spool(Resource):
         """Waits until the messages so far are in the topic, except for those that `status` counts.
 
         Raises `TimeoutError` after `timeout` seconds, or the error that blocks the spool. The
-        messages then stay in the spool.
+        messages then stay in the spool. An error of the kind `SpoolLost` means that nothing waits,
+        but `lost_by_cluster` has grown since the spool was opened or this error was last raised.
         """
         deadline = _deadline(timeout)
         end = (await self.send_many(())).start

@@ -103,7 +103,8 @@ impl OpenSpool {
         self
     }
 
-    /// Forwards the waiting messages even if the spool has forwarded to another cluster before.
+    /// Forwards the waiting messages even if the spool has forwarded to another cluster before. The forwarded messages that this
+    /// cluster lacks count as `lost_by_cluster`.
     pub fn to_this_cluster(mut self) -> Self {
         self.to_this_cluster = true;
         self

@@ -77,11 +77,17 @@ impl Directory {
 
     /// The error for something that could not be done in this directory.
     pub(super) fn failed(&self, action: impl Display, cause: &io::Error) -> Error {
-        let code = match cause.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorCode::SPOOL_FULL,
-            _ => ErrorCode::SPOOL_FILES,
+        let code = match is_full(cause) {
+            true => ErrorCode::SPOOL_FULL,
+            false => ErrorCode::SPOOL_FILES,
         };
         Error::new(code, format!("cannot {action}: {cause}")).at(self.path.display())
+    }
+
+    /// The length of a file, if it exists.
+    pub(super) fn file_len(&self, name: &str) -> io::Result<Option<u64>> {
+        let mut listed = self.files.list()?.into_iter();
+        Ok(listed.find(|(found, _)| found == name).map(|(_, len)| len))
     }
 
     /// Runs work on its files without blocking the runtime. The work goes on if the future is dropped.
@@ -96,6 +102,14 @@ impl Directory {
         let done = executor.spawn_blocking(work).await;
         done.unwrap_or_else(|_| Err(Error::closed("spool's runtime")))
     }
+}
+
+/// Whether the disk is full, or the quota of its user.
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
 }
 
 #[derive(Debug)]

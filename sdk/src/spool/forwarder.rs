@@ -14,7 +14,7 @@ use crate::config::Compression;
 use crate::connection::Link;
 use crate::error::{Error, Result};
 use crate::retry::Retry;
-use crate::spool::ledger::blocks;
+use crate::spool::ledger::{PositionCheck, SpoolLedger, blocks};
 use crate::spool::reconcile::{ForwardPlan, PositionSurvey};
 use crate::spool::round;
 use crate::spool::router::{KnownRefusals, SpoolRouter};
@@ -65,9 +65,7 @@ impl<'a> SpoolForwarder<'a> {
         let shared = self.shared;
         let _user = shared.core.pool.register_user();
         loop {
-            shared
-                .until(|ledger| ledger.state.from < ledger.state.flushed)
-                .await;
+            shared.until(SpoolLedger::needs_brokers).await;
             let (before, since) = (
                 shared.ledger.borrow().state.from,
                 shared.core.clock.monotonic(),
@@ -101,18 +99,23 @@ impl<'a> SpoolForwarder<'a> {
         let survey = PositionSurvey {
             cluster: link.cluster.to_string(),
             cluster_id: core.pool.cluster_id(),
+            moves,
             topic: topic.id,
             found: asked.buffered(REQUESTS_MAX).try_collect().await?,
         };
-        if moves && !shared.ledger.borrow().state.continues_in(&survey) {
-            shared.ledger.send_modify(|ledger| ledger.state.unbind());
-        }
         let plan = self.reconcile(survey);
         // The epoch and the spread are saved before a batch depends on them.
-        shared.with_store(SpoolStore::save).await?;
+        shared.with_store(SpoolStore::save_essentials).await?;
         let Some(plan) = plan else {
             return Ok(());
         };
+        shared.ledger.send_modify(|ledger| {
+            ledger.check = PositionCheck::Done;
+            // Otherwise the first committed chunk ends it.
+            if !ledger.waits_below(ledger.accepted) {
+                ledger.state.obstacle = None;
+            }
+        });
         let compresses =
             core.options.producer.compression == Compression::Lz4 && !topic.settings.is_compacted();
         let router = SpoolRouter {

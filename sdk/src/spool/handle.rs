@@ -17,7 +17,7 @@ use crate::spool::contents::SpoolContents;
 use crate::spool::directory::Directory;
 use crate::spool::forwarder::SpoolForwarder;
 use crate::spool::frame::{FrameBody, FrameBuilder, PREFIX_LEN};
-use crate::spool::ledger::{SpoolLedger, SpoolStatus};
+use crate::spool::ledger::{PositionCheck, SpoolLedger, SpoolStatus};
 use crate::spool::reader::oldest_waiting;
 use crate::spool::rejected::{RejectedMessage, read_rejected};
 use crate::spool::shared::SpoolShared;
@@ -74,6 +74,11 @@ impl Spool {
         let cancel = client.core.cancel.child_token();
         let (calls, received) = mpsc::channel(CALLS_MAX);
         let (report, closed) = watch::channel(None);
+        if to_this_cluster {
+            shared
+                .ledger
+                .send_modify(|ledger| ledger.request_check(PositionCheck::Required));
+        }
         let inherited = shared.ledger.borrow().accepted;
         let inner = SpoolHandle {
             shared: Arc::clone(&shared),
@@ -188,16 +193,25 @@ impl Spool {
     /// Waits until no message waits that was accepted before this call. They are then in the topic, except for those that
     /// [`SpoolStatus`] counts. A blocked spool tries again at once.
     ///
+    /// If nothing waits and the spool has not reached its topic since it was opened, this makes one attempt to find out whether the
+    /// topic still has the forwarded messages. A failure of that attempt is an error only after `to_this_cluster`.
+    ///
     /// If this future is dropped, forwarding goes on.
     ///
     /// # Errors
-    /// The time has passed, the spool is blocked, or it is closed. The messages stay in the spool.
+    /// The time has passed, the spool is blocked, or it is closed: the messages stay in the spool. `SpoolLost`: nothing waits, but
+    /// [`SpoolStatus::lost_by_cluster`] has grown since the spool was opened or this error was last returned.
     pub async fn drain(&self, timeout: Duration) -> Result<()> {
         let shared = &self.inner.shared;
         let _pending = shared.core.pool.begin_request();
-        let (end, attempts) = {
+        shared.ledger.send_if_modified(|ledger| {
+            let before = ledger.check;
+            ledger.request_check(PositionCheck::Wanted);
+            ledger.check != before
+        });
+        let (end, attempts, reported_lost) = {
             let ledger = shared.ledger.borrow();
-            (ledger.accepted, ledger.attempts)
+            (ledger.accepted, ledger.attempts, ledger.reported_lost)
         };
         let flushed = shared.with_store(SpoolStore::flush).await;
         if shared.ledger.borrow().state.flushed < end {
@@ -206,24 +220,48 @@ impl Spool {
         shared.retry_now.notify_one();
         let is_blocked =
             |ledger: &SpoolLedger| ledger.failed_attempt > attempts && ledger.is_blocked();
-        let decided = shared.until(|ledger| ledger.state.from >= end || is_blocked(ledger));
+        let is_checking = |ledger: &SpoolLedger| {
+            ledger.check == PositionCheck::Wanted && ledger.failed_attempt == 0
+        };
+        let decided = shared.until(|ledger| {
+            !(ledger.waits_below(end) || is_checking(ledger)) || is_blocked(ledger)
+        });
         let decided = self.inner.cancel.run_until_cancelled(decided);
         let ended = shared.core.executor.timeout(timeout, decided).await;
         let ledger = shared.ledger.borrow().clone();
         let waiting = end.saturating_sub(ledger.state.from);
-        let error = match (ended, ledger.error()) {
-            _ if waiting == 0 => return Ok(()),
+        let error = match (ended, ledger.obstacle()) {
+            _ if !ledger.waits_below(end) => return self.report_loss(reported_lost),
             (Ok(None), _) => Error::closed("spool"),
             (Ok(Some(())), Some(error)) => error,
             (_, cause) => {
-                let message =
-                    format!("messages still wait in the spool after {timeout:?}: {waiting}");
+                let message = match waiting {
+                    0 => format!("the spool has not reached its topic after {timeout:?}"),
+                    _ => format!("messages still wait in the spool after {timeout:?}: {waiting}"),
+                };
                 let error = Error::new(ErrorCode::WAIT_TIMEOUT, message);
                 let error = error.because(cause.or_else(|| shared.core.pool.no_broker()));
                 error.with_help("they are forwarded while the spool is open and a broker answers; do not send them again")
             }
         };
         Err(error.with_outcome(Outcome::Unknown).in_topic(&shared.topic))
+    }
+
+    /// Fails if the cluster lacks more forwarded messages than were reported.
+    fn report_loss(&self, reported: u64) -> Result<()> {
+        let shared = &self.inner.shared;
+        let lost = shared.ledger.borrow().state.exceptions.lost_by_cluster;
+        if lost == reported {
+            return Ok(());
+        }
+        shared
+            .ledger
+            .send_modify(|ledger| ledger.reported_lost = lost.max(ledger.reported_lost));
+        let message = format!(
+            "nothing waits in the spool, but the cluster lacks messages that were forwarded earlier: {}",
+            lost - reported
+        );
+        Err(Error::new(ErrorCode::SPOOL_LOST, message).in_topic(&shared.topic))
     }
 
     /// What waits, why, and what was not stored exactly once. This future may be dropped at any time.

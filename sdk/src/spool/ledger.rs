@@ -25,7 +25,7 @@ pub struct SpoolStatus {
     pub bytes: u64,
     /// `spool.bytes_max`.
     pub bytes_max: u64,
-    /// Why the last attempt to forward the waiting messages has failed.
+    /// Why the last attempt to forward the waiting messages, or to save the progress, has failed.
     pub error: Option<Error>,
     /// That error lasts until someone acts: for example, the certificate has expired or access is denied.
     pub blocked: bool,
@@ -37,8 +37,22 @@ pub struct SpoolStatus {
     pub damaged: u64,
     /// Messages that were sent again without a way to know whether the topic has them.
     pub maybe_repeated: u64,
-    /// Forwarded messages that the cluster does not have any more, because it has lost data or the topic was created again.
+    /// Forwarded messages that the cluster does not have, because it has lost data, the topic was created again, or the spool was moved
+    /// to a cluster that lacks them.
     pub lost_by_cluster: u64,
+}
+
+/// Whether this process has compared the topic's positions with the saved ones, which shows what the cluster lacks. Forwarding begins
+/// with that.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum PositionCheck {
+    #[default]
+    NotAsked,
+    /// `drain` has asked for it, and waits until an attempt fails.
+    Wanted,
+    /// The spool is to move to another cluster, and `drain` fails without it.
+    Required,
+    Done,
 }
 
 /// The state of an open spool in memory.
@@ -55,11 +69,39 @@ pub(super) struct SpoolLedger {
     pub(super) attempts: u64,
     /// The number of the last one that has failed.
     pub(super) failed_attempt: u64,
+    pub(super) check: PositionCheck,
+    /// The part of `lost_by_cluster` that is from earlier processes, or that `drain` has returned.
+    pub(super) reported_lost: u64,
+    /// Why the last attempt to save the state or to delete a file has failed.
+    pub(super) unsaved: Option<Error>,
 }
 
 impl SpoolLedger {
     pub(super) fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.len).sum()
+    }
+
+    /// The length of the largest file.
+    pub(super) fn largest_file(&self) -> Option<u64> {
+        self.files.iter().map(|file| file.len).max()
+    }
+
+    /// Asks for the check of the positions, unless it is done or the spool has never reached a topic.
+    pub(super) fn request_check(&mut self, check: PositionCheck) {
+        if self.check == PositionCheck::NotAsked && self.state.binding.is_some() {
+            self.check = check;
+        }
+    }
+
+    /// Whether the forwarder has a reason to contact the brokers.
+    pub(super) fn needs_brokers(&self) -> bool {
+        self.state.from < self.state.flushed
+            || matches!(self.check, PositionCheck::Wanted | PositionCheck::Required)
+    }
+
+    /// Whether a message below this number waits, or the move to another cluster does.
+    pub(super) fn waits_below(&self, end: u64) -> bool {
+        self.state.from < end || self.check == PositionCheck::Required
     }
 
     /// The oldest file, and the number after its messages.
@@ -82,14 +124,27 @@ impl SpoolLedger {
         is_new
     }
 
-    pub(super) fn error(&self) -> Option<Error> {
-        let waits = self.state.from < self.accepted;
+    /// Why the spool does not forward.
+    pub(super) fn obstacle(&self) -> Option<Error> {
+        let waits = self.waits_below(self.accepted);
         let saved = self.state.obstacle.as_ref().filter(|_| waits)?;
         Some(Error::new(saved.code, &saved.message).with_help(&saved.help))
     }
 
+    /// The more serious of the failures to forward and to save.
+    pub(super) fn error(&self) -> Option<Error> {
+        match self.obstacle() {
+            Some(error) if blocks(&error) => Some(error),
+            passing => self.unsaved.clone().or(passing),
+        }
+    }
+
+    /// While messages wait, a failure to save can end by itself, because forwarding them frees space.
     pub(super) fn is_blocked(&self) -> bool {
-        self.error().is_some_and(|error| blocks(&error))
+        match self.waits_below(self.accepted) {
+            true => self.obstacle().is_some_and(|error| blocks(&error)),
+            false => self.unsaved.is_some(),
+        }
     }
 
     pub(super) fn status(&self, oldest: Option<SystemTime>) -> SpoolStatus {

@@ -16,6 +16,8 @@ const EPOCHS_MAX: usize = 16;
 pub(super) struct PositionSurvey {
     pub(super) cluster: String,
     pub(super) cluster_id: Option<ClusterId>,
+    /// The spool has forwarded to another cluster before.
+    pub(super) moves: bool,
     pub(super) topic: TopicId,
     /// One for each partition.
     pub(super) found: Vec<SpoolFound>,
@@ -58,15 +60,8 @@ impl SpoolState {
         ))
     }
 
-    /// Forgets where the messages were sent. The waiting ones will be sent again.
-    pub(super) fn unbind(&mut self) {
-        self.binding = None;
-        self.epochs.clear();
-        self.sending = false;
-    }
-
     /// Whether a topic has batches of this directory and no others under its id, as a restored or mirrored topic has.
-    pub(super) fn continues_in(&self, survey: &PositionSurvey) -> bool {
+    fn continues_in(&self, survey: &PositionSurvey) -> bool {
         let positions = survey.found.iter().map(|found| found.position);
         positions.clone().any(|at| at != SpoolPosition::default())
             && positions
@@ -84,9 +79,17 @@ impl SpoolState {
     ) -> Option<ForwardPlan> {
         let producer = survey.found.first()?.producer;
         match &self.binding {
-            Some(known) if known.topic != survey.topic && !self.continues_in(&survey) => {
-                let forwarded: u64 = known.positions.iter().map(|at| at.messages).sum();
-                self.exceptions.lost_by_cluster += forwarded;
+            Some(known)
+                if (survey.moves || known.topic != survey.topic) && !self.continues_in(&survey) =>
+            {
+                let is_unknown = |found: &SpoolFound| {
+                    found.maybe_evicted || found.position != SpoolPosition::default()
+                };
+                // Only an empty position under the same id proves that the topic has none of the waiting messages.
+                if known.producer != producer || survey.found.iter().any(is_unknown) {
+                    self.doubt(self.sent_below());
+                }
+                self.exceptions.lost_by_cluster += self.forwarded();
                 self.rebind();
             }
             Some(known) if known.producer != producer => {
@@ -95,11 +98,11 @@ impl SpoolState {
             }
             _ => {}
         }
+        self.count_missing(&survey.found);
         let mut found = survey.found.iter().enumerate();
         if !found.all(|(partition, found)| self.is_own(partition, found.position)) {
             return self.take_new_id(self.sent_below().max(inherited), random);
         }
-        self.count_missing(&survey.found);
         let partitions = u32::try_from(survey.found.len()).unwrap_or(u32::MAX);
         // Messages that may be stored keep their partitions, and are forwarded before a key moves to another.
         let earlier = self.binding.as_ref().map(|known| known.spread);
@@ -142,12 +145,20 @@ impl SpoolState {
         None
     }
 
-    /// As `unbind`, within the same cluster.
+    /// Forgets which messages were sent. The waiting ones will be sent again.
     fn rebind(&mut self) {
-        let mut binding = self.binding.take();
-        self.unbind();
-        binding.iter_mut().for_each(|known| known.positions.clear());
-        self.binding = binding;
+        self.epochs.clear();
+        self.sending = false;
+        if let Some(known) = &mut self.binding {
+            known.positions.clear();
+        }
+    }
+
+    /// The messages that the topic is believed to have. The positions lack those that were sent under an earlier id.
+    fn forwarded(&self) -> u64 {
+        let counted = self.exceptions;
+        let absent = counted.dropped + counted.rejected + counted.damaged + counted.lost_by_cluster;
+        (self.from + self.skipped.len() as u64).saturating_sub(absent)
     }
 
     fn saved_position(&self, partition: usize) -> SpoolPosition {
@@ -160,8 +171,12 @@ impl SpoolState {
         let has_sent = |(epoch, end): &(ProducerEpoch, u64)| {
             *epoch == position.epoch && position.next.get() <= *end
         };
+        let saved = self.saved_position(partition);
+        // The position in a backup can be of a forgotten epoch. Trusting it skips no waiting message.
+        let is_past = position.next < saved.next && position.next.get() <= self.from;
         position == SpoolPosition::default()
-            || position == self.saved_position(partition)
+            || position == saved
+            || is_past
             || self.epochs.iter().any(has_sent)
     }
 
@@ -204,6 +219,7 @@ mod tests {
         PositionSurvey {
             cluster: "test".to_owned(),
             cluster_id: None,
+            moves: false,
             topic: TopicId::new(1),
             found: vec![found],
         }
@@ -301,6 +317,94 @@ mod tests {
                 (lost, repeated)
             );
         }
+    }
+
+    /// Reconciles until there is a plan. Returns `lost_by_cluster` and `maybe_repeated`.
+    fn counted(mut state: SpoolState, survey: impl Fn() -> PositionSurvey) -> (u64, u64) {
+        if state.reconcile(survey(), 0, 9).is_none() {
+            let mut again = survey();
+            again
+                .found
+                .iter_mut()
+                .for_each(|found| found.position = SpoolPosition::default());
+            state.reconcile(again, 0, 11).unwrap();
+        }
+        (
+            state.exceptions.lost_by_cluster,
+            state.exceptions.maybe_repeated,
+        )
+    }
+
+    #[test]
+    fn move_to_another_cluster_counts_what_it_lacks() {
+        let none = SpoolPosition::default();
+        for (found, maybe_evicted, principal, expected) in [
+            (position(7, 20), false, 1, (0, 0)),
+            (none, false, 1, (10, 0)),
+            (none, true, 1, (10, 20)),
+            (none, false, 1 << 24, (10, 20)),
+            (position(8, 20), false, 1, (10, 20)),
+        ] {
+            let moved = || {
+                let mut survey = survey(found, maybe_evicted);
+                survey.moves = true;
+                survey.found[0].producer = ProducerId::of_spool(principal, 1);
+                survey
+            };
+            assert_eq!(counted(interrupted(), moved), expected, "{:?}", moved());
+        }
+    }
+
+    #[test]
+    fn messages_of_an_earlier_id_are_counted_as_lost() {
+        let mut state = interrupted();
+        state.rebind();
+        state.exceptions.rejected = 3;
+        let moved = || PositionSurvey {
+            moves: true,
+            ..survey(SpoolPosition::default(), false)
+        };
+        assert_eq!(counted(state, moved), (7, 0));
+    }
+
+    #[test]
+    fn backup_of_a_forgotten_epoch_is_counted_exactly() {
+        let old = SpoolPosition::default().after(ProducerEpoch::new(3), Sequence::new(0), 4);
+        for moves in [false, true] {
+            let restored = || PositionSurvey {
+                moves,
+                ..survey(old, false)
+            };
+            assert_eq!(counted(interrupted(), restored), (6, 0));
+        }
+    }
+
+    #[test]
+    fn loss_is_counted_beside_a_foreign_position() {
+        let mut state = interrupted();
+        state
+            .binding
+            .as_mut()
+            .unwrap()
+            .positions
+            .push(position(7, 10));
+        let mixed = || {
+            let mut both = survey(position(8, 20), false);
+            both.found
+                .extend(survey(SpoolPosition::default(), false).found);
+            both
+        };
+        assert_eq!(counted(state, mixed), (10, 20));
+    }
+
+    #[test]
+    fn shortened_state_fits_into_one_block() {
+        let mut state = interrupted();
+        state.topic = "t".repeat(255);
+        state.epochs = vec![(ProducerEpoch::new(u32::MAX), u64::MAX); EPOCHS_MAX];
+        state.skipped.extend(10..10_000);
+        state.binding.as_mut().unwrap().positions = vec![position(7, 10); 10_000];
+        assert_eq!(state.shortened().encode().len(), 4096);
     }
 
     #[test]

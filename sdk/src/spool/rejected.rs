@@ -60,17 +60,15 @@ pub(super) fn rejected_copy(
 }
 
 fn file_len(directory: &Directory) -> Result<Option<u64>> {
-    let listed = directory.files.list();
-    let listed = listed.map_err(|error| directory.failed("list the directory", &error))?;
-    Ok(listed
-        .into_iter()
-        .find(|(name, _)| name == NAME)
-        .map(|(_, len)| len))
+    let len = directory.file_len(NAME);
+    len.map_err(|error| directory.failed("list the directory", &error))
 }
 
 impl SpoolStore {
     /// Keeps the copies, and saves that their messages are not sent. Fails if the file is full.
     pub(super) fn reject(&mut self, copies: &[(u64, FrameBody)], accepted_us: u64) -> Result<()> {
+        // The reserve holds the copies from one file, so earlier files have to return their space first.
+        self.free_forwarded()?;
         let directory = &self.directory;
         let len = file_len(directory)?.unwrap_or(0);
         let limit = self.options.bytes_max / 8;
@@ -96,8 +94,12 @@ impl SpoolStore {
             kept.push(*number);
         }
         if !kept.is_empty() {
-            let written = directory.files.open(NAME, true).and_then(|file| {
-                file.write(&bytes, len)?;
+            let written = self.reserve.spend(bytes.len(), || {
+                let file = directory.files.open(NAME, true)?;
+                if let Err(error) = file.write(&bytes, len) {
+                    // A part of the copies would take up the disk and count towards the limit.
+                    return file.truncate(len).and(Err(error));
+                }
                 file.sync()?;
                 directory.files.sync_names()
             });
@@ -112,7 +114,7 @@ impl SpoolStore {
                     .skipped
                     .extend(kept.iter().filter(|number| **number >= from));
             });
-            self.save()?;
+            self.save_essentials()?;
         }
         if kept.len() == copies.len() {
             return Ok(());

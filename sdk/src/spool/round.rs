@@ -90,12 +90,7 @@ impl ForwardRound<'_> {
         let mut tools = (router, SpoolReader::new(shared.directory.clone(), resume));
         let mut next = 0;
         loop {
-            let has_room = |chunks: &VecDeque<_>| chunks.len() < CHUNKS_MAX;
-            self.chunks
-                .subscribe()
-                .wait_for(has_room)
-                .await
-                .map_err(|_| Error::closed("spool"))?;
+            self.until_chunks_below(CHUNKS_MAX).await?;
             shared
                 .until(|ledger| {
                     next.max(ledger.state.from) < ledger.state.flushed.min(until)
@@ -113,6 +108,9 @@ impl ForwardRound<'_> {
             if from >= until {
                 return Ok(());
             }
+            // A chunk ends with its file, which can then be deleted before messages of the next one are rejected.
+            let later = files.iter().find(|file| file.first > from);
+            let end = later.map_or(end, |file| file.first.min(end));
             let read = move || Ok((tools.0.read(&mut tools.1, &files, from, end)?, tools));
             let mut chunk;
             (chunk, tools) = shared.directory.run(&shared.core.executor, read).await?;
@@ -134,9 +132,17 @@ impl ForwardRound<'_> {
         }
     }
 
+    async fn until_chunks_below(&self, count: usize) -> Result<()> {
+        let mut chunks = self.chunks.subscribe();
+        let waited = chunks.wait_for(|chunks| chunks.len() < count).await;
+        waited.map(drop).map_err(|_| Error::closed("spool"))
+    }
+
     /// Sets messages aside, before a later one can move the position past them. False: the topic has changed, and may accept them.
     async fn reject(&self, copies: Vec<(u64, FrameBody)>) -> Result<bool> {
         let shared = self.shared;
+        // On a full disk, the copies need the space of the files before them.
+        self.until_chunks_below(1).await?;
         let now = shared.core.topic_now(&shared.topic, false).await?;
         let limits = |topic: &TopicInfo| (topic.id, topic.partitions.len(), topic.settings);
         if limits(&now) != limits(&self.topic) {

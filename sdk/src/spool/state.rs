@@ -91,6 +91,16 @@ impl SpoolState {
         passed
     }
 
+    /// The state without the parts that can grow, which fits into one block. A process that finds it asks the partitions for the
+    /// positions, and learns again which messages they do not accept.
+    pub(super) fn shortened(mut self) -> Self {
+        (self.skipped, self.obstacle) = (BTreeSet::new(), None);
+        if let Some(binding) = &mut self.binding {
+            binding.positions.clear();
+        }
+        self
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = FieldWriter::default();
         let lost = self.exceptions;

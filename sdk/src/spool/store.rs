@@ -1,7 +1,7 @@
 //! Changes the files of a spool: appends, flushes, saves the state, and deletes. Every call blocks.
 //!
 //! Invariants: only the newest file has bytes that are not flushed. A file is deleted only after a saved state says that none of its
-//! messages waits.
+//! messages waits. The reserve has its full length whenever a message is accepted.
 
 use std::io;
 use std::ops::Range;
@@ -10,14 +10,18 @@ use std::sync::Arc;
 use quorate_protocol::{ErrorCode, Outcome};
 use tokio::sync::watch;
 
-use crate::backoff::random;
 use crate::config::{Flush, SpoolOptions, WhenFull};
 use crate::error::{Error, Result};
-use crate::spool::contents::{MessageFile, STATE_FILES, SpoolContents};
-use crate::spool::directory::{Directory, SpoolFile};
+use crate::spool::contents::{MessageFile, SpoolContents};
+use crate::spool::directory::{Directory, SpoolFile, is_full};
 use crate::spool::frame::{FrameAddress, FrameBody, FrameNumbers};
 use crate::spool::ledger::SpoolLedger;
+use crate::spool::reserve::{RESERVE_FILE, SpoolReserve, reserve_for};
 use crate::spool::state::SpoolState;
+use crate::spool::state_files::{StateFiles, resumed_state};
+
+/// A file ends at an eighth of the spool's size, but not before this length. The reserve is as large as a file.
+const FILE_BYTES_MIN: u64 = 1 << 20;
 
 /// The files of an open spool.
 pub(super) struct SpoolStore {
@@ -28,10 +32,8 @@ pub(super) struct SpoolStore {
     newest: Option<Box<dyn SpoolFile>>,
     /// The length of its flushed part.
     flushed_len: u64,
-    /// What both state files have.
-    saved: Option<SpoolState>,
-    /// The state file that is written first: the other one is whole.
-    spare: usize,
+    state_files: StateFiles,
+    pub(super) reserve: SpoolReserve,
     /// Why no more messages are accepted.
     failure: Option<Error>,
     _lock: Box<dyn Send + Sync>,
@@ -49,6 +51,7 @@ impl SpoolStore {
         let contents = SpoolContents::read(&directory)?;
         let state = resumed_state(&directory, &contents, topic)?;
         let ledger = SpoolLedger {
+            reported_lost: state.exceptions.lost_by_cluster,
             state: SpoolState {
                 bytes_max: options.bytes_max,
                 ..state
@@ -57,14 +60,15 @@ impl SpoolStore {
             files: contents.files.clone(),
             ..SpoolLedger::default()
         };
+        let reserve = SpoolReserve::open(directory.clone());
         let mut store = Self {
+            state_files: StateFiles::open(directory.clone(), &contents)?,
+            reserve: reserve.map_err(|error| directory.failed("list the directory", &error))?,
             directory,
             options,
             ledger: Arc::new(watch::Sender::new(ledger)),
             newest: None,
             flushed_len: 0,
-            saved: None,
-            spare: contents.state.as_ref().map_or(0, |(_, whole)| 1 - whole),
             failure: None,
             _lock: lock,
         };
@@ -72,7 +76,12 @@ impl SpoolStore {
             store.resume(*newest, contents.torn)?;
         }
         store.sync_names()?;
-        store.save()?;
+        match store.save() {
+            // The earlier state is valid until a batch is sent. The status has the error.
+            Err(error) if error.code() == ErrorCode::SPOOL_FULL && contents.state.is_some() => {}
+            saved => saved?,
+        }
+        store.refill_reserve()?;
         store.sync_names()?;
         Ok(store)
     }
@@ -84,7 +93,7 @@ impl SpoolStore {
             if torn > 0 {
                 let directory = self.directory.path.display();
                 tracing::warn!(%directory, file = name, bytes = torn, "cutting an incomplete write off a spool's file");
-                file.truncate(newest.len)?;
+                self.reserve.spend(0, || file.truncate(newest.len))?;
             }
             file.sync().map(|()| file)
         });
@@ -106,16 +115,49 @@ impl SpoolStore {
             if let Some(failure) = &self.failure {
                 return Err(failure.clone().with_outcome(Outcome::NotApplied));
             }
-            let used = self.ledger.borrow().bytes();
-            let written = match used + bytes <= self.options.bytes_max {
-                true => self.write(bodies, now_us),
+            let (used, reserved) = (self.ledger.borrow().bytes(), self.reserve.len());
+            let is_allowed = used + bytes <= self.options.bytes_max;
+            let written = match is_allowed {
+                true => self.write(bodies, bytes, now_us),
                 false => Err(self.full(used)),
             };
-            match written {
-                Err(error) if error.code() == ErrorCode::SPOOL_FULL && self.free_oldest()? => {}
-                written => return written,
+            if !written
+                .as_ref()
+                .is_err_and(|error| error.code() == ErrorCode::SPOOL_FULL)
+            {
+                return written;
+            }
+            // The reserve may have grown for this call, or for files that are gone.
+            if is_allowed {
+                self.trim_reserve()?;
+            }
+            if self.reserve.len() >= reserved && !self.free_oldest()? {
+                return written;
             }
         }
+    }
+
+    fn reserve_failed(&self, cause: &io::Error) -> Error {
+        self.directory
+            .failed(format_args!("write {RESERVE_FILE}"), cause)
+    }
+
+    /// The length of the reserve that the present files need.
+    fn reserve_needed(&self) -> u64 {
+        self.ledger.borrow().largest_file().map_or(0, reserve_for)
+    }
+
+    /// Extends the reserve as far as the disk has space.
+    fn refill_reserve(&mut self) -> Result<()> {
+        match self.reserve.extend(self.reserve_needed()) {
+            Err(cause) if !is_full(&cause) => Err(self.reserve_failed(&cause)),
+            _ => Ok(()),
+        }
+    }
+
+    fn trim_reserve(&mut self) -> Result<()> {
+        let trimmed = self.reserve.shorten(self.reserve_needed());
+        trimmed.map_err(|cause| self.reserve_failed(&cause))
     }
 
     fn full(&self, used: u64) -> Error {
@@ -126,8 +168,11 @@ impl SpoolStore {
         Error::new(ErrorCode::SPOOL_FULL, message).at(self.directory.path.display())
     }
 
-    fn write(&mut self, bodies: &[FrameBody], accepted_us: u64) -> Result<Range<u64>> {
+    fn write(&mut self, bodies: &[FrameBody], len: u64, accepted_us: u64) -> Result<Range<u64>> {
         let file = self.writable_file()?;
+        let needed = self.reserve_needed().max(reserve_for(file.len + len));
+        let reserved = self.reserve.extend(needed);
+        reserved.map_err(|cause| self.reserve_failed(&cause))?;
         let (first, flushed) = {
             let ledger = self.ledger.borrow();
             (ledger.accepted, ledger.state.flushed)
@@ -148,7 +193,8 @@ impl SpoolStore {
         }
         let opened = self.newest.as_ref().ok_or_else(|| Error::closed("spool"))?;
         if let Err(cause) = opened.write(&bytes, file.len) {
-            let undone = opened.truncate(file.len).and_then(|()| opened.sync());
+            let undo = || opened.truncate(file.len).and_then(|()| opened.sync());
+            let undone = self.reserve.spend(0, undo);
             return Err(match undone {
                 Ok(()) => self
                     .directory
@@ -167,11 +213,16 @@ impl SpoolStore {
 
     /// The file for the next messages: the newest, or a new one if that is full.
     fn writable_file(&mut self) -> Result<MessageFile> {
-        let (newest, first) = {
+        let (newest, first, used) = {
             let ledger = self.ledger.borrow();
-            (ledger.files.last().copied(), ledger.accepted)
+            (
+                ledger.files.last().copied(),
+                ledger.accepted,
+                ledger.bytes(),
+            )
         };
-        if let Some(newest) = newest.filter(|file| file.len < self.options.file_bytes()) {
+        let limit = self.options.file_bytes().min(FILE_BYTES_MIN.max(used / 8));
+        if let Some(newest) = newest.filter(|file| file.len < limit) {
             return Ok(newest);
         }
         self.flush()?;
@@ -259,57 +310,84 @@ impl SpoolStore {
             let directory = self.directory.path.display();
             tracing::warn!(%directory, dropped, "a spool is full; dropped its oldest messages");
         }
-        self.save_state()?;
+        self.save_essentials()?;
         self.remove_oldest(file).map(|()| true)
     }
 
-    /// Saves the state if it has changed, and deletes the older files whose messages do not wait.
+    /// Saves the state if it has changed, and deletes the older files whose messages do not wait. The status has the error.
     pub(super) fn save(&mut self) -> Result<()> {
-        let from = self.save_state()?;
-        loop {
-            let done = {
-                let ledger = self.ledger.borrow();
-                ledger
-                    .oldest_file()
-                    .filter(|(_, end)| *end <= from && ledger.files.len() > 1)
-            };
-            match done {
-                Some((file, _)) => self.remove_oldest(file)?,
-                None => return Ok(()),
-            }
-        }
+        let saved = self.save_and_free();
+        self.ledger.send_if_modified(|ledger| {
+            let had_failed = ledger.unsaved.is_some();
+            ledger.unsaved = saved.clone().err();
+            had_failed != saved.is_err()
+        });
+        saved
     }
 
-    /// Whether the state differs from the saved one by more than new messages, which the files show too.
-    pub(super) fn has_progress(&self) -> bool {
-        self.saved.as_ref().is_none_or(|saved| {
-            let now = self.ledger.borrow().state.clone();
-            *saved
-                != SpoolState {
-                    flushed: saved.flushed,
-                    ..now
+    fn save_and_free(&mut self) -> Result<()> {
+        let from = self.ledger.borrow().state.from;
+        match self.save_state() {
+            Ok(()) => self.remove_forwarded(1),
+            Err(error)
+                if error.code() == ErrorCode::SPOOL_FULL
+                    && self.forwarded_file(from, 0).is_some() =>
+            {
+                if self.forwarded_file(self.state_files.from, 0).is_none() {
+                    self.save_short_state()?;
                 }
-        })
+                self.remove_forwarded(0)?;
+                self.save_state()
+            }
+            Err(error) => Err(error),
+        }
     }
 
-    /// Returns the saved `from`. The files are overwritten in place, which works on a full disk.
-    fn save_state(&mut self) -> Result<u64> {
+    /// Saves what sending a batch and deleting a file depend on. On a full disk without a reserve, that may be all that fits.
+    pub(super) fn save_essentials(&mut self) -> Result<()> {
+        match self.save_state() {
+            Err(error) if error.code() == ErrorCode::SPOOL_FULL => self.save_short_state(),
+            saved => saved,
+        }
+    }
+
+    /// Deletes the older files whose messages do not wait, if there are any.
+    pub(super) fn free_forwarded(&mut self) -> Result<()> {
+        let from = self.ledger.borrow().state.from;
+        self.forwarded_file(from, 1).map_or(Ok(()), |_| self.save())
+    }
+
+    /// The oldest file, if its messages are below `from` and there are more than `kept` files.
+    fn forwarded_file(&self, from: u64, kept: usize) -> Option<MessageFile> {
+        let ledger = self.ledger.borrow();
+        let (file, end) = ledger.oldest_file()?;
+        (end <= from && ledger.files.len() > kept).then_some(file)
+    }
+
+    /// Deletes the files whose messages do not wait according to the saved state, except for the newest `kept`.
+    fn remove_forwarded(&mut self, kept: usize) -> Result<()> {
+        while let Some(file) = self.forwarded_file(self.state_files.from, kept) {
+            self.remove_oldest(file)?;
+            // At once, because another program may be waiting for space.
+            self.refill_reserve()?;
+        }
+        Ok(())
+    }
+
+    /// Whether there is more to save than new messages, which the files show too.
+    pub(super) fn has_progress(&self) -> bool {
+        let ledger = self.ledger.borrow();
+        ledger.unsaved.is_some() || self.state_files.lacks_progress(ledger.state.clone())
+    }
+
+    fn save_state(&mut self) -> Result<()> {
         let state = self.ledger.borrow().state.clone();
-        let from = state.from;
-        if self.saved.as_ref() == Some(&state) {
-            return Ok(from);
-        }
-        self.saved = None;
-        let bytes = state.encode();
-        for _ in STATE_FILES {
-            let name = STATE_FILES.get(self.spare).copied().unwrap_or_default();
-            let file = self.directory.files.open(name, true);
-            let written = file.and_then(|file| file.write(&bytes, 0).and_then(|()| file.sync()));
-            written.map_err(|error| self.directory.failed(format_args!("write {name}"), &error))?;
-            self.spare = 1 - self.spare;
-        }
-        self.saved = Some(state);
-        Ok(from)
+        self.state_files.save(state, &mut self.reserve)
+    }
+
+    fn save_short_state(&mut self) -> Result<()> {
+        let state = self.ledger.borrow().state.clone().shortened();
+        self.state_files.save(state, &mut self.reserve)
     }
 
     fn remove_oldest(&mut self, file: MessageFile) -> Result<()> {
@@ -335,46 +413,7 @@ impl SpoolStore {
         let flushed = self.flush();
         self.ledger
             .send_modify(|ledger| ledger.state.sending = false);
-        let saved = self.save();
+        let saved = self.save().and_then(|()| self.trim_reserve());
         flushed.and(saved)
     }
-}
-
-/// The state with which a process begins.
-fn resumed_state(
-    directory: &Directory,
-    contents: &SpoolContents,
-    topic: &str,
-) -> Result<SpoolState> {
-    let mut state = match &contents.state {
-        Some((state, _)) if state.topic != topic => {
-            let message = format!(
-                "the spool belongs to the topic {}, not {topic}",
-                state.topic
-            );
-            let error = Error::invalid(message).at(directory.path.display());
-            return Err(error.with_help("use one directory for each topic"));
-        }
-        Some((state, _)) => state.clone(),
-        None => {
-            let mut state = SpoolState {
-                topic: topic.to_owned(),
-                spool: random(),
-                from: contents.files.first().map_or(0, |oldest| oldest.first),
-                ..SpoolState::default()
-            };
-            state.doubt(contents.end);
-            if !contents.files.is_empty() {
-                let directory = directory.path.display();
-                tracing::warn!(%directory, "the state of a spool is missing or damaged; all its messages are sent again");
-            }
-            state
-        }
-    };
-    state.flushed = contents.end;
-    if let Some((_, end)) = state.epochs.last_mut().filter(|_| state.sending) {
-        *end = contents.end;
-    }
-    (state.sending, state.obstacle) = (false, None);
-    Ok(state)
 }

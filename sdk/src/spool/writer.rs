@@ -140,6 +140,9 @@ pub(super) async fn flush_regularly(shared: &SpoolShared) {
 /// Saves the state after it has changed, which frees the files of forwarded messages.
 pub(super) async fn save_regularly(shared: &SpoolShared) {
     let mut changes = shared.ledger.subscribe();
+    if changes.borrow().unsaved.is_some() {
+        changes.mark_changed();
+    }
     let (mut saved_at, mut has_failed) = (shared.core.clock.monotonic(), false);
     while changes.changed().await.is_ok() {
         tokio::time::sleep(SAVE_WAIT).await;

@@ -4,6 +4,9 @@
 //! The reserve is a placeholder file. When a write finds no space, the file is shortened. A write
 //! may take at most a quarter of what is left, so that large writes (records) cannot use up what
 //! small ones need.
+//!
+//! A file system that copies on write frees an extent only when all of it is cut off, and may compress.
+//! So the file consists of pieces that are separated by holes, and their bytes look random.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -16,11 +19,14 @@ use parking_lot::Mutex;
 
 use super::fault::is_full;
 use super::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
+use crate::layout::in_memory;
 
 /// The full length of the reserve. The votes and first entries of a thousand partitions need about as much.
 const RESERVE_BYTES: u64 = 4 << 20;
-/// The reserve is shortened by at least this much, because directories and other processes need space too.
-const RELEASED_MIN: u64 = 64 << 10;
+/// The reserve is shortened by whole pieces of this size, because directories and other processes need space too.
+const PIECE_BYTES: u64 = 64 << 10;
+/// Each piece begins with a hole of this size.
+const HOLE_BYTES: u64 = 4 << 10;
 /// The share of the remaining reserve that one write may take.
 const SHARE: u64 = 4;
 /// How often the reserve is shortened for one action. More would not help if a volume has no inodes left.
@@ -92,11 +98,16 @@ impl Reserve {
             false => Access::CreateNew,
         };
         let file = self.volume.open(&self.path, access)?;
-        let zeros = vec![0; usize::try_from(RELEASED_MIN).unwrap_or_default()];
         let mut length = file.len()?;
+        if length > 0 && !has_pieces(&*file)? {
+            file.set_len(0)?;
+            length = 0;
+        }
+        let noise = noise();
         while length < RESERVE_BYTES {
-            file.write_vectored_at(&[IoSlice::new(&zeros)], length)?;
-            length = length.saturating_add(RELEASED_MIN);
+            let start = length - length % PIECE_BYTES;
+            file.write_vectored_at(&[IoSlice::new(&noise)], start.saturating_add(HOLE_BYTES))?;
+            length = start.saturating_add(PIECE_BYTES);
         }
         *complete = true;
         Ok(())
@@ -105,12 +116,15 @@ impl Reserve {
     /// Does something that may need `bytes` of space, with space of the reserve if the volume has none.
     fn with_space<T>(&self, bytes: u64, action: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let mut done = action();
-        for _ in 0..RELEASES_MAX {
+        for attempt in 1..=RELEASES_MAX {
             if !done.as_ref().is_err_and(is_full) {
                 break;
             }
             self.count(u64::MAX);
-            if !self.release(bytes).unwrap_or(false) {
+            if !self
+                .release(bytes, attempt == RELEASES_MAX)
+                .unwrap_or(false)
+            {
                 break;
             }
             done = action();
@@ -119,7 +133,7 @@ impl Reserve {
     }
 
     /// Shortens the reserve for a write; returns false if it has too little left.
-    fn release(&self, bytes: u64) -> io::Result<bool> {
+    fn release(&self, bytes: u64, is_last: bool) -> io::Result<bool> {
         let mut complete = self.complete.lock();
         if !self.volume.exists(&self.path)? {
             return Ok(false);
@@ -130,7 +144,12 @@ impl Reserve {
             return Ok(false);
         }
         *complete = false;
-        file.set_len(length.saturating_sub(bytes.max(RELEASED_MIN)))?;
+        let pieces = bytes.div_ceil(PIECE_BYTES - HOLE_BYTES).max(1);
+        let kept = match is_last && !has_pieces(&*file)? {
+            true => 0,
+            false => length.saturating_sub(pieces.saturating_mul(PIECE_BYTES)),
+        };
+        file.set_len(kept)?;
         Ok(true)
     }
 
@@ -143,6 +162,24 @@ impl Reserve {
             (self.check)();
         }
     }
+}
+
+/// The bytes of a piece.
+fn noise() -> Vec<u8> {
+    let xorshift = |word: &u64| {
+        let word = word ^ (word << 13);
+        let word = word ^ (word >> 7);
+        Some(word ^ (word << 17))
+    };
+    let words = std::iter::successors(Some(u64::MAX), xorshift).flat_map(u64::to_le_bytes);
+    words.take(in_memory(PIECE_BYTES - HOLE_BYTES)).collect()
+}
+
+/// Versions up to 0.3 wrote the reserve as zeros without holes, which can be a single extent.
+fn has_pieces(file: &dyn File) -> io::Result<bool> {
+    let mut first = [0; 4];
+    file.read_at(&mut first, HOLE_BYTES)?;
+    Ok(first != [0; 4])
 }
 
 impl fmt::Debug for Reserve {
@@ -271,7 +308,11 @@ impl File for ReservedFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
+        // Cutting a block in two writes it again.
+        match self.takes_reserve {
+            true => self.reserve.with_space(0, || self.file.set_len(len)),
+            false => self.file.set_len(len),
+        }
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -319,6 +360,45 @@ mod tests {
         volume.refill();
         let reserve = memory.contents(Path::new("reserve")).unwrap();
         assert_eq!(reserve.len() as u64, RESERVE_BYTES);
+    }
+
+    /// A full volume that copies on write, with a reserve as version 0.3 wrote it.
+    fn copying_volume(refills: bool) -> (Arc<SimulatedStorage>, ReservedStorage) {
+        let memory = Arc::new(SimulatedStorage::inline());
+        memory.plant(Path::new("reserve"), &vec![0; in_memory(RESERVE_BYTES)]);
+        memory.copy_on_write();
+        let volume = ReservedStorage::new(memory.clone(), "reserve".into(), Box::new(|| ()));
+        if refills {
+            volume.refill();
+        }
+        memory.limit_space(Some(0));
+        (memory, volume)
+    }
+
+    #[test]
+    fn reserve_is_freed_in_pieces_where_writes_are_copied() {
+        let (memory, volume) = copying_volume(true);
+        for round in 1..=32 {
+            crate::write_file(&volume, Path::new("a"), &[1; 4096]).unwrap();
+            let left = memory.contents(Path::new("reserve")).unwrap().len() as u64;
+            assert_eq!(left, RESERVE_BYTES - round * PIECE_BYTES);
+            // Another program takes the rest of the piece.
+            memory.limit_space(Some(0));
+        }
+    }
+
+    #[test]
+    fn reserve_of_one_extent_is_freed_at_once() {
+        let (memory, volume) = copying_volume(false);
+        crate::write_file(&volume, Path::new("a"), &[1; 4096]).unwrap();
+        assert_eq!(memory.contents(Path::new("reserve")).unwrap(), b"");
+    }
+
+    #[test]
+    fn reserve_does_not_compress() {
+        let noise = noise();
+        let words: std::collections::BTreeSet<_> = noise.chunks(8).collect();
+        assert_eq!(words.len() * 8, noise.len());
     }
 
     #[test]

@@ -186,6 +186,10 @@ async fn deleted_topic_blocks_until_it_is_created_again() {
     );
     assert!(spool.status().await.unwrap().blocked);
     station.create_topic(2).await;
+    assert_eq!(
+        spool.drain(PATIENCE).await.unwrap_err().kind(),
+        ErrorKind::SpoolLost
+    );
     spool.drain(PATIENCE).await.unwrap();
     assert_eq!(exceptions(&spool.status().await.unwrap()), [0, 0, 0, 0, 10]);
     assert_eq!(station.numbers().await, all(10..30));
@@ -230,10 +234,12 @@ async fn messages_that_a_restored_cluster_lacks_are_counted() {
         fs::rename(data.with_extension("old"), data).unwrap();
     })
     .await;
-    assert_eq!(
-        exceptions(&forward(station.online(), 35..40).await),
-        [0, 0, 0, 0, 25]
-    );
+    for numbers in [35..35, 35..40] {
+        assert_eq!(
+            exceptions(&forward(station.online(), numbers).await),
+            [0, 0, 0, 0, 25]
+        );
+    }
     assert_eq!(station.numbers().await, [all(0..10), all(35..40)].concat());
 }
 

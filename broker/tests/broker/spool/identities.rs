@@ -161,7 +161,28 @@ async fn other_cluster_blocks_until_it_is_chosen() {
     spool.close().await.unwrap();
     assert_eq!(
         exceptions(&forward(opening().to_this_cluster(), 0..0).await),
-        [0; 5]
+        [0, 0, 0, 0, 10]
+    );
+    assert_eq!(second.numbers().await, all(10..20));
+}
+
+#[tokio::test]
+async fn move_without_waiting_messages_counts_the_loss() {
+    let (first, second) = (Station::new(2).await, Station::new(3).await);
+    forward(first.online(), 0..10).await;
+    let opening = || second.client().spool(&first.dir, TOPIC);
+    // Nothing waits, so neither another cluster nor a missing one is an error.
+    for opening in [opening(), first.offline()] {
+        assert_eq!(exceptions(&forward(opening, 0..0).await), [0; 5]);
+    }
+    let spool = first.offline().to_this_cluster().await.unwrap();
+    spool.drain(Duration::from_millis(1)).await.unwrap_err();
+    spool.close().await.unwrap();
+    let status = forward(opening().to_this_cluster(), 0..0).await;
+    assert_eq!(exceptions(&status), [0, 0, 0, 0, 10]);
+    assert_eq!(
+        exceptions(&forward(opening(), 10..20).await),
+        [0, 0, 0, 0, 10]
     );
     assert_eq!(second.numbers().await, all(10..20));
 }

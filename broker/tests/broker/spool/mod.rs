@@ -3,7 +3,9 @@
 mod addresses;
 mod cluster;
 mod files;
+mod full_disk;
 mod identities;
+mod recovery;
 mod simulated;
 
 use std::collections::BTreeMap;
@@ -11,7 +13,9 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use quorate::{Client, ClientBuilder, End, Message, OpenSpool, Record, Spool, SpoolStatus, Start};
+use quorate::{
+    Client, ClientBuilder, End, ErrorKind, Message, OpenSpool, Record, Spool, SpoolStatus, Start,
+};
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
@@ -177,10 +181,16 @@ async fn accept(opening: OpenSpool, numbers: Range<u64>) {
 /// The same, and forwards everything.
 async fn forward(opening: OpenSpool, numbers: Range<u64>) -> SpoolStatus {
     let spool = within(opening).await.unwrap();
+    let before = spool.status().await.unwrap().lost_by_cluster;
     spool.send_all(numbers.map(message)).await.unwrap();
-    spool.drain(PATIENCE).await.unwrap();
+    let drained = spool.drain(PATIENCE).await;
     spool.close().await.unwrap();
-    spool.status().await.unwrap()
+    let status = spool.status().await.unwrap();
+    match status.lost_by_cluster > before {
+        true => assert_eq!(drained.unwrap_err().kind(), ErrorKind::SpoolLost),
+        false => drained.unwrap(),
+    }
+    status
 }
 
 /// Dropped, rejected, damaged, maybe repeated, and lost by the cluster.

@@ -63,7 +63,7 @@ impl SpoolTarget {
         let closed = spool.close().await;
         let now = spool.status().await?;
         let accepted = now.accepted.saturating_sub(before.accepted);
-        let has_lost = warn_of_exceptions(output, &self.directory, &before, &now);
+        let missing = warn_of_exceptions(output, &self.directory, &before, &now);
         warn_of_waiting(output, &self.directory, &now);
         if output.is_json() {
             output.object(&SpoolView::from(&now))?;
@@ -80,7 +80,7 @@ impl SpoolTarget {
                 output.failure(&failure.with_cause(format!("accepted before: {messages}")));
                 Ok(Exit::Partly)
             }
-            Ok(Exit::Done) if has_lost => Ok(Exit::Partly),
+            Ok(Exit::Done) if missing > 0 => Ok(Exit::Partly),
             Ok(Exit::Partly) if accepted == 0 => Ok(Exit::Failed),
             ended => ended,
         }

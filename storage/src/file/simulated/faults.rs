@@ -2,6 +2,8 @@
 
 use std::io;
 
+use super::extents::VolumeExtents;
+
 /// The faults to inject, and the number of changes so far.
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
@@ -11,6 +13,8 @@ pub(crate) struct Faults {
     space: Option<u64>,
     /// The next successful sync drops the cache of its file.
     pub(crate) evicts: bool,
+    /// Set if the volume copies on write.
+    pub(crate) extents: Option<VolumeExtents>,
 }
 
 impl Faults {

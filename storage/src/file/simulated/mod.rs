@@ -4,6 +4,7 @@
 //! may not survive. Handles opened before a crash fail after it.
 
 mod disk;
+mod extents;
 mod faults;
 
 use std::collections::VecDeque;
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 
 pub use self::disk::Crash;
 use self::disk::{Disk, FileChange, Inode};
+use self::extents::VolumeExtents;
 use self::faults::Faults;
 use super::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
 
@@ -119,6 +121,12 @@ impl SimulatedStorage {
     /// bytes back.
     pub fn limit_space(&self, bytes: Option<u64>) {
         self.inner.lock().faults.limit_space(bytes);
+    }
+
+    /// Until the next crash, space is used as on btrfs: overwriting needs free space, and bytes that were
+    /// written together are freed only together.
+    pub fn copy_on_write(&self) {
+        self.inner.lock().faults.extents = Some(VolumeExtents::default());
     }
 
     /// Number of changes since the start or the last crash.
@@ -293,6 +301,9 @@ impl MemoryFile {
                 return Err(error);
             }
             inode.sync();
+            if let Some(extents) = &mut faults.extents {
+                extents.of(self.inode, inode.data.len()).sync();
+            }
             if std::mem::take(&mut faults.evicts) {
                 inode.evict();
             }
@@ -326,9 +337,17 @@ impl File for MemoryFile {
         }
         self.with(|faults, inode| {
             faults.change()?;
-            let grows = inode.growth(position, bytes.len());
-            let missing = grows.saturating_sub(faults.grow(grows));
+            let needed = match faults.extents {
+                Some(_) => bytes.len(),
+                None => inode.growth(position, bytes.len()),
+            };
+            let missing = needed.saturating_sub(faults.grow(needed));
             bytes.truncate(bytes.len().saturating_sub(missing));
+            if let Some(extents) = &mut faults.extents {
+                let written = position..position.saturating_add(bytes.len() as u64);
+                let freed = extents.of(self.inode, inode.data.len()).write(written);
+                faults.shrink(freed);
+            }
             inode.apply(FileChange::Write(position, bytes));
             if missing > 0 {
                 Err(io::ErrorKind::StorageFull.into())
@@ -349,7 +368,11 @@ impl File for MemoryFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.with(|faults, inode| {
             faults.change()?;
-            faults.shrink((inode.data.len() as u64).saturating_sub(len));
+            let freed = match &mut faults.extents {
+                Some(extents) => extents.of(self.inode, inode.data.len()).truncate(len),
+                None => (inode.data.len() as u64).saturating_sub(len),
+            };
+            faults.shrink(freed);
             inode.apply(FileChange::SetLen(len));
             Ok(())
         })
