@@ -50,6 +50,9 @@ fn execute(line: CommandLine) -> Exit {
     if !matches!(line.command, Command::Pub(_) | Command::Get(_)) {
         warn_about_milliseconds(&invocation.output);
     }
+    for (message, help) in &line.warnings {
+        invocation.output.remark(message, help);
+    }
     let log = logging::flush_on_drop();
     let result = run(line.command, &invocation);
     drop(log);

@@ -1,6 +1,7 @@
 // Resets a consumer group to another position, after showing which positions would move.
 import { call, groupPath } from "./api.js";
 import { Dialog } from "./dialog.js";
+import { Effects, effectsOf } from "./effects.js";
 import { count, plural } from "./format.js";
 import { Component, html } from "./html.js";
 import { ProblemNote } from "./problem.js";
@@ -39,7 +40,8 @@ export class ResetGroup extends Component {
     const { signal } = (this.asking = new AbortController());
     try {
       const plan = await this.ask({ dry_run: true }, signal);
-      if (!signal.aborted) this.setState({ plan });
+      const effects = await effectsOf(this.props.group.name, { of: "reset", ...this.wish }, signal);
+      if (!signal.aborted) this.setState({ plan: { ...plan, effects } });
     } catch (problem) {
       if (!signal.aborted) this.setState({ problem });
     }
@@ -79,7 +81,7 @@ export class ResetGroup extends Component {
                    placeholder="offset:42" />
             <small>offset:N, last:N, or time:T with a time such as 2026-01-31T12:00:00Z or -30m</small></label>`}
         ${problem && html`<${ProblemNote} problem=${problem} />`}
-        ${plan && html`<${Plan} positions=${plan.positions} />`}
+        ${plan && html`<${Plan} positions=${plan.positions} /><${Effects} effects=${plan.effects} />`}
       <//>`;
   }
 }

@@ -60,7 +60,7 @@ wire_code! {
         RELOAD = 10,
         /// Let a broker check that it could start again. In the reply, `changed` says whether its version is able to check.
         CHECK_START = 11,
-        /// Move a partition, also if one zone then has too many of its replicas.
+        /// Move a partition, also if one zone then has too many of its replicas, or into the space that is reserved for repairs.
         FORCED_MOVE = 12,
         /// Give a broker no new replicas.
         CORDON = 20,
@@ -70,6 +70,8 @@ wire_code! {
         CANCEL_MOVE = 22,
         /// Let the balancer change a partition that was placed by hand.
         UNPIN = 23,
+        /// Keep a broker whose removal is not complete. Needs feature level 4.
+        CANCEL_REMOVAL = 24,
     }
 }
 

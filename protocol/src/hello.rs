@@ -41,6 +41,9 @@ pub const FEATURE_CLUSTER_ID: u64 = 32;
 /// The bit in `features` of a broker or client that knows the request `FIND_SPOOL` and the batches of spools.
 pub const FEATURE_SPOOLS: u64 = 128;
 
+/// The bit in `features` of a broker that counts all records that a change of a topic deletes, and of a client that relies on it.
+pub const FEATURE_RETENTION_COUNTS: u64 = 256;
+
 /// The first bytes of the first body on a connection.
 const MAGIC: [u8; 4] = *b"QRT1";
 

@@ -110,8 +110,8 @@ pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionEr
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart, retry_wait};
 pub use hello::{
     BrokerInfo, ClusterIdentity, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_FAILING_JOBS, FEATURE_LEVELS, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_SPOOLS, Hello,
-    HelloAck, HelloReject, PROTOCOL_VERSION,
+    FEATURE_FAILING_JOBS, FEATURE_LEVELS, FEATURE_PATTERNS, FEATURE_QUOTAS,
+    FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, PROTOCOL_VERSION,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};
 pub use ids::{
@@ -135,13 +135,13 @@ pub use operation::{ClientRequest, Op, OpEffect, OpSpec, Rpc, rpc};
 pub use partitioning::partition_of_key;
 pub use pattern::{TopicPatterns, is_pattern, matches_pattern};
 pub use peer::{
-    Envelope, FollowerState, LaneOpen, LedPartition, LedRange, PeerAlarms, PeerBody, PeerBootstrap,
-    PeerClock, PeerClockReply, PeerConsumers, PeerConsumersReply, PeerDelayed, PeerEntry,
-    PeerExpired, PeerExpiredReply, PeerFigures, PeerForward, PeerForwarded, PeerHello,
-    PeerHelloAck, PeerJoined, PeerMember, PeerMessage, PeerPurpose, PeerRanges, PeerRangesReply,
-    PeerStarts, PeerStatus, PeerTransfer, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_CHUNK_HEADER_LEN,
-    SNAPSHOT_CHUNK_PREFIX_LEN, STARTS_FEATURE, SnapshotChunk, SnapshotDone, SnapshotFile,
-    SnapshotFileKind, SnapshotManifest, SnapshotOpen, SnapshotResume,
+    Envelope, ExpiringRecords, FollowerState, LaneOpen, LedPartition, LedRange, PeerAlarms,
+    PeerBody, PeerBootstrap, PeerClock, PeerClockReply, PeerConsumers, PeerConsumersReply,
+    PeerDelayed, PeerEntry, PeerExpired, PeerExpiredReply, PeerFigures, PeerForward, PeerForwarded,
+    PeerHello, PeerHelloAck, PeerJoined, PeerMember, PeerMessage, PeerPurpose, PeerRanges,
+    PeerRangesReply, PeerRetention, PeerStarts, PeerStatus, PeerTransfer, SNAPSHOT_CHUNK_BYTES_MAX,
+    SNAPSHOT_CHUNK_HEADER_LEN, SNAPSHOT_CHUNK_PREFIX_LEN, STARTS_FEATURE, SnapshotChunk,
+    SnapshotDone, SnapshotFile, SnapshotFileKind, SnapshotManifest, SnapshotOpen, SnapshotResume,
 };
 pub use permission::{Access, Permission, Resource};
 pub use produce::{

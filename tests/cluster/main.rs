@@ -34,6 +34,7 @@ mod older_copy;
 mod operator;
 mod pause;
 mod placement;
+mod removal;
 mod retention;
 mod rolling;
 mod snapshot;

@@ -1,15 +1,18 @@
 //! Alters existing topics, and reports the side effects of a change.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::{join, join_all};
 use quorate_protocol::quantity::{counted, rounded_size};
 use quorate_protocol::{
-    AlterTopic, Body, Bounded, ErrorCode, Op, PeerExpired, PeerExpiredReply, StorageMode, Text,
-    TopicAltered, TopicName, TopicSettings,
+    AlterTopic, Body, Bounded, ErrorCode, ExpiringRecords, MoveReason, Op, PeerExpired,
+    PeerRetention, StorageMode, Text, TopicAltered, TopicName, TopicSettings,
 };
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::{Metadata, unexpected_effect};
+use crate::metadata::reconciler::new_replicas::DiskRooms;
 use crate::metadata::reconciler::safety::{broker_list, waits_for_brokers};
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
@@ -20,7 +23,7 @@ use crate::metadata::state::validate;
 use crate::partition::DEDUP_IDS_MAX;
 use crate::partition::needs_smaller_segments;
 
-/// Timeout for another broker to report how many bytes its partitions would lose.
+/// Timeout for a broker to report how many records its partitions would lose.
 const EXPIRED_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Brokers of this feature level keep older message ids in files.
@@ -47,16 +50,29 @@ impl Metadata {
         self.check_change(&before, &change)?;
         self.check_cap(&change.apply_to(&before.settings)?).await?;
         let context = &self.shared.context;
+        let mut down = context.brokers_down();
+        if change.replicas == Some(1) {
+            // A partition gives up the replicas of these brokers first.
+            let topology = self.topology();
+            let drained = topology
+                .brokers
+                .iter()
+                .filter(|(id, one)| one.draining && !down.contains(id));
+            let drained: Vec<_> = drained.map(|(id, _)| *id).collect();
+            down.extend(drained);
+        }
+        let rooms = match change.replicas {
+            Some(_) => self.shared.balancer.disk_rooms().await?,
+            None => DiskRooms::new(),
+        };
         let command = context.placed(Command::AlterTopic {
             id: before.id,
             change,
-            down: context.brokers_down(),
+            down,
         });
-        // All brokers apply a command in the same way, so the result is known in advance.
-        let mut state = self.shared.applied.state.read().clone();
-        state.apply(command.clone())?;
-        let after = state
-            .topology
+        let checked = context.check_new_replicas(command, &rooms, MoveReason::REQUESTED)?;
+        let after = checked
+            .after
             .topic(before.id)
             .cloned()
             .ok_or_else(unexpected_effect)?;
@@ -67,10 +83,11 @@ impl Metadata {
         {
             self.check_brokers_up(&name, count(after.planned_replica_count()))?;
         }
-        let effects = self.effects(&before, &after).await;
+        let mut effects = self.effects(&before, &after).await;
+        effects.extend(checked.unchecked_disks(&rooms, &context.liveness.up()));
         let changed = after.epoch != before.epoch;
         if changed && !request.dry_run {
-            let Effect::Applied { epoch } = self.propose(command).await? else {
+            let Effect::Applied { epoch } = self.propose(checked.command).await? else {
                 return Err(unexpected_effect());
             };
             self.wait_for_partitions(before.id, epoch).await;
@@ -184,13 +201,7 @@ impl Metadata {
 
     /// The side effects of the change, as human-readable sentences.
     async fn effects(&self, before: &Topic, after: &Topic) -> Vec<String> {
-        let mut effects = Vec::new();
-        if is_stricter(&before.settings, &after.settings) {
-            let bytes = self.expired_bytes(after).await;
-            if bytes > 0 {
-                effects.push(format!("deletes {} of records now", rounded_size(bytes)));
-            }
-        }
+        let mut effects = self.deletions(before, &after.settings).await;
         if after.partitions.len() > before.partitions.len() {
             effects.push(
                 "keys change partitions: records of one key are not in order across this change"
@@ -229,37 +240,121 @@ impl Metadata {
         effects
     }
 
-    /// The bytes of one replica that the topic's limits remove from all of its partitions.
-    async fn expired_bytes(&self, topic: &Topic) -> u64 {
+    /// What the limits that are lower in `new` delete from a topic.
+    async fn deletions(&self, topic: &Topic, new: &TopicSettings) -> Vec<String> {
+        let old = &topic.settings;
         let request = PeerExpired {
             topic: topic.id,
-            retention_bytes: topic.settings.retention_bytes,
-            retention_time_ms: topic.settings.retention_time_ms,
+            retention_bytes: if_lower(old.retention_bytes, new.retention_bytes),
+            retention_time_ms: if_lower(old.retention_time_ms, new.retention_time_ms),
         };
+        if (request.retention_bytes, request.retention_time_ms) == (0, 0) {
+            return Vec::new();
+        }
+        if old.is_compacted() {
+            let effect = "deletes the tombstones that are older than the new retention time, at the next compaction; their number is unknown";
+            return vec![effect.to_owned()];
+        }
+        let answered = self.expiring_records(&request).await;
+        describe_deletions(&request, &answered, topic.partitions.len())
+    }
+
+    /// The answers of the leaders, one for each partition. A broker of version 0.3 gives none.
+    async fn expiring_records(&self, request: &PeerExpired) -> Vec<ExpiringRecords> {
         let now = self.shared.clock.now_micros();
-        let mut bytes = self.registry().expired_bytes(&request, now);
+        let registry = self.registry();
+        let own = tokio::time::timeout(EXPIRED_TIME_MAX, registry.expiring_records(request, now));
         let directory = self.shared.proposer.directory();
-        for other in directory.others() {
-            let asked = directory.request(
+        let others = directory.others().into_iter().map(|other| {
+            directory.request(
                 other,
-                Op::PEER_EXPIRED,
+                Op::PEER_RETENTION,
                 request.to_bytes(),
                 EXPIRED_TIME_MAX,
-            );
-            let reply = asked
-                .await
-                .ok()
-                .and_then(|reply| PeerExpiredReply::from_bytes(&reply).ok());
-            bytes = bytes.saturating_add(reply.map_or(0, |reply| reply.bytes));
-        }
-        bytes
+            )
+        });
+        let (own, others) = join(own, join_all(others)).await;
+        let others = others
+            .into_iter()
+            .filter_map(|reply| PeerRetention::from_bytes(&reply.ok()?).ok());
+        let answers = others
+            .chain(own)
+            .flat_map(|reply| reply.partitions.into_vec());
+        // Two brokers answer for a partition whose leader changes meanwhile.
+        let answers: BTreeMap<_, _> = answers.map(|one| (one.partition, one)).collect();
+        answers.into_values().collect()
     }
 }
 
-/// Whether records can expire that did not before.
-fn is_stricter(before: &TopicSettings, after: &TopicSettings) -> bool {
-    // 0 means no limit.
-    let lower = |before: u64, after: u64| after != 0 && (before == 0 || after < before);
-    lower(before.retention_bytes, after.retention_bytes)
-        || lower(before.retention_time_ms, after.retention_time_ms)
+/// The new limit if it is lower than the old one, otherwise 0, which means no limit.
+const fn if_lower(old: u64, new: u64) -> u64 {
+    if old == 0 || new < old { new } else { 0 }
+}
+
+fn describe_deletions(
+    request: &PeerExpired,
+    answered: &[ExpiringRecords],
+    partitions: usize,
+) -> Vec<String> {
+    let sum = |field: fn(&ExpiringRecords) -> u64| {
+        answered.iter().map(field).fold(0, u64::saturating_add)
+    };
+    let later = match (request.retention_time_ms, request.retention_bytes) {
+        (_, 0) => "within a minute",
+        (0, _) => "as new records arrive",
+        _ => "within a minute, or as new records arrive",
+    };
+    let amounts = [
+        (sum(|one| one.records), sum(|one| one.bytes), "now"),
+        (
+            sum(|one| one.later_records),
+            sum(|one| one.later_bytes),
+            later,
+        ),
+    ];
+    let mut effects = Vec::new();
+    for (records, bytes, when) in amounts.into_iter().filter(|(records, ..)| *records > 0) {
+        let noun = if effects.is_empty() {
+            "record"
+        } else {
+            "more record"
+        };
+        let (records, bytes) = (counted(records, noun), rounded_size(bytes));
+        effects.push(format!("deletes {records} (about {bytes}) {when}"));
+    }
+    let unknown = partitions.saturating_sub(answered.len());
+    if unknown > 0 {
+        effects.push(format!(
+            "deletes an unknown number of records in {}: there is no leader, or it did not answer, or it runs a version before 0.4",
+            counted(unknown, "partition")
+        ));
+    }
+    effects
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::{PartitionId, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn partition_without_an_answer_is_not_taken_for_empty() {
+        let request = PeerExpired {
+            topic: TopicId::new(1),
+            retention_bytes: 0,
+            retention_time_ms: 7_000,
+        };
+        let answer = |now, later| {
+            ExpiringRecords::new(PartitionId::new(0), (now, now * 10), (later, later * 10))
+        };
+        assert!(describe_deletions(&request, &[answer(0, 0)], 1).is_empty());
+        let effects = describe_deletions(&request, &[answer(3, 0), answer(4, 1)], 4);
+        assert_eq!(effects[0], "deletes 7 records (about 70 B) now");
+        assert_eq!(
+            effects[1],
+            "deletes 1 more record (about 10 B) within a minute"
+        );
+        assert!(effects[2].starts_with("deletes an unknown number of records in 2 partitions"));
+    }
 }

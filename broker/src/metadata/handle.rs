@@ -8,10 +8,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
-    BrokerId, ClusterChange, ClusterChangeKind, ClusterChanged, ClusterStatus,
-    ClusterStatusRequest, CreateTopic, DeleteTopic, ErrorCode, GroupId, InitProducer,
-    ProducerEpoch, ProducerGranted, ProducerId, Term, TopicCreated, TopicDeleted, TopicId,
-    TopicName,
+    BrokerId, ClusterStatus, ClusterStatusRequest, CreateTopic, DeleteTopic, ErrorCode, GroupId,
+    InitProducer, ProducerEpoch, ProducerGranted, ProducerId, Term, TopicCreated, TopicDeleted,
+    TopicId, TopicName,
 };
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -22,6 +21,7 @@ use crate::metadata::balancer::task::Balancer;
 use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reconciler::context::ReconcilerContext;
+use crate::metadata::reconciler::new_replicas::check_only_replicas;
 use crate::metadata::reports::cluster_status::StatusBuilder;
 use crate::metadata::reports::counts::KeptCounts;
 use crate::metadata::reports::follower_reads::FollowerReads;
@@ -62,7 +62,7 @@ pub struct MetadataHealth {
 pub struct Metadata {
     pub(super) shared: Arc<MetadataInner>,
     /// What the history says about changes through this handle.
-    entry: Option<Arc<HistoryEntry>>,
+    pub(super) entry: Option<Arc<HistoryEntry>>,
 }
 
 pub(super) struct MetadataInner {
@@ -192,35 +192,6 @@ impl Metadata {
         lags
     }
 
-    /// Changes the cluster's brokers, a partition's replicas or its preferred leader. Refuses a
-    /// change that would leave a Raft group without a majority. The leaders of the affected groups
-    /// carry the change out afterwards.
-    ///
-    /// # Errors
-    /// The change is refused, with the reason, or it was not committed.
-    pub async fn change_cluster(
-        &self,
-        change: &ClusterChange,
-    ) -> Result<ClusterChanged, MetadataError> {
-        if change.kind == ClusterChangeKind::FINALIZE {
-            return self.finalize(change.dry_run).await;
-        }
-        if change.kind == ClusterChangeKind::RESTART {
-            return self.restart(change.broker, change.dry_run).await;
-        }
-        if change.kind == ClusterChangeKind::CHECK_START {
-            return self.check_start(change.broker).await;
-        }
-        if change.kind == ClusterChangeKind::RELOAD {
-            return self.reload(change.broker, change.dry_run).await;
-        }
-        if let Some(changed) = self.steer_balancer(change).await? {
-            return Ok(changed);
-        }
-        let entry = self.entry.as_deref();
-        self.shared.context.change_cluster(change, entry).await
-    }
-
     /// Transfers every leadership that another broker can take, including that of group 0, until
     /// the deadline. Cancel safe.
     pub async fn transfer_leaderships(&self, deadline: Duration) {
@@ -285,6 +256,25 @@ impl Metadata {
         validate::new_name(name.as_str())?;
         self.check_limits(&name, request)?;
         self.check_brokers_up(&name, request.replicas)?;
+        let command = Command::CreateTopic {
+            id: TopicId::new((self.shared.entropy)()),
+            name: name.clone(),
+            partitions: request.partitions,
+            replicas: request.replicas,
+            settings,
+            segment_bytes: self.shared.registry.segment_bytes(),
+        };
+        let command = self.shared.context.placed(wrap(command));
+        // The proposal reports why a command cannot be applied.
+        if self
+            .topology()
+            .brokers
+            .values()
+            .any(|broker| broker.draining)
+            && let Ok((before, after)) = self.shared.context.simulate(command.clone())
+        {
+            check_only_replicas(&before, &after)?;
+        }
         if request.dry_run {
             let replicas = self.shared.applied.state.read().check_create(
                 &name,
@@ -301,18 +291,7 @@ impl Metadata {
                 created: false,
             });
         }
-        let command = Command::CreateTopic {
-            id: TopicId::new((self.shared.entropy)()),
-            name: name.clone(),
-            partitions: request.partitions,
-            replicas: request.replicas,
-            settings,
-            segment_bytes: self.shared.registry.segment_bytes(),
-        };
-        match self
-            .propose(self.shared.context.placed(wrap(command)))
-            .await
-        {
+        match self.propose(command).await {
             Ok(Effect::TopicCreated { id, epoch }) => {
                 Ok(self.wait_for_topic_created(id, epoch, request).await)
             }

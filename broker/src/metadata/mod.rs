@@ -13,6 +13,7 @@ mod alter_topic;
 mod auto_create;
 mod balancer;
 mod balancing;
+mod cluster_change;
 mod consumer_groups;
 mod copies;
 mod error;

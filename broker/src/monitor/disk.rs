@@ -67,6 +67,7 @@ impl DiskWatch {
             warn,
             stop,
             state: DiskState::Ample,
+            pauses_copies: false,
         };
         Self {
             disk,
@@ -91,7 +92,13 @@ impl DiskWatch {
                 DiskState::Low | DiskState::Full => LOW_DISK_INTERVAL,
             };
             // The result does not matter: the check is due either way.
-            let due = tokio::time::timeout(interval, self.disk.check_due.notified());
+            let due = tokio::time::timeout(interval, async {
+                tokio::select! {
+                    biased;
+                    () = self.disk.check_due.notified() => {}
+                    () = service.metadata().registry().space().measurement_wanted() => {}
+                }
+            });
             if stop.run_until_cancelled(due).await.is_none() {
                 return;
             }
@@ -117,7 +124,11 @@ impl DiskWatch {
             self.disk.storage.refill();
         }
         let reports = service.metadata().registry().space();
-        reports.set_own_disk(space, self.alarm.warn);
+        reports.set_own_disk(
+            space,
+            self.alarm.warn,
+            self.alarm.update_pause(free_percent),
+        );
         self.metrics.disk_free_bytes.set(float(space.free));
         self.metrics.disk_total_bytes.set(float(space.total));
         self.metrics.disk_state.set(f64::from(state.level()));
@@ -176,14 +187,29 @@ struct DiskAlarm {
     warn: u8,
     stop: u8,
     state: DiskState,
+    pauses_copies: bool,
 }
 
 impl DiskAlarm {
     /// How many bytes may be written before the next check: half of those that are left until publishing is
-    /// refused, so that fast producers cannot use up the rest before it.
+    /// refused, so that fast producers cannot use up the rest before it. At most a hundredth of the disk, so that copies are
+    /// paused in time also if another program takes space.
     fn unchecked(&self, space: Space) -> u64 {
         let kept = space.total / 100 * u64::from(self.stop);
-        (space.free.saturating_sub(kept) / 2).max(UNCHECKED_BYTES_MIN)
+        let half = space.free.saturating_sub(kept) / 2;
+        half.min(space.total / 100).max(UNCHECKED_BYTES_MIN)
+    }
+
+    /// If copies to new replicas must pause, returns the free percentage at which they continue. They pause halfway from the
+    /// warning to the refusal of records: a repair can use a disk that is nearly full, and producers keep some space.
+    fn update_pause(&mut self, free_percent: u8) -> Option<u8> {
+        let begins = self
+            .warn
+            .midpoint(self.stop)
+            .max(self.stop + DISK_HYSTERESIS_PERCENT);
+        let ends = begins + DISK_HYSTERESIS_PERCENT;
+        self.pauses_copies = free_percent < if self.pauses_copies { ends } else { begins };
+        self.pauses_copies.then_some(ends)
     }
 
     /// Returns the new state if it has changed.
@@ -217,6 +243,7 @@ mod tests {
             warn: 15,
             stop: 5,
             state: DiskState::Ample,
+            pauses_copies: false,
         };
         assert_eq!(alarm.update(15), None);
         assert_eq!(alarm.update(14), Some(DiskState::Low));
@@ -228,11 +255,27 @@ mod tests {
     }
 
     #[test]
+    fn copies_pause_before_records_are_refused() {
+        for (warn, stop, begins) in [(15, 5, 10), (5, 5, 7), (50, 30, 40), (2, 1, 3)] {
+            let mut alarm = DiskAlarm {
+                warn,
+                stop,
+                state: DiskState::Ample,
+                pauses_copies: false,
+            };
+            let ends = begins + 2;
+            let pauses = [begins, begins - 1, ends - 1, ends].map(|free| alarm.update_pause(free));
+            assert_eq!(pauses, [None, Some(ends), Some(ends), None]);
+        }
+    }
+
+    #[test]
     fn checks_become_frequent_as_the_disk_fills_up() {
         let alarm = DiskAlarm {
             warn: 15,
             stop: 5,
             state: DiskState::Ample,
+            pauses_copies: false,
         };
         let unchecked = |free: u64| {
             let space = Space {
@@ -241,7 +284,7 @@ mod tests {
             };
             alarm.unchecked(space) >> 20
         };
-        assert_eq!(unchecked(850), 400);
+        assert_eq!(unchecked(850), 10);
         assert_eq!(unchecked(60), 5);
         assert_eq!(unchecked(51), 1);
         assert_eq!(unchecked(10), 1);

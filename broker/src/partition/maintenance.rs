@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::{PeerExpired, TopicSettings};
+use quorate_protocol::{Bounded, PeerExpired, PeerRetention, TopicSettings};
 
 use crate::partition::compactor::Compactor;
 use crate::partition::handle::Partition;
@@ -13,21 +13,46 @@ use crate::partition::registry::{Config, Environment, Registry};
 use crate::partition::scrub::Scrubber;
 
 impl Registry {
-    /// The bytes that other retention limits of a topic would remove at once from the partitions that this broker
-    /// leads.
+    /// The bytes of the segments that other retention limits of a topic would remove at once from the partitions that this broker
+    /// leads. Brokers of version 0.3 ask for this.
     #[must_use]
     pub fn expired_bytes(&self, request: &PeerExpired, now_micros: u64) -> u64 {
+        let (led, limits) = self.led_with_limits(request);
+        led.iter()
+            .map(|partition| partition.expired_bytes(&limits, now_micros))
+            .sum()
+    }
+
+    /// The records that other retention limits of a topic would delete from the partitions that this broker leads.
+    pub(crate) async fn expiring_records(
+        &self,
+        request: &PeerExpired,
+        now_micros: u64,
+    ) -> PeerRetention {
+        let (led, limits) = self.led_with_limits(request);
+        let mut partitions = Vec::new();
+        for partition in led {
+            match partition.expiring_records(&limits, now_micros).await {
+                Ok(expiring) => partitions.push(expiring),
+                // The broker that asks reports a partition without an answer as unknown.
+                Err(error) => {
+                    let partition = partition.spec().label();
+                    tracing::warn!(partition, %error, "cannot count the records that other retention limits would delete");
+                }
+            }
+        }
+        PeerRetention::new(Bounded::clipped(partitions))
+    }
+
+    fn led_with_limits(&self, request: &PeerExpired) -> (Vec<Partition>, TopicSettings) {
         let limits = TopicSettings {
             retention_bytes: request.retention_bytes,
             retention_time_ms: request.retention_time_ms,
             ..TopicSettings::default()
         };
-        let led = self
-            .led()
-            .into_iter()
-            .filter(|partition| partition.spec().topic == request.topic);
-        led.map(|partition| partition.expired_bytes(&limits, now_micros))
-            .sum()
+        let mut led = self.led();
+        led.retain(|partition| partition.spec().topic == request.topic);
+        (led, limits)
     }
 
     /// The topics whose partitions on this broker lead with a deduplication window that is cut short: of each the partition

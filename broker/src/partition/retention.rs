@@ -28,6 +28,9 @@ const DELETED_AGE_MAX: Duration = Duration::from_secs(30);
 /// While a disk is low, a segment of this size is closed as soon as all its records are deleted.
 const URGENT_BYTES_MIN: u64 = 1 << 20;
 
+/// The size of a segment without records: its header page.
+const EMPTY_SEGMENT_BYTES: ByteSize = ByteSize::new(4096);
+
 /// When the newest segment is closed because it has deleted records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reclaim {
@@ -214,6 +217,62 @@ pub(crate) fn plan(
     trim.or_else(roll)
 }
 
+/// The offsets below which other limits remove whole segments: at once, and as new records arrive. `segment_bytes` is the
+/// topic's.
+///
+/// Runs [`plan`] on the log as it is once its newest segment is closed.
+pub(crate) fn preview(
+    segments: &[SegmentInfo],
+    now_micros: u64,
+    settings: &TopicSettings,
+    segment_bytes: ByteSize,
+) -> (Offset, Offset) {
+    let Some(newest) = segments.last() else {
+        return (Offset::ZERO, Offset::ZERO);
+    };
+    let limits = Limits::new(settings);
+    // A segment that is too large for the limits is closed without a new record, by the first entry after the log is reopened.
+    let is_full = newest.bytes > log_config(settings, segment_bytes).segment_bytes;
+    let successor = SegmentInfo {
+        base_index: newest.last_index.next(),
+        base_offset: newest.next_offset,
+        bytes: if is_full {
+            EMPTY_SEGMENT_BYTES
+        } else {
+            ByteSize::new(0)
+        },
+        ..*newest
+    };
+    let closed = [segments, &[successor]].concat();
+    let trimmed = match plan(&closed, successor.base_index, now_micros, limits) {
+        Some(RetentionStep::Trim(up_to)) => {
+            segments.partition_point(|segment| segment.last_index <= up_to)
+        }
+        _ => 0,
+    };
+    let (_, kept) = segments.split_at(trimmed);
+    let Some(oldest) = kept.first() else {
+        return (newest.next_offset, newest.next_offset);
+    };
+    let bytes: u64 = kept.iter().map(|segment| segment.bytes.get()).sum();
+    match limits.bytes_max.is_some_and(|max| bytes > max) {
+        true => (oldest.base_offset, oldest.next_offset),
+        false => (oldest.base_offset, oldest.base_offset),
+    }
+}
+
+/// The bytes of the records from one offset up to another. The records of a segment are taken to have the same size.
+pub(crate) fn bytes_between(segments: &[SegmentInfo], from: Offset, to: Offset) -> u64 {
+    let share = |segment: &SegmentInfo| {
+        let first = from.max(segment.base_offset);
+        let records = to.min(segment.next_offset).max(first).distance_from(first);
+        let all = segment.next_offset.distance_from(segment.base_offset);
+        let bytes = u128::from(segment.bytes.get()) * u128::from(records);
+        u64::try_from(bytes.checked_div(all.into())?).ok()
+    };
+    segments.iter().filter_map(share).sum()
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -285,6 +344,39 @@ mod tests {
             "only up to the applied index"
         );
         assert_eq!(plan(&segments, LogIndex::new(11), 0, limits(1, 0)), None);
+    }
+
+    #[test]
+    fn preview_includes_the_newest_segment() {
+        const MIB: u64 = 1 << 20;
+        let removed = |shape: &[(u64, u64)], retention_bytes, retention_time_ms| {
+            let settings = TopicSettings {
+                retention_bytes,
+                retention_time_ms,
+                ..TopicSettings::default()
+            };
+            let (at_once, later) =
+                preview(&log(shape), 2_000_000, &settings, ByteSize::new(256 * MIB));
+            (at_once.get(), later.get())
+        };
+        assert_eq!(removed(&[(MIB, 1), (MIB, 1)], 0, 500), (200, 200));
+        assert_eq!(removed(&[(MIB, 1), (MIB, 900_000)], 0, 500), (100, 100));
+        assert_eq!(removed(&[(MIB, 1), (MIB, 1)], 0, 5_000), (0, 0));
+        assert_eq!(removed(&[(3 * MIB, 1)], 3 * MIB, 0), (0, 0));
+        assert_eq!(removed(&[(3 * MIB, 1), (3 * MIB, 1)], MIB, 0), (100, 200));
+        assert_eq!(removed(&[(3 * MIB, 1)], 4_096, 0), (100, 100));
+        assert_eq!(removed(&[(3 * MIB, 1)], 4_097, 0), (0, 100));
+        assert_eq!(removed(&[(MIB, 1)], 10, 0), (0, 100));
+    }
+
+    #[test]
+    fn part_of_a_segment_has_its_share_of_the_bytes() {
+        let segments = log(&[(1_000, 1), (4_000, 1)]);
+        let bytes = |from, to| bytes_between(&segments, Offset::new(from), Offset::new(to));
+        assert_eq!(
+            [bytes(0, 200), bytes(50, 125), bytes(0, 10), bytes(7, 7)],
+            [5_000, 1_500, 100, 0]
+        );
     }
 
     #[test]

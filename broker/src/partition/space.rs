@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use quorate_protocol::{Alarm, BrokerId, ReplicaId};
 use quorate_storage::Space;
+use tokio::sync::{Notify, watch};
 
 use crate::partition::handle::Partition;
 use crate::partition::machine::PartitionMachine;
@@ -14,6 +15,18 @@ use crate::replication::{CopyThrottle, Replication};
 
 /// The longest pause of a task that frees space while a disk is low.
 const URGENT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a new measurement of the disk is waited for.
+const MEASURE_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// One measurement of this broker's disk.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OwnDisk {
+    pub(crate) space: Space,
+    /// The setting `storage.disk_warn_percent`.
+    pub(crate) warn_percent: u8,
+    /// While the disk has too little space for new replicas: the free percentage at which it has enough.
+    pub(crate) paused_until_percent: Option<u8>,
+}
 
 /// The latest reports.
 #[derive(Debug)]
@@ -21,8 +34,8 @@ pub(crate) struct SpaceReports {
     replication: Replication<PartitionMachine>,
     low_disks: RwLock<BTreeSet<BrokerId>>,
     release_alarms: RwLock<Vec<String>>,
-    /// This broker's disk, and its `storage.disk_warn_percent`.
-    own_disk: RwLock<Option<(Space, u8)>>,
+    own_disk: watch::Sender<Option<OwnDisk>>,
+    measurement_wanted: Notify,
     balancer_alarms: RwLock<Vec<Alarm>>,
 }
 
@@ -32,7 +45,8 @@ impl SpaceReports {
             replication,
             low_disks: RwLock::default(),
             release_alarms: RwLock::default(),
-            own_disk: RwLock::default(),
+            own_disk: watch::Sender::default(),
+            measurement_wanted: Notify::new(),
             balancer_alarms: RwLock::default(),
         }
     }
@@ -43,12 +57,34 @@ impl SpaceReports {
         *self.low_disks.write() = brokers;
     }
 
-    pub(crate) fn set_own_disk(&self, space: Space, warn_percent: u8) {
-        *self.own_disk.write() = Some((space, warn_percent));
+    pub(crate) fn set_own_disk(
+        &self,
+        space: Space,
+        warn_percent: u8,
+        paused_until_percent: Option<u8>,
+    ) {
+        self.own_disk.send_replace(Some(OwnDisk {
+            space,
+            warn_percent,
+            paused_until_percent,
+        }));
     }
 
-    pub(crate) fn own_disk(&self) -> Option<(Space, u8)> {
-        *self.own_disk.read()
+    pub(crate) fn own_disk(&self) -> watch::Receiver<Option<OwnDisk>> {
+        self.own_disk.subscribe()
+    }
+
+    /// Asks for a new measurement. Returns the last one if that takes long.
+    pub(crate) async fn measure_own_disk(&self) -> Option<OwnDisk> {
+        let mut disk = self.own_disk();
+        self.measurement_wanted.notify_one();
+        drop(tokio::time::timeout(MEASURE_TIME_MAX, disk.changed()).await);
+        *disk.borrow()
+    }
+
+    /// Resolves when [`Self::measure_own_disk`] waits.
+    pub(crate) async fn measurement_wanted(&self) {
+        self.measurement_wanted.notified().await;
     }
 
     /// The limit on what this broker copies to new replicas.

@@ -1,17 +1,28 @@
-//! Limits the bytes per second that a broker copies to learners, from its logs and in snapshots.
+//! Limits the bytes per second that a broker copies to learners, from its logs and in snapshots, and pauses the copies to
+//! brokers that are short of disk space.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::GroupId;
+use quorate_protocol::{BrokerId, GroupId, ReplicaId};
+
+use crate::replication::routes::Routes;
 
 /// The tokens of this many ticks can be saved up.
 const TICKS_SAVED_MAX: i64 = 2;
+/// A broker repeats its request for a pause every second. The pause ends after this time, in case its end is not reported.
+const PAUSE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A token bucket that the shard's ticks fill. A copy may overdraw it.
 #[derive(Debug, Default)]
-pub(crate) struct CopyThrottle(Mutex<Tokens>);
+pub(crate) struct CopyThrottle {
+    tokens: Mutex<Tokens>,
+    /// The brokers to which nothing is copied, and for how much longer.
+    paused: Mutex<BTreeMap<BrokerId, Duration>>,
+    routes: Arc<Routes>,
+}
 
 #[derive(Debug, Default)]
 struct Tokens {
@@ -23,9 +34,30 @@ struct Tokens {
 }
 
 impl CopyThrottle {
+    pub(super) fn new(routes: Arc<Routes>) -> Self {
+        Self {
+            routes,
+            ..Self::default()
+        }
+    }
+
+    /// Begins, extends or ends the pause of the copies to a broker.
+    pub(crate) fn set_paused(&self, broker: BrokerId, paused: bool) {
+        match paused {
+            true => self.paused.lock().insert(broker, PAUSE_TIME_MAX),
+            false => self.paused.lock().remove(&broker),
+        };
+    }
+
+    /// Whether nothing may be copied to a learner.
+    pub(super) fn is_paused(&self, group: GroupId, learner: ReplicaId) -> bool {
+        let broker = self.routes.broker_of(group, learner);
+        broker.is_some_and(|broker| self.paused.lock().contains_key(&broker))
+    }
+
     /// Sets the bytes per second; 0 = no limit.
     pub(crate) fn set_rate(&self, rate: u64) {
-        let mut tokens = self.0.lock();
+        let mut tokens = self.tokens.lock();
         if std::mem::replace(&mut tokens.rate, rate) != rate {
             tokens.balance = 0;
         }
@@ -36,13 +68,17 @@ impl CopyThrottle {
         &self,
         is_moving: impl Fn(&GroupId) -> bool,
     ) -> (u64, BTreeMap<GroupId, u64>) {
-        let mut tokens = self.0.lock();
+        let mut tokens = self.tokens.lock();
         tokens.copied_by_group.retain(|group, _| is_moving(group));
         (tokens.copied, tokens.copied_by_group.clone())
     }
 
     pub(super) fn tick(&self, tick: Duration) {
-        let mut tokens = self.0.lock();
+        self.paused.lock().retain(|_, left| {
+            *left = left.saturating_sub(tick);
+            !left.is_zero()
+        });
+        let mut tokens = self.tokens.lock();
         let added = u128::from(tokens.rate) * tick.as_micros() / 1_000_000;
         let added = i64::try_from(added).unwrap_or(i64::MAX);
         let most = added.saturating_mul(TICKS_SAVED_MAX);
@@ -51,13 +87,13 @@ impl CopyThrottle {
 
     /// Whether a copy may start.
     pub(super) fn is_open(&self) -> bool {
-        let tokens = self.0.lock();
+        let tokens = self.tokens.lock();
         tokens.rate == 0 || tokens.balance > 0
     }
 
     /// Takes tokens, or returns them if `bytes` is negative. Returns the time until the bucket is no longer overdrawn.
     pub(super) fn take(&self, bytes: i64) -> Duration {
-        let mut tokens = self.0.lock();
+        let mut tokens = self.tokens.lock();
         if tokens.rate == 0 {
             return Duration::ZERO;
         }
@@ -67,7 +103,7 @@ impl CopyThrottle {
     }
 
     pub(super) fn count(&self, group: GroupId, bytes: usize) {
-        let mut tokens = self.0.lock();
+        let mut tokens = self.tokens.lock();
         tokens.copied = tokens.copied.saturating_add(bytes as u64);
         let of_group = tokens.copied_by_group.entry(group).or_default();
         *of_group = of_group.saturating_add(bytes as u64);
@@ -117,6 +153,27 @@ mod tests {
         throttle.set_rate(100 << 20);
         (0..1_000).for_each(|_| throttle.tick(TICK));
         assert_eq!(pages_in(&throttle, 1), 10);
+    }
+
+    #[test]
+    fn pause_concerns_one_broker_and_ends_unless_it_is_repeated() {
+        let (group, [short, ample]) = (GroupId::new(1), [4, 5].map(BrokerId::new));
+        let learners = [40, 50].map(ReplicaId::new);
+        let throttle = CopyThrottle::default();
+        throttle
+            .routes
+            .set(group, learners.into_iter().zip([short, ample]).collect());
+        let paused = || learners.map(|learner| throttle.is_paused(group, learner));
+        for _ in 0..2 {
+            throttle.set_paused(short, true);
+            throttle.tick(PAUSE_TIME_MAX.checked_sub(TICK).unwrap());
+            assert_eq!(paused(), [true, false]);
+        }
+        throttle.tick(TICK);
+        assert_eq!(paused(), [false, false]);
+        throttle.set_paused(short, true);
+        throttle.set_paused(short, false);
+        assert_eq!(paused(), [false, false]);
     }
 
     #[test]

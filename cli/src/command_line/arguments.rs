@@ -34,6 +34,9 @@ pub(crate) struct CommandLine {
     pub(crate) private_key: PrivateKey,
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// Messages and help texts about arguments that are valid, but probably not what was meant.
+    #[arg(skip)]
+    pub(crate) warnings: Vec<(String, String)>,
 }
 
 /// Options of every command. Repeatable options are not `global` in clap's sense: `command_line`

@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use crate::command_line::arguments::{CommandLine, Common};
+use crate::input::bare_numbers;
 
 /// The ids of these options, which are the names of their fields in [`Common`].
 const SET: &str = "set";
@@ -45,6 +46,7 @@ fn parse_from(
         line.common.add(matches);
         inner = matches.subcommand();
     }
+    line.warnings = bare_numbers::warnings(&matches, &line.common.set);
     Ok(line)
 }
 
@@ -73,6 +75,44 @@ mod tests {
         let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         let expected = [pair("a.b", "1"), pair("c.d", "2"), pair("a.b", "3")];
         assert_eq!((common.set, common.verbose), (expected.to_vec(), 2));
+    }
+
+    #[test]
+    fn number_without_a_unit_is_warned_of_if_it_deletes() {
+        for (line, expected) in [
+            (
+                "topic set a --retention-time 7",
+                "--retention-time 7 means 7 seconds",
+            ),
+            (
+                "topic create a --retention-time=1",
+                "--retention-time 1 means 1 second",
+            ),
+            (
+                "topic set a --retention-bytes 5_000",
+                "--retention-bytes 5_000 means 5000 bytes",
+            ),
+            (
+                "topic create a --dedup-window 24",
+                "--dedup-window 24 means 24 seconds",
+            ),
+            ("pub a b --ttl 10", "--ttl 10 means 10 seconds"),
+            (
+                "--set topic.retention_time_ms=7 pub a b",
+                "topic.retention_time_ms=7 means 7 milliseconds",
+            ),
+            (
+                "pub a b --set spool.bytes_max=99999",
+                "spool.bytes_max=99999 means 99999 bytes",
+            ),
+            ("topic set a --retention-time 7s --retention-bytes 0", ""),
+            ("topic list", ""),
+            ("cert token --ttl 10", ""),
+        ] {
+            let parsed = parse_from(format!("quorate {line}").split(' ')).unwrap();
+            let messages = parsed.warnings.into_iter().map(|(message, _)| message);
+            assert_eq!(messages.collect::<String>(), expected, "{line}");
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ use serde::Serialize;
 use tokio::io::{Interest, Ready};
 use tokio::net::unix::pipe;
 
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 
 /// Large enough for few system calls with many short lines.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -236,6 +236,30 @@ impl Output {
         let mut answer = String::new();
         stdin.read_line(&mut answer).map_err(failed)?;
         Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    }
+
+    /// Warns of the records that a change deletes.
+    pub(crate) fn warn_of_deletions(&self, effects: &[String]) {
+        for effect in effects {
+            self.remark(
+                &format!("the change {effect}"),
+                "deleted records cannot be brought back",
+            );
+        }
+    }
+
+    /// Warns of the records that a change deletes. If there are any, asks unless the answer is `decided`.
+    pub(crate) fn confirm_effects(
+        &self,
+        effects: &[String],
+        question: &str,
+        decided: bool,
+    ) -> Result<(), Failure> {
+        self.warn_of_deletions(effects);
+        match effects.is_empty() || decided || self.confirm(question)? {
+            true => Ok(()),
+            false => Err(Failure::silent(Exit::Failed)),
+        }
     }
 
     /// Prints to standard error. If this fails, the error cannot be reported.

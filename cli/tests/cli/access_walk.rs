@@ -51,7 +51,7 @@ const ROWS: &[&[Way]] = &[
     &[Ask(Op::CLUSTER_STATUS), Http("GET /v1/cluster", "", "")],
     &[Http("GET /metrics", "", "")],
     &[Ask(Op::LIST_GROUP_PAGE), Ask(Op::LIST_GROUPS), Http("GET /v1/groups", "", "")],
-    &[Ask(Op::DESCRIBE_GROUP_WORK), Ask(Op::DESCRIBE_GROUP), Ask(Op::LIST_GROUP_MEMBERS), Ask(Op::SURVEY_GROUP), Http("GET /v1/groups/{name}", "", "")],
+    &[Ask(Op::DESCRIBE_GROUP_WORK), Ask(Op::DESCRIBE_GROUP), Ask(Op::LIST_GROUP_MEMBERS), Ask(Op::SURVEY_GROUP), Http("GET /v1/groups/{name}", "", ""), Http("GET /v1/groups/{name}/effects", "?of=delete", "")],
     &[Ask(Op::LIST_PARKED), Ask(Op::LIST_ASIDE), Http("GET /v1/groups/{name}/aside", "", "")],
     &[CreateGroup, Http("PUT /v1/groups/{name}", "", r#"{"order":"none"}"#)],
     &[Ask(Op::SET_GROUP), Http("PATCH /v1/groups/{name}", "", r#"{"order":"none"}"#)],

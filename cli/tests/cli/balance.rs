@@ -5,13 +5,14 @@ use serde_json::json;
 use crate::process::{Home, JsonProcess};
 
 /// Commands, and a part of their errors.
-const REFUSED: [(&str, &str); 8] = [
+const REFUSED: [(&str, &str); 9] = [
     ("balance set speed=1", "the settings are replicas"),
     ("balance set leaders=maybe", "on or off"),
     ("balance set rate=50", "lowest rate"),
     ("balance set settle=0", "from 1s to 30d"),
     ("balance set leader_zones=mars", "no broker is in the zone"),
     ("cordon 9", "not a member"),
+    ("remove 9 --cancel", "cannot be cancelled"),
     ("move nothing 0 --cancel", "no topic nothing"),
     ("move orders 0 1 --unpin", "cannot be used with"),
 ];
@@ -72,6 +73,10 @@ fn balancer_is_shown_configured_and_steered() {
         json!([{"topic": "orders", "partition": 0}])
     );
     assert_eq!(json("move orders 1 --cancel")["changed"], false);
+    assert_eq!(
+        run("remove broker-3 --cancel").stdout,
+        "nothing to change: broker-3 is not being removed\n"
+    );
     assert_eq!(json("move orders 0 --unpin")["changed"], true);
     assert_eq!(json("balance resume")["paused"], false);
     let history = run("history").stdout;

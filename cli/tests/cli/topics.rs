@@ -14,7 +14,7 @@ const LISTED: [&str; 9] = [
     "subscribers",
 ];
 
-fn cluster(home: &Home) -> JsonProcess {
+pub(crate) fn cluster(home: &Home) -> JsonProcess {
     let mut dev = JsonProcess::start(&mut home.command(&[
         "dev",
         "--nodes",

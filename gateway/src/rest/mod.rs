@@ -3,6 +3,7 @@
 mod cluster;
 mod compatibility;
 mod etag;
+mod group_effects;
 mod groups;
 mod health;
 mod keys;
@@ -22,6 +23,7 @@ pub(crate) fn routes() -> Routes {
         .merge(cluster::routes())
         .merge(topics::routes())
         .merge(groups::routes())
+        .merge(group_effects::routes())
         .merge(keys::routes())
         .merge(work::routes())
         .merge(read::routes())

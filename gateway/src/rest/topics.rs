@@ -6,13 +6,13 @@ use axum::http::StatusCode;
 use quorate::{CreateTopic, ErrorCode, TopicDescription, TopicSettings};
 use quorate_json::{AlteredView, CreatedView, TopicDetailsView, TopicsView};
 use quorate_protocol::rpc;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
-use crate::request::parameters::TopicPath;
+use crate::request::parameters::{QueryParameters, TopicPath};
 use crate::request::settings::TopicSettingsBody;
 use crate::routes::{Guard, Routes};
 
@@ -117,6 +117,14 @@ async fn create(
     }
 }
 
+/// Unknown parameters are ignored, because existing clients may send them.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+struct ChangeQuery {
+    /// Only report the effects of the change. Gateways before version 0.4 ignore this, and make the change.
+    dry_run: Option<bool>,
+}
+
 /// Changes settings, partitions or replicas of a topic. Settings that the body omits are unchanged.
 ///
 /// * status 200: The topic after the change.
@@ -124,12 +132,16 @@ async fn alter(
     State(app): State<App>,
     caller: Caller,
     TopicPath(topic): TopicPath,
+    QueryParameters(query): QueryParameters<ChangeQuery>,
     body: JsonBody<TopicSettingsBody>,
 ) -> Result<Json<AlteredView>, Problem> {
     let TopicSettingsBody(settings) = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let mut wanted = app.admin_for(&caller).alter_topic(&topic);
     for (name, value) in settings {
         wanted = wanted.set(&name, &value);
+    }
+    if query.dry_run.unwrap_or_default() {
+        wanted = wanted.dry_run();
     }
     Ok(Json(AlteredView::from(&wanted.await?)))
 }

@@ -231,6 +231,8 @@ operations! {
         PEER_BALANCE = 81;
         /// Between brokers: the sender has an empty data directory, and asks whether the receiver is in a cluster.
         PEER_BOOTSTRAP = 92;
+        /// Between brokers: as `PEER_EXPIRED`, with the records of each partition.
+        PEER_RETENTION = 120;
     }
 }
 

@@ -11,10 +11,10 @@ mod snapshot;
 pub use envelope::{Envelope, PeerBody, PeerEntry, PeerMessage};
 pub use hello::{LaneOpen, PeerHello, PeerHelloAck, PeerPurpose, PeerStarts, STARTS_FEATURE};
 pub use request::{
-    FollowerState, LedPartition, LedRange, PeerAlarms, PeerBootstrap, PeerClock, PeerClockReply,
-    PeerConsumers, PeerConsumersReply, PeerDelayed, PeerExpired, PeerExpiredReply, PeerFigures,
-    PeerForward, PeerForwarded, PeerJoined, PeerMember, PeerRanges, PeerRangesReply, PeerStatus,
-    PeerTransfer,
+    ExpiringRecords, FollowerState, LedPartition, LedRange, PeerAlarms, PeerBootstrap, PeerClock,
+    PeerClockReply, PeerConsumers, PeerConsumersReply, PeerDelayed, PeerExpired, PeerExpiredReply,
+    PeerFigures, PeerForward, PeerForwarded, PeerJoined, PeerMember, PeerRanges, PeerRangesReply,
+    PeerRetention, PeerStatus, PeerTransfer,
 };
 pub use snapshot::{
     SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_CHUNK_HEADER_LEN, SNAPSHOT_CHUNK_PREFIX_LEN, SnapshotChunk,

@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 use crate::bounded::{Blob, Bounded, Text};
 use crate::cluster::Alarm;
 use crate::error_code::ErrorCode;
-use crate::ids::{BrokerId, ConsumerGroupId, GroupId, Offset, ReplicaId, StorageId, Term, TopicId};
+use crate::ids::{
+    BrokerId, ConsumerGroupId, GroupId, Offset, PartitionId, ReplicaId, StorageId, Term, TopicId,
+};
 use crate::message::bodies;
 
 /// A command for the leader of the metadata group.
@@ -153,6 +155,56 @@ pub struct PeerExpiredReply {
     pub bytes: u64,
 }
 
+/// The reply to [`PeerExpired`] in the request `PEER_RETENTION`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PeerRetention {
+    /// The partitions that the receiver leads and could examine.
+    pub partitions: Bounded<ExpiringRecords, 1024>,
+}
+
+impl PeerRetention {
+    /// The reply for these partitions.
+    #[must_use]
+    pub const fn new(partitions: Bounded<ExpiringRecords, 1024>) -> Self {
+        Self { partitions }
+    }
+}
+
+/// What lower retention limits would delete from one partition. Bytes are those of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ExpiringRecords {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The records that are deleted at once.
+    pub records: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The records that follow within a minute, or as new records arrive.
+    pub later_records: u64,
+    /// Their size.
+    pub later_bytes: u64,
+}
+
+impl ExpiringRecords {
+    /// The pairs are records and bytes: those that are deleted at once, and those that follow.
+    #[must_use]
+    pub const fn new(
+        partition: PartitionId,
+        (records, bytes): (u64, u64),
+        (later_records, later_bytes): (u64, u64),
+    ) -> Self {
+        Self {
+            partition,
+            records,
+            bytes,
+            later_records,
+            later_bytes,
+        }
+    }
+}
+
 /// Asks a leader for the newest offsets of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerRanges {
@@ -232,6 +284,7 @@ bodies! {
     PeerTransfer,
     PeerExpired,
     PeerExpiredReply,
+    PeerRetention,
     PeerRanges,
     PeerRangesReply,
     PeerConsumers,

@@ -123,6 +123,22 @@ numbers! {
     SnapshotFileKind: u16, ClusterHealth: u16, BrokerState: u16, ClusterChangeKind: u16,
 }
 
+impl Sample for PeerRetention {
+    fn sample(source: &mut Source<'_>) -> Self {
+        Self::new(Sample::sample(source))
+    }
+}
+
+impl Sample for ExpiringRecords {
+    fn sample(source: &mut Source<'_>) -> Self {
+        Self::new(
+            Sample::sample(source),
+            Sample::sample(source),
+            Sample::sample(source),
+        )
+    }
+}
+
 impl Sample for bool {
     fn sample(source: &mut Source<'_>) -> Self {
         source.byte() & 1 == 1
@@ -650,6 +666,7 @@ wire_types! {
         PeerTransfer: "peer_transfer",
         PeerExpired: "peer_expired",
         PeerExpiredReply: "peer_expired_reply",
+        PeerRetention: "peer_retention",
         PeerRanges: "peer_ranges",
         PeerRangesReply: "peer_ranges_reply",
         PeerConsumers: "peer_consumers",

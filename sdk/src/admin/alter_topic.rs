@@ -14,6 +14,9 @@ use crate::level::AckLevel;
 /// The maximum number of changes in one request.
 const CHANGES_MAX: usize = 16;
 
+/// Replaces the estimate of an earlier broker, which leaves out the newest segment of each partition.
+const UNCOUNTED: &str = "deletes an unknown number of records, if the new retention is lower: a broker runs a version before 0.4";
+
 /// The result of changing a topic.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -28,7 +31,7 @@ pub struct AlteredTopic {
     pub replicas: u32,
     /// Its settings.
     pub settings: TopicSettings,
-    /// Human-readable side effects of the change: for example which records it deletes.
+    /// Human-readable side effects of the change: for example how many records it deletes, or that their number is unknown.
     pub effects: Vec<String>,
 }
 
@@ -147,17 +150,23 @@ impl AlterTopic {
                 changing.await?
             }
         };
+        let mut effects: Vec<_> = altered.effects.iter().map(Text::to_string).collect();
+        let sets_limit = self.changes.iter().any(|(name, _)| match name.as_str() {
+            "retention_bytes" => altered.settings.retention_bytes > 0,
+            "retention_time_ms" => altered.settings.retention_time_ms > 0,
+            _ => false,
+        });
+        if altered.changed && sets_limit && !self.admin.handle.core.pool.all_count_retention() {
+            effects.retain(|effect| !effect.starts_with("deletes "));
+            effects.insert(0, UNCOUNTED.to_owned());
+        }
         Ok(AlteredTopic {
             topic: self.name,
             changed: altered.changed,
             partitions: altered.partitions,
             replicas: altered.replicas,
             settings: TopicSettings::from(&altered.settings),
-            effects: altered
-                .effects
-                .iter()
-                .map(|effect| effect.as_str().to_owned())
-                .collect(),
+            effects,
         })
     }
 }

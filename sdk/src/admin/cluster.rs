@@ -13,7 +13,7 @@ use quorate_protocol::{
 };
 
 use crate::admin::zones::{ZONES_LEVEL, ZoneStatus};
-use crate::admin::{Admin, LostAnswer, Repeat, if_unknown, valid};
+use crate::admin::{Admin, LostAnswer, Repeat, if_unknown, if_unknown_before, valid};
 use crate::error::{Error, Result};
 
 /// The status of the cluster, as one of its brokers sees it.
@@ -258,9 +258,15 @@ impl Admin {
         change
     }
 
-    /// Removes a broker and its replicas. Other brokers replace them first.
+    /// Removes a broker and its replicas. Other brokers replace them first; it is refused if they lack the space.
     pub fn remove_broker(&self, broker: BrokerId) -> ChangeCluster {
         ChangeCluster::of_broker(self, ClusterChangeKind::REMOVE, broker)
+    }
+
+    /// Keeps a broker whose removal is not complete. The replicas that it still has stay on it, and those that have moved stay
+    /// where they are. It fails if the broker has been removed already. Needs feature level 4.
+    pub fn cancel_removal(&self, broker: BrokerId) -> ChangeCluster {
+        ChangeCluster::of_broker(self, ClusterChangeKind::CANCEL_REMOVAL, broker)
     }
 
     /// Lets a broker that has lost its disk start with an empty one.
@@ -275,7 +281,7 @@ impl Admin {
     }
 
     /// Moves a partition to these brokers, the preferred leader first. A move that puts too many replicas into one zone needs
-    /// [`ChangeCluster::force`].
+    /// [`ChangeCluster::force`]. It is refused if a broker lacks the space, or is drained and would have the only replica.
     pub fn move_partition(
         &self,
         topic: &str,
@@ -406,7 +412,8 @@ impl ChangeCluster {
         self
     }
 
-    /// Moves the partition even if one zone then has too many of its replicas. Has no effect on other changes.
+    /// Moves the partition even if one zone then has too many of its replicas, or a broker is left without the space that it
+    /// reserves for repairs. It does not let a disk fall below `storage.disk_warn_percent`. Has no effect on other changes.
     pub fn force(mut self) -> Self {
         if self.body.kind == ClusterChangeKind::MOVE {
             self.body.kind = ClusterChangeKind::FORCED_MOVE;
@@ -434,8 +441,12 @@ impl ChangeCluster {
                 admin.change(op, &self.body, repeat, &lost_answer).await
             }
         };
-        let changed: ChangedBody =
-            changed.map_err(|error| if_unknown(error, "cordons, pins or cancelled moves"))?;
+        let changed: ChangedBody = changed.map_err(|error| match self.body.kind {
+            ClusterChangeKind::CANCEL_REMOVAL => {
+                if_unknown_before("0.4", error, "way to cancel a removal")
+            }
+            _ => if_unknown(error, "cordons, pins or cancelled moves"),
+        })?;
         Ok(ClusterChanged {
             changed: changed.changed,
             detail: changed.detail.into_string(),
@@ -458,6 +469,9 @@ fn lost_answer(change: &ChangeBody) -> LostAnswer {
         ClusterChangeKind::UNDRAIN => format!("broker {broker} may lead partitions again"),
         ClusterChangeKind::ADD => format!("broker {broker} may have been added"),
         ClusterChangeKind::REMOVE => format!("broker {broker} may have been removed"),
+        ClusterChangeKind::CANCEL_REMOVAL => {
+            format!("the removal of broker {broker} may have been cancelled")
+        }
         ClusterChangeKind::REPLACE => format!("broker {broker} may have been replaced"),
         ClusterChangeKind::RELOAD => format!("broker {broker} may have reloaded its settings"),
         ClusterChangeKind::RESTART => format!("broker {broker} may restart"),

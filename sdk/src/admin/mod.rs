@@ -386,6 +386,11 @@ const fn answer_limit(op: OpSpec) -> Duration {
 
 /// Says that a broker is too old for a feature of version 0.3, if it has refused the request as unknown.
 pub(crate) fn if_unknown(error: Error, feature: &str) -> Error {
+    if_unknown_before("0.3", error, feature)
+}
+
+/// Like [`if_unknown`], for a feature that brokers have from `version` on.
+fn if_unknown_before(version: &str, error: Error, feature: &str) -> Error {
     let text = error.to_string();
     let refusals = ["unknown request", "does not support cluster changes"];
     if error.code() != ErrorCode::INVALID_ARGUMENT
@@ -393,7 +398,7 @@ pub(crate) fn if_unknown(error: Error, feature: &str) -> Error {
     {
         return error;
     }
-    let message = format!("the broker runs a version before 0.3, which has no {feature}");
+    let message = format!("the broker runs a version before {version}, which has no {feature}");
     Error::new(ErrorCode::UNSUPPORTED_VERSION, message)
 }
 

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use quorate_protocol::{
     Bounded, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
-    FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_SPOOLS,
-    Hello, HelloAck, HelloReject, InstanceId, Kind, Limits, PROTOCOL_VERSION, Text,
+    FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS,
+    FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, InstanceId, Kind,
+    Limits, PROTOCOL_VERSION, Text,
 };
 use rustls::crypto::CryptoProvider;
 use tokio::sync::mpsc;
@@ -333,6 +334,7 @@ impl Dialer {
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
                 | FEATURE_SPOOLS
+                | FEATURE_RETENTION_COUNTS
                 | FEATURE_CLUSTER_ID,
             sdk: Text::clipped(SDK),
             client_name: Text::clipped(&self.options.client_id),

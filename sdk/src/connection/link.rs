@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use quinn::VarInt;
 use quorate_protocol::{
     Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_FAILING_JOBS,
-    FEATURE_PATTERNS, FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits, Op, Outcome, Rpc,
-    StreamAccept, StreamOpen, StreamReject, StreamType, Text,
+    FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits,
+    Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, StreamType, Text,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -57,6 +57,8 @@ pub(crate) struct Link {
     pub(crate) knows_failing_jobs: bool,
     /// Whether the broker has `FEATURE_SPOOLS`.
     pub(crate) knows_spools: bool,
+    /// Whether the broker has `FEATURE_RETENTION_COUNTS`.
+    pub(crate) counts_retention: bool,
     /// Whether the broker has `FEATURE_CALLERS`.
     knows_callers: bool,
     executor: Handle,
@@ -169,6 +171,7 @@ impl Link {
             knows_patterns: ack.features & FEATURE_PATTERNS != 0,
             knows_failing_jobs: ack.features & FEATURE_FAILING_JOBS != 0,
             knows_spools: ack.features & FEATURE_SPOOLS != 0,
+            counts_retention: ack.features & FEATURE_RETENTION_COUNTS != 0,
             knows_callers: ack.features & FEATURE_CALLERS != 0,
             executor: Handle::current(),
             limits: established(ack),

@@ -324,6 +324,13 @@ impl Pool {
             .collect()
     }
 
+    /// Whether there is a connection, and the brokers of all count the records that retention deletes.
+    pub(crate) fn all_count_retention(&self) -> bool {
+        let links = self.links.lock();
+        let mut usable = links.usable().peekable();
+        usable.peek().is_some() && usable.all(|link| link.counts_retention)
+    }
+
     /// A connection to a broker that renews certificates.
     pub(crate) fn link_that_renews(&self) -> Option<Arc<Link>> {
         let links = self.links.lock();

@@ -99,6 +99,7 @@ pub fn run(input: &[u8]) {
         0x9C: TopicAltered,
         0x9D: PeerExpired,
         0x9E: PeerExpiredReply,
+        0x72: PeerRetention,
         0x9F: RenewCertificate,
         0xA0: CertificateRenewed,
         0xA1: DeleteRecords,

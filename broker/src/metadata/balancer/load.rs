@@ -19,8 +19,9 @@ pub(super) type LoadPages = Vec<PeerLoadReply>;
 
 impl ReconcilerContext {
     /// One page of this broker's report.
-    pub(super) fn own_load(&self, request: PeerLoad) -> PeerLoadReply {
+    pub(super) async fn own_load(&self, request: PeerLoad) -> PeerLoadReply {
         let space = self.registry.space();
+        let disk = space.measure_own_disk().await;
         let topology = self.topology();
         let moving = topology
             .assignments()
@@ -43,11 +44,10 @@ impl ReconcilerContext {
         });
         let mut led: Vec<_> = led.collect();
         led.sort_unstable_by_key(|traffic| traffic.group);
-        let disk = space.own_disk();
         PeerLoadReply {
-            disk_bytes: disk.map_or(0, |(space, _)| space.total),
-            disk_free_bytes: disk.map_or(0, |(space, _)| space.free),
-            disk_warn_percent: disk.map_or(0, |(_, percent)| percent),
+            disk_bytes: disk.map_or(0, |disk| disk.space.total),
+            disk_free_bytes: disk.map_or(0, |disk| disk.space.free),
+            disk_warn_percent: disk.map_or(0, |disk| disk.warn_percent),
             copied,
             led: Bounded::clipped(led),
         }
@@ -66,7 +66,7 @@ impl ReconcilerContext {
         while pages.len() <= PARTITIONS_TOTAL_MAX / PAGE {
             let request = PeerLoad { after };
             let page = if broker == self.own_id() {
-                self.own_load(request)
+                self.own_load(request).await
             } else {
                 let directory = self.proposer.directory();
                 let asked =

@@ -214,10 +214,11 @@ impl ClusterSurvey<'_> {
         let stalled = self.stalled().next().map(|first| {
             let text = format!(
                 "{} without progress for {} s, such as that of {}: see `quorate cluster balance`; start the brokers that are \
-                 down, or run `quorate cluster move TOPIC PARTITION --cancel`",
+                 down, and free the disks that are full{}",
                 counted(self.stalled().count(), "move"),
                 self.times.stall.as_secs(),
-                self.topology.label(first)
+                self.topology.label(first),
+                self.topology.cancel_advice(first)
             );
             alarm(MOVE_STALLED, None, text)
         });

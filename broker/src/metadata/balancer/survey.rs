@@ -227,7 +227,7 @@ impl<'a> ClusterSurvey<'a> {
         marks.collect()
     }
 
-    /// Cancels the balancer's own moves whose target has been down for a while.
+    /// Cancels the balancer's own moves whose target has been down for a while, or was drained while it gets an only replica.
     pub(super) fn cancellations(&self) -> Vec<AutomaticStep> {
         let patience = self
             .times
@@ -247,7 +247,17 @@ impl<'a> ClusterSurvey<'a> {
                         .get(**at)
                         .is_some_and(|id| self.is_down_for(*id, patience))
             };
-            let from = *input.arriving.iter().find(is_gone)?;
+            let is_drained = |at: &&usize| {
+                let record = self
+                    .brokers
+                    .get(**at)
+                    .and_then(|id| self.topology.brokers.get(id));
+                input.replicas.len() == 1 && record.is_some_and(|record| record.draining)
+            };
+            let from = *input
+                .arriving
+                .iter()
+                .find(|at| is_gone(at) || is_drained(at))?;
             self.topology.plan_after_cancel(*partition).ok()??;
             self.command_of(&PlannedStep {
                 partition: number,

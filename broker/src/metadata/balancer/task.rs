@@ -21,6 +21,7 @@ use crate::metadata::balancer::report::CLUSTER_FULL;
 use crate::metadata::balancer::survey::ClusterSurvey;
 use crate::metadata::error::MetadataError;
 use crate::metadata::reconciler::context::ReconcilerContext;
+use crate::metadata::reconciler::new_replicas::DiskRooms;
 use crate::metadata::reconciler::safety::broker_list;
 use crate::metadata::state::balance_command::{
     AutomaticStep, BalanceCommand, STEPS_PER_COMMAND_MAX,
@@ -223,7 +224,7 @@ impl Balancer {
             MoveReason::CANCELLED => (
                 "cancel",
                 format!(
-                    "a target is down: {} to {from}",
+                    "a target is down or drained: {} to {from}",
                     counted(steps.len(), "move")
                 ),
             ),
@@ -237,6 +238,31 @@ impl Balancer {
             detail,
         };
         entry.clipped()
+    }
+
+    /// The room that the running moves leave on the brokers that report their disks now. Any broker can ask.
+    pub(crate) async fn disk_rooms(&self) -> Result<DiskRooms, MetadataError> {
+        let loads = self.context.fetch_loads().await;
+        let rooms = self.with_observations(move |context, seen, now| {
+            seen.record_loads(
+                now,
+                &loads,
+                BalancerTimes::of(&context.topology().balancing.settings),
+            );
+            let survey = ClusterSurvey::take(context, seen, now);
+            let disks = survey.brokers.iter().zip(survey.input.disks_after_moves());
+            let reported = disks.filter(|(id, _)| loads.contains_key(id));
+            reported
+                .filter_map(|(id, disk)| Some((*id, disk?)))
+                .collect()
+        });
+        let stopped = || {
+            MetadataError::new(
+                ErrorCode::DRAINING,
+                "the broker is shutting down".to_owned(),
+            )
+        };
+        rooms.await.ok_or_else(stopped)
     }
 
     /// The report of the balancer that is acting, on whichever broker that is.
@@ -305,7 +331,7 @@ impl Balancer {
         let malformed = |error| MetadataError::new(ErrorCode::MALFORMED, format!("{error}"));
         if op == Op::PEER_LOAD {
             let request = PeerLoad::from_bytes(&body).map_err(malformed)?;
-            return Ok(self.context.own_load(request).to_bytes());
+            return Ok(self.context.own_load(request).await.to_bytes());
         }
         let request = ShowBalance::from_bytes(&body).map_err(malformed)?;
         Ok(self.own_report(request).await?.to_bytes())

@@ -1,17 +1,19 @@
 //! Validates the cluster changes that administrators request, proposes them to group 0, and
 //! describes their effect.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::quantity::counted;
+use quorate_protocol::quantity::{counted, rounded_size};
 use quorate_protocol::{
-    Body, BrokerId, ClusterChange, ClusterChangeKind, ClusterChanged, ErrorCode, GroupId, Op,
-    PeerTransfer, Text, TopicName,
+    Body, BrokerId, ClusterChange, ClusterChangeKind, ClusterChanged, ErrorCode, GroupId,
+    MoveReason, Op, PeerTransfer, Text, TopicName,
 };
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::reconciler::context::ReconcilerContext;
+use crate::metadata::reconciler::new_replicas::{CheckedCommand, DiskRooms, SpaceCheck};
 use crate::metadata::reconciler::safety;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::command::Command;
@@ -31,6 +33,7 @@ impl ReconcilerContext {
     pub(crate) async fn change_cluster(
         &self,
         change: &ClusterChange,
+        rooms: &DiskRooms,
         entry: Option<&HistoryEntry>,
     ) -> Result<ClusterChanged, MetadataError> {
         let before = self.topology();
@@ -53,25 +56,50 @@ impl ReconcilerContext {
             PlanCommand::RemoveBroker { .. } => plan = self.placed(plan),
             _ => {}
         }
-        // All brokers apply a command in the same way, so the result is known in advance.
-        let (before, after) = self.simulate(plan.clone())?;
-        let mut effect = describe_effect(&command, &before, &after);
+        let reason = match change.kind == ClusterChangeKind::FORCED_MOVE
+            || is_repair(&command, &before, &up)
+        {
+            true => MoveReason::REPAIR,
+            false => MoveReason::REQUESTED,
+        };
+        let checked = self.check_new_replicas(plan, rooms, reason)?;
+        let mut effect = describe_effect(&command, &checked);
+        let mut notes = Vec::from_iter(checked.unchecked_disks(rooms, &up));
         if let PlanCommand::RemoveBroker { .. } = command {
-            let [old, new] = [&before, &after].map(|all| all.assignments().map(|(_, one)| one));
-            effect
-                .extend(safety::waits_for_brokers(old, new, &up).map(|waits| format!("; {waits}")));
+            let [old, new] =
+                [&checked.before, &checked.after].map(|all| all.assignments().map(|(_, one)| one));
+            notes.extend(safety::waits_for_brokers(old, new, &up));
         }
-        let changed = before.epoch != after.epoch;
+        effect.extend(notes.iter().map(|note| format!("; {note}")));
+        let changed = checked.before.epoch != checked.after.epoch;
         if change.dry_run {
             return Ok(reply(changed, &effect));
         }
         if changed {
-            self.proposer.propose(&plan.noted(entry)).await?;
+            self.proposer.propose(&checked.command.noted(entry)).await?;
         }
         if let PlanCommand::PreferLeader { partition, broker } = command {
             self.request_transfer(partition.group, broker).await;
         }
         Ok(reply(changed, &effect))
+    }
+
+    /// Checks the replicas that a command would create. All brokers apply a command in the same way, so they are known in
+    /// advance.
+    pub(crate) fn check_new_replicas(
+        &self,
+        command: Command,
+        rooms: &DiskRooms,
+        reason: MoveReason,
+    ) -> Result<CheckedCommand, MetadataError> {
+        let state: State = self.applied.state.read().clone();
+        let size = &|group| self.liveness.leaders.report(group).bytes;
+        SpaceCheck {
+            rooms,
+            size,
+            reason,
+        }
+        .run(&state, command)
     }
 
     /// The topology now, and after a command.
@@ -125,11 +153,27 @@ impl ReconcilerContext {
     }
 }
 
+/// Whether a change replaces replicas of a broker that is down. Like the balancer's repairs, it may use the reserves.
+fn is_repair(command: &PlanCommand, topology: &Topology, up: &BTreeSet<BrokerId>) -> bool {
+    match command {
+        PlanCommand::RemoveBroker { id } => !up.contains(id),
+        PlanCommand::MovePartition { partition, .. } => {
+            let replicas = topology.assignment(*partition).map(Assignment::planned);
+            replicas
+                .into_iter()
+                .flatten()
+                .any(|held| !up.contains(&held.broker))
+        }
+        _ => false,
+    }
+}
+
 fn command_of(change: &ClusterChange, topology: &Topology) -> Result<PlanCommand, MetadataError> {
     let id = change.broker;
     Ok(match change.kind {
         ClusterChangeKind::ADD => add_command(change)?,
         ClusterChangeKind::REMOVE => PlanCommand::RemoveBroker { id },
+        ClusterChangeKind::CANCEL_REMOVAL => PlanCommand::CancelRemoval { id },
         ClusterChangeKind::REPLACE => PlanCommand::ReplaceBroker { id },
         ClusterChangeKind::DRAIN => PlanCommand::DrainBroker { id, draining: true },
         ClusterChangeKind::UNDRAIN => PlanCommand::DrainBroker {
@@ -200,16 +244,27 @@ pub(crate) fn partition_named(
 }
 
 /// Describes the effect of a change in a sentence.
-fn describe_effect(command: &PlanCommand, before: &Topology, after: &Topology) -> String {
-    if before.epoch == after.epoch {
-        return "nothing to change".to_owned();
-    }
+fn describe_effect(command: &PlanCommand, checked: &CheckedCommand) -> String {
+    let (before, after) = (&*checked.before, &*checked.after);
+    let changed = before.epoch != after.epoch;
     let name = |id: &BrokerId| match after.brokers.get(id) {
         Some(broker) => broker.name.clone(),
         None => format!("broker {id}"),
     };
     let moved = count_new_plans(before, after);
     match command {
+        PlanCommand::DrainBroker {
+            id,
+            draining: false,
+        } if after.is_leaving(*id) => format!(
+            "{} leads no partition while it is being removed: to keep it, run `quorate cluster remove {id} --cancel`",
+            name(id)
+        ),
+        PlanCommand::CancelRemoval { id } if !changed => {
+            format!("{} is not being removed", name(id))
+        }
+        _ if !changed => "nothing to change".to_owned(),
+        PlanCommand::CancelRemoval { id } => describe_cancel(&name(id), *id, after),
         PlanCommand::AddBroker { id, .. } => format!(
             "{} may join: start it with --init and the [[peers]] of this cluster",
             name(id)
@@ -230,13 +285,24 @@ fn describe_effect(command: &PlanCommand, before: &Topology, after: &Topology) -
             ),
         },
         PlanCommand::ReplaceBroker { id } => format!(
-            "rebuilds {} of {}: run `quorate cluster rejoin` on its host, with an empty data directory",
+            "rebuilds {} of {}: run `quorate cluster rejoin` on its host, with an empty data directory and room for {}",
             counted(moved, "replica"),
-            name(id)
+            name(id),
+            rounded_size(checked.copied.get(id).copied().unwrap_or(0))
         ),
         PlanCommand::DrainBroker { id, draining: true } => {
+            let only = after
+                .assignments()
+                .filter(|(_, one)| one.only_holder() == Some(*id));
+            let except = match only.count() {
+                0 => String::new(),
+                count => format!(
+                    ", except for {} of which it has or is getting the only replica",
+                    counted(count, "partition")
+                ),
+            };
             format!(
-                "{} transfers its leaderships and gets no new ones",
+                "{} transfers its leaderships and gets no new ones{except}",
                 name(id)
             )
         }
@@ -259,10 +325,40 @@ fn describe_effect(command: &PlanCommand, before: &Topology, after: &Topology) -
     }
 }
 
+/// Describes a broker whose removal is cancelled, and what the cancellation does not undo.
+fn describe_cancel(name: &str, id: BrokerId, after: &Topology) -> String {
+    let kept = after
+        .assignments()
+        .filter(|(_, one)| one.planned().iter().any(|held| held.broker == id));
+    let mut text = format!(
+        "{name} stays a member and keeps {}; those that it has given up do not return with this command",
+        counted(kept.count(), "replica")
+    );
+    let others = after
+        .brokers
+        .iter()
+        .filter(|(other, one)| **other != id && !one.leaving)
+        .count();
+    // A removal lowers the number of replicas to that of the remaining brokers.
+    if after
+        .assignments()
+        .any(|(_, one)| one.planned().len() == others && !one.involves(id))
+    {
+        text.push_str(". If `quorate topic describe` shows too few replicas, run `quorate topic set TOPIC --replicas N`");
+    }
+    if after.brokers.get(&id).is_some_and(|broker| broker.draining) {
+        text.push_str(". It stays drained until `quorate cluster undrain`");
+    }
+    text
+}
+
 /// The number of partitions that will have fewer replicas than now.
 fn count_fewer_replicas(after: &Topology) -> usize {
     let assignments = after.assignments();
-    let fewer = assignments.filter(|(_, one)| one.planned().len() < one.replicas.len());
+    // The replicas of a move that was planned again include those that it has given up.
+    let fewer = assignments.filter(|(partition, one)| {
+        one.planned().len() < one.replicas.len() && after.move_reason(partition.group).is_none()
+    });
     fewer.count()
 }
 

@@ -12,6 +12,7 @@ pub(super) mod controller;
 mod first_elections;
 pub(super) mod liveness;
 pub(super) mod local_replicas;
+pub(super) mod new_replicas;
 pub(super) mod pending_moves;
 pub(super) mod removal;
 mod repair;

@@ -78,9 +78,5 @@ pub(crate) fn pending_moves(
 
 /// The brokers that get a new replica.
 fn receiving_brokers(assignment: &Assignment) -> impl Iterator<Item = BrokerId> {
-    let new = assignment.planned().iter().filter(|held| {
-        let mut settled = assignment.replicas.iter();
-        !settled.any(|other| other.replica == held.replica)
-    });
-    new.map(|held| held.broker)
+    assignment.arriving().map(|held| held.broker)
 }

@@ -25,6 +25,9 @@ pub(crate) fn check(
     up: &BTreeSet<BrokerId>,
 ) -> Result<(), MetadataError> {
     match command {
+        PlanCommand::AddBroker { id, .. } if topology.is_leaving(*id) => Err(refused(format!(
+            "broker {id} is being removed: to keep it, run `quorate cluster remove {id} --cancel`"
+        ))),
         PlanCommand::RemoveBroker { id } => {
             check_metadata_majority(topology, *id, up)?;
             check_partition_majorities(topology, *id, up, Loss::Leaves)
@@ -267,7 +270,7 @@ pub(crate) fn broker_list(brokers: impl IntoIterator<Item = BrokerId>) -> String
     names.join(", ")
 }
 
-fn refused(detail: String) -> MetadataError {
+pub(super) fn refused(detail: String) -> MetadataError {
     MetadataError::new(ErrorCode::PRECONDITION_FAILED, detail)
 }
 

@@ -18,6 +18,8 @@ pub(crate) const CLOCK_SKEW: &str = "clock_skew";
 /// The codes of alarms about free space.
 pub(crate) const DISK_LOW: &str = "disk_low";
 pub(crate) const DISK_FULL: &str = "disk_full";
+/// The code of the alarm with which a broker asks the others to pause the copies to its new replicas.
+pub(crate) const COPY_PAUSED: &str = "copy_paused";
 /// The code of the alarm about load. The cluster stays healthy with it, so that it can be restarted with other settings.
 pub(crate) const THREAD_BUSY: &str = "thread_busy";
 /// After this time the round trip of a connection is the shortest of several probes.
@@ -29,6 +31,7 @@ const TOPIC_ALARMS_MAX: usize = 16;
 pub(crate) fn own_alarms(
     own_id: BrokerId,
     local_status: &LocalStatus,
+    topology: &Topology,
     registry: &Registry,
     clock: &dyn Clock,
 ) -> Vec<Alarm> {
@@ -39,6 +42,7 @@ pub(crate) fn own_alarms(
     } else if local_status.disk_low {
         alarms.push(alarm(DISK_LOW, own_id, "the disk is nearly full"));
     }
+    alarms.extend(copy_paused(own_id, topology, registry));
     if local_status.certificate_files_refused {
         let text = "the changed certificate files cannot be used: see this broker's log";
         alarms.push(alarm("tls_reload", own_id, text));
@@ -76,6 +80,27 @@ pub(crate) fn own_alarms(
         alarms.push(clock_skew(own_id, ahead));
     }
     alarms
+}
+
+/// The alarm of a broker that is getting replicas, and has too little space for them.
+pub(crate) fn copy_paused(
+    own_id: BrokerId,
+    topology: &Topology,
+    registry: &Registry,
+) -> Option<Alarm> {
+    let percent = (*registry.space().own_disk().borrow())?.paused_until_percent?;
+    let mut arriving = topology
+        .assignments()
+        .filter(|(_, one)| one.arriving().any(|held| held.broker == own_id));
+    let (first, _) = arriving.next()?;
+    let text = format!(
+        "copying {} to broker {own_id}, such as that of {}, is paused until {percent} % of its disk is free: enlarge the disk or \
+         lower the retention of topics{}",
+        counted(1 + arriving.count(), "replica"),
+        topology.label(first),
+        topology.cancel_advice(first)
+    );
+    Some(alarm(COPY_PAUSED, own_id, &text))
 }
 
 /// How long a deduplication window really is, why, and what to do.

@@ -132,7 +132,7 @@ impl StatusBuilder<'_> {
         let own_id = self.proposer.directory().own_id;
         let registry = self.leaders.registry();
         let clock = self.clock;
-        let mut alarms = own_alarms(own_id, &self.local_status, registry, clock);
+        let mut alarms = own_alarms(own_id, &self.local_status, &self.topology, registry, clock);
         let up = |id: &BrokerId| states.get(id).is_some_and(|peer| peer.state == Reach::Up);
         alarms.extend(self.leaders.alarms_of(up));
         for (id, peer) in states.iter() {

@@ -13,7 +13,7 @@ use quorate_protocol::{
 };
 use tokio::sync::watch;
 
-use crate::metadata::reports::alarms::CLOCK_SKEW;
+use crate::metadata::reports::alarms::{CLOCK_SKEW, COPY_PAUSED};
 use crate::partition::{ChangeCursor, ChangeLog, PartitionStatus, Registry};
 use crate::peers::{Peers, Reach};
 
@@ -185,6 +185,14 @@ impl Leaders {
 
     /// Handles the alarms that a broker has raised about itself.
     pub(in crate::metadata) fn handle_alarms(&self, from: BrokerId, alarms: PeerAlarms) {
+        let is_paused = alarms
+            .alarms
+            .iter()
+            .any(|alarm| alarm.code.as_str() == COPY_PAUSED);
+        self.registry()
+            .space()
+            .copy_throttle()
+            .set_paused(from, is_paused);
         let mut table = self.shared.table.write();
         table.alarms.insert(from, alarms.alarms.into_vec());
     }

@@ -85,6 +85,7 @@ impl RequestHandler for WeakPeerRequestHandler {
                 },
                 Op::PEER_TRANSFER => handler.handle_transfer(&body),
                 Op::PEER_EXPIRED => handler.handle_expired(&body),
+                Op::PEER_RETENTION => handler.handle_retention(&body).await,
                 Op::PEER_RANGES => handler.handle_ranges(&body),
                 Op::PEER_FOLLOWED => handler.handle_followed(&body),
                 Op::PEER_CONSUMERS => handler.handle_consumers(&body),
@@ -159,6 +160,13 @@ impl PeerRequestHandler {
         let now = self.clock.now_micros();
         let bytes = registry.expired_bytes(&request, now);
         Ok(PeerExpiredReply { bytes }.to_bytes())
+    }
+
+    async fn handle_retention(&self, body: &[u8]) -> Result<Bytes, PeerError> {
+        let request = PeerExpired::from_bytes(body).map_err(|error| malformed(&error))?;
+        let registry = self.leaders.registry();
+        let now = self.clock.now_micros();
+        Ok(registry.expiring_records(&request, now).await.to_bytes())
     }
 
     fn handle_transfer(&self, body: &[u8]) -> Result<Bytes, PeerError> {

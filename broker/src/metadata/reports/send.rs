@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use crate::clock::Clock;
 use crate::metadata::join_all::join_all;
 use crate::metadata::quorum::propose::Proposer;
-use crate::metadata::reports::alarms::{DISK_FULL, DISK_LOW, own_alarms};
+use crate::metadata::reports::alarms::{COPY_PAUSED, DISK_FULL, DISK_LOW, copy_paused, own_alarms};
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::settings::LocalStatus;
 use crate::partition::{ChangeCursor, Partition};
@@ -64,8 +64,10 @@ pub(crate) struct ReportHistory {
     reports: u32,
     /// The brokers that were connected at the last report.
     connected: BTreeSet<BrokerId>,
-    /// Whether this broker had alarms at the last regular report.
+    /// Whether this broker had alarms when it last looked for them.
     had_alarms: bool,
+    /// Whether they asked for a pause of the copies.
+    paused_copies: bool,
     /// Full lists that are still to be sent, so that ended leaderships are dropped everywhere.
     lists: u32,
     /// How far the changes of leadership are reported.
@@ -103,7 +105,16 @@ impl StatusReporter {
         let mut due = self.clock.monotonic() + INTERVAL;
         loop {
             let left = due.saturating_sub(self.clock.monotonic());
-            let next = timeout(left, leaderships.changed());
+            let next = timeout(left, async {
+                loop {
+                    tokio::select! {
+                        biased;
+                        () = self.pause_is_due() => {}
+                        _ = leaderships.changed() => return,
+                    }
+                    self.send_alarms(&self.connected(), false);
+                }
+            });
             let Some(woken) = stop.run_until_cancelled(next).await else {
                 return;
             };
@@ -120,6 +131,26 @@ impl StatusReporter {
             if woken.is_err() || self.clock.monotonic() >= due {
                 self.report(true).await;
                 due = self.clock.monotonic() + INTERVAL;
+            }
+        }
+    }
+
+    /// Resolves when the others must be asked to pause their copies. Until the next regular report they could fill the disk.
+    async fn pause_is_due(&self) {
+        let registry = self.leaders.registry();
+        let mut disk = registry.space().own_disk();
+        let mut topology = self.proposer.directory().applied.topology.subscribe();
+        loop {
+            let now = Arc::clone(&topology.borrow());
+            if !self.history.paused_copies && copy_paused(self.own_id(), &now, registry).is_some() {
+                return;
+            }
+            drop(now);
+            // Both senders live as long as `self`.
+            tokio::select! {
+                biased;
+                _ = disk.changed() => {}
+                _ = topology.changed() => {}
             }
         }
     }
@@ -191,8 +222,11 @@ impl StatusReporter {
         for broker in &connected {
             self.send(*broker, self.pages(listed, full));
         }
+        let has_new_peer = !connected.is_subset(&self.history.connected);
+        if regular || has_new_peer {
+            self.send_alarms(&connected, has_new_peer);
+        }
         if regular {
-            self.send_alarms(&connected);
             self.note_low_disks(&connected);
         }
         self.history.connected = connected;
@@ -258,14 +292,24 @@ impl StatusReporter {
         }
     }
 
-    /// Sends the alarms of this broker while there are any, and once more after the last one has ended. Brokers of version
-    /// 0.1 refuse them.
-    fn send_alarms(&mut self, connected: &BTreeSet<BrokerId>) {
+    /// Sends the alarms of this broker while there are any, and once more after the last one has ended. A new peer may
+    /// know those from before a restart, so it gets an empty list too. Brokers of version 0.1 refuse them.
+    fn send_alarms(&mut self, connected: &BTreeSet<BrokerId>, has_new_peer: bool) {
+        let topology = Arc::clone(&self.proposer.directory().applied.topology.borrow());
         let registry = self.leaders.registry();
         let clock = self.clock.as_ref();
-        let alarms = own_alarms(self.own_id(), &self.local_status.borrow(), registry, clock);
+        let alarms = own_alarms(
+            self.own_id(),
+            &self.local_status.borrow(),
+            &topology,
+            registry,
+            clock,
+        );
+        self.history.paused_copies = alarms
+            .iter()
+            .any(|alarm| alarm.code.as_str() == COPY_PAUSED);
         let had_alarms = std::mem::replace(&mut self.history.had_alarms, !alarms.is_empty());
-        if alarms.is_empty() && !had_alarms {
+        if alarms.is_empty() && !had_alarms && !has_new_peer {
             return;
         }
         let body = PeerAlarms {

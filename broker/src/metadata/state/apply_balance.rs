@@ -158,7 +158,12 @@ impl State {
             && self.topology.zone_layout().permits(&before, &after)
     }
 
-    fn replan(&mut self, partition: PartitionRef, to: Vec<AssignedReplica>, reason: MoveReason) {
+    pub(super) fn replan(
+        &mut self,
+        partition: PartitionRef,
+        to: Vec<AssignedReplica>,
+        reason: MoveReason,
+    ) {
         self.update_partition(partition, |assignment| {
             let is_given_up = |held: &&AssignedReplica| {
                 let mut kept = to.iter().chain(&assignment.replicas);
@@ -216,7 +221,10 @@ impl Topology {
         let leaves =
             |held: &&AssignedReplica| self.brokers.get(&held.broker).is_none_or(|one| one.leaving);
         let why = if let Some(held) = assignment.replicas.iter().find(leaves) {
-            format!("broker {} is being removed", held.broker)
+            format!(
+                "broker {id} is being removed; `quorate cluster remove {id} --cancel` keeps it, and cancels all its moves",
+                id = held.broker
+            )
         } else if to.len() < count || (assignment.replicas.len() > count && reason.is_none()) {
             "it changes the number of replicas; when it is complete, `quorate topic set --replicas` changes that back".to_owned()
         } else if !assignment.can_be_replanned() {

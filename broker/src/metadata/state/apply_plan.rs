@@ -12,6 +12,7 @@ use quorate_protocol::{BrokerId, ErrorCode, MoveReason, ReplicaId};
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::apply::{DeletedGroup, State, initial_replica, not_member};
+use crate::metadata::state::cancel_removal::CANCEL_REMOVAL_LEVEL;
 use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::limits::BROKERS_MAX;
@@ -46,6 +47,7 @@ impl State {
         match command {
             PlanCommand::AddBroker { id, name, address } => self.add_broker(id, name, address),
             PlanCommand::RemoveBroker { id } => self.remove_broker(id, conditions),
+            PlanCommand::CancelRemoval { id } => self.cancel_removal(id),
             PlanCommand::ReplaceBroker { id } => self.replace_broker(id),
             PlanCommand::DrainBroker { id, draining } => self.drain_broker(id, draining),
             PlanCommand::MovePartition { partition, to } => self
@@ -129,6 +131,20 @@ impl State {
             }
             state.plan_without(id, &mut placement, partition, assignment)
         })?;
+        // The broker may stay after all, so it must delete the replicas that it was still getting.
+        for (partition, PlannedMove { to }) in &planned {
+            let is_getting = |one: &Assignment| !one.holds(id) && one.can_be_replanned();
+            if self.feature_level >= CANCEL_REMOVAL_LEVEL
+                && self.topology.assignment(*partition).is_some_and(is_getting)
+            {
+                let reason = self.topology.move_reason(partition.group);
+                self.replan(
+                    *partition,
+                    to.clone(),
+                    reason.unwrap_or(MoveReason::REQUESTED),
+                );
+            }
+        }
         let epoch = self.write_plans(planned, |topology| {
             if let Some(broker) = topology.get_mut(&id) {
                 broker.leaving = true;
@@ -162,7 +178,7 @@ impl State {
             let name = self.topology.label(partition);
             return Err(refused(format!(
                 "{name} would lose a replica: it has {}, which need as many brokers, and no other has joined; add a \
-                 broker, or delete the topic",
+                 broker, or delete the topic. A broker that still removes an earlier replica can take one shortly",
                 counted(assignment.replicas.len(), "replica")
             )));
         };
@@ -171,7 +187,7 @@ impl State {
     }
 
     /// The members that remain without a broker. One that has not joined yet counts: it will take replicas.
-    fn members_without(&self, id: BrokerId) -> usize {
+    pub(super) fn members_without(&self, id: BrokerId) -> usize {
         let brokers = self.topology.brokers.iter();
         let remaining = brokers.filter(|(other, broker)| **other != id && !broker.leaving);
         remaining.count()
@@ -181,7 +197,7 @@ impl State {
         let known = self.member(id)?;
         if known.leaving {
             return Err(refused(format!(
-                "broker {id} is being removed, so it cannot be replaced"
+                "broker {id} is being removed, so it cannot be replaced: run `quorate cluster remove {id} --cancel` first"
             )));
         }
         let planned = self.each_assignment(|state, partition, assignment| {
@@ -238,8 +254,9 @@ impl State {
         let assignment = self.assignment_of(partition)?.clone();
         let label = self.topology.label(partition);
         if assignment.moving.is_some() {
+            let cancel = self.topology.cancel_advice(partition);
             return Err(refused(format!(
-                "{label} is already moving: wait until the move is complete, or cancel it with --cancel"
+                "{label} is already moving: wait until the move is complete{cancel}"
             )));
         }
         let distinct: BTreeSet<_> = brokers.iter().collect();

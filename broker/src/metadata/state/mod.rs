@@ -12,6 +12,7 @@ mod apply_topic;
 mod apply_zone;
 pub(super) mod balance_command;
 pub(super) mod balancing;
+pub(super) mod cancel_removal;
 pub(super) mod checkpoint;
 pub(super) mod command;
 pub(super) mod conditions;

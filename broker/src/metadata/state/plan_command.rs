@@ -18,6 +18,7 @@ const REBUILD_REPLICA: u8 = 7;
 const COMPLETE_MOVE: u8 = 8;
 const FORGET_BROKER: u8 = 9;
 const SET_ZONE: u8 = 10;
+const CANCEL_REMOVAL: u8 = 11;
 
 /// One change of the cluster's brokers or of a replica assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +59,8 @@ pub(crate) enum PlanCommand {
     ForgetBroker { id: BrokerId },
     /// Records the zone of a broker; empty: it has none. Needs feature level 3.
     SetZone { id: BrokerId, zone: String },
+    /// Keeps a broker that is being removed, with the replicas that it still has. Needs feature level 4.
+    CancelRemoval { id: BrokerId },
 }
 
 impl PlanCommand {
@@ -94,6 +97,7 @@ impl PlanCommand {
                 encode_ids(writer, to);
             }
             Self::ForgetBroker { id } => put_broker(writer, FORGET_BROKER, *id),
+            Self::CancelRemoval { id } => put_broker(writer, CANCEL_REMOVAL, *id),
             Self::SetZone { id, zone } => {
                 put_broker(writer, SET_ZONE, *id);
                 writer.text(zone);
@@ -136,6 +140,9 @@ impl PlanCommand {
                 to: decode_ids(reader)?,
             },
             FORGET_BROKER => Self::ForgetBroker {
+                id: broker(reader)?,
+            },
+            CANCEL_REMOVAL => Self::CancelRemoval {
                 id: broker(reader)?,
             },
             SET_ZONE => Self::SetZone {
@@ -218,6 +225,7 @@ mod tests {
                 to: vec![replica],
             },
             PlanCommand::ForgetBroker { id },
+            PlanCommand::CancelRemoval { id },
             PlanCommand::SetZone {
                 id,
                 zone: "eu-west-1a".into(),

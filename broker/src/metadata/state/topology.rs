@@ -182,6 +182,24 @@ impl Assignment {
         self.replicas.iter().any(|held| held.broker == broker)
     }
 
+    /// The planned replicas that still have to be filled.
+    pub(in crate::metadata) fn arriving(&self) -> impl Iterator<Item = &AssignedReplica> {
+        let is_settled = |held: &AssignedReplica| {
+            self.replicas
+                .iter()
+                .any(|other| other.replica == held.replica)
+        };
+        self.planned().iter().filter(move |held| !is_settled(held))
+    }
+
+    /// The broker of the planned replica, if there is only one.
+    pub(in crate::metadata) fn only_holder(&self) -> Option<BrokerId> {
+        match self.planned() {
+            [only] => Some(only.broker),
+            _ => None,
+        }
+    }
+
     /// Whether a replica is lost or damaged, and its broker is rebuilding it under a new id.
     pub(in crate::metadata) fn is_being_replaced(&self, held: &AssignedReplica) -> bool {
         let other = |planned: &AssignedReplica| planned.replica != held.replica;
@@ -330,10 +348,14 @@ impl Topology {
         self.topics.values().flat_map(|topic| topic.assignments())
     }
 
+    /// Whether a broker is being removed.
+    pub(in crate::metadata) fn is_leaving(&self, broker: BrokerId) -> bool {
+        self.brokers.get(&broker).is_some_and(|one| one.leaving)
+    }
+
     /// Whether a broker that is being removed has no current or planned replica left.
     pub(in crate::metadata) fn has_left_all_partitions(&self, broker: BrokerId) -> bool {
-        let leaves = self.brokers.get(&broker).is_some_and(|one| one.leaving);
-        leaves && !self.assignments().any(|(_, one)| one.involves(broker))
+        self.is_leaving(broker) && !self.assignments().any(|(_, one)| one.involves(broker))
     }
 
     /// The replicas of a partition, unless it was deleted.

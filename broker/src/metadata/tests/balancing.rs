@@ -18,7 +18,7 @@ use crate::metadata::state::topology::{AssignedReplica, PartitionRef};
 /// Five brokers, and one partition on the first three.
 pub(super) struct Balanced(pub(super) State);
 
-const fn id(raw: u16) -> BrokerId {
+pub(super) const fn id(raw: u16) -> BrokerId {
     BrokerId::new(raw)
 }
 
@@ -69,7 +69,7 @@ impl Balanced {
     }
 
     /// Returns whether the command was accepted. The state must survive a checkpoint either way.
-    fn apply(&mut self, command: Command) -> bool {
+    pub(super) fn apply(&mut self, command: Command) -> bool {
         let before = self.0.clone();
         let accepted = self.0.apply(command).is_ok();
         assert!(accepted || self.0 == before);
@@ -100,11 +100,11 @@ impl Balanced {
         }
     }
 
-    fn take(&mut self, reason: MoveReason, from: u16, to: u16) -> bool {
+    pub(super) fn take(&mut self, reason: MoveReason, from: u16, to: u16) -> bool {
         self.steer(BalanceCommand::Steps(vec![self.step(reason, from, to)]))
     }
 
-    fn complete(&mut self) {
+    pub(super) fn complete(&mut self) {
         let AutomaticStep {
             partition,
             expected: to,
@@ -114,7 +114,7 @@ impl Balanced {
     }
 
     /// The brokers of the current and of the planned replicas.
-    fn brokers(&self) -> [Vec<u16>; 2] {
+    pub(super) fn brokers(&self) -> [Vec<u16>; 2] {
         let assignment = self.0.topology.assignment(self.partition()).unwrap();
         let ids = |all: &[AssignedReplica]| all.iter().map(|held| held.broker.get()).collect();
         [ids(&assignment.replicas), ids(assignment.planned())]

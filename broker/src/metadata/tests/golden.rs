@@ -463,6 +463,15 @@ fn zones_have_stable_bytes() {
 }
 
 #[test]
+fn cancelled_removal_has_stable_bytes() {
+    let id = BrokerId::new(2);
+    let logged = logged(62, Command::Plan(PlanCommand::CancelRemoval { id }));
+    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+    assert_eq!(stored("command.cancel_removal", &bytes), bytes);
+    assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
+}
+
+#[test]
 fn copies_have_stable_bytes() {
     let (id, name) = (TopicId::new(15 << 90), TopicName::try_from("copy").unwrap());
     let create = Command::CreateCopy {
@@ -498,7 +507,7 @@ fn copies_have_stable_bytes() {
 
 #[test]
 fn unsupported_level_is_refused_with_advice() {
-    let logged = logged(40, Command::RaiseLevel { level: 4 });
+    let logged = logged(40, Command::RaiseLevel { level: 5 });
     let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
     let error = LoggedCommand::decode(&bytes).unwrap_err().to_string();
     assert!(

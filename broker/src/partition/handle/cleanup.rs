@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_protocol::{ErrorCode, Offset, Start, TopicSettings};
+use quorate_protocol::{ErrorCode, ExpiringRecords, Offset, Start, TopicSettings};
 
 use crate::partition::append::AppendError;
 use crate::partition::compaction::CompactableLog;
@@ -16,6 +16,9 @@ use crate::partition::retention::{Reclaim, RetentionStep};
 use crate::partition::segment_ages::SegmentAges;
 use crate::partition::{compaction, retention};
 use crate::replication::GroupError;
+
+/// A preview of other retention limits also counts the records that expire within this time.
+const PREVIEW_AHEAD_MICROS: u64 = 60_000_000;
 
 impl Partition {
     /// Deletes the records before a position. Readers do not find them any more, and retention removes their segments. Returns the
@@ -163,21 +166,50 @@ impl Partition {
         }
     }
 
-    /// The bytes of this replica that retention would remove at once under other settings.
+    /// The bytes of the segments that retention would remove at once under other settings.
     pub(crate) fn expired_bytes(&self, settings: &TopicSettings, now_micros: u64) -> u64 {
         if self.is_compacted() || self.is_read_only() {
             return 0;
         }
         let segments = self.shared.group.reader().segments();
-        let applied = self.shared.group.status().applied;
-        let limits = retention::Limits::new(settings);
-        let step = retention::plan(&segments, applied, now_micros, limits);
-        let Some(RetentionStep::Trim(expired)) = step else {
-            return 0;
+        let (end, _) =
+            retention::preview(&segments, now_micros, settings, self.spec().segment_bytes);
+        retention::bytes_between(&segments, Offset::ZERO, end)
+    }
+
+    /// The records that readers would lose under other retention limits.
+    pub(crate) async fn expiring_records(
+        &self,
+        settings: &TopicSettings,
+        now_micros: u64,
+    ) -> Result<ExpiringRecords, PartitionReadError> {
+        let reads = &self.shared.reads;
+        let segments = self.shared.group.reader().segments();
+        let first = reads.resolve_start(Start::Earliest).await?;
+        let (mut at_once, mut later) =
+            retention::preview(&segments, now_micros, settings, self.spec().segment_bytes);
+        if settings.retention_time_ms > 0 {
+            let kept = settings.retention_time_ms.saturating_mul(1_000);
+            let first_kept = |at: u64| reads.resolve_start(Start::Time(at.saturating_sub(kept)));
+            at_once = at_once.max(first_kept(now_micros).await?);
+            later = later.max(first_kept(now_micros.saturating_add(PREVIEW_AHEAD_MICROS)).await?);
+        }
+        let end = match self.is_compacted() || self.is_read_only() {
+            true => first,
+            false => self.shared.progress.range().1.max(first),
         };
-        let removed = segments
-            .iter()
-            .filter(|segment| segment.last_index <= expired);
-        removed.map(|segment| segment.bytes.get()).sum()
+        let at_once = at_once.clamp(first, end);
+        let later = later.clamp(at_once, end);
+        let amount = |from, to: Offset| {
+            (
+                to.distance_from(from),
+                retention::bytes_between(&segments, from, to),
+            )
+        };
+        Ok(ExpiringRecords::new(
+            self.spec().partition,
+            amount(first, at_once),
+            amount(at_once, later),
+        ))
     }
 }

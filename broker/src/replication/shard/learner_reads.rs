@@ -58,6 +58,10 @@ impl<M: StateMachine> Shard<M> {
             return free;
         };
         let reads = &mut self.learner_reads;
+        let mut learners = replica.membership.learners.iter();
+        if learners.any(|learner| reads.throttle.is_paused(group, *learner)) {
+            return 0;
+        }
         let page = replica.limits.page;
         let is_next = reads.waiting.front().is_none_or(|first| *first == group);
         let taken = if let Some(rest) = replica.earned_bytes.checked_sub(page) {

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::{
-    Bounded, DecodeError, ErrorCode, GroupId, LogIndex, Message, SNAPSHOT_CHUNK_BYTES_MAX,
-    SnapshotChunk, SnapshotDone, SnapshotManifest, SnapshotOpen, SnapshotResume,
+    Bounded, DecodeError, ErrorCode, GroupId, LogIndex, Message, ReplicaId,
+    SNAPSHOT_CHUNK_BYTES_MAX, SnapshotChunk, SnapshotDone, SnapshotManifest, SnapshotOpen,
+    SnapshotResume,
 };
 use quorate_storage::{IoPool, SnapshotExport, SnapshotExportError, Storage};
 use tokio::sync::{Semaphore, oneshot};
@@ -21,6 +22,8 @@ use crate::replication::snapshot::{disk_task, stream};
 
 /// A transfer is refused if it waits longer than this for others to end.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// While copies to a learner are paused, its request is refused after this time, because it repeats the request at once.
+const PAUSED_DELAY: Duration = Duration::from_secs(1);
 
 /// Why a transfer was not sent completely.
 #[derive(Debug, thiserror::Error)]
@@ -31,6 +34,8 @@ pub(super) enum ServeError {
     Malformed(#[from] DecodeError),
     #[error("the other broker claims to have more bytes of the files than there are")]
     Resume,
+    #[error("the receiver is short of disk space; the transfer continues when it has enough")]
+    Paused,
     #[error("a file cannot be read: {0}")]
     Read(#[from] std::io::Error),
     #[error("{0}")]
@@ -50,14 +55,19 @@ pub(super) struct OutgoingTransfers {
 type ReadChunk = (SnapshotExport, std::io::Result<Bytes>);
 
 impl OutgoingTransfers {
-    /// Sends the files for a valid request. `throttled`: the group, if the receiver is one of its learners.
+    /// Sends the files for a valid request. `throttled`: the group and the receiver, if that is a learner.
     pub(super) async fn serve(
         &self,
         transfer: &GroupTransfer,
         open: &SnapshotOpen,
-        throttled: Option<GroupId>,
+        throttled: Option<(GroupId, ReplicaId)>,
         stream: &mut dyn SnapshotStream,
     ) -> Result<(), ServeError> {
+        if throttled.is_some_and(|(group, learner)| self.throttle.is_paused(group, learner)) {
+            tokio::time::sleep(PAUSED_DELAY).await;
+            let why = ServeError::Paused.to_string();
+            return Ok(stream::reject(stream, ErrorCode::DISK_FULL, &why).await?);
+        }
         let queued = tokio::time::timeout(QUEUE_TIMEOUT, self.slots.acquire());
         let Ok(Ok(_slot)) = queued.await else {
             let why = "too many snapshot transfers are in progress; try again later";
@@ -116,7 +126,7 @@ impl OutgoingTransfers {
         &self,
         (storage, shipment): (&dyn Storage, SnapshotExport),
         have: &[u64],
-        throttled: Option<GroupId>,
+        throttled: Option<(GroupId, ReplicaId)>,
         stream: &mut dyn SnapshotStream,
     ) -> Result<u64, ServeError> {
         let mut sent = 0;
@@ -128,12 +138,16 @@ impl OutgoingTransfers {
             let bytes = bytes?;
             coming = positions.next().map(|at| (at, read(storage, shipment, at)));
             self.rate.wait_for(bytes.len()).await;
-            if let Some(group) = throttled {
+            if let Some((group, learner)) = throttled {
                 self.throttle.wait_for(group, bytes.len()).await;
+                // Waiting here would keep a slot from other transfers. The receiver keeps what it has.
+                if self.throttle.is_paused(group, learner) {
+                    return Err(ServeError::Paused);
+                }
             }
             sent += bytes.len() as u64;
             self.sent_bytes.add(bytes.len() as u64);
-            let file = u32::try_from(file).unwrap_or(u32::MAX);
+            let file = u32::try_from(file).expect("the files of a snapshot fit in one frame");
             let chunk = SnapshotChunk { file, at, bytes };
             let prefix = Bytes::copy_from_slice(&chunk.frame_prefix());
             stream::send(stream, vec![prefix, chunk.bytes]).await?;

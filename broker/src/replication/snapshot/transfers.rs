@@ -73,7 +73,7 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         let outgoing = OutgoingTransfers {
             sent_bytes: bytes("out"),
             rate: RateLimiter::new(Arc::clone(&parts.now), config.snapshot_bytes_per_second),
-            throttle: Arc::default(),
+            throttle: Arc::new(CopyThrottle::new(Arc::clone(&parts.routes))),
             slots: Semaphore::new(config.snapshots_served_max),
         };
         Arc::new(Self {
@@ -199,7 +199,10 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         }
         tracing::info!(group = %open.group, broker = %from, index = %open.index, "sending a snapshot");
         let serving = async {
-            let throttled = self.is_for_learner(&open).await.then_some(open.group);
+            let throttled = self
+                .is_for_learner(&open)
+                .await
+                .then_some((open.group, open.from));
             self.outgoing
                 .serve(&transfer, &open, throttled, stream)
                 .await

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use quorate_protocol::{
     ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_SPOOLS, Hello, HelloAck,
-    HelloReject, HybridTime, Limits, Message, Text,
+    FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
+    FEATURE_SPOOLS, Hello, HelloAck, HelloReject, HybridTime, Limits, Message, Text,
 };
 
 use crate::auth::{Requester, Role};
@@ -141,6 +141,7 @@ fn negotiate(
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
                 | FEATURE_SPOOLS
+                | FEATURE_RETENTION_COUNTS
                 | service
                     .topology()
                     .cluster_id()

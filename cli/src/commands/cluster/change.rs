@@ -35,6 +35,18 @@ pub(crate) struct BrokerArguments {
     options: Options,
 }
 
+/// A broker to remove, or to keep after all.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Remove {
+    /// Id or name of the broker
+    broker: String,
+    /// Cancel its running removal; it stays a member, with the replicas that have not moved yet
+    #[arg(long)]
+    cancel: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
 /// A broker, or all brokers of a zone.
 #[derive(Debug, clap::Args)]
 pub(crate) struct BrokerOrZone {
@@ -87,7 +99,7 @@ pub(crate) struct Move {
     #[arg(value_delimiter = ',', value_name = "BROKER,..")]
     #[arg(required_unless_present_any = ["cancel", "unpin"], conflicts_with_all = ["cancel", "unpin"])]
     brokers: Vec<String>,
-    /// Move it even if one zone then has too many of its replicas
+    /// Move it even if one zone then has too many of its replicas, or into the disk space that is reserved for repairs
     #[arg(long, conflicts_with_all = ["cancel", "unpin"])]
     force: bool,
     /// Cancel the running move; the partition keeps its present replicas, and is pinned
@@ -115,7 +127,7 @@ pub(super) enum Change {
     Cordon(BrokerArguments),
     Uncordon(BrokerArguments),
     Add(Add),
-    Remove(BrokerArguments),
+    Remove(Remove),
     Replace(BrokerArguments),
     Transfer(Transfer),
     Move(Move),
@@ -174,7 +186,7 @@ async fn make(change: &Change, settings: &Settings, output: &Output) -> Result<E
         (false, _) => "nothing to change",
     };
     match detail.as_str() {
-        "" => output.line(what)?,
+        "" | "nothing to change" => output.line(what)?,
         detail => output.line(format_args!("{what}: {detail}"))?,
     }
     Ok(Exit::Done)
@@ -184,8 +196,8 @@ impl Change {
     fn options(&self) -> &Options {
         match self {
             Self::Drain(of) | Self::Undrain(of) => &of.options,
-            Self::Remove(of) | Self::Replace(of) => &of.options,
-            Self::Cordon(of) | Self::Uncordon(of) => &of.options,
+            Self::Remove(of) => &of.options,
+            Self::Replace(of) | Self::Cordon(of) | Self::Uncordon(of) => &of.options,
             Self::Add(add) => &add.options,
             Self::Transfer(transfer) => &transfer.options,
             Self::Move(moving) => &moving.options,
@@ -196,7 +208,9 @@ impl Change {
     /// The question before a change that cannot be undone.
     fn question(&self) -> Option<String> {
         match self {
-            Self::Remove(of) => Some(format!("remove broker {} and its replicas?", of.broker)),
+            Self::Remove(of) if !of.cancel => {
+                Some(format!("remove broker {} and its replicas?", of.broker))
+            }
             Self::Replace(of) => Some(format!(
                 "discard all data of broker {}? It starts again with an empty disk",
                 of.broker
@@ -218,6 +232,7 @@ impl Change {
             Self::Undrain(of) => {
                 admin.undrain_broker(find(of.broker.as_deref().unwrap_or_default()).await?)
             }
+            Self::Remove(of) if of.cancel => admin.cancel_removal(find(&of.broker).await?),
             Self::Remove(of) => admin.remove_broker(find(&of.broker).await?),
             Self::Replace(of) => admin.replace_broker(find(&of.broker).await?),
             Self::Cordon(of) => admin.cordon_broker(find(&of.broker).await?),

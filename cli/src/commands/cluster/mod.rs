@@ -43,8 +43,8 @@ pub(crate) enum Command {
     Uncordon(change::BrokerArguments),
     /// Add a new broker to the cluster
     Add(change::Add),
-    /// Move all replicas away from a broker and remove it from the cluster
-    Remove(change::BrokerArguments),
+    /// Move all replicas away from a broker and remove it from the cluster, or cancel its removal
+    Remove(change::Remove),
     /// Discard the data of a broker that lost its disk; then run `cluster rejoin` on its host
     Replace(change::BrokerArguments),
     /// Allow this machine's broker to start with an empty data directory, after `cluster replace`

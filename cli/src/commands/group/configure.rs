@@ -1,7 +1,8 @@
 //! `quorate group create NAME` and `quorate group set NAME`: store the settings that all members of a consumer group share.
 
-use quorate::{Admin, Client, ConfigureGroup};
+use quorate::{Admin, Client, ConfigureGroup, ConfiguredGroup};
 use quorate_json::ConfiguredGroupView;
+use serde::Serialize;
 
 use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::failure::{Exit, Failure};
@@ -17,6 +18,12 @@ pub(crate) struct Arguments {
     /// Settings such as retry_attempts_max=3: retry_backoff_ms, dead_letter, release, priority, and for a new group order and from
     #[arg(value_name = "SETTING=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
+    /// Only check the settings, and say how many records `release` would delete
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -26,20 +33,30 @@ pub(crate) struct Arguments {
 /// What differs between the two commands.
 pub(super) struct GroupAction {
     begin: fn(&Admin, &str) -> ConfigureGroup,
+    needs_group: bool,
     done: &'static str,
     unchanged: &'static str,
 }
 
 pub(super) const CREATE: GroupAction = GroupAction {
     begin: Admin::create_group,
+    needs_group: false,
     done: "created",
     unchanged: "exists already",
 };
 pub(super) const SET: GroupAction = GroupAction {
     begin: Admin::alter_group,
+    needs_group: true,
     done: "changed",
     unchanged: "has these settings already",
 };
+
+#[derive(Serialize)]
+struct PlannedGroup<'a> {
+    name: &'a str,
+    changed: bool,
+    effects: &'a [String],
+}
 
 fn setting(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text
@@ -69,11 +86,40 @@ async fn configure(
         for (name, value) in &arguments.settings {
             request = request.set(name, value);
         }
-        Ok(request.await?)
+        let effects = request.effects().await?;
+        if arguments.dry_run {
+            if change.needs_group {
+                client.admin().partial_group(&arguments.name).await?;
+            }
+            return show_plan(&arguments.name, &effects, output);
+        }
+        let question = format!("set release for group {}?", arguments.name);
+        output.confirm_effects(&effects, &question, arguments.yes)?;
+        show(change, &request.await?, output)
     };
-    let group = settings.with_client(work).await?;
+    settings.with_client(work).await
+}
+
+fn show_plan(name: &str, effects: &[String], output: &Output) -> Result<Exit, Failure> {
     if output.is_json() {
-        output.object(&ConfiguredGroupView::from(&group))?;
+        let changed = false;
+        output.object(&PlannedGroup {
+            name,
+            changed,
+            effects,
+        })?;
+        return Ok(Exit::Done);
+    }
+    output.line(format_args!("group {name} was not changed (--dry-run)"))?;
+    for effect in effects {
+        output.line(format_args!("  {effect}"))?;
+    }
+    Ok(Exit::Done)
+}
+
+fn show(change: &GroupAction, group: &ConfiguredGroup, output: &Output) -> Result<Exit, Failure> {
+    if output.is_json() {
+        output.object(&ConfiguredGroupView::from(group))?;
         return Ok(Exit::Done);
     }
     let result = match group.changed {

@@ -1,5 +1,6 @@
 //! `quorate group delete NAME`: deletes a consumer group.
 
+use quorate::Client;
 use serde::Serialize;
 
 use crate::client::settings::{PrivateKey, Settings, Target};
@@ -31,20 +32,24 @@ struct DeletedGroup<'a> {
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let target = arguments.target.clone();
     let settings = invocation.settings(target, Some(arguments.private_key.clone()))?;
-    let question = format!(
-        "delete group {} and its positions? Its members are stopped",
-        arguments.name
-    );
-    if !arguments.yes && !invocation.output.confirm(&question)? {
-        return Err(Failure::silent(Exit::Failed));
-    }
-    runtime::run(delete(&arguments.name, &settings, &invocation.output))
+    runtime::run(delete(arguments, &settings, &invocation.output))
 }
 
-async fn delete(name: &str, settings: &Settings, output: &Output) -> Result<Exit, Failure> {
-    settings
-        .with_client(async |client| Ok(client.admin().delete_group(name).await?))
-        .await?;
+async fn delete(
+    arguments: &Arguments,
+    settings: &Settings,
+    output: &Output,
+) -> Result<Exit, Failure> {
+    let name = arguments.name.as_str();
+    let work = async |client: &Client| {
+        output.warn_of_deletions(&client.admin().effects_of_group_deletion(name).await);
+        let question = format!("delete group {name} and its positions? Its members are stopped");
+        if !arguments.yes && !output.confirm(&question)? {
+            return Err(Failure::silent(Exit::Failed));
+        }
+        Ok(client.admin().delete_group(name).await?)
+    };
+    settings.with_client(work).await?;
     if output.is_json() {
         let deleted = true;
         output.object(&DeletedGroup {

@@ -1,6 +1,6 @@
 //! `quorate group drop NAME RECORD...`: marks a consumer group's parked messages as done.
 
-use quorate::RecordAddress;
+use quorate::{Client, RecordAddress};
 use quorate_json::DropView;
 
 use crate::client::settings::{PrivateKey, Settings, Target};
@@ -17,6 +17,9 @@ pub(crate) struct Arguments {
     /// Messages that `quorate group aside` lists, such as jobs/0@17. They stay in their topic, and a redrive does not deliver them
     #[arg(required = true, value_name = "TOPIC/PARTITION@OFFSET")]
     records: Vec<RecordAddress>,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -35,9 +38,13 @@ async fn drop_records(
     output: &Output,
 ) -> Result<Exit, Failure> {
     let name = arguments.name.as_str();
-    let records = settings
-        .with_client(async |client| Ok(client.admin().drop_aside(name, &arguments.records).await?))
-        .await?;
+    let work = async |client: &Client| {
+        let admin = client.admin();
+        let effects = admin.effects_of_drop(name, &arguments.records).await;
+        output.confirm_effects(&effects, "drop the messages?", arguments.yes)?;
+        Ok(admin.drop_aside(name, &arguments.records).await?)
+    };
+    let records = settings.with_client(work).await?;
     if output.is_json() {
         output.object(&DropView { name, records })?;
     } else {

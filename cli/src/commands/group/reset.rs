@@ -25,6 +25,9 @@ pub(crate) struct Arguments {
     /// Show the positions, change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -47,10 +50,18 @@ async fn reset(
         if let Some(topic) = &arguments.topic {
             reset = reset.topic(topic);
         }
-        if arguments.dry_run {
-            reset = reset.dry_run();
-        }
-        Ok(reset.await?)
+        let planned = reset.clone().dry_run().await?;
+        let effects = client
+            .admin()
+            .effects_of_reset(&arguments.name, &planned)
+            .await;
+        let question = format!("reset group {}?", arguments.name);
+        output.confirm_effects(&effects, &question, arguments.yes || arguments.dry_run)?;
+        Ok(if arguments.dry_run {
+            planned
+        } else {
+            reset.await?
+        })
     };
     let positions = settings.with_client(work).await?;
     let view = ResetView::new(&arguments.name, !arguments.dry_run, &positions);

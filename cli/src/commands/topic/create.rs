@@ -8,6 +8,7 @@ use quorate_certs::Role;
 use quorate_json::CreatedView;
 
 use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::commands::topic::limits;
 use crate::commands::topic::options::ChangeOptions;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
@@ -98,14 +99,15 @@ async fn create(
         if arguments.options.dry_run {
             creation = creation.dry_run();
         }
+        let wanted = creation.settings();
         let created = creation.await?;
         if created.created && is_administrator(settings) && !output.is_quiet() {
             let warned = warn_about_brokers_down(client, &arguments.name, output).await;
             warned.unwrap_or_else(|failure| output.warning(&failure));
         }
-        Ok(created)
+        Ok((created, wanted))
     };
-    let created = settings.with_client(work).await?;
+    let (created, wanted) = settings.with_client(work).await?;
     let line = CreatedView::from(&created);
     if output.is_json() {
         output.object(&line)?;
@@ -122,6 +124,17 @@ async fn create(
         encoding::counted(line.partitions, "partition"),
         encoding::counted(line.replicas, "replica"),
     ))?;
+    let is_new = line.created || line.id.is_none();
+    let retention = [
+        ("retention_time_ms", !wanted.retention_time.is_zero()),
+        ("retention_bytes", wanted.retention_bytes > 0),
+    ];
+    let limited = retention
+        .into_iter()
+        .filter(|(_, limited)| is_new && *limited);
+    for limit in limited.filter_map(|(name, _)| limits::line(&wanted, name)) {
+        output.line(limit)?;
+    }
     Ok(Exit::Done)
 }
 

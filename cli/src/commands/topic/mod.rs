@@ -4,6 +4,7 @@ mod create;
 mod delete;
 mod delete_records;
 mod describe;
+mod limits;
 mod list;
 mod options;
 mod promote;

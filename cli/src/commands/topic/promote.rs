@@ -1,7 +1,5 @@
 //! `quorate topic promote PATTERN...`: lets clients publish to the copies that a mirror or a restore has written.
 
-use std::time::Duration;
-
 use futures_util::{StreamExt, stream};
 use quorate::copy::CopyOf;
 use quorate::{Client, ErrorCode, Storage};
@@ -84,7 +82,7 @@ async fn promote(
     for warning in expiring.iter().flatten() {
         output.remark(
             warning,
-            "to keep them, first raise it with `quorate topic set NAME --retention-time TIME`",
+            "to keep them, first raise the limit with `quorate topic set NAME --retention-time TIME` or --retention-bytes",
         );
     }
     let asks = expiring.iter().any(Option::is_some) && !options.yes && !options.dry_run;
@@ -111,36 +109,55 @@ async fn promote(
     })
 }
 
-/// A warning if retention would delete records of a copy at once. A partition that does not answer delays no failover.
+/// A warning if retention would delete records of a copy at once, or if that is unknown. A partition that does not answer does not
+/// prevent a failover.
 async fn expiring(client: &Client, copy: &CopyOf) -> Option<String> {
-    let described = client.admin().topic(&copy.name).await.ok()?;
+    let name = &copy.name;
+    match beyond_retention(client, copy).await {
+        Ok(found) => found.map(|what| format!("{name} {what}")),
+        Err(error) => Some(format!(
+            "{name} may have records beyond its retention, which could not be checked: {error}"
+        )),
+    }
+}
+
+async fn beyond_retention(client: &Client, copy: &CopyOf) -> quorate::Result<Option<String>> {
+    let described = client.admin().topic(&copy.name).await?;
     let settings = &described.summary.settings;
-    let expires = |time: &Duration| !time.is_zero() && settings.storage != Storage::Compacted;
-    let retention = Some(settings.retention_time).filter(expires)?;
-    for partition in described
-        .partitions
-        .iter()
-        .filter(|one| one.leader.is_some())
-    {
-        let stored = client
-            .copies()
-            .partition(&copy.name, copy.id, partition.partition.get());
+    let (retention, bytes_max) = (settings.retention_time, settings.retention_bytes);
+    if settings.storage == Storage::Compacted || (retention.is_zero() && bytes_max == 0) {
+        return Ok(None);
+    }
+    for partition in &described.partitions {
+        let number = partition.partition.get();
+        if partition.leader.is_none() {
+            return Ok(Some(format!(
+                "may have records beyond its retention: partition {number} has no leader"
+            )));
+        }
+        if bytes_max > 0 && partition.bytes > bytes_max {
+            return Ok(Some(format!(
+                "has records beyond its limit of {bytes_max} bytes in a partition"
+            )));
+        }
+        if retention.is_zero() {
+            continue;
+        }
+        let stored = client.copies().partition(&copy.name, copy.id, number);
         let page = stored
             .read(partition.start_offset, partition.high_watermark, 1)
-            .await
-            .ok()?;
+            .await?;
         let age = page
             .batches
             .first()
             .map(|oldest| clock::age_of(oldest.append_time().micros()));
         if age.is_some_and(|age| age > retention) {
-            return Some(format!(
-                "{} has records that are older than its retention time of {retention:?}",
-                copy.name
-            ));
+            return Ok(Some(format!(
+                "has records that are older than its retention time of {retention:?}"
+            )));
         }
     }
-    None
+    Ok(None)
 }
 
 async fn ends(client: &Client, copy: &CopyOf, dry_run: bool) -> quorate::Result<Vec<u64>> {

@@ -6,6 +6,7 @@ use quorate::{AlteredTopic, Client, ErrorCode};
 use quorate_json::AlteredView;
 
 use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::commands::topic::limits;
 use crate::commands::topic::options::ChangeOptions;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
@@ -105,17 +106,18 @@ async fn set(
     let (name, options) = (&arguments.name, &arguments.options);
     if options.dry_run {
         let altered = alter(name, changes, true, settings).await?;
-        return show(&altered, "would change", output);
+        return show(&altered, changes, "would change", output);
     }
     if !options.yes {
-        let effects = alter(name, changes, true, settings).await?.effects;
-        let question = format!("{}. Change the topic?", effects.join("; "));
-        if !effects.is_empty() && !output.confirm(&question)? {
+        let planned = alter(name, changes, true, settings).await?;
+        let lines = details(&planned, changes).join("\n");
+        let question = format!("{lines}\nChange topic {name}?");
+        if !planned.effects.is_empty() && !output.confirm(&question)? {
             return Err(Failure::silent(Exit::Failed));
         }
     }
     let altered = alter(name, changes, false, settings).await?;
-    show(&altered, "changed", output)
+    show(&altered, changes, "changed", output)
 }
 
 async fn alter(
@@ -153,7 +155,12 @@ async fn refuse_read_only(client: &Client, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-fn show(altered: &AlteredTopic, what: &str, output: &Output) -> Result<Exit, Failure> {
+fn show(
+    altered: &AlteredTopic,
+    changes: &[(&str, String)],
+    what: &str,
+    output: &Output,
+) -> Result<Exit, Failure> {
     if output.is_json() {
         output.object(&AlteredView::from(altered))?;
         return Ok(Exit::Done);
@@ -172,8 +179,17 @@ fn show(altered: &AlteredTopic, what: &str, output: &Output) -> Result<Exit, Fai
         ))?,
         false => output.line(format_args!("topic {topic}: nothing to change"))?,
     }
-    for effect in &altered.effects {
-        output.line(format_args!("  {effect}"))?;
+    for line in details(altered, changes) {
+        output.line(line)?;
     }
     Ok(Exit::Done)
+}
+
+/// A line for each new value and for each effect.
+fn details(altered: &AlteredTopic, changes: &[(&str, String)]) -> Vec<String> {
+    let values = changes
+        .iter()
+        .filter_map(|(name, _)| limits::line(&altered.settings, name));
+    let effects = altered.effects.iter().map(|effect| format!("  {effect}"));
+    values.chain(effects).collect()
 }

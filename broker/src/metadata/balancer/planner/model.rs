@@ -130,6 +130,21 @@ pub struct RoundPlan {
     pub obstructions: BTreeMap<Obstruction, usize>,
 }
 
+impl DiskRoom {
+    /// The bytes that moves for this reason may add; negative if the disk has too many already.
+    pub(crate) fn available(self, reason: MoveReason) -> i64 {
+        match reason {
+            MoveReason::REPAIR => self.spare,
+            _ => self.spare.saturating_sub(self.reserve),
+        }
+    }
+
+    /// Whether the disk can take these bytes. It decides for the balancer's steps and for the commands of administrators.
+    pub(crate) fn fits(self, bytes: u64, reason: MoveReason) -> bool {
+        u64::try_from(self.available(reason)).is_ok_and(|available| bytes <= available)
+    }
+}
+
 impl PartitionInput {
     /// Whether a step other than a repair may change it.
     pub(super) fn is_free(&self) -> bool {
@@ -186,7 +201,7 @@ impl ClusterInput {
     }
 
     /// The disks when the running moves are complete. What a move has already copied counts twice, which errs on the safe side.
-    pub(super) fn disks_after_moves(&self) -> Vec<Option<DiskRoom>> {
+    pub(crate) fn disks_after_moves(&self) -> Vec<Option<DiskRoom>> {
         let mut disks: Vec<_> = self.brokers.iter().map(|broker| broker.disk).collect();
         for partition in &self.partitions {
             let bytes = partition.signed_bytes();

@@ -105,20 +105,11 @@ impl<'a> PlanningRound<'a> {
         let zone = |at| self.broker(at).map(|broker| broker.zone);
         let keeps_zones = (zone(from) == zone(to) && reason != MoveReason::ZONES)
             || self.in_zone_of(partition, to) < partition.per_zone;
-        let fits = |disk: &DiskRoom| {
-            let kept = if reason == MoveReason::REPAIR {
-                0
-            } else {
-                disk.reserve
-            };
-            disk.spare.saturating_sub(partition.signed_bytes()) >= kept
-        };
-        keeps_zones
-            && self
-                .disks
-                .get(to)
-                .and_then(Option::as_ref)
-                .is_some_and(fits)
+        // An only replica leads, also on a drained broker.
+        let keeps_drain =
+            partition.replicas.len() > 1 || self.broker(to).is_some_and(|target| target.may_lead);
+        let disk = self.disks.get(to).copied().flatten();
+        keeps_zones && keeps_drain && disk.is_some_and(|disk| disk.fits(partition.bytes, reason))
     }
 
     /// Whether a broker can receive one more move now.

@@ -369,3 +369,26 @@ fn replica_does_not_return_to_the_broker_that_it_has_left() {
         .for_each(|one| one.recent_holders = vec![3]);
     assert_eq!(moves(&settle(&mut cluster)), 0);
 }
+
+#[test]
+fn drained_broker_gets_replicas_but_no_only_one() {
+    for (replicas, is_disk_full) in [(1, false), (1, true), (3, false), (3, true)] {
+        let mut cluster = cluster(3, 1, 12);
+        for partition in &mut cluster.partitions {
+            partition.replicas.truncate(replicas);
+            partition.in_sync.truncate(replicas);
+            partition.bytes = 1 << 20;
+        }
+        if is_disk_full {
+            cluster.brokers[0].disk.as_mut().unwrap().spare = -GIB;
+        }
+        add_brokers(&mut cluster, 1, 1);
+        cluster.brokers[3].may_lead = false;
+        let steps = plan_to_end(cluster, ALL);
+        assert_eq!(
+            steps.iter().any(|step| step.to == 3),
+            replicas > 1,
+            "{steps:?}"
+        );
+    }
+}

@@ -1,5 +1,7 @@
 //! Creates consumer groups, and changes their settings.
 
+mod release;
+
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::pin::Pin;
@@ -67,7 +69,24 @@ impl ConfigureGroup {
         self
     }
 
-    async fn configure(self) -> Result<ConfiguredGroup> {
+    /// Checks the settings, and says how many records they would delete, as sentences. Changes nothing. Only `release` deletes
+    /// records. If their number cannot be determined, a sentence says so.
+    ///
+    /// If this future is dropped, the requests are cancelled.
+    ///
+    /// # Errors
+    /// A setting is not valid.
+    pub async fn effects(&self) -> Result<Vec<String>> {
+        let wanted = by_name(&self.request()?.settings);
+        Ok(
+            match wanted.get("release").is_some_and(|value| value == "true") {
+                true => self.admin.effects_of_release(&self.name, &wanted).await,
+                false => Vec::new(),
+            },
+        )
+    }
+
+    fn request(&self) -> Result<SetGroup> {
         let core = &self.admin.handle.core;
         let mut options = Options::default();
         if self.create {
@@ -87,11 +106,15 @@ impl ConfigureGroup {
             return Err(Error::invalid(message));
         }
         let now = core.clock.wall_micros();
-        let request = SetGroup {
+        Ok(SetGroup {
             name: group_name(&self.name)?,
             settings: options.group.expected(now),
             create: self.create,
-        };
+        })
+    }
+
+    async fn configure(self) -> Result<ConfiguredGroup> {
+        let request = self.request()?;
         let lost_answer = LostAnswer {
             maybe_done: format!(
                 "the settings of the group {} may have been stored",

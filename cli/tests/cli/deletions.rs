@@ -1,0 +1,153 @@
+//! A change announces the records that it deletes, and their number is the one that is deleted.
+
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::process::{CommandOutput, Home};
+use crate::topics::cluster;
+
+/// Retention runs every 5 s, and `release` every 10 s.
+const DELETION_TIME_MAX: Duration = Duration::from_secs(120);
+
+fn run(home: &Home, line: &str) -> CommandOutput {
+    let ran = home.run(&line.split(' ').collect::<Vec<_>>());
+    assert_eq!(ran.code, 0, "{line}: {}", ran.stderr);
+    ran
+}
+
+fn fill(home: &Home, topic: &str, records: usize, bytes: usize) {
+    run(home, &format!("topic create {topic}"));
+    let lines = format!("{}\n", "x".repeat(bytes)).repeat(records);
+    let publish = [
+        "pub",
+        topic,
+        "--stdin-lines",
+        "-q",
+        "--set",
+        "producer.compression=none",
+    ];
+    let published = home.run_with_input(&publish, &lines);
+    assert_eq!(published.code, 0, "{}", published.stderr);
+}
+
+fn records(home: &Home, topic: &str) -> u64 {
+    let described = home.json(&["topic", "describe", topic]);
+    let offset = |name| described["partitions"][0][name].as_u64().unwrap();
+    offset("high_watermark") - offset("start_offset")
+}
+
+/// Waits for the first deletion in a topic that had 100 records. Returns how many are gone.
+fn deleted(home: &Home, topic: &str) -> u64 {
+    let began = Instant::now();
+    loop {
+        match records(home, topic) {
+            100 => assert!(
+                began.elapsed() < DELETION_TIME_MAX,
+                "{topic} keeps its records"
+            ),
+            left => return 100 - left,
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+#[track_caller]
+fn assert_says(text: &str, expected: &str) {
+    assert!(text.contains(expected), "{text}");
+}
+
+#[test]
+fn lower_retention_counts_the_newest_segment() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    fill(&home, "aged", 100, 10);
+    fill(&home, "large", 100, 20_000);
+    let kept = run(&home, "topic set aged --retention-time 7d --dry-run");
+    assert!(
+        kept.stdout.ends_with("  retention time: 7d\n") && kept.stderr.is_empty(),
+        "{}",
+        kept.stdout
+    );
+    let bare = run(&home, "topic set aged --retention-time 59 --dry-run --json");
+    let warning: Value = serde_json::from_str(&bare.stderr).unwrap();
+    assert_eq!(
+        warning["warning"]["message"],
+        "--retention-time 59 means 59 seconds"
+    );
+    assert_says(
+        bare.objects()[0]["effects"][0].as_str().unwrap(),
+        "deletes 100 records",
+    );
+    let later = run(&home, "topic set large --retention-bytes 1MiB --dry-run").stdout;
+    assert_says(
+        &later,
+        "retention bytes: 1MiB\n  deletes 100 records (about 19",
+    );
+    assert_says(&later, ") as new records arrive");
+    assert_eq!(
+        [records(&home, "aged"), records(&home, "large")],
+        [100, 100]
+    );
+    for change in ["aged --retention-time 1ms", "large --retention-bytes 10"] {
+        let said = run(&home, &format!("topic set {change}")).stdout;
+        assert_says(&said, "deletes 100 records");
+        assert!(said.ends_with(") now\n"), "{said}");
+    }
+    assert_eq!(
+        [deleted(&home, "aged"), deleted(&home, "large")],
+        [100, 100]
+    );
+}
+
+#[test]
+fn change_of_a_group_counts_what_release_deletes() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let begin = |group: &str, settings: &str, topic: &str, offset: u64| {
+        run(&home, &format!("group create {group} {settings}"));
+        run(
+            &home,
+            &format!("group reset {group} --topic {topic} --to offset:{offset}"),
+        )
+        .stderr
+    };
+    for topic in ["set", "reset", "delete"] {
+        fill(&home, topic, 100, 10);
+        let slowest = if topic == "set" { 30 } else { 0 };
+        assert_eq!(
+            begin(&format!("{topic}-slow"), "release=false", topic, slowest),
+            ""
+        );
+        assert_eq!(
+            begin(topic, &format!("release={}", topic != "set"), topic, 60),
+            ""
+        );
+    }
+    assert_says(
+        &run(&home, "group set set release=true --dry-run").stdout,
+        "deletes 30 records of topic set",
+    );
+    assert_eq!(
+        home.json(&["group", "describe", "set"])["settings"].get("release"),
+        None
+    );
+    assert_says(
+        &run(&home, "group create new from=latest release=true --dry-run").stdout,
+        "number is unknown",
+    );
+    let changes = [
+        ("group set set release=true", "set", 30),
+        ("group reset reset-slow --to offset:45", "reset", 45),
+        ("group delete delete-slow", "delete", 60),
+    ];
+    for (change, topic, count) in changes {
+        assert_says(
+            &run(&home, change).stderr,
+            &format!("deletes {count} records of topic {topic}"),
+        );
+    }
+    for (_, topic, count) in changes {
+        assert_eq!(deleted(&home, topic), count);
+    }
+}
