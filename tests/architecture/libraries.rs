@@ -46,6 +46,7 @@ const HOMES: [(&[&str], &[&str]); 17] = [
         &["std::fs", "rustix::fs"],
         &[
             "storage/src/file/",
+            "broker/src/lifecycle/dry_storage.rs",
             "cli/src/",
             "certs/src/",
             "internal/pem/src/replacement.rs",

@@ -7,15 +7,15 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::CertificateAuthority;
-use crate::certificates::renewal::CertificateRenewal;
+use crate::certificates::renewal::{CertificateRenewal, host_without_certificate};
 use crate::clock::Clock;
-use crate::config::{ChangedFiles, FileChange, TlsFiles, TlsMaterial};
+use crate::config::{ChangedFiles, Config, FileChange, TlsMaterial};
 use crate::metadata::LocalStatus;
-use crate::transport::BrokerTls;
+use crate::transport::{BrokerTls, TlsConfigError};
 
 /// The certificates of this broker, and the files that they are in.
 pub(crate) struct CertificateFiles {
-    pub(crate) files: TlsFiles,
+    pub(crate) config: Config,
     pub(crate) in_use: TlsMaterial,
     pub(crate) tls: Arc<BrokerTls>,
     /// Renews certificates; `None` without `authority.dir`.
@@ -32,7 +32,7 @@ impl CertificateFiles {
     ) -> CertificateRenewal {
         CertificateRenewal {
             authority: self.authority.clone(),
-            files: self.files.clone(),
+            files: self.config.tls.clone(),
             tls: Arc::clone(&self.tls),
             clock,
             reload: Arc::clone(reload),
@@ -50,13 +50,20 @@ impl CertificateFiles {
         let mut changed = ChangedFiles::new(self.in_use);
         let mut pause = FileChange::None.next_look();
         let mut replaced = false;
+        // A program that embeds the broker may have started it with files that `quorate serve` refuses.
+        let must_fit = check_listeners_fit(&self.config).is_ok();
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = reload.notified() => {}
                 () = tokio::time::sleep(pause) => {}
             }
-            let change = changed.check(self.files.read(), |content| self.tls.replace(content));
+            let change = changed.check(self.config.tls.read(), |content| {
+                if must_fit {
+                    check_listeners_fit(&self.config)?;
+                }
+                self.tls.replace(content)
+            });
             pause = change.next_look();
             if std::mem::replace(&mut replaced, change == FileChange::Used) {
                 // Handshakes that had begun with the earlier certificates are complete.
@@ -66,6 +73,21 @@ impl CertificateFiles {
                 local_status.send_modify(|status| status.certificate_files_refused = refused);
             }
         }
+    }
+}
+
+/// Checks the certificate files against the addresses of the broker. Files that cannot be read are left to [`BrokerTls`].
+pub(crate) fn check_listeners_fit(config: &Config) -> Result<(), TlsConfigError> {
+    let listeners = [config.listeners.client, config.listeners.peer];
+    if !listeners.iter().all(|address| address.ip().is_loopback())
+        && quorate_certs::inspect(&config.tls.peer_ca_file)
+            .is_ok_and(|authority| authority.development)
+    {
+        return Err(TlsConfigError::DevelopmentCa);
+    }
+    match host_without_certificate(config) {
+        Some(host) if config.gateway.is_some() => Err(TlsConfigError::HostMissing { host }),
+        _ => Ok(()),
     }
 }
 

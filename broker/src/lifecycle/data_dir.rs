@@ -17,6 +17,9 @@ use crate::lifecycle::membership_file::{MembershipFile, knows_peers};
 use crate::metadata;
 use crate::metadata::{ClusterOrigin, FirstStart};
 
+/// The names of the state logs: that of the metadata group, and that of the partitions.
+pub(super) const STATE_LOGS: [&str; 2] = ["metadata", "partitions"];
+
 /// What to do with the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InitMode {

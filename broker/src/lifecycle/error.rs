@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use quorate_protocol::{BrokerId, ClusterId};
-use quorate_storage::DataDirError;
+use quorate_storage::{DataDirError, StateLogError};
 
 use crate::certificates::renewal::RenewalError;
 use crate::{auth, config, metadata, replication, transport};
@@ -111,6 +111,9 @@ pub enum StartError {
     /// The state of the Raft groups cannot be read.
     #[error("replication: {0}")]
     Replication(#[from] replication::StateLogOpenError),
+    /// A state log cannot be used. Found by the check of the data directory.
+    #[error(transparent)]
+    StateLog(#[from] StateLogError),
     /// The disk failed during the start. Its content must be recovered by a new start.
     #[error("{} failed: {error}", path.display())]
     Storage {

@@ -1,7 +1,9 @@
 //! Starts a broker from its configuration and data directory, reloads it, and shuts it down.
 
 pub(crate) mod broker;
+pub(crate) mod checks;
 pub(crate) mod data_dir;
+mod dry_storage;
 pub(crate) mod error;
 pub(crate) mod membership_file;
 mod quic_threads;

@@ -6,6 +6,10 @@ use crate::environment::Environment;
 use crate::lifecycle::error::StartError;
 use crate::transport::Socket;
 
+/// The configuration keys of the listeners' addresses.
+pub(super) const CLIENTS: &str = "listeners.client";
+pub(super) const PEERS: &str = "listeners.peer";
+
 /// An open socket, before a listener uses it.
 pub(super) struct BoundSocket {
     pub(super) socket: Socket,

@@ -23,14 +23,14 @@ use crate::config::Config;
 use crate::consumer_groups::{ConsumerGroups, GroupParts};
 use crate::environment::Environment;
 use crate::lifecycle::broker::Broker;
-use crate::lifecycle::data_dir::{InitMode, StartingPoint, open_data, starting_point};
+use crate::lifecycle::data_dir::{InitMode, STATE_LOGS, StartingPoint, open_data, starting_point};
 use crate::lifecycle::error::StartError;
 use crate::lifecycle::membership_file::MembershipFile;
 use crate::lifecycle::quic_threads;
 use crate::lifecycle::raft_config::replication_config;
 use crate::lifecycle::recovery_log::log_recovery;
 use crate::lifecycle::reload::Reloader;
-use crate::lifecycle::sockets::bind;
+use crate::lifecycle::sockets::{CLIENTS, PEERS, bind};
 use crate::lifecycle::tls::load_certificates;
 use crate::metadata::{ClusterOrigin, LocalStatus, Metadata, members_from_seeds};
 use crate::metrics::{Metrics, Tracer};
@@ -48,9 +48,6 @@ use crate::session::Service;
 use crate::transport::{BrokerTls, Listener, PeerEndpoint, Socket};
 use crate::{config, metadata, partition, peers, replication, session, transport};
 
-/// The configuration keys of the listeners' addresses.
-const CLIENTS: &str = "listeners.client";
-const PEERS: &str = "listeners.peer";
 /// The feature level that has the journal.
 const JOURNAL_LEVEL: u16 = 3;
 /// Time between two runs of retention.
@@ -403,10 +400,10 @@ impl Startup {
             self.config.raft_window(),
             self.environment.memory,
         );
-        let state_log = |name| self.data.state_log(name, used);
-        let metadata = self.replication(state_log("metadata"), peers, Channel::METADATA);
+        let [metadata, partitions] = STATE_LOGS.map(|name| self.data.state_log(name, used));
+        let metadata = self.replication(metadata, peers, Channel::METADATA);
         let metadata = Replication::start(metadata, config.clone())?;
-        let partitions = self.replication(state_log("partitions"), peers, Channel::PARTITIONS);
+        let partitions = self.replication(partitions, peers, Channel::PARTITIONS);
         let partitions = Replication::start(partitions, config)?;
         self.data.confirm(&self.environment.storage)?;
         Ok(RaftGroups {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::auth::TrustDomain;
 use crate::certificates::files::CertificateFiles;
 use crate::certificates::renewal::prepare_certificate;
-use crate::config::Config;
+use crate::config::{Config, TlsMaterial};
 use crate::environment::Environment;
 use crate::lifecycle::error::StartError;
 use crate::transport::{BindError, BrokerTls};
@@ -18,15 +18,24 @@ pub(crate) fn load_certificates(
 ) -> Result<CertificateFiles, StartError> {
     let now = Duration::from_micros(environment.clock.now_micros());
     let authority = prepare_certificate(config, now)?;
-    let cluster = TrustDomain::parse(&config.node.cluster)?;
-    let in_use = config.tls.read()?;
-    let crypto = environment.crypto.clone();
-    let clock = Arc::clone(&environment.clock);
-    let tls = BrokerTls::load(&in_use, cluster, crypto, clock).map_err(BindError::from)?;
+    let (in_use, tls) = load_tls(config, environment)?;
     Ok(CertificateFiles {
-        files: config.tls.clone(),
+        config: config.clone(),
         in_use,
         tls: Arc::new(tls),
         authority,
     })
+}
+
+/// Reads and checks the files.
+pub(super) fn load_tls(
+    config: &Config,
+    environment: &Environment,
+) -> Result<(TlsMaterial, BrokerTls), StartError> {
+    let cluster = TrustDomain::parse(&config.node.cluster)?;
+    let material = config.tls.read()?;
+    let crypto = environment.crypto.clone();
+    let clock = Arc::clone(&environment.clock);
+    let tls = BrokerTls::load(&material, cluster, crypto, clock).map_err(BindError::from)?;
+    Ok((material, tls))
 }

@@ -71,6 +71,21 @@ pub enum TlsConfigError {
         /// This broker's name.
         expected: String,
     },
+    /// A development CA is used for a listener that other machines can reach.
+    #[error(
+        "`tls.peer_ca_file` is a development CA, whose brokers may listen on loopback addresses only; create other CAs with \
+         `quorate cert init --cluster NAME --out DIR`"
+    )]
+    DevelopmentCa,
+    /// The broker's own gateway would refuse the certificate.
+    #[error(
+        "the certificate in `tls.cert_file` does not name {host}, where the gateway connects to this broker; issue one with \
+         `quorate cert issue broker NAME --san {host}`"
+    )]
+    HostMissing {
+        /// The host at which clients reach the broker.
+        host: String,
+    },
     /// The key does not belong to the certificate, or is of an unknown kind.
     #[error("`tls.key_file` does not fit `tls.cert_file`: {reason}")]
     KeyMismatch {

@@ -1,17 +1,17 @@
 //! Checks a broker's certificate files before it starts, and repairs those that it has issued itself.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use quorate_broker::auth::CertificateAuthority;
 use quorate_broker::config::Config;
-use quorate_broker::{host_without_certificate, prepare_certificate};
-use quorate_certs::CertificateReport;
+use quorate_broker::{
+    Environment, check_certificates, host_without_certificate, prepare_certificate,
+};
 
 use crate::failure::Failure;
-use crate::output::Output;
 use crate::process::clock;
 use crate::server::failures::{IDENTITY_HELP, start_failed};
 
@@ -21,7 +21,7 @@ const OTHERS: u32 = 0o007;
 
 /// Whether this start will issue the broker's certificate with the CAs in `authority.dir`, because
 /// it is missing or has expired. Also checks these CAs.
-pub(super) fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
+fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
     let Some(directory) = &config.authority_dir else {
         return Ok(false);
     };
@@ -73,90 +73,122 @@ pub(crate) fn uncovered_host(config: &Config) -> Option<(String, String)> {
 }
 
 /// For a broker that issues its own certificate: restores the key's mode, and issues a new
-/// certificate if needed.
-pub(super) fn prepare_files(
-    config: &Config,
-    pending: bool,
-    output: &Output,
-) -> Result<(), Failure> {
+/// certificate if needed. Returns whether it has issued one.
+pub(super) fn prepare_files(config: &Config) -> Result<bool, Failure> {
     if config.authority_dir.is_none() {
-        return Ok(());
+        return Ok(false);
     }
-    restore_key_mode(&config.tls.key_file)?;
-    let moved = host_without_certificate(config).is_some();
-    match pending || moved {
-        true => issue_certificate(config, output),
-        false => Ok(()),
+    let pending = certificate_is_pending(config)?;
+    let key = &config.tls.key_file;
+    if has_added_group_access(key) {
+        fs::set_permissions(key, fs::Permissions::from_mode(0o600))
+            .map_err(|error| Failure::file("change the mode of", key, &error))?;
     }
-}
-
-/// Removes group access from a key that this user owns. Kubernetes adds it to every file of a
-/// volume with `fsGroup`.
-fn restore_key_mode(file: &Path) -> Result<(), Failure> {
-    let own = |key: &fs::Metadata| key.uid() == rustix::process::geteuid().as_raw();
-    let Some(mode) = fs::metadata(file).ok().filter(own).map(|key| key.mode()) else {
-        return Ok(());
-    };
-    // A world-readable key may be compromised, so it is left as it is and rejected.
-    if mode & GROUP_WRITE == 0 || mode & OTHERS != 0 {
-        return Ok(());
+    if !pending && host_without_certificate(config).is_none() {
+        return Ok(false);
     }
-    fs::set_permissions(file, fs::Permissions::from_mode(0o600))
-        .map_err(|error| Failure::file("change the mode of", file, &error))
-}
-
-fn issue_certificate(config: &Config, output: &Output) -> Result<(), Failure> {
     let now = clock::wall().duration_since(UNIX_EPOCH).unwrap_or_default();
     prepare_certificate(config, now).map_err(|error| start_failed(&error.into()))?;
-    if host_without_certificate(config).is_none() {
-        let file = config.tls.cert_file.display();
-        output.note(format_args!(
-            "issued a new certificate for this broker: {file}"
-        ));
-    }
-    Ok(())
+    Ok(host_without_certificate(config).is_none())
 }
 
-/// Checks that the files exist and belong together, that the certificate names this broker, and that a development CA
-/// is used on loopback only. Runs before the data directory is opened, so that a wrong certificate leaves no files there.
-pub(crate) fn check_files(config: &Config) -> Result<(), Failure> {
-    if certificate_is_pending(config)? {
-        return Ok(());
-    }
+/// Whether a key that this user owns has the group access that Kubernetes adds to every file of a
+/// volume with `fsGroup`. A world-readable key may be compromised, so it is left as it is and rejected.
+fn has_added_group_access(file: &Path) -> bool {
+    let own = rustix::process::geteuid().as_raw();
+    fs::metadata(file).is_ok_and(|key| {
+        key.uid() == own && key.mode() & GROUP_WRITE != 0 && key.mode() & OTHERS == 0
+    })
+}
+
+/// Calls `check` with the files as [`prepare_files`] would leave them. If it would change any, it runs on copies, which are next to
+/// the certificate, because a start has to write there.
+pub(super) fn with_prepared_files(
+    config: &Config,
+    check: impl Fn(&Config) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let tls = &config.tls;
-    tls.read()
-        .map_err(|error| Failure::identity(error.to_string()).with_help(IDENTITY_HELP))?;
-    let authority = inspect(&tls.peer_ca_file)?;
-    let listeners = [config.listeners.client, config.listeners.peer];
-    if authority.development && !listeners.iter().all(|address| address.ip().is_loopback()) {
-        let path = tls.peer_ca_file.display();
-        return Err(Failure::identity(format!("{path} is a development CA"))
-            .with_cause("its brokers may listen on loopback addresses only")
-            .with_help("quorate cert init --cluster NAME --out DIR"));
+    let pending = certificate_is_pending(config)?;
+    let repaired =
+        host_without_certificate(config).is_some() || has_added_group_access(&tls.key_file);
+    if config.authority_dir.is_none() || !(pending || repaired) {
+        return check(config);
     }
-    inspect(&tls.client_ca_file)?;
-    check_certificate(config)?;
-    let matches = quorate_certs::key_matches(&tls.cert_file, &tls.key_file)
-        .map_err(|error| Failure::identity(error.to_string()).with_help(IDENTITY_HELP))?;
-    if matches {
-        return Ok(());
+    let mut above = tls.cert_file.ancestors().skip(1);
+    let nearest = above
+        .find(|dir| dir.exists())
+        .unwrap_or_else(|| Path::new("."));
+    let copies = nearest.join(format!(".check-{}", std::process::id()));
+    match fs::DirBuilder::new().mode(0o700).create(&copies) {
+        Ok(()) => {}
+        Err(error) if pending => {
+            return Err(Failure::file("write `tls.cert_file` to", nearest, &error));
+        }
+        // A start, too, goes on with a certificate to which it cannot add its host.
+        Err(_) => return check(config),
     }
-    let key = tls.key_file.display();
-    let certificate = tls.cert_file.display();
-    let message = format!("`tls.key_file` {key} does not belong to `tls.cert_file` {certificate}");
-    Err(Failure::identity(message).with_help("use the key.pem next to the certificate"))
+    let checked = copy_files(config, &copies).and_then(|copied| {
+        prepare_files(&copied)?;
+        check(&copied)
+    });
+    fs::remove_dir_all(&copies).map_err(|error| Failure::file("remove", &copies, &error))?;
+    checked
 }
 
-fn inspect(path: &Path) -> Result<CertificateReport, Failure> {
-    quorate_certs::inspect(path)
-        .map_err(|error| Failure::identity(error.to_string()).with_help(IDENTITY_HELP))
+/// The configuration with the files that [`prepare_files`] may write moved to `dir`.
+fn copy_files(config: &Config, dir: &Path) -> Result<Config, Failure> {
+    let mut copied = config.clone();
+    let key = &config.tls.key_file;
+    let writes_key = !key.exists() || has_added_group_access(key);
+    let files = [
+        Some((&config.tls.cert_file, "cert.pem")),
+        writes_key.then_some((key, "key.pem")),
+    ];
+    for (file, name) in files.into_iter().flatten() {
+        let copy = dir.join(name);
+        if file.exists() {
+            fs::copy(file, &copy).map_err(|error| Failure::file("copy", file, &error))?;
+        }
+        let gateway = copied
+            .gateway
+            .iter_mut()
+            .flat_map(|gateway| [&mut gateway.cert_file, &mut gateway.key_file]);
+        for setting in gateway.chain([&mut copied.tls.cert_file, &mut copied.tls.key_file]) {
+            if setting == file {
+                setting.clone_from(&copy);
+            }
+        }
+    }
+    Ok(copied)
+}
+
+/// Checks that the certificate names this broker, and that the broker can load its files.
+pub(crate) fn check_files(config: &Config) -> Result<(), Failure> {
+    with_prepared_files(config, |config| {
+        let tls = &config.tls;
+        tls.read().map_err(|error| start_failed(&error.into()))?;
+        check_certificate(config)?;
+        // Loading finds this too, but cannot name the files.
+        let matches = quorate_certs::key_matches(&tls.cert_file, &tls.key_file)
+            .map_err(|error| Failure::identity(error.to_string()).with_help(IDENTITY_HELP))?;
+        if !matches {
+            let (key, certificate) = (tls.key_file.display(), tls.cert_file.display());
+            let message =
+                format!("`tls.key_file` {key} does not belong to `tls.cert_file` {certificate}");
+            return Err(
+                Failure::identity(message).with_help("use the key.pem next to the certificate")
+            );
+        }
+        check_certificates(config, &Environment::machine()).map_err(|error| start_failed(&error))
+    })
 }
 
 /// Checks that the certificate names this cluster and broker and has not expired.
 fn check_certificate(config: &Config) -> Result<(), Failure> {
     let cluster = &config.node.cluster;
     let name = &config.node.name;
-    let report = inspect(&config.tls.cert_file)?;
+    let report = quorate_certs::inspect(&config.tls.cert_file)
+        .map_err(|error| Failure::identity(error.to_string()).with_help(IDENTITY_HELP))?;
     let path = config.tls.cert_file.display();
     let wanted = format!("spiffe://{cluster}/broker/{name}");
     let help = format!(

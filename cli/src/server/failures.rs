@@ -44,11 +44,12 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
             .with_help("list every initial broker in [[peers]]; start a broker that joins later with --init"),
         StartError::AlreadyInitialised(_) => Failure::usage(message)
             .with_help("start it without --init, or set another node.data_dir"),
-        StartError::Certificates(_) | StartError::Renewal(_) | StartError::Listen(BindError::Tls(_)) => {
+        StartError::Listen(BindError::Tls(error)) => Failure::identity(error.to_string()).with_help(IDENTITY_HELP),
+        StartError::Certificates(_) | StartError::Renewal(_) => {
             Failure::identity(message).with_help(IDENTITY_HELP)
         }
-        StartError::Socket { .. } => Failure::local(message)
-            .with_help("stop the program that uses this address, or set another listeners.client"),
+        StartError::Socket { listener, .. } => Failure::local(message)
+            .with_help(format!("stop the program that uses this address, or set another {listener}")),
         error if error.is_temporary() => Failure::local(message)
             .with_help("free some space, or raise the quota or limit in the message, then start again"),
         error if error.is_copied_folder() => Failure::local(message).with_help(

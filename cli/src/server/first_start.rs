@@ -5,6 +5,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use quorate_broker::InitMode;
+use quorate_broker::config::Config;
 
 use crate::failure::Failure;
 
@@ -26,6 +27,15 @@ pub(crate) fn mark(data: &Path, mode: InitMode) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// The mode of a start for which the command line asks for `asked`.
+pub(super) fn mode(config: &Config, asked: InitMode) -> InitMode {
+    match (asked, marked(&config.node.data_dir)) {
+        (InitMode::Open | InitMode::Init, Some(marked)) => marked,
+        (InitMode::Init, None) if !config.node.bootstrap => InitMode::Replace,
+        (mode, _) => mode,
+    }
 }
 
 /// The start mode that a marker allows. The marker is removed once the broker is ready.

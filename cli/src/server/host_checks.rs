@@ -7,14 +7,16 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
+use quorate_broker::InitMode;
 use quorate_broker::config::Config;
 use quorate_broker::transport::dropped_packets;
 
 use crate::invocation::Invocation;
 use crate::output::check::Check;
 use crate::process::clock;
-use crate::server::certificate::{check_files, uncovered_host};
 use crate::server::config::{DEFAULT_FILE, read_config};
+use crate::server::verification::{CERTIFICATE, Finding};
+use crate::server::{first_start, verification};
 
 /// Brokers ask for socket buffers of this size.
 const BUFFER_BYTES: u64 = 8 << 20;
@@ -50,7 +52,9 @@ pub(crate) fn examine(file: Option<&Path>, invocation: &Invocation) -> Vec<Check
 
 /// The checks that do not disturb a running broker.
 pub(crate) fn of_broker(config: &Config) -> Vec<Check> {
-    let mut checks = vec![certificates(config), membership(config)];
+    let findings = verification::findings(config, first_start::mode(config, InitMode::Open));
+    let mut checks: Vec<_> = findings.into_iter().map(of_start).collect();
+    checks.push(membership(config));
     let listeners = &config.listeners;
     for (plane, bound, advertised) in [
         ("client", listeners.client, &listeners.advertise_client),
@@ -70,14 +74,16 @@ pub(crate) fn of_broker(config: &Config) -> Vec<Check> {
     checks
 }
 
-fn certificates(config: &Config) -> Check {
-    let name = "broker certificate";
-    if let Err(failure) = check_files(config) {
-        return Check::from_failure(name, &failure);
-    }
-    match uncovered_host(config) {
-        Some((problem, help)) => Check::fail(name, problem).with_help(help),
-        None => Check::ok(name, "valid, and belongs to this broker"),
+fn of_start((name, found): Finding) -> Check {
+    match found {
+        Err(failure) => Check::from_failure(name, &failure),
+        // The broker starts, but its clients refuse it.
+        Ok(Some((problem, help))) if name == CERTIFICATE => {
+            Check::fail(name, problem).with_help(help)
+        }
+        Ok(Some((problem, help))) => Check::warn(name, problem).with_help(help),
+        Ok(None) if name == CERTIFICATE => Check::ok(name, "valid, and belongs to this broker"),
+        Ok(None) => Check::ok(name, "valid for the next start"),
     }
 }
 

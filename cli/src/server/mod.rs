@@ -16,3 +16,4 @@ mod otlp;
 pub(crate) mod serve;
 mod start_check;
 mod traces;
+mod verification;

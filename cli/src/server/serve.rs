@@ -19,14 +19,14 @@ use crate::output::Output;
 use crate::process::signals::{Hangup, Stop, stop_with_parent};
 use crate::process::{clock, runtime};
 use crate::server::audit_log::AuditFile;
-use crate::server::certificate::{
-    certificate_is_pending, check_files, prepare_files, uncovered_host,
-};
+use crate::server::certificate::prepare_files;
 use crate::server::config::{load, read_config};
 use crate::server::failures::{broker_failed, start_failed};
 use crate::server::gateway::BrokerGateway;
 use crate::server::notify::SystemdNotifier;
-use crate::server::{diagnostics, first_start, gateway, open_files, start_check, traces};
+use crate::server::{
+    diagnostics, first_start, gateway, open_files, start_check, traces, verification,
+};
 
 /// The gateway may take the shutdown timeout divided by this; as much is reserved for closing the
 /// logs.
@@ -108,14 +108,16 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     if arguments.print_config {
         return print(&config, output);
     }
-    let pending = certificate_is_pending(&config)?;
-    if !arguments.check {
-        prepare_files(&config, pending, output)?;
+    if !arguments.check && prepare_files(&config)? {
+        let file = config.tls.cert_file.display();
+        output.note(format_args!(
+            "issued a new certificate for this broker: {file}"
+        ));
     }
-    check_files(&config)?;
-    gateway::check(&config)?;
-    traces::check(&config)?;
-    if let Some((problem, help)) = uncovered_host(&config) {
+    let mode = first_start::mode(&config, arguments.mode());
+    let findings = verification::findings(&config, mode).into_iter();
+    let warnings: Vec<_> = findings.map(|(_, found)| found).collect::<Result<_, _>>()?;
+    for (problem, help) in warnings.into_iter().flatten() {
         output.note(format_args!("warning: {problem}; {help}"));
     }
     if arguments.check {
@@ -124,11 +126,6 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     }
     logging::start_broker(config.logging);
     open_files::raise_limit();
-    let mode = match (arguments.mode(), first_start::marked(&config.node.data_dir)) {
-        (InitMode::Open | InitMode::Init, Some(marked)) => marked,
-        (InitMode::Init, None) if !config.node.bootstrap => InitMode::Replace,
-        (mode, _) => mode,
-    };
     let source = Arc::new(ServedConfig {
         file: arguments.config.clone(),
         flags: invocation.overrides.clone(),
@@ -198,7 +195,10 @@ impl ConfigSource for ServedConfig {
     fn check_start(&self) -> std::pin::Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
         // After an upgrade, the file may have settings that only the new program knows.
         let next = read_config(self.file.as_deref(), &self.flags).ok();
-        let compared = next.map_or(Ok(()), |next| start_check::compare(&self.at_start, &next));
+        let compared = next.map_or(Ok(()), |next| {
+            start_check::compare(&self.at_start, &next)?;
+            start_check::check_member(&self.at_start, &next)
+        });
         let checked = start_check::run(self.file.as_deref(), &self.flags);
         Box::pin(async { checked.await.and(compared) })
     }

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 
 use quorate_broker::config::Config;
-use rustix::fs::Access;
+use quorate_broker::{Environment, InitMode, StartError, check_data_dir, knows_peers};
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -41,23 +41,27 @@ pub(crate) fn compare(running: &Config, next: &Config) -> Result<(), String> {
         TcpListener::bind(probe_address(wanted, &own))
             .map_err(|error| format!("`gateway.listen` {wanted}: {error}"))?;
     }
-    if let Some(file) = &next.audit.file {
-        let directory = file
-            .parent()
-            .filter(|directory| !directory.as_os_str().is_empty());
-        let written = if file.exists() {
-            file
-        } else {
-            directory.unwrap_or_else(|| Path::new("."))
-        };
-        rustix::fs::access(written, Access::WRITE_OK).map_err(|error| {
-            format!(
-                "cannot write to `logging.audit_file` {}: {error}",
-                file.display()
-            )
-        })?;
-    }
     Ok(())
+}
+
+/// Finds what only a member of a cluster has to fail for, so that `serve --check` accepts it.
+pub(crate) fn check_member(running: &Config, next: &Config) -> Result<(), String> {
+    let environment = Environment::machine();
+    if next.node.name != running.node.name
+        && knows_peers(running, &environment).map_err(|error| error.to_string())?
+    {
+        return Err(
+            "node.name cannot change: the other brokers know this one by its name".to_owned(),
+        );
+    }
+    match check_data_dir(next, InitMode::Open, &environment) {
+        Err(StartError::NotInitialised(dir)) => Err(format!(
+            "`node.data_dir` {} has lost its data",
+            dir.display()
+        )),
+        // `serve --check` reports every other problem, with the version that will start.
+        _ => Ok(()),
+    }
 }
 
 /// The address to test-bind: `wanted`, or port 0 on its host if one of the broker's `own` sockets
@@ -156,10 +160,19 @@ mod tests {
             ("node.data_dir", "/"),
             ("gateway.listen", &gateway_address),
             ("listeners.client", &taken_address),
-            ("logging.audit_file", "/none/audit.log"),
         ] {
             let problem = compare(&running, &config(changed)).unwrap_err();
             assert!(problem.contains(changed.0), "{problem}");
         }
+        let emptied = check_member(&running, &running).unwrap_err();
+        assert!(emptied.contains("has lost its data"), "{emptied}");
+        let mut member = running.clone();
+        member.peers.push(quorate_broker::config::PeerSeed {
+            id: quorate::BrokerId::new(2),
+            name: "broker-2".to_owned(),
+            address: taken_address.clone(),
+        });
+        let renamed = check_member(&member, &config(("node.name", "other"))).unwrap_err();
+        assert!(renamed.contains("node.name"), "{renamed}");
     }
 }

@@ -63,6 +63,17 @@ impl AuditFile {
         Ok(Arc::new(Self { waiting, state }))
     }
 
+    /// Checks that [`Self::open`] would succeed. Creates no file, because it would belong to the user who runs the check.
+    pub(crate) fn check(path: &Path) -> io::Result<()> {
+        if path.try_exists()? {
+            return read_tail(&mut open(path)?).map(drop);
+        }
+        Ok(rustix::fs::access(
+            path.with_file_name("."),
+            rustix::fs::Access::WRITE_OK,
+        )?)
+    }
+
     /// Waits until all events are written, but not longer than `time_max`.
     pub(crate) fn finish(&self, time_max: Duration) {
         let (written, wait) = mpsc::sync_channel(1);

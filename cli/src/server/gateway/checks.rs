@@ -12,6 +12,7 @@ use rustix::fs::Access;
 
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::server::certificate::with_prepared_files;
 use crate::server::gateway::broker_host;
 
 const HELP: &str = "correct [gateway] in the configuration";
@@ -26,18 +27,19 @@ pub(crate) fn check(config: &Config) -> Result<(), Failure> {
     let Some(gateway) = &config.gateway else {
         return Ok(());
     };
-    let is_issued_at_start = config.authority_dir.is_some()
-        && gateway.cert_file == config.tls.cert_file
-        && !gateway.cert_file.exists();
-    if !is_issued_at_start {
-        check_certificate(config, gateway)?;
-    }
+    with_prepared_files(config, |config| {
+        let gateway = config.gateway.as_ref();
+        gateway.map_or(Ok(()), |gateway| check_certificate(config, gateway))
+    })?;
     if let Some(tokens) = &gateway.tokens_file {
         let cluster = TrustDomain::parse(&config.node.cluster).map_err(refused)?;
         let named = |name: &str| broker_host::named(&cluster, name);
         quorate_gateway::check_tokens(tokens, &named).map_err(refused)?;
     }
-    check_address(gateway.listen, config.listeners.client)
+    check_address(
+        gateway.listen,
+        &[config.listeners.client, config.listeners.peer],
+    )
 }
 
 fn check_certificate(config: &Config, gateway: &GatewayConfig) -> Result<(), Failure> {
@@ -64,17 +66,14 @@ fn check_certificate(config: &Config, gateway: &GatewayConfig) -> Result<(), Fai
     checked.map_err(refused)
 }
 
-/// An address in use is accepted if the broker's client address is in use too: that means this
+/// An address in use is accepted if one of the broker's own is in use too: that means this
 /// broker is already running.
-fn check_address(gateway: SocketAddr, client: SocketAddr) -> Result<(), Failure> {
+fn check_address(gateway: SocketAddr, own: &[SocketAddr]) -> Result<(), Failure> {
     let in_use = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
+    let is_bound = |address| UdpSocket::bind(address).is_err_and(|error| in_use(&error));
     match TcpListener::bind(gateway) {
         Ok(_) => Ok(()),
-        Err(error)
-            if in_use(&error) && UdpSocket::bind(client).is_err_and(|error| in_use(&error)) =>
-        {
-            Ok(())
-        }
+        Err(error) if in_use(&error) && own.iter().any(is_bound) => Ok(()),
         Err(error) => Err(Failure::usage(format!(
             "the gateway cannot listen on {gateway}: {error}"
         ))
@@ -159,8 +158,8 @@ mod tests {
             UdpSocket::bind(any_port).unwrap(),
         );
         let taken = gateway.local_addr().unwrap();
-        assert!(check_address(any_port, any_port).is_ok());
-        assert!(check_address(taken, any_port).is_err());
-        assert!(check_address(taken, broker.local_addr().unwrap()).is_ok());
+        assert!(check_address(any_port, &[any_port]).is_ok());
+        assert!(check_address(taken, &[any_port]).is_err());
+        assert!(check_address(taken, &[any_port, broker.local_addr().unwrap()]).is_ok());
     }
 }

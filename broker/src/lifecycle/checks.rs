@@ -1,0 +1,65 @@
+//! Runs the steps of a start that verify the configuration and files, without their effects. A broker with this configuration may be
+//! running meanwhile.
+
+use quorate_storage::StateLog;
+
+use crate::certificates::files::check_listeners_fit;
+use crate::config::Config;
+use crate::environment::Environment;
+use crate::lifecycle::data_dir::{InitMode, STATE_LOGS, open_data, starting_point};
+use crate::lifecycle::dry_storage::DryStorage;
+use crate::lifecycle::error::StartError;
+use crate::lifecycle::sockets::{CLIENTS, PEERS, bind};
+use crate::lifecycle::tls::load_tls;
+use crate::metadata::MetadataStartError;
+use crate::transport::BindError;
+
+/// Loads the files in `[tls]` as a start does, and checks that they fit the listeners. Issues and renews no certificate.
+///
+/// # Errors
+/// The files cannot be used.
+pub fn check_certificates(config: &Config, environment: &Environment) -> Result<(), StartError> {
+    load_tls(config, environment)?;
+    Ok(check_listeners_fit(config).map_err(BindError::from)?)
+}
+
+/// Checks that the hosts of both listeners are addresses of this machine. Their ports are not tried.
+///
+/// # Errors
+/// A socket cannot be opened.
+pub fn check_listeners(config: &Config, environment: &Environment) -> Result<(), StartError> {
+    for (key, address) in [
+        (CLIENTS, config.listeners.client),
+        (PEERS, config.listeners.peer),
+    ] {
+        let mut any_port = address;
+        any_port.set_port(0);
+        bind(key, any_port, environment)?;
+    }
+    Ok(())
+}
+
+/// Opens the data directory and its state logs as a start in this mode does, but takes no lock and writes nothing. The logs of the
+/// replicas are not read. `environment` must have the disk of this machine. Blocks on it.
+///
+/// # Errors
+/// The error with which that start would fail.
+pub fn check_data_dir(
+    config: &Config,
+    mode: InitMode,
+    environment: &Environment,
+) -> Result<(), StartError> {
+    let dry = Environment {
+        storage: DryStorage::over(&environment.storage),
+        ..environment.clone()
+    };
+    let (data, fresh) = open_data(config, mode, &dry)?;
+    let start = starting_point(config, mode, fresh, &dry)?;
+    for name in STATE_LOGS {
+        StateLog::open_at(&dry.storage, &data.state_log(name, !fresh))?;
+    }
+    match start.origin.is_none() && start.seeds.iter().all(|seed| seed.id == config.node.id) {
+        true => Err(MetadataStartError::NoPeers.into()),
+        false => Ok(()),
+    }
+}

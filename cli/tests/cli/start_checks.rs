@@ -1,0 +1,384 @@
+//! `serve --check`, `doctor` and the check before a restart give the verdict of a real start.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Stdio;
+
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType, date_time_ymd,
+};
+use rustix::process::Signal;
+
+use crate::broker::administrator;
+use crate::process::{CommandOutput, Home, JsonProcess, kill};
+
+const CONFIG: &str = "[node]\nid = 7\ncluster = 'try'\ndata_dir = 'data'\n\
+    [listeners]\nclient = '127.0.0.1:0'\npeer = '127.0.0.1:0'\n\
+    [tls]\npeer_ca_file = 'tls/ca.pem'\nclient_ca_file = 'tls/client-ca.pem'\ncert_file = 'tls/cert.pem'\nkey_file = 'tls/key.pem'\n";
+const SERVE: [&str; 4] = ["serve", "--config", "quorate.toml", "--json"];
+const GATEWAY: &str = "gateway.listen=127.0.0.1:0";
+const AUTHORITY: &str = "authority.dir=ca";
+const OTHER_HOST: &str = "listeners.client=127.0.0.2:0";
+
+/// A broker that has run once. Its paths are relative, so it can be copied.
+fn stopped_broker() -> Home {
+    let home = Home::new();
+    home.json(&[
+        "cert",
+        "init",
+        "--cluster",
+        "try",
+        "--out",
+        "ca",
+        "--broker",
+        "broker-7=127.0.0.1",
+    ]);
+    fs::rename(home.path("ca/brokers/broker-7"), home.path("tls")).unwrap();
+    write(&home, "quorate.toml", CONFIG);
+    assert_eq!(start(&home, &["--init"]), None);
+    home
+}
+
+/// Starts the broker, and stops it when it is ready. Otherwise returns how it has ended.
+fn start(home: &Home, arguments: &[&str]) -> Option<(i32, String)> {
+    let mut command = home.command(&[&SERVE, arguments].concat());
+    let mut child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let ready = BufReader::new(child.stdout.as_mut().unwrap())
+        .lines()
+        .next()
+        .is_some();
+    if ready {
+        kill(child.id().try_into().unwrap(), Signal::TERM);
+    }
+    let ended = CommandOutput::from(child.wait_with_output().unwrap());
+    (!ready).then_some((ended.code, ended.stderr))
+}
+
+fn write(home: &Home, name: &str, content: &str) {
+    fs::write(home.path(name), content).unwrap();
+}
+
+fn remove(home: &Home, name: &str) {
+    let path = home.path(name);
+    match path.is_dir() {
+        true => fs::remove_dir_all(path).unwrap(),
+        false => fs::remove_file(path).unwrap(),
+    }
+}
+
+fn set_key_mode(home: &Home, mode: u32) {
+    fs::set_permissions(home.path("tls/key.pem"), fs::Permissions::from_mode(mode)).unwrap();
+}
+
+fn authority(name: &str) -> (CertificateParams, KeyPair) {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    (params, KeyPair::generate().unwrap())
+}
+
+/// Gives the broker a certificate from an intermediate CA of another root, which it then trusts too.
+fn issue(home: &Home, with_intermediate: bool, change: fn(&mut CertificateParams)) {
+    let ((root, root_key), (middle, middle_key)) = (authority("root"), authority("issuing"));
+    let trusted = fs::read_to_string(home.path("tls/ca.pem")).unwrap();
+    write(
+        home,
+        "tls/ca.pem",
+        &(trusted + &root.self_signed(&root_key).unwrap().pem()),
+    );
+    let intermediate = middle
+        .signed_by(&middle_key, &Issuer::new(root, root_key))
+        .unwrap();
+    let mut leaf = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    leaf.subject_alt_names.push(SanType::URI(
+        "spiffe://try/broker/broker-7".try_into().unwrap(),
+    ));
+    leaf.extended_key_usages = vec![ServerAuth, ClientAuth];
+    leaf.is_ca = IsCa::ExplicitNoCa;
+    change(&mut leaf);
+    let key = KeyPair::from_pem(&fs::read_to_string(home.path("tls/key.pem")).unwrap()).unwrap();
+    let mut chain = leaf
+        .signed_by(&key, &Issuer::new(middle, middle_key))
+        .unwrap()
+        .pem();
+    if with_intermediate {
+        chain += &intermediate.pem();
+    }
+    write(home, "tls/cert.pem", &chain);
+}
+
+fn for_servers_only(home: &Home) {
+    issue(home, true, |leaf| {
+        leaf.extended_key_usages = vec![ServerAuth]
+    });
+}
+
+fn expired(home: &Home) {
+    issue(home, true, |leaf| {
+        leaf.not_after = date_time_ymd(2001, 1, 1)
+    });
+}
+
+/// A change of the files, settings, and a part of the error; `None` if the broker starts.
+type Input = (fn(&Home), &'static [&'static str], Option<&'static str>);
+
+const CERTIFICATES: &[Input] = &[
+    (|_| (), &[], None),
+    (|home| issue(home, true, |_| ()), &[GATEWAY], None),
+    (for_servers_only, &[], Some("Purpose")),
+    (
+        |home| {
+            issue(home, true, |leaf| {
+                leaf.extended_key_usages = vec![ClientAuth]
+            })
+        },
+        &[],
+        Some("Purpose"),
+    ),
+    (
+        |home| issue(home, false, |_| ()),
+        &[],
+        Some("UnknownIssuer"),
+    ),
+    (expired, &[], Some("expired")),
+    (
+        |home| {
+            issue(home, true, |leaf| {
+                leaf.not_before = date_time_ymd(3000, 1, 1)
+            })
+        },
+        &[],
+        Some("tls.cert_file"),
+    ),
+    (|_| (), &["node.name=broker-8"], Some("but this broker is")),
+    (
+        |_| (),
+        &["tls.peer_ca_file=tls/client-ca.pem"],
+        Some("tls.cert_file"),
+    ),
+    (
+        |home| write(home, "tls/client-ca.pem", "text"),
+        &[],
+        Some("tls.client_ca_file"),
+    ),
+    (
+        |_| (),
+        &["tls.key_file=ca/peer-ca.key"],
+        Some("does not belong"),
+    ),
+    (
+        |home| write(home, "tls/key.pem", "text"),
+        &[],
+        Some("tls.key_file"),
+    ),
+    (|home| set_key_mode(home, 0o644), &[], Some("has mode")),
+    (
+        |home| remove(home, "tls/cert.pem"),
+        &[],
+        Some("tls.cert_file"),
+    ),
+    (
+        |_| (),
+        &[OTHER_HOST, GATEWAY],
+        Some("does not name 127.0.0.2"),
+    ),
+];
+
+const OWN_AUTHORITY: &[Input] = &[
+    (
+        |home| remove(home, "tls/cert.pem"),
+        &[AUTHORITY, GATEWAY],
+        None,
+    ),
+    (
+        |home| set_key_mode(home, 0o660),
+        &[AUTHORITY, GATEWAY],
+        None,
+    ),
+    (expired, &[AUTHORITY], Some("authority.dir")),
+    (
+        |home| remove(home, "ca/peer-ca.key"),
+        &[AUTHORITY],
+        Some("authority.dir"),
+    ),
+    (
+        |home| write(home, "tls/key.pem", "text"),
+        &[AUTHORITY, "tls.cert_file=tls/new.pem"],
+        Some("key.pem"),
+    ),
+];
+
+const OTHER_FILES: &[Input] = &[
+    (
+        |_| (),
+        &[GATEWAY, "gateway.cert_file=absent"],
+        Some("gateway.cert_file"),
+    ),
+    (
+        |_| (),
+        &[GATEWAY, "gateway.key_file=ca/peer-ca.key"],
+        Some("gateway.key_file"),
+    ),
+    (
+        |_| (),
+        &[GATEWAY, "gateway.tokens_file=absent"],
+        Some("gateway.tokens_file"),
+    ),
+    (|_| (), &["logging.audit_file=audit.log"], None),
+    (
+        |_| (),
+        &["logging.audit_file=absent/audit.log"],
+        Some("logging.audit_file"),
+    ),
+    (
+        |_| (),
+        &["logging.audit_file=tls"],
+        Some("logging.audit_file"),
+    ),
+    (
+        |_| (),
+        &["node.id=8", "node.name=broker-7"],
+        Some("belongs to broker 7"),
+    ),
+    (
+        |home| remove(home, "data"),
+        &[],
+        Some("is broker 7 of a cluster"),
+    ),
+    (
+        |home| remove(home, "data/storage.json"),
+        &[],
+        Some("no storage.json"),
+    ),
+    (
+        |home| write(home, "data/storage.json", "text"),
+        &[],
+        Some("storage.json"),
+    ),
+    (
+        |home| remove(home, "data/founding"),
+        &[],
+        Some("founding is missing"),
+    ),
+    (
+        |home| write(home, "data/founding", "text"),
+        &[],
+        Some("founding"),
+    ),
+    (|home| write(home, "data/level", "text"), &[], Some("data")),
+    (
+        |home| remove(home, "data/state/partitions"),
+        &[],
+        Some("partitions is missing"),
+    ),
+    (
+        |home| write(home, "data/state/metadata", "text"),
+        &[],
+        Some("metadata is damaged"),
+    ),
+];
+
+/// The names and the checksums of all files.
+fn files(home: &Home) -> String {
+    let mut find = home.program("find");
+    CommandOutput::of(find.args([
+        ".", "-type", "d", "-print", "-o", "-exec", "cksum", "{}", "+",
+    ]))
+    .stdout
+}
+
+fn assert_same_verdicts(inputs: &[Input]) {
+    let original = stopped_broker();
+    for (row, (change, settings, error)) in inputs.iter().enumerate() {
+        let home = Home::new();
+        let copied = home
+            .program("cp")
+            .args(["-Rp", &original.text_path("."), "."])
+            .status();
+        assert!(copied.unwrap().success());
+        change(&home);
+        let set: Vec<_> = settings
+            .iter()
+            .flat_map(|setting| ["--set", setting])
+            .collect();
+        let before = files(&home);
+        let check = home.run(&[&SERVE[..], &["--check"], &set].concat());
+        assert_eq!(files(&home), before, "row {row}");
+        let doctor = home.run(&[&["doctor", "--config", "quorate.toml"][..], &set].concat());
+        // The checks of a client follow, and fail without a context.
+        let (doctor, _) = doctor.stdout.split_once("FAIL  settings").unwrap();
+        let failed = start(&home, &set);
+        let Some(error) = error else {
+            assert_eq!(
+                (check.code, doctor.contains("FAIL"), failed),
+                (0, false, None),
+                "row {row}: {}{doctor}",
+                check.stderr
+            );
+            continue;
+        };
+        let (code, log) = failed.unwrap_or_else(|| panic!("row {row} has started"));
+        assert_eq!(
+            (check.code, doctor.contains("FAIL")),
+            (code, true),
+            "row {row}: {log}"
+        );
+        for said in [&check.stderr, doctor, &log] {
+            assert!(said.contains(error), "row {row}: {said}");
+        }
+    }
+}
+
+#[test]
+fn checks_agree_with_a_start_on_certificates() {
+    assert_same_verdicts(CERTIFICATES);
+}
+
+#[test]
+fn checks_agree_with_a_start_that_issues_its_certificate() {
+    assert_same_verdicts(OWN_AUTHORITY);
+}
+
+#[test]
+fn checks_agree_with_a_start_on_other_files() {
+    assert_same_verdicts(OTHER_FILES);
+}
+
+#[test]
+fn host_is_added_before_the_gateway_needs_it() {
+    let home = stopped_broker();
+    let set = ["--set", AUTHORITY, "--set", GATEWAY, "--set", OTHER_HOST];
+    assert_eq!(home.run(&[&SERVE[..], &["--check"], &set].concat()).code, 0);
+    assert_eq!(start(&home, &set), None);
+}
+
+#[test]
+fn broker_that_could_not_start_again_stays_up() {
+    let home = stopped_broker();
+    let mut broker = JsonProcess::start(&mut home.command(&SERVE));
+    let admin = administrator(&home, &broker.event("ready"));
+    let restart = |more: &[&str]| {
+        CommandOutput::of(
+            home.command(&["cluster", "restart", "7"])
+                .args(more)
+                .args(&admin),
+        )
+    };
+    let possible = restart(&["--dry-run"]);
+    assert_eq!(possible.code, 0, "{}{}", possible.stdout, possible.stderr);
+    for_servers_only(&home);
+    let refused = restart(&[]);
+    assert_eq!(refused.code, 1);
+    assert!(
+        refused.stderr.contains("Purpose") && refused.stderr.contains("no broker was stopped"),
+        "{}",
+        refused.stderr
+    );
+    assert_eq!(broker.end(Signal::TERM), Some(0));
+}
