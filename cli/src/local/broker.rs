@@ -6,7 +6,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use std::{env, fs};
 
-use rustix::process::{Pid, Signal};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
@@ -19,6 +19,7 @@ use crate::local::layout::Layout;
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// A broker stops within 25 s, the default of `limits.shutdown_ms_max`. After this time it is killed.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The last lines of the log that an error shows.
 const LOG_TAIL_LINES: usize = 12;
 
@@ -186,6 +187,30 @@ impl BrokerProcess {
     pub(crate) fn is_running(&mut self) -> bool {
         let running = self.running.as_mut();
         running.is_some_and(|running| matches!(running.process.try_wait(), Ok(None)))
+    }
+
+    /// Waits until SIGSTOP has suspended all threads, which finish their flushes first. Fails if the process exits instead.
+    pub(crate) async fn suspended(&mut self) -> Result<(), Failure> {
+        let name = self.name();
+        let waiting = async {
+            let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
+            while self.is_running() {
+                let pid = self
+                    .pid()
+                    .and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+                let state = pid.map(|pid| rustix::process::waitid(WaitId::Pid(pid), options));
+                if matches!(state, Some(Ok(Some(_)))) {
+                    return true;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            false
+        };
+        match tokio::time::timeout(STOPPED_WITHIN, waiting).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(self.failed(&format!("{name} exited unexpectedly"))),
+            Err(_) => Err(self.failed(&format!("{name} was not suspended within 30 s"))),
+        }
     }
 
     /// Sends SIGKILL.

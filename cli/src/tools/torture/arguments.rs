@@ -3,8 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde::Serialize;
+
 use crate::input::values;
 use crate::input::values::Rate;
+
+const PARTITIONS: u32 = 3;
+/// Small writes to many partitions share the flushes of the journal.
+const PARTITIONS_WITH_POWER_CUTS: u32 = 48;
 
 /// Arguments of `torture`.
 #[derive(Debug, clap::Args)]
@@ -22,6 +28,9 @@ pub(crate) struct Arguments {
     /// Messages per second of all producers together
     #[arg(long, value_name = "R", default_value = "1000")]
     pub(super) rate: Rate,
+    /// Partitions of the topic [default: 3, or 48 with --power-cuts]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    partitions: Option<u32>,
     /// Keep the brokers' data and logs even if the test succeeds
     #[arg(long)]
     pub(super) keep: bool,
@@ -32,4 +41,45 @@ pub(crate) struct Arguments {
     /// Delete acknowledged data on purpose, to test the checker: the command must fail
     #[arg(long)]
     pub(super) plant_loss: bool,
+    /// Cut the power of the brokers' disks, also during recovery, instead of the other faults.
+    /// Needs root, loop devices, mkfs and xfs_io
+    #[arg(long, conflicts_with = "plant_loss")]
+    pub(super) power_cuts: bool,
+    /// The file system of the disks that lose power
+    #[arg(
+        long,
+        value_name = "TYPE",
+        default_value = "ext4",
+        requires = "power_cuts"
+    )]
+    pub(super) file_system: FileSystem,
+}
+
+impl Arguments {
+    /// The partitions of each round's topic.
+    pub(super) const fn partitions(&self) -> u32 {
+        match self.partitions {
+            Some(partitions) => partitions,
+            None if self.power_cuts => PARTITIONS_WITH_POWER_CUTS,
+            None => PARTITIONS,
+        }
+    }
+}
+
+/// A file system that can be shut down without a flush.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum FileSystem {
+    Ext4,
+    Xfs,
+}
+
+impl FileSystem {
+    /// The program that creates it, and the package of that program.
+    pub(super) const fn mkfs(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Ext4 => ("mkfs.ext4", "e2fsprogs"),
+            Self::Xfs => ("mkfs.xfs", "xfsprogs"),
+        }
+    }
 }

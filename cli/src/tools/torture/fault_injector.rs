@@ -20,11 +20,7 @@ pub(super) struct FaultInjector {
 impl FaultInjector {
     pub(super) async fn inject(&mut self, fault: &InjectedFault) -> Result<(), Failure> {
         match fault {
-            InjectedFault::Kill(some) => {
-                for broker in self.some(some) {
-                    broker.kill().await?;
-                }
-            }
+            InjectedFault::Kill(some) => self.kill(some).await?,
             InjectedFault::Pause(some) => self.signal(some, Signal::STOP),
             InjectedFault::Stop(one) => {
                 for broker in self.some(&[*one]) {
@@ -88,13 +84,37 @@ impl FaultInjector {
     }
 
     /// Starts brokers at the same time, because none becomes ready without a majority.
-    async fn start(&mut self, ids: &[u16]) -> Result<(), Failure> {
-        let mut some: Vec<_> = self.some(ids).collect();
-        for broker in &mut some {
-            broker.launch()?;
-        }
-        for broker in some {
+    pub(super) async fn start(&mut self, ids: &[u16]) -> Result<(), Failure> {
+        self.launch(ids)?;
+        self.ready(ids).await
+    }
+
+    /// Starts the processes of those of these brokers that have none.
+    pub(super) fn launch(&mut self, ids: &[u16]) -> Result<(), Failure> {
+        let mut down = self.some(ids).filter(|broker| broker.pid().is_none());
+        down.try_for_each(BrokerProcess::launch)
+    }
+
+    /// Waits until launched brokers are ready.
+    pub(super) async fn ready(&mut self, ids: &[u16]) -> Result<(), Failure> {
+        for broker in self.some(ids) {
             broker.ready().await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn kill(&mut self, ids: &[u16]) -> Result<(), Failure> {
+        for broker in self.some(ids) {
+            broker.kill().await?;
+        }
+        Ok(())
+    }
+
+    /// Suspends brokers at the same time, and waits until none of their threads runs. Fails if one has crashed.
+    pub(super) async fn freeze(&mut self, ids: &[u16]) -> Result<(), Failure> {
+        self.signal(ids, Signal::STOP);
+        for broker in self.some(ids) {
+            broker.suspended().await?;
         }
         Ok(())
     }

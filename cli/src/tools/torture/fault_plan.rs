@@ -70,7 +70,8 @@ impl fmt::Display for InjectedFault {
     }
 }
 
-fn names(brokers: &[u16]) -> String {
+/// The names of these brokers, as a list.
+pub(super) fn names(brokers: &[u16]) -> String {
     let names: Vec<_> = brokers.iter().map(|id| format!("broker-{id}")).collect();
     names.join(", ")
 }

@@ -11,6 +11,7 @@ pub(crate) mod member_process;
 mod members;
 mod network;
 mod other_version;
+mod power;
 mod producers;
 mod rollback;
 mod round;
@@ -35,6 +36,7 @@ use crate::tools::torture::fault_injector::FaultInjector;
 use crate::tools::torture::fault_plan::FaultPlan;
 use crate::tools::torture::network::Network;
 use crate::tools::torture::other_version::{OtherVersion, VersionPart};
+use crate::tools::torture::power::{MountNamespace, PowerSupply};
 use crate::tools::torture::round::RoundRunner;
 use crate::tools::torture::summary::Summary;
 use crate::tools::torture::topic::retry;
@@ -50,18 +52,27 @@ const FINDINGS: &str = "findings.txt";
 
 /// Runs the test; succeeds only if every guarantee held.
 pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    runtime::run(test(arguments, invocation))
-}
-
-async fn test(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let mut stop = Stop::listen()?;
-    let seed = arguments.seed.unwrap_or_else(random::fresh_seed);
     if ![1, 3, 5].contains(&arguments.brokers) {
         return Err(Failure::usage(format!(
             "--brokers {} is not 1, 3 or 5",
             arguments.brokers
         )));
     }
+    let run = |namespace| runtime::run(test(arguments, invocation, namespace));
+    match arguments.power_cuts {
+        true => power::isolate(arguments.file_system, |namespace| run(Some(namespace))),
+        false => run(None),
+    }
+}
+
+/// With a mount namespace, the faults are power cuts.
+async fn test(
+    arguments: &Arguments,
+    invocation: &Invocation,
+    namespace: Option<MountNamespace>,
+) -> Result<Exit, Failure> {
+    let mut stop = Stop::listen()?;
+    let seed = arguments.seed.unwrap_or_else(random::fresh_seed);
     let options = ClusterOptions {
         nodes: Some(arguments.brokers),
         zones: None,
@@ -75,12 +86,19 @@ async fn test(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Fa
         layout.write_configs(Renewal::Off)?;
     }
     let mut summary = Summary::new(arguments.brokers, seed);
-    let result = {
+    let (result, cuts) = {
         let injector = fault_injector(invocation, &layout, seed).await?;
+        let mut power = namespace.map(|own| PowerSupply::new(own, arguments, &layout, seed));
+        if let Some(power) = &mut power
+            && let Err(failure) = power.create_disks().await
+        {
+            power.unmount().await?;
+            return layout.remove_if_temporary().and(Err(failure));
+        }
         let plan = FaultPlan::new(seed, arguments.brokers);
         let steps = StepReporter::of_progress(&invocation.output);
         let mut runner = RoundRunner::new(arguments, injector, plan, steps, seed);
-        runner.other = other;
+        (runner.other, runner.power) = (other, power);
         let result = tokio::select! {
             result = run_rounds(&mut runner, &layout, &mut summary) => result,
             () = stop.requested() => Err(Failure::silent(Exit::Interrupted)),
@@ -91,7 +109,10 @@ async fn test(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Fa
         };
         summary.add_faults(&runner.fault_counts, runner.steps.elapsed());
         local::kill(&mut runner.injector.brokers).await?;
-        result
+        if let Some(power) = &mut runner.power {
+            power.unmount().await?;
+        }
+        (result, runner.power.map(|power| power.counts))
     };
     match result {
         Err(failure) if failure.is_silent() => {
@@ -99,6 +120,9 @@ async fn test(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Fa
         }
         Err(failure) => summary.fail(&failure),
         Ok(()) => {}
+    }
+    if let Some(cuts) = cuts {
+        summary.add_cuts(cuts);
     }
     if arguments.keep || !summary.ok {
         layout.keep();
@@ -149,6 +173,11 @@ async fn run_rounds(
     if runner.other.is_some() {
         // Between two rounds a cluster without topics would raise its feature level, and no broker could go back.
         retry(client.admin().create_topic(IDLE_TOPIC).if_not_exists()).await?;
+    }
+    if let Some(power) = &mut runner.power {
+        power
+            .run_control(&mut runner.injector, &runner.steps, &client)
+            .await?;
     }
     let total = runner.arguments.time;
     let longest = match runner.other {

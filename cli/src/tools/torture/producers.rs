@@ -21,9 +21,43 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 /// A publish must end at most this long after its delivery timeout.
 const GRACE: Duration = Duration::from_secs(10);
 const RESENDS_MAX: usize = 200;
-/// One in this many messages is large.
-const LARGE_ONE_IN: u64 = 101;
 const LARGE_BYTES: usize = 200_000;
+
+/// The lengths of the values.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ValueSizes {
+    /// One in this many messages is large.
+    large_one_in: u64,
+    /// The others have these lengths in turn.
+    small: [usize; 4],
+}
+
+impl ValueSizes {
+    pub(super) const MIXED: Self = Self {
+        large_one_in: 101,
+        small: [0, 10, 100, 1000],
+    };
+    /// As many bytes, but most of them go through the journal: a large message flushes its own log.
+    pub(super) const JOURNALED: Self = Self {
+        large_one_in: 2003,
+        small: [0, 100, 1000, 7000],
+    };
+
+    /// A value that differs from every other value of its length.
+    fn value(self, key: &str, number: u64) -> Vec<u8> {
+        let [first, second, third, fourth] = self.small;
+        let length = match (number % self.large_one_in, number % 4) {
+            (100, _) => LARGE_BYTES,
+            (_, 0) => first,
+            (_, 1) => second,
+            (_, 2) => third,
+            _ => fourth,
+        };
+        let mut value = key.repeat(length.div_ceil(key.len())).into_bytes();
+        value.truncate(length);
+        value
+    }
+}
 
 /// A producer of the test.
 #[derive(Debug)]
@@ -32,11 +66,17 @@ pub(super) struct TestProducer {
     producer: Producer,
     number: u32,
     rate: Rate,
+    sizes: ValueSizes,
 }
 
 impl TestProducer {
     /// Connects producer `number`. `rate` applies to all producers together.
-    pub(super) async fn open(topic: TestTopic, number: u32, rate: Rate) -> Result<Self, Failure> {
+    pub(super) async fn open(
+        topic: TestTopic,
+        number: u32,
+        rate: Rate,
+        sizes: ValueSizes,
+    ) -> Result<Self, Failure> {
         let open = topic.client.producer(&topic.name);
         let producer = retry(open.delivery_timeout(delivery_timeout(number))).await?;
         Ok(Self {
@@ -44,6 +84,7 @@ impl TestProducer {
             producer,
             number,
             rate,
+            sizes,
         })
     }
 
@@ -73,7 +114,7 @@ impl TestProducer {
 
     async fn send(&self, number: u64) -> Result<Delivery, Failure> {
         let key = self.key(number);
-        let mut message = Message::new(value(&key, number));
+        let mut message = Message::new(self.sizes.value(&key, number));
         if has_ids(self.number) {
             message = message.id(MessageId::hash(&key));
         }
@@ -115,7 +156,7 @@ impl TestProducer {
             producer: self.number,
             partition: self.partition(number),
             number,
-            content: Content::of(&value(&self.key(number), number)),
+            content: Content::of(&self.sizes.value(&self.key(number), number)),
             answers: Vec::new(),
         }
     }
@@ -130,16 +171,4 @@ const fn delivery_timeout(producer: u32) -> Duration {
         3 => SHORT_TIMEOUT,
         _ => LONG_TIMEOUT,
     }
-}
-
-/// A value of 0 to 200,000 bytes that differs from every other value of its length.
-fn value(key: &str, number: u64) -> Vec<u8> {
-    let length = match (number % LARGE_ONE_IN, number % 4) {
-        (100, _) => LARGE_BYTES,
-        (_, 0) => 0,
-        (_, 1) => 10,
-        (_, 2) => 100,
-        _ => 1000,
-    };
-    key.bytes().cycle().take(length).collect()
 }

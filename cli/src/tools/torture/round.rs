@@ -1,6 +1,7 @@
 //! One round: clients use a new topic while faults are injected; then the checker compares what they saw.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,12 +22,12 @@ use crate::tools::torture::fault_plan::{FaultPlan, InjectedFault};
 use crate::tools::torture::handlings::HandledCounts;
 use crate::tools::torture::members::{MEMBERS, TestGroup};
 use crate::tools::torture::other_version::{OTHER_SUBSCRIBER, OtherVersion, VersionPart};
-use crate::tools::torture::producers::{PRODUCERS, TestProducer};
+use crate::tools::torture::power::PowerSupply;
+use crate::tools::torture::producers::{PRODUCERS, TestProducer, ValueSizes};
 use crate::tools::torture::rollback::DataCopies;
 use crate::tools::torture::topic::{TestTopic, retry};
 use crate::tools::torture::{consumers, copies};
 
-const PARTITIONS: u32 = 3;
 /// How long subscribers may take to receive the remaining records after the last fault.
 const CATCH_UP_TIME: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -39,6 +40,8 @@ pub(super) struct RoundRunner<'a> {
     pub(super) arguments: &'a Arguments,
     pub(super) injector: FaultInjector,
     plan: FaultPlan,
+    /// With `--power-cuts`; its outages replace the faults of `plan`.
+    pub(super) power: Option<PowerSupply>,
     pub(super) steps: StepReporter<'a>,
     pub(super) seed: u64,
     /// Another version that takes part, and the current part of the test.
@@ -65,6 +68,7 @@ impl<'a> RoundRunner<'a> {
             arguments,
             injector,
             plan,
+            power: None,
             steps,
             seed,
             other: None,
@@ -149,24 +153,27 @@ impl<'a> RoundRunner<'a> {
             };
             producers.tasks.spawn(other.clone().publish(topic));
         }
+        let sizes = match self.power {
+            Some(_) => ValueSizes::JOURNALED,
+            None => ValueSizes::MIXED,
+        };
         for number in 0..PRODUCERS {
             let topic = TestTopic {
                 stop: producers.stop.subscribe(),
                 ..topic.clone()
             };
-            let producer = TestProducer::open(topic, number, self.arguments.rate).await?;
+            let producer = TestProducer::open(topic, number, self.arguments.rate, sizes).await?;
             producers.tasks.spawn(producer.run());
         }
         let copies = self.copy_data().await?;
         if knows_groups && self.arguments.brokers > 1 {
             self.moving = Some(MovingTopic::create(&topic, self.arguments.brokers).await?);
         }
-        self.inject_faults([&mut producers, &mut consumers], group.as_ref(), time)
+        let clients = [&mut producers, &mut consumers];
+        self.inject_faults(clients, &topic.history, group.as_ref(), time)
             .await?;
-        self.steps.step(
-            "settle",
-            "all faults are over; waiting for replicas and subscribers",
-        )?;
+        let text = "all faults are over; waiting for replicas and subscribers";
+        self.steps.step("settle", text)?;
         producers.finish().await?;
         self.wait_until_complete(&topic).await?;
         if let Some(group) = &group {
@@ -177,10 +184,8 @@ impl<'a> RoundRunner<'a> {
             self.check_group(group, &topic).await?;
         }
         if let Some(copies) = copies {
-            self.steps.step(
-                "rollback",
-                "the data of all brokers is replaced by an older copy",
-            )?;
+            let text = "the data of all brokers is replaced by an older copy";
+            self.steps.step("rollback", text)?;
             copies.restore(&mut self.injector).await?;
         }
         self.check(&topic).await
@@ -195,13 +200,13 @@ impl<'a> RoundRunner<'a> {
     ) -> Result<TestTopic, Failure> {
         let name = format!("torture-{number}");
         let create = client.admin().create_topic(&name).if_not_exists();
-        let create = create.partitions(PARTITIONS);
+        let create = create.partitions(self.arguments.partitions());
         let create = create.replicas(self.arguments.brokers.into());
         retry(create).await?;
         Ok(TestTopic {
             client: client.clone(),
             name,
-            partitions: PARTITIONS,
+            partitions: self.arguments.partitions(),
             history: Arc::new(History::new()),
             stop: stop.subscribe(),
         })
@@ -220,29 +225,28 @@ impl<'a> RoundRunner<'a> {
     async fn inject_faults(
         &mut self,
         mut clients: [&mut ClientTasks; 2],
+        history: &History,
         group: Option<&TestGroup>,
         time: Duration,
     ) -> Result<(), Failure> {
         let begin = clock::now();
-        while clock::since(begin) < time {
+        let is_unfinished = |power: &PowerSupply| !power.has_covered_all();
+        while clock::since(begin) < time || self.power.as_ref().is_some_and(is_unfinished) {
             self.change_version().await?;
             if let Some(moving) = &mut self.moving {
                 moving.unbalance().await;
             }
-            let step = self.plan.step();
-            let since = clock::since_boot();
-            for fault in &step.faults {
-                self.report(fault, step.duration)?;
-                self.injector.inject(fault).await?;
+            let all_down = match &mut self.power {
+                Some(power) => {
+                    power
+                        .run_outage(&mut self.injector, &self.steps, history)
+                        .await?
+                }
+                None => self.run_step().await?,
+            };
+            if let Some((group, all_down)) = group.zip(all_down) {
+                group.note_outage(all_down);
             }
-            tokio::time::sleep(step.duration).await;
-            for fault in step.faults.iter().rev() {
-                self.injector.undo(fault).await?;
-            }
-            if let Some(group) = group.filter(|_| step.stops_all(self.injector.brokers.len())) {
-                group.note_outage(since..clock::since_boot());
-            }
-            tokio::time::sleep(step.pause).await;
             self.injector.check()?;
             for tasks in &mut clients {
                 tasks.check()?;
@@ -253,6 +257,25 @@ impl<'a> RoundRunner<'a> {
             self.balancer_rounds = moving.finish().await?;
         }
         Ok(())
+    }
+
+    /// Injects the next faults of the plan and undoes them. Returns the time during which all brokers were down, if they were.
+    async fn run_step(&mut self) -> Result<Option<Range<Duration>>, Failure> {
+        let step = self.plan.step();
+        let since = clock::since_boot();
+        for fault in &step.faults {
+            self.report(fault, step.duration)?;
+            self.injector.inject(fault).await?;
+        }
+        tokio::time::sleep(step.duration).await;
+        for fault in step.faults.iter().rev() {
+            self.injector.undo(fault).await?;
+        }
+        let during = since..clock::since_boot();
+        tokio::time::sleep(step.pause).await;
+        Ok(step
+            .stops_all(self.injector.brokers.len())
+            .then_some(during))
     }
 
     fn report(&mut self, fault: &InjectedFault, duration: Duration) -> Result<(), Failure> {

@@ -9,10 +9,46 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::output::{Output, encoding};
 use crate::process::clock;
+use crate::tools::torture::arguments::FileSystem;
 use crate::tools::torture::handlings::HandledCounts;
 
 /// Violations that are printed. The file beside the data has more of them.
 const SHOWN_MAX: usize = 20;
+
+/// What `--power-cuts` did.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct CutCounts {
+    file_system: FileSystem,
+    partitions: u32,
+    /// Brokers that lose power at once are one cut. The cuts of the control are not counted.
+    pub(super) cuts: u64,
+    pub(super) cuts_during_recovery: u64,
+    /// The cuts that left records in a journal.
+    pub(super) cuts_with_journal: u64,
+    pub(super) control_acked: usize,
+    pub(super) control_lost: usize,
+    /// The control has lost records on every disk.
+    pub(super) real: bool,
+}
+
+impl CutCounts {
+    pub(super) const fn new(file_system: FileSystem, partitions: u32) -> Self {
+        Self {
+            file_system,
+            partitions,
+            cuts: 0,
+            cuts_during_recovery: 0,
+            cuts_with_journal: 0,
+            control_acked: 0,
+            control_lost: 0,
+            real: false,
+        }
+    }
+
+    const fn is_conclusive(&self) -> bool {
+        self.real && self.cuts_with_journal > 0
+    }
+}
 
 /// Counts and violations of all rounds.
 #[derive(Debug, Default, Serialize)]
@@ -38,6 +74,8 @@ pub(super) struct Summary {
     group: HandledCounts,
     /// The rounds in which the balancer has taken steps.
     pub(super) balancer_rounds: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    power_cuts: Option<CutCounts>,
     violations: Vec<String>,
     /// The error that stopped the test, if one did.
     failure: Option<String>,
@@ -83,6 +121,16 @@ impl Summary {
     pub(super) fn add_faults(&mut self, counts: &BTreeMap<&'static str, u64>, took: Duration) {
         self.faults.clone_from(counts);
         self.duration_ms = clock::millis(took);
+    }
+
+    /// Adds the power cuts, after the injected faults. The test fails if none of them has tested the journal.
+    pub(super) fn add_cuts(&mut self, counts: CutCounts) {
+        self.power_cuts = Some(counts);
+        self.faults.insert("power_cut", counts.cuts);
+        if self.ok && !counts.is_conclusive() {
+            let failure = Failure::local("no power cut found records in a journal");
+            self.fail(&failure.with_help("run the test for longer, or with another --rate"));
+        }
     }
 
     pub(super) fn fail(&mut self, failure: &Failure) {
@@ -144,6 +192,16 @@ impl Summary {
         ))?;
         let rounds = encoding::counted(self.balancer_rounds, "round");
         output.line(format_args!("the balancer took steps in {rounds}"))?;
+        if let Some(cuts) = &self.power_cuts {
+            output.line(format_args!(
+                "{} receipts in {} partitions, {} power cuts ({} during recovery, {} with records in the journal), {} lost",
+                self.acked, cuts.partitions, cuts.cuts, cuts.cuts_during_recovery, cuts.cuts_with_journal, self.lost
+            ))?;
+            output.line(format_args!(
+                "the control, which must lose, lost {} of {} records of a topic with interval flushes",
+                cuts.control_lost, cuts.control_acked
+            ))?;
+        }
         for violation in self.violations.iter().take(SHOWN_MAX) {
             output.line(format_args!("  {violation}"))?;
         }
@@ -153,8 +211,12 @@ impl Summary {
         if let Some(data) = &self.data {
             output.line(format_args!("data, logs and findings: {data}"))?;
         }
+        let inconclusive = self.power_cuts.is_some_and(|cuts| !cuts.is_conclusive());
         output.line(match self.ok {
             true => "no message lost, duplicated or out of order",
+            false if inconclusive && self.violations.is_empty() => {
+                "FAILED: the test is inconclusive"
+            }
             false => "FAILED: a guarantee was broken",
         })
     }
@@ -163,6 +225,20 @@ impl Summary {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn power_cuts_that_missed_the_journal_fail_the_test() {
+        for cuts_with_journal in [0, 1] {
+            let mut summary = Summary::new(3, 1);
+            summary.add_cuts(CutCounts {
+                cuts: 5,
+                cuts_with_journal,
+                real: true,
+                ..CutCounts::new(FileSystem::Ext4, 48)
+            });
+            assert_eq!(summary.ok, cuts_with_journal > 0);
+        }
+    }
 
     #[test]
     fn every_violated_rule_fails_the_test_and_is_counted() {
