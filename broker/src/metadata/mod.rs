@@ -7,13 +7,10 @@
 //! Files import downward only, in this order: `start`, `alter_topic`, `feature_level`, `handle`,
 //! `balancer`, `reconciler`, `reports`, `quorum`, `settings`, `state`, `error`.
 
-mod access_rules;
-mod access_trial;
-mod alter_topic;
-mod auto_create;
+mod access;
 mod balancer;
-mod balancing;
-mod cluster_change;
+mod brokers;
+mod compatibility;
 mod consumer_groups;
 mod copies;
 mod error;
@@ -21,48 +18,47 @@ mod feature_level;
 mod gateway_tokens;
 mod handle;
 mod history;
-mod issuing;
 mod join_all;
 mod join_tokens;
+mod placement;
+mod producers;
 mod quorum;
 mod quotas;
 mod reconciler;
-mod reload;
-mod reload_slot;
 mod reports;
-mod restart;
 mod revocations;
 mod settings;
 mod start;
 mod state;
+mod topics;
 mod zones;
 
 #[doc(hidden)]
 pub use balancer::planner;
-pub use copies::definition as group_definition;
+pub use brokers::reload_slot::Reload;
+pub use consumer_groups::state::{ConsumerGroup, GroupAuthors};
+pub use copies::requests::definition as group_definition;
 pub use error::MetadataError;
+pub use feature_level::file::load_feature_level;
+pub use gateway_tokens::state::GatewayToken;
+pub(crate) use gateway_tokens::state::ID_DIGITS as GATEWAY_TOKEN_ID_DIGITS;
 pub use handle::{Metadata, MetadataHealth};
+pub use history::state::HistoryEntry;
+pub(crate) use join_tokens::state::{JoinToken, USES_MAX as JOIN_TOKEN_USES_MAX};
 pub(crate) use quorum::directory::members_from_seeds;
-pub use reload_slot::Reload;
 pub(crate) use reports::consumers::TopicConsumers;
 pub use reports::describe;
 pub use reports::leaders::Leaders;
 pub use settings::{
     CertificateState, Config, Entropy, Environment, FirstStart, LocalStatus, MetadataStartError,
 };
-pub use state::consumer_groups::{ConsumerGroup, GroupAuthors};
-pub use state::gateway_tokens::GatewayToken;
-pub(crate) use state::gateway_tokens::ID_DIGITS as GATEWAY_TOKEN_ID_DIGITS;
-pub use state::history::HistoryEntry;
-pub(crate) use state::join_tokens::{JoinToken, USES_MAX as JOIN_TOKEN_USES_MAX};
-pub use state::level_file::load_feature_level;
 pub use state::machine::{CommandReply, MetadataMachine, Proposal};
 pub use state::origin::{ClusterOrigin, OriginError};
 pub(crate) use state::replayed::ReplayedMetadata;
 pub use state::topology::{
     AssignedReplica, Assignment, BrokerRecord, PlannedMove, Registration, Topic, Topology,
 };
-pub use state::validate::Limits;
+pub use topics::validate::Limits;
 
 #[cfg(test)]
 mod tests;

@@ -17,7 +17,7 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::state::machine::MetadataMachine;
 use crate::metadata::state::origin::{ClusterOrigin, OriginError};
 use crate::metadata::state::topology::Registration;
-use crate::metadata::state::validate::Limits;
+use crate::metadata::topics::validate::Limits;
 use crate::metrics::Metrics;
 use crate::partition::Registry;
 use crate::peers::Peers;

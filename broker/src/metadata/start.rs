@@ -10,16 +10,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
-use crate::metadata::access_trial::end_expired_trials;
+use crate::metadata::access::trial_requests::end_expired_trials;
 use crate::metadata::balancer::task::Balancer;
+use crate::metadata::brokers::reload_slot::ReloadSlot;
+use crate::metadata::feature_level::raise::{publish_level, raise_at_start, raise_without_topics};
 use crate::metadata::handle::{Metadata, MetadataInner};
 use crate::metadata::quorum::bootstrap::{group_spec, register_and_catch_up, start_failure};
 use crate::metadata::quorum::cluster_id::{assign_cluster_id, assign_cluster_id_later};
 use crate::metadata::quorum::directory::BrokerDirectory;
 use crate::metadata::quorum::discovery::publish_members;
 use crate::metadata::quorum::first_start::join_or_bootstrap;
-use crate::metadata::quorum::level::{publish_level, raise_at_start, raise_without_topics};
-use crate::metadata::quorum::own_zone::{record_zone, record_zone_early, record_zone_later};
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::quorum::voters::{maintain_voters, wait_for_voters};
 use crate::metadata::reconciler::context::ReconcilerContext;
@@ -27,16 +27,16 @@ use crate::metadata::reconciler::controller::Reconciler;
 use crate::metadata::reconciler::liveness::Liveness;
 use crate::metadata::reconciler::local_replicas::LocalReplicas;
 use crate::metadata::reconciler::removal::{removed_before_start, watch_removal};
-use crate::metadata::reload_slot::ReloadSlot;
 use crate::metadata::reports::counts::KeptCounts;
 use crate::metadata::reports::follower_reads::FollowerReads;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::reports::peer_requests::{PeerRequestHandler, WeakPeerRequestHandler};
 use crate::metadata::reports::send::{ReportHistory, StatusReporter};
-use crate::metadata::reports::zones::ZoneWatch;
 use crate::metadata::settings::{Config, Environment, FirstStart, MetadataStartError};
 use crate::metadata::state::machine::{AppliedMetadata, MetadataMachine};
 use crate::metadata::state::origin::ClusterOrigin;
+use crate::metadata::zones::own_zone::{record_zone, record_zone_early, record_zone_later};
+use crate::metadata::zones::status::ZoneWatch;
 
 impl Metadata {
     /// Opens group 0, registers this broker, and opens its partitions. Returns once every partition

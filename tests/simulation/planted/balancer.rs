@@ -17,7 +17,7 @@ pub(super) const ALL: &[Planted] = &[
     },
     Planted {
         name: "balancer-drops-lost-replica",
-        file: "broker/src/metadata/state/apply_balance.rs",
+        file: "broker/src/metadata/balancer/apply.rs",
         right: "        self.replan(step.partition, to, step.reason);",
         wrong: "        to.retain(|held| !PLANTED || held.broker != step.to);
         self.replan(step.partition, to, step.reason);",

@@ -5,7 +5,7 @@ use crate::planted::Planted;
 pub(super) const ALL: &[Planted] = &[
     Planted {
         name: "placement-ignores-zones",
-        file: "broker/src/metadata/state/placement.rs",
+        file: "broker/src/metadata/placement/choice.rs",
         right: "let zones = self.zones.as_ref();",
         wrong: "let zones = self.zones.as_ref().filter(|_| !PLANTED);",
     },

@@ -4,9 +4,13 @@
 //! leader starts them again. Files import downward only, in this order: `task`, `report`, `survey`, `observations`, `load`,
 //! `planner`.
 
+mod apply;
+pub(super) mod command;
 mod load;
 mod observations;
 pub mod planner;
 mod report;
+mod requests;
+pub(super) mod state;
 mod survey;
 pub(super) mod task;

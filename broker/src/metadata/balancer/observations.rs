@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use quorate_protocol::{BalanceSettings, BrokerId, GroupId, MoveReason, ReplicaId};
 
+use crate::metadata::balancer::command::AutomaticStep;
 use crate::metadata::balancer::load::LoadPages;
 use crate::metadata::balancer::planner::DiskRoom;
-use crate::metadata::state::balance_command::AutomaticStep;
 use crate::metrics::float;
 
 /// The largest part of a disk, above its warning threshold, that only a repair may fill.

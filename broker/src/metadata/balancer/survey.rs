@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_protocol::{BalanceSettings, BrokerId, GroupId, MoveReason};
 
+use crate::metadata::balancer::command::AutomaticStep;
 use crate::metadata::balancer::observations::{BalancerTimes, MoveMark, Observations};
 use crate::metadata::balancer::planner::{
     Allowed, BrokerInput, ClusterInput, PartitionInput, PlannedStep, RATE_FLOOR,
@@ -13,7 +14,6 @@ use crate::metadata::balancer::planner::{
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::liveness::eligible_leaders;
 use crate::metadata::reconciler::pending_moves::pending_moves;
-use crate::metadata::state::balance_command::AutomaticStep;
 use crate::metadata::state::topology::{AssignedReplica, Assignment, PartitionRef, Topology};
 use crate::metrics::float;
 

@@ -15,20 +15,18 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
 use crate::clock::Clock;
+use crate::metadata::balancer::command::{AutomaticStep, BalanceCommand, STEPS_PER_COMMAND_MAX};
 use crate::metadata::balancer::observations::{BalancerTimes, Observations};
 use crate::metadata::balancer::planner::{Allowed, plan};
 use crate::metadata::balancer::report::CLUSTER_FULL;
+use crate::metadata::balancer::state::BALANCING_LEVEL;
 use crate::metadata::balancer::survey::ClusterSurvey;
 use crate::metadata::error::MetadataError;
+use crate::metadata::history::state::HistoryEntry;
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::new_replicas::DiskRooms;
 use crate::metadata::reconciler::safety::broker_list;
-use crate::metadata::state::balance_command::{
-    AutomaticStep, BalanceCommand, STEPS_PER_COMMAND_MAX,
-};
-use crate::metadata::state::balancing::BALANCING_LEVEL;
 use crate::metadata::state::command::Command;
-use crate::metadata::state::history::HistoryEntry;
 use crate::metrics::{Metrics, float};
 use crate::peers::{BoxFuture, PeerError, RequestHandler};
 

@@ -13,12 +13,12 @@ use quorate_storage::{LogConfig, Storage, log_exists};
 use tokio::time::timeout;
 
 use crate::auth::AccessRules;
+use crate::metadata::access::state::AccessCommand;
 use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::directory::BrokerDirectory;
 use crate::metadata::quorum::discovery::request_members_from_any;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::settings::{Config, Environment, MetadataStartError};
-use crate::metadata::state::access_rules::AccessCommand;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::origin::ClusterOrigin;

@@ -6,8 +6,6 @@ pub(super) mod cluster_id;
 pub(super) mod directory;
 pub(super) mod discovery;
 pub(super) mod first_start;
-pub(super) mod level;
-pub(super) mod own_zone;
 pub(super) mod propose;
 mod voter_choice;
 pub(super) mod voters;

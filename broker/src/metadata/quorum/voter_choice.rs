@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_protocol::{BrokerId, ReplicaId};
 
 use crate::metadata::state::origin::voters_wanted;
-use crate::metadata::state::zones::ZoneLayout;
+use crate::metadata::zones::state::ZoneLayout;
 use crate::replication::{Change, Membership};
 
 /// How long a voter may be behind or silent before a learner takes its place.

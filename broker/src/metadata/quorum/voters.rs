@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::quorum::voter_choice::{Absences, VoterChoice};
-use crate::metadata::state::zones::ZONES_LEVEL;
+use crate::metadata::zones::state::ZONES_LEVEL;
 use crate::replication::{Change, Inspection, Membership, RaftRole};
 
 /// Interval between checks.

@@ -11,14 +11,14 @@ use quorate_protocol::{
     MoveReason, Op, PeerTransfer, Text, TopicName,
 };
 
+use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::error::MetadataError;
+use crate::metadata::history::state::HistoryEntry;
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::new_replicas::{CheckedCommand, DiskRooms, SpaceCheck};
 use crate::metadata::reconciler::safety;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::command::Command;
-use crate::metadata::state::history::HistoryEntry;
-use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::topology::{Assignment, PartitionRef, Topology};
 
 /// The longest name of a broker.

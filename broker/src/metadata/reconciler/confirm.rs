@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use quorate_protocol::MoveReason;
 
+use crate::metadata::balancer::state::BALANCING_LEVEL;
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::pending_moves::PendingMove;
-use crate::metadata::state::balancing::BALANCING_LEVEL;
 use crate::partition::Partition;
 use crate::replication::Inspection;
 

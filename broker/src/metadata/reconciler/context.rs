@@ -7,13 +7,13 @@ use quorate_protocol::BrokerId;
 use tokio::sync::watch;
 
 use crate::auth::PrincipalKey;
+use crate::metadata::brokers::reload_slot::ReloadSlot;
+use crate::metadata::placement::conditions::BrokerConditions;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reconciler::liveness::Liveness;
-use crate::metadata::reload_slot::ReloadSlot;
 use crate::metadata::settings::LocalStatus;
 use crate::metadata::state::apply::PLACEMENT_LEVEL;
 use crate::metadata::state::command::Command;
-use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::machine::AppliedMetadata;
 use crate::metadata::state::topology::Topology;
 use crate::partition::{Members, Registry};

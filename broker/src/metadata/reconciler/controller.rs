@@ -11,6 +11,7 @@ use std::time::Duration;
 use quorate_protocol::{GroupId, ReplicaId};
 use tokio_util::sync::CancellationToken;
 
+use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::join_all::join_all;
 use crate::metadata::reconciler::catch_up::{CatchUpTracker, complete_members};
 use crate::metadata::reconciler::context::ReconcilerContext;
@@ -19,7 +20,6 @@ use crate::metadata::reconciler::pending_moves::{PendingMove, pending_moves};
 use crate::metadata::reconciler::repair::RepairState;
 use crate::metadata::reconciler::step::{GroupView, Step, TargetMembers, next_step};
 use crate::metadata::state::command::Command;
-use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::topology::{Assignment, PartitionRef, Topology};
 use crate::partition::Partition;
 use crate::replication::{Change, Inspection, RaftRole};

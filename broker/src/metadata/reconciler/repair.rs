@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_protocol::{GroupId, ReplicaId};
 use tokio::time::timeout;
 
+use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::liveness::{eligible_leaders, successor};
 use crate::metadata::reconciler::safety;
 use crate::metadata::reconciler::transfer::TRANSFER_TIME_MAX;
 use crate::metadata::state::command::Command;
-use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::topology::PartitionRef;
 use crate::partition::{Damage, Leadership, Partition};
 

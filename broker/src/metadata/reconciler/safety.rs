@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use quorate_protocol::{BrokerId, ErrorCode, GroupId, ReplicaId};
 
+use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::error::MetadataError;
-use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::topology::{AssignedReplica, Assignment, PartitionRef, Topology};
 
 /// The largest number of voters in group 0.

@@ -17,9 +17,9 @@ use crate::metadata::reports::alarms::{
 use crate::metadata::reports::counts::{BrokerCounts, KeptCounts, PartitionTotals};
 use crate::metadata::reports::describe::holders;
 use crate::metadata::reports::leaders::{BrokerReport, Leaders, PartitionReport};
-use crate::metadata::reports::zones::ZoneWatch;
 use crate::metadata::settings::{CertificateState, LocalStatus};
 use crate::metadata::state::topology::{Assignment, BrokerRecord, Topic, Topology};
+use crate::metadata::zones::status::ZoneWatch;
 use crate::peers::{PeerState, PeerStates, Reach};
 
 /// The remaining lifetime of a certificate at which an alarm is raised.

@@ -12,4 +12,3 @@ pub(super) mod leaders;
 pub(super) mod peer_requests;
 mod ranges;
 pub(super) mod send;
-pub(super) mod zones;

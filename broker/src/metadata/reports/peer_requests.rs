@@ -14,10 +14,10 @@ use tokio::sync::watch;
 
 use crate::auth::PrincipalKey;
 use crate::clock::Clock;
+use crate::metadata::brokers::reload_slot::ReloadSlot;
 use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::first_start::bootstrap_reply;
 use crate::metadata::quorum::propose::Proposer;
-use crate::metadata::reload_slot::ReloadSlot;
 use crate::metadata::reports::follower_reads::FollowerReads;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::state::command::LoggedCommand;

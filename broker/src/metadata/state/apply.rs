@@ -14,20 +14,20 @@ use quorate_protocol::{
 
 use crate::auth::PrincipalKey;
 use crate::config::PeerSeed;
+use crate::metadata::access::trial::AccessTrial;
 use crate::metadata::error::MetadataError;
-use crate::metadata::state::access_trial::AccessTrial;
+use crate::metadata::history::state::History;
+use crate::metadata::join_tokens::state::JoinTokens;
+use crate::metadata::placement::choice::Placement;
+use crate::metadata::placement::conditions::BrokerConditions;
+use crate::metadata::placement::replica_counts::ReplicaCounts;
+use crate::metadata::producers::state::{IdsExhausted, NamedProducer, ProducerIds, RANGES_LEVEL};
 use crate::metadata::state::command::{Command, LoggedCommand};
-use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::encoding::clipped;
-use crate::metadata::state::history::History;
-use crate::metadata::state::join_tokens::JoinTokens;
 use crate::metadata::state::limits::{
     DELETED_MAX, PARTITIONS_TOTAL_MAX, PROPOSERS_MAX, REPLICAS_DEFAULT, TOPICS_MAX, to_usize,
 };
-use crate::metadata::state::placement::Placement;
-use crate::metadata::state::producers::{IdsExhausted, NamedProducer, ProducerIds, RANGES_LEVEL};
-use crate::metadata::state::replica_counts::ReplicaCounts;
 use crate::metadata::state::topology::{
     AssignedReplica, Assignment, BrokerRecord, Registration, Topic, Topology,
 };
@@ -144,7 +144,7 @@ impl State {
     }
 
     /// `conditions`: those of the enclosing [`Command::Placed`].
-    pub(super) fn apply_with(
+    pub(in crate::metadata) fn apply_with(
         &mut self,
         command: Command,
         conditions: Option<&BrokerConditions>,
@@ -398,7 +398,7 @@ impl State {
     }
 
     /// A placement on `brokers`. Without `conditions`, the rule of feature levels 1 and 2 applies.
-    pub(super) fn placement(
+    pub(in crate::metadata) fn placement(
         &mut self,
         brokers: BTreeSet<BrokerId>,
         conditions: Option<&BrokerConditions>,
@@ -408,7 +408,7 @@ impl State {
     }
 
     /// Places new partitions. The caller has checked that there are enough brokers.
-    pub(super) fn new_assignments(
+    pub(in crate::metadata) fn new_assignments(
         &mut self,
         topic: TopicId,
         partitions: usize,

@@ -9,29 +9,29 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_protocol::{BrokerId, ByteSize, ClusterId, GroupId, GroupTag, ReplicaId, TopicId};
 
-use crate::metadata::state::access_rules::{decode_rules, encode_rules};
-use crate::metadata::state::access_trial::AccessTrial;
-use crate::metadata::state::apply::{DeletedGroup, LastCommand, State};
-use crate::metadata::state::balancing::Balancing;
-use crate::metadata::state::command::decode_level;
-use crate::metadata::state::consumer_groups::{
+use crate::metadata::access::state::{decode_rules, encode_rules};
+use crate::metadata::access::trial::AccessTrial;
+use crate::metadata::balancer::state::Balancing;
+use crate::metadata::consumer_groups::state::{
     decode_groups, decode_later_fields, encode_groups, encode_later_fields,
 };
+use crate::metadata::gateway_tokens::state::GatewayTokens;
+use crate::metadata::history::state::History;
+use crate::metadata::join_tokens::state::JoinTokens;
+use crate::metadata::producers::state::ProducerIds;
+use crate::metadata::quotas::state::{decode_quotas, encode_quotas};
+use crate::metadata::revocations::state::{decode_revocations, encode_revocations};
+use crate::metadata::state::apply::{DeletedGroup, LastCommand, State};
+use crate::metadata::state::command::decode_level;
 use crate::metadata::state::encoding::{
     decode_broker, decode_flag, decode_ids, decode_name, decode_outcome, decode_replicas,
     decode_settings, encode_broker, encode_ids, encode_outcome, encode_replicas, encode_settings,
 };
-use crate::metadata::state::gateway_tokens::GatewayTokens;
-use crate::metadata::state::history::History;
-use crate::metadata::state::join_tokens::JoinTokens;
 use crate::metadata::state::limits::{
     BROKERS_MAX, DELETED_MAX, PARTITIONS_MAX, PROPOSERS_MAX, TOPICS_MAX, to_usize,
 };
-use crate::metadata::state::producers::ProducerIds;
-use crate::metadata::state::quotas::{decode_quotas, encode_quotas};
-use crate::metadata::state::revocations::{decode_revocations, encode_revocations};
 use crate::metadata::state::topology::{Assignment, PlannedMove, Topic, Topology};
-use crate::metadata::state::zones::{decode_zones, encode_zones};
+use crate::metadata::zones::state::{decode_zones, encode_zones};
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::{TopicCopies, TopicCopy};
 

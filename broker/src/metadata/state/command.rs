@@ -10,25 +10,25 @@ use quorate_protocol::{
 
 use crate::auth::PrincipalKey;
 use crate::config::PeerSeed;
-use crate::metadata::state::access_rules::AccessCommand;
-use crate::metadata::state::access_trial::TrialCommand;
-use crate::metadata::state::balance_command::BalanceCommand;
-use crate::metadata::state::conditions::{BrokerConditions, decode_brokers, encode_brokers};
-use crate::metadata::state::consumer_groups::GroupCommand;
-use crate::metadata::state::credentials::CredentialCommand;
+use crate::metadata::access::state::AccessCommand;
+use crate::metadata::access::trial::TrialCommand;
+use crate::metadata::balancer::command::BalanceCommand;
+use crate::metadata::brokers::command::PlanCommand;
+use crate::metadata::consumer_groups::state::GroupCommand;
+use crate::metadata::gateway_tokens::state::GatewayCommand;
+use crate::metadata::history::state::HistoryEntry;
+use crate::metadata::join_tokens::state::JoinTokenCommand;
+use crate::metadata::placement::conditions::{BrokerConditions, decode_brokers, encode_brokers};
+use crate::metadata::producers::state::NAME_BYTES_MAX;
+use crate::metadata::quotas::state::QuotaCommand;
+use crate::metadata::revocations::credentials::CredentialCommand;
+use crate::metadata::revocations::state::RevocationCommand;
 use crate::metadata::state::encoding::{
     decode_ids, decode_name, decode_registration, decode_report, decode_seeds, decode_settings,
     encode_ids, encode_registration, encode_report, encode_seeds, encode_settings,
 };
-use crate::metadata::state::gateway_tokens::GatewayCommand;
-use crate::metadata::state::history::HistoryEntry;
-use crate::metadata::state::join_tokens::JoinTokenCommand;
-use crate::metadata::state::plan_command::PlanCommand;
-use crate::metadata::state::producers::NAME_BYTES_MAX;
-use crate::metadata::state::quotas::QuotaCommand;
-use crate::metadata::state::revocations::RevocationCommand;
-use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::state::topology::Registration;
+use crate::metadata::topics::change::TopicChange;
 use crate::partition::codec::{CodecError, Reader, Writer};
 
 const REGISTER_BROKER: u8 = 1;

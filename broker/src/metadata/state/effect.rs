@@ -2,7 +2,7 @@
 
 use quorate_protocol::TopicId;
 
-use crate::metadata::state::producers::{NamedProducer, ProducerIdBlock};
+use crate::metadata::producers::state::{NamedProducer, ProducerIdBlock};
 
 /// The result of a command that was not refused.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use quorate_protocol::{
 
 use crate::config::PeerSeed;
 use crate::metadata::error::MetadataError;
+use crate::metadata::producers::state::{NamedProducer, ProducerIdBlock};
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::limits::{BROKERS_MAX, GROUPS_PER_REPORT_MAX, REPLICAS_MAX, to_usize};
-use crate::metadata::state::producers::{NamedProducer, ProducerIdBlock};
 use crate::metadata::state::topology::{AssignedReplica, BrokerRecord, Registration};
 use crate::partition::codec::{CodecError, Reader, Writer};
 

@@ -12,9 +12,9 @@ use quorate_protocol::{
 };
 
 use crate::auth::{AccessRules, Revocations};
-use crate::metadata::state::balancing::Balancing;
-use crate::metadata::state::consumer_groups::ConsumerGroup;
-use crate::metadata::state::gateway_tokens::GatewayTokens;
+use crate::metadata::balancer::state::Balancing;
+use crate::metadata::consumer_groups::state::ConsumerGroup;
+use crate::metadata::gateway_tokens::state::GatewayTokens;
 use crate::metadata::state::limits::{REPLICAS_DEFAULT, to_usize};
 use crate::partition::{Members, PartitionSpec, TopicCopies};
 use crate::quotas::QuotaTable;

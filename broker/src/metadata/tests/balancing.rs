@@ -6,13 +6,11 @@ use quorate_protocol::{
 
 use crate::config::PeerSeed;
 use crate::metadata::Registration;
+use crate::metadata::balancer::command::{AutomaticStep, BalanceCommand, STEPS_PER_COMMAND_MAX};
+use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::state::apply::{State, initial_replica};
-use crate::metadata::state::balance_command::{
-    AutomaticStep, BalanceCommand, STEPS_PER_COMMAND_MAX,
-};
 use crate::metadata::state::checkpoint;
 use crate::metadata::state::command::{Command, CommandId, LoggedCommand};
-use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::topology::{AssignedReplica, PartitionRef};
 
 /// Five brokers, and one partition on the first three.

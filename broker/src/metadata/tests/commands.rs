@@ -15,7 +15,7 @@ use crate::metadata::state::apply::{State, initial_replica};
 use crate::metadata::state::checkpoint;
 use crate::metadata::state::command::{Command, CommandId, LoggedCommand};
 use crate::metadata::state::effect::Effect;
-use crate::metadata::state::topic_change::TopicChange;
+use crate::metadata::topics::change::TopicChange;
 
 fn command() -> impl Strategy<Value = Command> {
     let name = (0u8..4).prop_map(|name| TopicName::try_from(format!("topic-{name}")).unwrap());

@@ -1,10 +1,10 @@
 //! The effect of revocations on the state, for each order that commands can have in the log.
 
 use crate::auth::Revocation;
+use crate::metadata::revocations::credentials::CredentialCommand;
+use crate::metadata::revocations::state::RevocationCommand;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::command::Command;
-use crate::metadata::state::credentials::CredentialCommand;
-use crate::metadata::state::revocations::RevocationCommand;
 
 fn revocation(issued_until_us: u64, banned: bool) -> Revocation {
     Revocation {

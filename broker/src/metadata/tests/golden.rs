@@ -13,23 +13,23 @@ use quorate_protocol::{
 use crate::auth::{AccessRule, Actions, PrincipalKey, Revocation};
 use crate::config::PeerSeed;
 use crate::metadata::Registration;
-use crate::metadata::state::access_rules::AccessCommand;
-use crate::metadata::state::access_trial::TrialCommand;
+use crate::metadata::access::state::AccessCommand;
+use crate::metadata::access::trial::TrialCommand;
+use crate::metadata::balancer::command::BalanceCommand;
+use crate::metadata::brokers::command::PlanCommand;
+use crate::metadata::consumer_groups::state::GroupCommand;
+use crate::metadata::gateway_tokens::state::{GatewayCommand, GatewayToken};
+use crate::metadata::history::state::HistoryEntry;
+use crate::metadata::join_tokens::state::{JoinToken, JoinTokenCommand};
+use crate::metadata::placement::conditions::BrokerConditions;
+use crate::metadata::quotas::state::QuotaCommand;
+use crate::metadata::revocations::credentials::CredentialCommand;
+use crate::metadata::revocations::state::RevocationCommand;
 use crate::metadata::state::apply::{State, initial_replica};
-use crate::metadata::state::balance_command::BalanceCommand;
 use crate::metadata::state::checkpoint;
 use crate::metadata::state::command::{Command, CommandId, LoggedCommand};
-use crate::metadata::state::conditions::BrokerConditions;
-use crate::metadata::state::consumer_groups::GroupCommand;
-use crate::metadata::state::credentials::CredentialCommand;
-use crate::metadata::state::gateway_tokens::{GatewayCommand, GatewayToken};
-use crate::metadata::state::history::HistoryEntry;
-use crate::metadata::state::join_tokens::{JoinToken, JoinTokenCommand};
-use crate::metadata::state::plan_command::PlanCommand;
-use crate::metadata::state::quotas::QuotaCommand;
-use crate::metadata::state::revocations::RevocationCommand;
-use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::tests::balancing::Balanced;
+use crate::metadata::topics::change::TopicChange;
 
 fn stored(name: &str, bytes: &[u8]) -> Vec<u8> {
     let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/metadata/tests/golden");

@@ -9,15 +9,15 @@ use quorate_protocol::{
 };
 
 use crate::config::PeerSeed;
+use crate::metadata::brokers::command::PlanCommand;
+use crate::metadata::placement::conditions::BrokerConditions;
 use crate::metadata::reconciler::pending_moves::pending_moves;
 use crate::metadata::reconciler::step::{GroupView, Step, TargetMembers, next_step};
 use crate::metadata::state::apply::{State, initial_replica};
 use crate::metadata::state::checkpoint;
 use crate::metadata::state::command::Command;
-use crate::metadata::state::conditions::BrokerConditions;
-use crate::metadata::state::plan_command::PlanCommand;
-use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::state::topology::{PartitionRef, Registration};
+use crate::metadata::topics::change::TopicChange;
 use crate::replication::{Change, Membership};
 
 /// A Raft group.

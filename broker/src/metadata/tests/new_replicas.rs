@@ -3,12 +3,12 @@
 use quorate_protocol::{MoveReason, TopicId};
 
 use crate::metadata::balancer::planner::DiskRoom;
+use crate::metadata::brokers::command::PlanCommand;
+use crate::metadata::placement::conditions::BrokerConditions;
 use crate::metadata::reconciler::new_replicas::{DiskRooms, SpaceCheck};
 use crate::metadata::state::command::Command;
-use crate::metadata::state::conditions::BrokerConditions;
-use crate::metadata::state::plan_command::PlanCommand;
-use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::tests::balancing::{Balanced, id};
+use crate::metadata::topics::change::TopicChange;
 
 const MIB: i64 = 1 << 20;
 

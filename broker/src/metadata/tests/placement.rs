@@ -6,13 +6,13 @@ use proptest::prelude::*;
 use quorate_protocol::{BrokerId, ByteSize, StorageId, TopicId, TopicName, TopicSettings};
 
 use crate::config::PeerSeed;
+use crate::metadata::brokers::command::PlanCommand;
+use crate::metadata::placement::conditions::BrokerConditions;
 use crate::metadata::reports::alarms::few_replicas;
 use crate::metadata::state::apply::{State, initial_replica};
 use crate::metadata::state::command::Command;
-use crate::metadata::state::conditions::BrokerConditions;
-use crate::metadata::state::plan_command::PlanCommand;
-use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::state::topology::Registration;
+use crate::metadata::topics::change::TopicChange;
 
 pub(super) struct Placer {
     pub(super) state: State,

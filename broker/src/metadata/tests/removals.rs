@@ -2,9 +2,9 @@
 
 use quorate_protocol::{ErrorCode, MoveReason};
 
-use crate::metadata::state::balance_command::BalanceCommand;
+use crate::metadata::balancer::command::BalanceCommand;
+use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::state::command::Command;
-use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::tests::balancing::{Balanced, id};
 
 fn remove(broker: u16) -> Command {

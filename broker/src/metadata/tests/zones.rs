@@ -5,13 +5,13 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use quorate_protocol::BrokerId;
 
-use crate::metadata::reports::zones::{ZoneSurvey, missing_zones};
+use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::checkpoint;
 use crate::metadata::state::command::Command;
-use crate::metadata::state::plan_command::PlanCommand;
-use crate::metadata::state::zones::ZoneLayout;
 use crate::metadata::tests::placement::{Placer, gap, ids};
+use crate::metadata::zones::state::ZoneLayout;
+use crate::metadata::zones::status::{ZoneSurvey, missing_zones};
 
 /// Brokers 1, 2, ... with one letter each as its zone; `-` is none.
 pub(in crate::metadata) fn layout(zones: &str) -> ZoneLayout {

@@ -1,0 +1,193 @@
+//! Reads and changes the access rules (ACLs).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_protocol::{
+    AccessRuleList, AccessRuleText, AccessRulesChanged, Bounded, ChangeAccessRules, Text, TopicName,
+};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::auth::{
+    AccessRule, AccessRules, Actions, GROUP_PREFIX, Policy, PolicyChange, Revocations,
+    check_principals,
+};
+use crate::metadata::access::state::AccessCommand;
+use crate::metadata::error::MetadataError;
+use crate::metadata::handle::{Metadata, unexpected_effect};
+use crate::metadata::state::command::Command;
+use crate::metadata::state::effect::Effect;
+use crate::metadata::state::topology::Topology;
+
+/// How long a change waits until this broker has applied it.
+const APPLY_TIME_MAX: Duration = Duration::from_secs(3);
+
+impl Metadata {
+    /// The access rules, as far as this broker has applied the metadata.
+    #[must_use]
+    pub fn access_rules(&self) -> Arc<AccessRules> {
+        Arc::clone(self.topology().access_rules())
+    }
+
+    /// The rules and revocations, for the authorizer. They stay as they are when the broker stops.
+    pub(crate) fn policy(&self) -> impl Policy + use<> {
+        AppliedPolicy {
+            topology: self.watch(),
+            feature_level: self.watch_feature_level(),
+        }
+    }
+
+    /// The access rules that concern a principal; all rules for an empty text.
+    #[must_use]
+    pub fn list_access_rules(&self, principals: &str) -> AccessRuleList {
+        let rules = self.access_rules();
+        AccessRuleList {
+            version: rules.version,
+            rules: Bounded::clipped(rules.concerning(principals).map(to_text)),
+        }
+    }
+
+    /// Removes and adds access rules in one step.
+    ///
+    /// # Errors
+    /// A rule is not valid, the rules have changed since `version`, or the change was not committed.
+    pub async fn change_access_rules(
+        &self,
+        change: &ChangeAccessRules,
+    ) -> Result<AccessRulesChanged, MetadataError> {
+        self.change_rules(change, Command::Access).await
+    }
+
+    /// As [`Self::change_access_rules`], with the command supplied by the caller. A dry run returns
+    /// the rules as they would be.
+    pub(in crate::metadata) async fn change_rules(
+        &self,
+        change: &ChangeAccessRules,
+        command: impl FnOnce(AccessCommand) -> Command,
+    ) -> Result<AccessRulesChanged, MetadataError> {
+        let names_groups = change
+            .add
+            .iter()
+            .any(|rule| rule.on.as_str().starts_with(GROUP_PREFIX));
+        self.require_feature_level(if names_groups { 3 } else { 2 })
+            .await?;
+        let added = change.add.iter().map(parse).collect::<Result<_, _>>()?;
+        let command = command(AccessCommand {
+            version: change.version,
+            remove: change.remove.to_vec(),
+            add: added,
+        });
+        if change.dry_run {
+            let mut state = self.shared.applied.state.read().clone();
+            state.apply(command)?;
+            return Ok(changed(state.topology.access_rules(), change));
+        }
+        self.propose_and_apply(command).await?;
+        Ok(changed(&self.access_rules(), change))
+    }
+
+    /// Proposes a command and waits briefly until this broker has applied it. Every broker applies
+    /// it independently; the wait lets the caller see its own change.
+    pub(in crate::metadata) async fn propose_and_apply(
+        &self,
+        command: Command,
+    ) -> Result<(), MetadataError> {
+        let Effect::Applied { epoch } = self.propose(command).await? else {
+            return Err(unexpected_effect());
+        };
+        let mut topology = self.watch();
+        let applied = topology.wait_for(|topology| topology.epoch() >= epoch);
+        drop(timeout(APPLY_TIME_MAX, applied).await);
+        Ok(())
+    }
+}
+
+struct AppliedPolicy {
+    topology: watch::Receiver<Arc<Topology>>,
+    feature_level: watch::Receiver<u16>,
+}
+
+impl Policy for AppliedPolicy {
+    fn rules(&self) -> Arc<AccessRules> {
+        Arc::clone(self.topology.borrow().access_rules())
+    }
+
+    fn revocations(&self) -> Arc<Revocations> {
+        Arc::clone(self.topology.borrow().revocations())
+    }
+
+    fn feature_level(&self) -> u16 {
+        *self.feature_level.borrow()
+    }
+
+    fn changed(&self) -> PolicyChange {
+        let mut topology = self.topology.clone();
+        let versions = |topology: &Topology| {
+            (
+                topology.access_rules().version,
+                topology.revocations().version,
+                topology.gateway_tokens.version,
+            )
+        };
+        let seen = versions(&topology.borrow_and_update());
+        Box::pin(async move {
+            if topology
+                .wait_for(|now| versions(now) != seen)
+                .await
+                .is_err()
+            {
+                // The broker has stopped, and the rules do not change any more.
+                std::future::pending().await
+            }
+        })
+    }
+}
+
+/// The newest rules of the cluster are those that were just added.
+fn changed(rules: &AccessRules, change: &ChangeAccessRules) -> AccessRulesChanged {
+    let first = rules.rules.len().saturating_sub(change.add.len());
+    let added = rules.rules.get(first..).unwrap_or_default();
+    AccessRulesChanged {
+        version: rules.version,
+        added: Bounded::clipped(added.iter().map(to_text)),
+    }
+}
+
+fn to_text(rule: &AccessRule) -> AccessRuleText {
+    AccessRuleText {
+        id: rule.id,
+        denies: rule.denies,
+        principals: Text::clipped(&rule.principals),
+        actions: Text::clipped(&rule.actions.to_string()),
+        on: Text::clipped(&rule.on),
+        note: Text::clipped(&rule.note),
+    }
+}
+
+fn parse(text: &AccessRuleText) -> Result<AccessRule, MetadataError> {
+    check_principals(text.principals.as_str()).map_err(MetadataError::invalid)?;
+    let on = text.on.as_str();
+    let actions = Actions::parse(text.actions.as_str()).map_err(MetadataError::invalid)?;
+    let (names, what) = match on.strip_prefix(GROUP_PREFIX) {
+        Some(_) if !actions.concern_groups() => {
+            return Err(MetadataError::invalid(format!(
+                "`{actions}` says nothing about consumer groups: a rule for their names has `consume` or `see`"
+            )));
+        }
+        Some(groups) => (groups, "consumer group"),
+        None => (on, "topic"),
+    };
+    // `*` may stand for a letter, so the rest follows the rules of names.
+    let name = names.strip_suffix('*').map(|start| format!("{start}x"));
+    TopicName::try_from(name.as_deref().unwrap_or(names))
+        .map_err(|error| MetadataError::invalid(error.to_string().replacen("topic", what, 1)))?;
+    Ok(AccessRule {
+        id: 0,
+        denies: text.denies,
+        principals: text.principals.as_str().to_owned(),
+        actions,
+        on: on.to_owned(),
+        note: text.note.as_str().to_owned(),
+    })
+}

@@ -1,0 +1,105 @@
+//! Applies changes of the consumer groups.
+
+use std::sync::Arc;
+
+use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId};
+
+use crate::metadata::consumer_groups::state::{
+    CONSUMER_GROUPS_MAX, ConsumerGroup, GroupAuthors, GroupCommand, unknown_group,
+};
+use crate::metadata::error::MetadataError;
+use crate::metadata::state::apply::State;
+use crate::metadata::state::effect::Effect;
+
+impl State {
+    /// The Raft group id from which partitions count as created after a consumer group that is
+    /// created now.
+    fn later_partitions(&self) -> Option<GroupId> {
+        (self.feature_level >= 3).then_some(GroupId::new(self.next_group))
+    }
+
+    /// Fills in the fields that the current feature level stores for consumer groups created at an
+    /// earlier level.
+    pub(crate) fn upgrade_groups(&mut self) {
+        let later = self.later_partitions();
+        let mut groups = self.topology.consumer_groups.values();
+        if later.is_some() && groups.any(|group| group.later_partitions.is_none()) {
+            self.update_topology(|topology| {
+                for group in topology.consumer_groups.values_mut() {
+                    Arc::make_mut(group).later_partitions = later;
+                }
+            });
+        }
+    }
+
+    pub(crate) fn apply_group(&mut self, command: GroupCommand) -> Result<Effect, MetadataError> {
+        match command {
+            GroupCommand::Create { name, .. }
+                if self.topology.consumer_groups.contains_key(&name) =>
+            {
+                Ok(self.unchanged())
+            }
+            GroupCommand::Create {
+                name,
+                created_us,
+                settings,
+                author,
+            } => {
+                if self.topology.consumer_groups.len() >= CONSUMER_GROUPS_MAX {
+                    let detail = format!(
+                        "the cluster has {CONSUMER_GROUPS_MAX} consumer groups: delete one with \
+                         `quorate group delete`"
+                    );
+                    return Err(MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail));
+                }
+                self.last_consumer_group += 1;
+                let group = Arc::new(ConsumerGroup {
+                    id: ConsumerGroupId::new(self.last_consumer_group),
+                    name: name.clone(),
+                    created_us,
+                    settings,
+                    later_partitions: self.later_partitions(),
+                    authors: GroupAuthors::of_new_group(author),
+                });
+                let epoch = self.update_topology(|topology| {
+                    topology.consumer_groups.insert(name, group);
+                });
+                Ok(Effect::Applied { epoch })
+            }
+            GroupCommand::Alter {
+                name,
+                changes,
+                author,
+            } => {
+                let known = self
+                    .topology
+                    .consumer_groups
+                    .get(&name)
+                    .ok_or_else(|| unknown_group(&name))?;
+                let settings = known.settings.changed(&changes);
+                let group = Arc::new(ConsumerGroup {
+                    settings: settings
+                        .map_err(|error| MetadataError::invalid(error.to_string()))?,
+                    authors: known.authors.changed(&changes, author.as_ref()),
+                    ..ConsumerGroup::clone(known)
+                });
+                if group == *known {
+                    return Ok(self.unchanged());
+                }
+                let epoch = self.update_topology(|topology| {
+                    topology.consumer_groups.insert(name, group);
+                });
+                Ok(Effect::Applied { epoch })
+            }
+            GroupCommand::Delete { name } => {
+                if !self.topology.consumer_groups.contains_key(&name) {
+                    return Err(unknown_group(&name));
+                }
+                let epoch = self.update_topology(|topology| {
+                    topology.consumer_groups.remove(&name);
+                });
+                Ok(Effect::Applied { epoch })
+            }
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! The names and settings of consumer groups. `crate::consumer_groups` runs the groups.
+
+mod apply;
+mod requests;
+pub(super) mod state;

@@ -1,0 +1,167 @@
+//! Creates, changes and deletes consumer groups.
+
+use std::sync::Arc;
+
+use quorate_protocol::{ErrorCode, GroupSet, GroupSetting, GroupSettings, SetGroup, TopicName};
+
+use crate::auth::Principal;
+use crate::metadata::consumer_groups::state::{ConsumerGroup, GroupCommand, unknown_group};
+use crate::metadata::error::MetadataError;
+use crate::metadata::handle::Metadata;
+use crate::metadata::state::command::Command;
+use crate::metadata::state::effect::Effect;
+use crate::metadata::topics::validate;
+
+impl Metadata {
+    /// The consumer group of this name; creates it with these settings if there is none.
+    ///
+    /// # Errors
+    /// The name or a setting is not valid, the group has another value of a setting, or the group could not
+    /// be created.
+    pub async fn consumer_group(
+        &self,
+        name: &str,
+        expected: &[GroupSetting],
+        by: &Principal,
+    ) -> Result<Arc<ConsumerGroup>, MetadataError> {
+        self.require_feature_level(2).await?;
+        check_name(name)?;
+        let mut settings = GroupSettings::default();
+        settings
+            .apply(expected)
+            .map_err(|error| MetadataError::invalid(error.to_string()))?;
+        let known = self.topology().consumer_group(name).cloned();
+        let group = match known {
+            Some(group) => group,
+            None => {
+                validate::new_name(name)?;
+                let command = Command::Group(GroupCommand::Create {
+                    name: name.to_owned(),
+                    created_us: self.shared.clock.now_micros(),
+                    settings,
+                    author: self.author(by),
+                });
+                self.propose(command).await?;
+                let mut topology = self.watch();
+                // The sender lives as long as `self`, so the wait cannot fail.
+                let created = topology.wait_for(|topology| topology.consumer_group(name).is_some());
+                let created = created.await.ok();
+                let created = created.and_then(|topology| topology.consumer_group(name).cloned());
+                created.ok_or_else(|| unknown_group(name))?
+            }
+        };
+        check_settings(&group, expected)?;
+        Ok(group)
+    }
+
+    /// Creates a consumer group, or changes its settings.
+    ///
+    /// # Errors
+    /// A setting is not valid or cannot change, the group to change does not exist, the one to create exists with other settings, or
+    /// the change was not committed.
+    pub async fn set_consumer_group(
+        &self,
+        wanted: &SetGroup,
+        by: &Principal,
+    ) -> Result<GroupSet, MetadataError> {
+        let name = wanted.name.as_str();
+        let before = self.topology().consumer_group(name).cloned();
+        let after = match wanted.create {
+            true => self.consumer_group(name, &wanted.settings, by).await?,
+            false => {
+                self.alter_consumer_group(name, &wanted.settings, by)
+                    .await?
+            }
+        };
+        Ok(GroupSet {
+            changed: before.as_ref() != Some(&after),
+            settings: after.settings.to_texts(),
+        })
+    }
+
+    fn author(&self, principal: &Principal) -> Option<String> {
+        (self.feature_level() >= 3).then(|| principal.short_name())
+    }
+
+    async fn alter_consumer_group(
+        &self,
+        name: &str,
+        changes: &[GroupSetting],
+        by: &Principal,
+    ) -> Result<Arc<ConsumerGroup>, MetadataError> {
+        self.require_feature_level(2).await?;
+        let command = Command::Group(GroupCommand::Alter {
+            name: name.to_owned(),
+            changes: changes.to_vec(),
+            author: self.author(by),
+        });
+        if let Effect::Applied { epoch } = self.propose(command).await? {
+            let mut topology = self.watch();
+            // The sender lives as long as `self`, so the wait cannot fail.
+            let applied = topology.wait_for(|topology| topology.epoch() >= epoch);
+            drop(applied.await);
+        }
+        let group = self.topology().consumer_group(name).cloned();
+        group.ok_or_else(|| unknown_group(name))
+    }
+
+    /// Deletes a consumer group. Its positions are removed from the partitions afterwards.
+    ///
+    /// # Errors
+    /// There is no such group, or the change was not committed.
+    pub async fn delete_consumer_group(
+        &self,
+        name: &str,
+        dry_run: bool,
+    ) -> Result<(), MetadataError> {
+        if self.topology().consumer_group(name).is_none() {
+            return Err(unknown_group(name));
+        }
+        if !dry_run {
+            let command = Command::Group(GroupCommand::Delete {
+                name: name.to_owned(),
+            });
+            self.propose(command).await?;
+        }
+        Ok(())
+    }
+}
+
+fn check_name(name: &str) -> Result<(), MetadataError> {
+    // Groups are named by the rules of topics.
+    let valid = TopicName::try_from(name);
+    valid.map(drop).map_err(|error| {
+        let detail = error.to_string().replace("topic", "consumer group");
+        MetadataError::invalid(detail)
+    })
+}
+
+/// Refuses a consumer that expects other settings than the group has.
+fn check_settings(group: &ConsumerGroup, expected: &[GroupSetting]) -> Result<(), MetadataError> {
+    // `from` matters only when the group is created.
+    let lasting = expected
+        .iter()
+        .filter(|setting| setting.name.as_str() != "from");
+    for GroupSetting { name, value } in lasting {
+        let mut wanted = GroupSettings::default();
+        wanted
+            .set(name.as_str(), value.as_str())
+            .map_err(|error| MetadataError::invalid(error.to_string()))?;
+        let has = group.settings.get(name.as_str());
+        let wants = wanted.get(name.as_str());
+        if has != wants {
+            let other_way = match GroupSettings::can_change(name.as_str()) {
+                true => "change it with `quorate group set`",
+                false => "use another group",
+            };
+            let detail = format!(
+                "the consumer group {} has {name} = {}, not {}: leave this setting out, or {other_way}",
+                group.name,
+                has.unwrap_or_default(),
+                wants.unwrap_or_default()
+            );
+            return Err(MetadataError::new(ErrorCode::ALREADY_EXISTS, detail));
+        }
+    }
+    Ok(())
+}

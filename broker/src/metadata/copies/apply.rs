@@ -1,0 +1,70 @@
+//! Applies the commands that create and promote copies of topics.
+
+use std::sync::Arc;
+
+use quorate_protocol::{ErrorCode, TopicId};
+
+use crate::metadata::error::MetadataError;
+use crate::metadata::placement::conditions::BrokerConditions;
+use crate::metadata::state::apply::State;
+use crate::metadata::state::command::Command;
+use crate::metadata::state::effect::Effect;
+use crate::partition::TopicCopy;
+
+/// The feature level from which brokers know copies.
+pub(crate) const COPY_LEVEL: u16 = 3;
+
+impl State {
+    pub(in crate::metadata) fn create_copy(
+        &mut self,
+        source: TopicId,
+        topic: Command,
+        conditions: Option<&BrokerConditions>,
+    ) -> Result<Effect, MetadataError> {
+        if self.feature_level < COPY_LEVEL {
+            return Err(MetadataError::needs_higher_level(self.feature_level));
+        }
+        let effect = self.apply_with(topic, conditions)?;
+        if let Effect::TopicCreated { id, .. } = effect {
+            // A part of the same epoch as the topic.
+            let copies = &mut Arc::make_mut(&mut self.topology).copies;
+            Arc::make_mut(copies).insert(
+                id,
+                TopicCopy {
+                    source,
+                    promoted: false,
+                },
+            );
+        }
+        Ok(effect)
+    }
+
+    pub(in crate::metadata) fn promote_copy(
+        &mut self,
+        id: TopicId,
+    ) -> Result<Effect, MetadataError> {
+        let Some(topic) = self.topology.topic(id) else {
+            let detail = "the topic was deleted meanwhile".to_owned();
+            return Err(MetadataError::new(ErrorCode::UNKNOWN_TOPIC, detail));
+        };
+        match self.topology.copies.get(&id).copied() {
+            None => {
+                let detail = format!("topic {} is no copy, so it needs no promotion", topic.name);
+                Err(MetadataError::new(ErrorCode::PRECONDITION_FAILED, detail))
+            }
+            Some(copy) if copy.promoted => Ok(self.unchanged()),
+            Some(copy) => {
+                let epoch = self.update_topology(|topology| {
+                    Arc::make_mut(&mut topology.copies).insert(
+                        id,
+                        TopicCopy {
+                            promoted: true,
+                            ..copy
+                        },
+                    );
+                });
+                Ok(Effect::Applied { epoch })
+            }
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Creates, lists and promotes copies of topics, and restores the consumer groups of their source.
+
+use quorate_protocol::{
+    Bounded, CopyList, CopyPromoted, CreateCopy, DefinedGroup, DefinedGroups, ErrorCode, GroupSet,
+    GroupSetting, GroupSettings, ListedCopy, PromoteCopy, RestoreGroup, Text, TopicCreated,
+};
+
+use crate::metadata::consumer_groups::state::{ConsumerGroup, GroupCommand, unknown_group};
+use crate::metadata::copies::apply::COPY_LEVEL;
+use crate::metadata::error::MetadataError;
+use crate::metadata::handle::Metadata;
+use crate::metadata::state::command::Command;
+use crate::metadata::state::topology::Topic;
+use crate::metadata::topics::validate;
+
+impl Metadata {
+    /// Creates a topic that only COPY streams write.
+    pub(crate) async fn create_copy(
+        &self,
+        request: &CreateCopy,
+    ) -> Result<TopicCreated, MetadataError> {
+        self.require_feature_level(COPY_LEVEL).await?;
+        // A broker that is behind would take a promoted copy for a read-only one.
+        self.shared.proposer.catch_up().await?;
+        let source = request.source;
+        let wrap = |topic| Command::CreateCopy {
+            source,
+            topic: Box::new(topic),
+        };
+        let topic = self.create_topic_as(&request.topic, wrap).await?;
+        let what = match self.topology().copies.get(&topic.id) {
+            _ if topic.created => return Ok(topic),
+            Some(copy) if copy.source != source => "is a copy of another topic",
+            Some(copy) if copy.promoted => "is a copy that was promoted",
+            Some(_) => return Ok(topic),
+            None => "is no copy",
+        };
+        let detail = format!(
+            "topic {} already exists and {what}: delete it, or use another name",
+            request.topic.name
+        );
+        Err(MetadataError::new(ErrorCode::ALREADY_EXISTS, detail))
+    }
+
+    /// Ends the read-only state of a copy in the metadata. Its partitions follow.
+    pub(crate) async fn promote_copy(
+        &self,
+        request: &PromoteCopy,
+    ) -> Result<CopyPromoted, MetadataError> {
+        self.require_feature_level(COPY_LEVEL).await?;
+        self.shared.proposer.catch_up().await?;
+        let name = validate::topic_name(request.name.as_str())?;
+        let topic = self.topology().topic_named(&name).cloned();
+        let topic = topic.ok_or_else(|| MetadataError::unknown_topic(name.as_str()))?;
+        if topic.id != request.id {
+            let detail = format!("topic {name} was deleted and created again");
+            return Err(MetadataError::new(ErrorCode::PRECONDITION_FAILED, detail));
+        }
+        self.propose(Command::PromoteCopy(topic.id)).await?;
+        let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+        Ok(CopyPromoted { partitions })
+    }
+
+    /// One page of the copies that pass a filter.
+    pub(crate) fn list_copies(&self, after: &str, is_shown: impl Fn(&Topic) -> bool) -> CopyList {
+        let topology = self.topology();
+        let topics = topology
+            .topics()
+            .filter(|topic| topic.name.as_str() > after);
+        let mut all = topics.filter_map(|topic| {
+            let copy = topology.copies.get(&topic.id).filter(|_| is_shown(topic))?;
+            Some(ListedCopy {
+                name: topic.name.to_text(),
+                id: topic.id,
+                source: copy.source,
+                read_only: !copy.promoted,
+            })
+        });
+        let copies = Bounded::clipped(&mut all);
+        CopyList {
+            copies,
+            more: all.next().is_some(),
+        }
+    }
+
+    /// One page of the consumer groups.
+    pub(crate) fn defined_groups(&self, after: &str) -> DefinedGroups {
+        let topology = self.topology();
+        let groups = topology
+            .consumer_groups()
+            .filter(|group| group.name.as_str() > after);
+        let mut all = groups.map(|group| definition(group));
+        let groups = Bounded::clipped(&mut all);
+        DefinedGroups {
+            groups,
+            more: all.next().is_some(),
+        }
+    }
+
+    /// Creates a consumer group as another cluster has it. The administrator does not become the author of its settings: they
+    /// would take effect with rights that their authors do not have.
+    pub(crate) async fn restore_group(
+        &self,
+        request: &RestoreGroup,
+    ) -> Result<GroupSet, MetadataError> {
+        self.require_feature_level(COPY_LEVEL).await?;
+        let (wanted, name) = (&request.group, request.group.name.as_str());
+        validate::topic_name(name)?;
+        let mut settings = GroupSettings::default();
+        let applied = settings.apply(&wanted.settings);
+        applied.map_err(|error| MetadataError::invalid(error.to_string()))?;
+        let known = || self.topology().consumer_group(name).cloned();
+        let before = known();
+        if before.is_none() {
+            let create = GroupCommand::Create {
+                name: name.to_owned(),
+                created_us: wanted.created_us,
+                settings: settings.clone(),
+                author: author(&wanted.creator),
+            };
+            self.propose_and_apply(Command::Group(create)).await?;
+        }
+        let group = known().ok_or_else(|| unknown_group(name))?;
+        if group.settings.order != settings.order {
+            let (has, wants) = (group.settings.order, settings.order);
+            let detail = format!(
+                "the consumer group {name} has order = {has}, not {wants}: delete it first"
+            );
+            return Err(MetadataError::new(ErrorCode::ALREADY_EXISTS, detail));
+        }
+        // An earlier attempt may have created the group, and ended before it had stored all authors.
+        let is_same = group.created_us == wanted.created_us && group.settings == settings;
+        let may_change = request.overwrite || is_same;
+        for change in changes(&group, wanted, &settings)
+            .into_iter()
+            .filter(|_| may_change)
+        {
+            self.propose_and_apply(Command::Group(change)).await?;
+        }
+        let after = known().ok_or_else(|| unknown_group(name))?;
+        Ok(GroupSet {
+            changed: before.as_ref() != Some(&after),
+            settings: after.settings.to_texts(),
+        })
+    }
+}
+
+/// The commands that give a group the wanted settings.
+fn changes(
+    group: &ConsumerGroup,
+    wanted: &DefinedGroup,
+    settings: &GroupSettings,
+) -> Vec<GroupCommand> {
+    let authors = &group.authors;
+    let parts = [
+        (
+            &["retry_attempts_max", "retry_backoff_ms", "priority"][..],
+            None,
+            None,
+        ),
+        (
+            &["release"],
+            author(&wanted.release_author),
+            authors.release.clone(),
+        ),
+        (
+            &["dead_letter"],
+            author(&wanted.dead_letter_author),
+            authors.dead_letter.clone(),
+        ),
+    ];
+    let differing = parts.into_iter().filter(|(names, author, known)| {
+        let differs = names
+            .iter()
+            .any(|name| group.settings.get(name) != settings.get(name));
+        differs || (author.is_some() && author != known)
+    });
+    let setting = |name: &&str| GroupSetting {
+        name: Text::clipped(name),
+        value: Text::clipped(&settings.get(name).unwrap_or_default()),
+    };
+    let alter = |(names, author, _): (&[&str], _, _)| GroupCommand::Alter {
+        name: group.name.clone(),
+        changes: names.iter().map(setting).collect(),
+        author,
+    };
+    differing.map(alter).collect()
+}
+
+fn author(text: &Text<160>) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_string())
+}
+
+/// A group as another cluster can create it again.
+#[must_use]
+pub fn definition(group: &ConsumerGroup) -> DefinedGroup {
+    let text = |author: &Option<String>| Text::clipped(author.as_deref().unwrap_or_default());
+    DefinedGroup {
+        name: Text::clipped(&group.name),
+        created_us: group.created_us,
+        settings: group.settings.to_texts(),
+        creator: text(&group.authors.group),
+        release_author: text(&group.authors.release),
+        dead_letter_author: text(&group.authors.dead_letter),
+    }
+}

@@ -1,0 +1,83 @@
+//! Reads, watches and finalizes the cluster's feature level.
+
+use std::time::Duration;
+
+use quorate_protocol::{ClusterChanged, Text};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::metadata::balancer::state::BALANCING_LEVEL;
+use crate::metadata::error::MetadataError;
+use crate::metadata::handle::Metadata;
+use crate::metadata::state::command::Command;
+
+/// How long a request that needs a higher level waits for it: another broker may have applied the change a
+/// moment earlier.
+const WAIT_TIME_MAX: Duration = Duration::from_millis(200);
+/// How long a change waits until this broker has applied it.
+const APPLY_TIME_MAX: Duration = Duration::from_secs(3);
+
+impl Metadata {
+    /// The cluster's feature level, as far as this broker has applied the metadata.
+    #[must_use]
+    pub fn feature_level(&self) -> u16 {
+        self.shared.applied.feature_level()
+    }
+
+    /// Notifies when the feature level rises. It never falls.
+    #[must_use]
+    pub fn watch_feature_level(&self) -> watch::Receiver<u16> {
+        self.shared.applied.watch_feature_level()
+    }
+
+    /// Checks that the cluster has at least a feature level. Cancel safe.
+    ///
+    /// # Errors
+    /// The level is lower. The error says how to raise it.
+    pub async fn require_feature_level(&self, needed: u16) -> Result<(), MetadataError> {
+        match self.reaches_level(needed, WAIT_TIME_MAX).await {
+            true => Ok(()),
+            false => Err(MetadataError::needs_higher_level(self.feature_level())),
+        }
+    }
+
+    async fn reaches_level(&self, level: u16, limit: Duration) -> bool {
+        let mut levels = self.watch_feature_level();
+        let reached = levels.wait_for(|reached| *reached >= level);
+        matches!(timeout(limit, reached).await, Ok(Ok(_)))
+    }
+
+    /// Raises the level to the newest one that this version supports, if every member does.
+    pub(in crate::metadata) async fn finalize(
+        &self,
+        dry_run: bool,
+    ) -> Result<ClusterChanged, MetadataError> {
+        let level = *self.shared.config.feature_levels.end();
+        let changed = self.feature_level() < level;
+        if changed {
+            self.shared.proposer.directory().check_support(level)?;
+        }
+        let stays_still =
+            changed && level >= BALANCING_LEVEL && self.topology().topics().next().is_some();
+        if changed && !dry_run {
+            self.propose(Command::RaiseLevel { level }).await?;
+            self.reaches_level(level, APPLY_TIME_MAX).await;
+        }
+        let mut detail = match changed {
+            true => format!(
+                "the cluster gets feature level {level}, and brokers of an earlier version can no longer join"
+            ),
+            false => format!("the cluster has feature level {level}, the newest of this version"),
+        };
+        if stays_still {
+            detail.push_str(
+                "; the balancer evens out preferred leaders, but moves no replica until you run `quorate cluster balance \
+                 set replicas=on` (`quorate cluster balance --dry-run` shows what it would move)",
+            );
+        }
+        Ok(ClusterChanged {
+            changed,
+            detail: Text::clipped(&detail),
+        })
+    }
+}

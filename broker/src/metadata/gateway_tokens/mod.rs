@@ -1,0 +1,4 @@
+//! The bearer tokens, login links and logouts of the HTTP gateways.
+
+mod requests;
+pub(super) mod state;

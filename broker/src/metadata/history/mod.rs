@@ -1,0 +1,4 @@
+//! The history of recent changes of the cluster.
+
+mod requests;
+pub(super) mod state;

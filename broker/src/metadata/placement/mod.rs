@@ -1,0 +1,5 @@
+//! Replica placement: which brokers get new replicas.
+
+pub(super) mod choice;
+pub(super) mod conditions;
+pub(super) mod replica_counts;

@@ -1,0 +1,6 @@
+//! Revocations of credentials, and their order against the certificates that brokers issue.
+
+pub(super) mod credentials;
+mod issuing;
+mod requests;
+pub(super) mod state;

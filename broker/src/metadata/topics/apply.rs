@@ -1,0 +1,215 @@
+//! Applies the changes of existing topics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_protocol::{BrokerId, ErrorCode, TopicId};
+
+use crate::metadata::error::MetadataError;
+use crate::metadata::placement::choice::Placement;
+use crate::metadata::placement::conditions::BrokerConditions;
+use crate::metadata::state::apply::State;
+use crate::metadata::state::effect::Effect;
+use crate::metadata::state::limits::{PARTITIONS_MAX, PARTITIONS_TOTAL_MAX, to_usize};
+use crate::metadata::state::topology::{
+    AssignedReplica, Assignment, PartitionRef, PlannedMove, Topic,
+};
+use crate::metadata::topics::change::TopicChange;
+
+/// What a change does to the partitions of a topic.
+#[derive(Default)]
+struct NewPlacement {
+    added: Vec<Assignment>,
+    /// The moves of existing partitions, by number.
+    moves: BTreeMap<usize, PlannedMove>,
+}
+
+impl State {
+    /// Changes a topic. A refused change changes nothing.
+    pub(crate) fn alter_topic(
+        &mut self,
+        id: TopicId,
+        change: &TopicChange,
+        down: &[BrokerId],
+        conditions: Option<&BrokerConditions>,
+    ) -> Result<Effect, MetadataError> {
+        if self.feature_level < 2 {
+            return Err(MetadataError::needs_higher_level(self.feature_level));
+        }
+        let Some(topic) = self.topology.topics.get(&id).cloned() else {
+            let detail = "the topic was deleted meanwhile".to_owned();
+            return Err(MetadataError::new(ErrorCode::UNKNOWN_TOPIC, detail));
+        };
+        let settings = change.apply_to(&topic.settings)?;
+        let numbers = (self.next_group, self.next_replica);
+        let placed = self.place_change(&topic, change, down, conditions);
+        if placed.is_err() {
+            (self.next_group, self.next_replica) = numbers;
+        }
+        let NewPlacement { added, moves } = placed?;
+        // An explicit replica count opts out of the default, unless it brings the topic up to the
+        // default.
+        let leaves_default = self.topology.default_replicas.contains(&id)
+            && change.replicas.map(to_usize).is_some_and(|count| {
+                count < self.topology.default_replica_count() || count < topic.replica_count()
+            });
+        if settings == topic.settings && added.is_empty() && moves.is_empty() && !leaves_default {
+            return Ok(self.unchanged());
+        }
+        let epoch = self.update_topology(|topology| {
+            let epoch = topology.epoch;
+            if leaves_default {
+                topology.default_replicas.remove(&id);
+            }
+            let Some(topic) = topology.topics.get_mut(&id).map(Arc::make_mut) else {
+                return;
+            };
+            (topic.epoch, topic.settings) = (epoch, settings);
+            for (number, assignment) in topic.partitions.iter_mut().enumerate() {
+                if let Some(moving) = moves.get(&number) {
+                    assignment.moving = Some(moving.clone());
+                }
+            }
+            topic.partitions.extend(added);
+        });
+        Ok(Effect::Applied { epoch })
+    }
+
+    fn place_change(
+        &mut self,
+        topic: &Topic,
+        change: &TopicChange,
+        down: &[BrokerId],
+        conditions: Option<&BrokerConditions>,
+    ) -> Result<NewPlacement, MetadataError> {
+        let mut placed = NewPlacement::default();
+        if let Some(count) = change.replicas.map(to_usize) {
+            let mut placement = self.placement(self.brokers_for_moves(), conditions);
+            placement.begin_topic(&topic.partitions);
+            for (partition, assignment) in topic.assignments() {
+                if assignment.planned().len() != count {
+                    let to = self.resize(partition, assignment, count, &mut placement, down)?;
+                    let number = to_usize(partition.id.get());
+                    placed.moves.insert(number, PlannedMove { to });
+                }
+            }
+        }
+        if let Some(partitions) = change.partitions {
+            placed.added = self.add_partitions(topic, partitions, change.replicas, conditions)?;
+        }
+        Ok(placed)
+    }
+
+    /// The replicas of a partition when it is to have `count` of them.
+    fn resize(
+        &mut self,
+        partition: PartitionRef,
+        assignment: &Assignment,
+        count: usize,
+        placement: &mut Placement,
+        down: &[BrokerId],
+    ) -> Result<Vec<AssignedReplica>, MetadataError> {
+        let label = self.topology.label(partition);
+        if assignment.moving.is_some() {
+            return Err(refused(format!(
+                "{label} is moving: wait until the move is complete"
+            )));
+        }
+        let now = &assignment.replicas;
+        if count < now.len() {
+            return Ok(self.shrink(assignment, count, placement, down));
+        }
+        let mut slots: Vec<_> = now.iter().map(|held| Some(held.broker)).collect();
+        slots.resize(count, None);
+        // The cluster had too few brokers to spread the preferred leaders of such a topic.
+        if self.topology.default_replicas.contains(&partition.topic)
+            && count <= self.topology.default_replica_count()
+        {
+            slots.rotate_right(1);
+        }
+        let taken = self.brokers_of(assignment);
+        let Some(brokers) = placement.place(assignment.group, now, &slots, &taken) else {
+            return Err(refused(format!(
+                "{label} cannot have {count} replicas: each needs a broker of its own, and the cluster has {}; a \
+                 broker that still removes an earlier replica can take one shortly",
+                placement.brokers()
+            )));
+        };
+        Ok(self.replicas_on(&brokers, now))
+    }
+
+    /// The `count` replicas that a partition keeps. The preferred leader stays if it is up.
+    fn shrink(
+        &mut self,
+        assignment: &Assignment,
+        count: usize,
+        placement: &mut Placement,
+        down: &[BrokerId],
+    ) -> Vec<AssignedReplica> {
+        let now = &assignment.replicas;
+        let leader = now.first().map(|held| held.broker);
+        let mut slots = vec![leader.filter(|broker| !down.contains(broker))];
+        slots.resize(count, None);
+        let others = self
+            .topology
+            .brokers
+            .keys()
+            .copied()
+            .filter(|id| !assignment.holds(*id))
+            .collect();
+        if placement.spreads()
+            && let Some(brokers) = placement.place(assignment.group, now, &slots, &others)
+        {
+            return self.replicas_on(&brokers, now);
+        }
+        let mut to = now.clone();
+        // The sort is stable.
+        to.sort_by_key(|held| down.contains(&held.broker));
+        to.truncate(count);
+        to
+    }
+
+    /// The assignments of the partitions that a topic gets to have `wanted` of them.
+    fn add_partitions(
+        &mut self,
+        topic: &Topic,
+        wanted: u32,
+        replicas: Option<u32>,
+        conditions: Option<&BrokerConditions>,
+    ) -> Result<Vec<Assignment>, MetadataError> {
+        let name = &topic.name;
+        let held = topic.partitions.len();
+        let Some(added) = to_usize(wanted).checked_sub(held) else {
+            return Err(MetadataError::invalid(format!(
+                "topic {name} has {held} partitions: it cannot have fewer, because their records would be lost"
+            )));
+        };
+        let total = self.topology.partition_count();
+        let enough = self.next_group.checked_add(wanted).is_some();
+        if wanted > PARTITIONS_MAX || total + added > PARTITIONS_TOTAL_MAX || !enough {
+            let detail = format!(
+                "topic {name} asks for {wanted} partitions of at most {PARTITIONS_MAX}; the cluster has {total} of at \
+                 most {PARTITIONS_TOTAL_MAX}"
+            );
+            return Err(MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail));
+        }
+        let planned = topic
+            .partitions
+            .first()
+            .map_or(1, |first| first.planned().len());
+        let replicas = replicas.map_or(planned, to_usize);
+        let mut placement = self.placement(self.brokers_for_new_replicas(), conditions);
+        if added > 0 && placement.brokers() < replicas {
+            return Err(refused(format!(
+                "a partition of topic {name} needs {replicas} brokers, but the cluster has {}",
+                placement.brokers()
+            )));
+        }
+        placement.begin_topic(&topic.partitions);
+        Ok(self.new_assignments(topic.id, added, replicas, &mut placement))
+    }
+}
+
+fn refused(detail: String) -> MetadataError {
+    MetadataError::new(ErrorCode::PRECONDITION_FAILED, detail)
+}

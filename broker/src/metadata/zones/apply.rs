@@ -1,0 +1,31 @@
+//! Applies the command that records the zone of a broker.
+
+use quorate_protocol::BrokerId;
+
+use crate::metadata::error::MetadataError;
+use crate::metadata::state::apply::{State, not_member};
+use crate::metadata::state::effect::Effect;
+use crate::metadata::zones::state::ZONES_LEVEL;
+
+impl State {
+    /// Records the zone of a member. An empty name removes it.
+    pub(in crate::metadata) fn set_zone(
+        &mut self,
+        id: BrokerId,
+        zone: String,
+    ) -> Result<Effect, MetadataError> {
+        if self.feature_level < ZONES_LEVEL {
+            return Err(MetadataError::needs_higher_level(self.feature_level));
+        }
+        if !self.topology.brokers.contains_key(&id) {
+            return Err(not_member(id));
+        }
+        if self.topology.zone_of(id) != zone {
+            self.update_topology(|topology| match zone.is_empty() {
+                true => drop(topology.zones.remove(&id)),
+                false => drop(topology.zones.insert(id, zone)),
+            });
+        }
+        Ok(self.unchanged())
+    }
+}
