@@ -1,0 +1,22 @@
+name: ci
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  ci:
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [lints, tests, clients, packages, simulator, fuzzing]
+    uses: ./.github/workflows/job.yml
+    with:
+      job: ${{ matrix.job }}

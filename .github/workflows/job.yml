@@ -1,0 +1,40 @@
+# Runs one job of .ci/run as root in Debian 12. The container is privileged for network namespaces, mounts and loop devices.
+name: job
+on:
+  workflow_call:
+    inputs:
+      job:
+        required: true
+        type: string
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    name: ${{ inputs.job }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+          micromamba-binary-path: /usr/local/bin/micromamba
+      - run: |
+          rustup component add clippy rustfmt
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: bash .ci/run "$JOB"
+        env:
+          JOB: ${{ inputs.job }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: fuzzing-inputs-${{ inputs.job }}
+          path: tests/fuzz/artifacts
+          if-no-files-found: ignore
