@@ -4,8 +4,10 @@
 //! commands in order, publishes the result as a [`Topology`], and opens or removes its own replicas
 //! to match.
 //!
-//! Files import downward only, in this order: `start`, `alter_topic`, `feature_level`, `handle`,
-//! `balancer`, `reconciler`, `reports`, `quorum`, `settings`, `state`, `error`.
+//! A subject, such as `topics`, `zones` or `quotas`, is a directory. Its `state` has the data, the
+//! command and their encoding; `apply` changes the replicated state; `requests` has the methods of
+//! [`Metadata`]. They are separate files because `state::apply` imports the first, and the other
+//! two depend on it. `state`, `quorum`, `reports` and `reconciler` serve all subjects.
 
 mod access;
 mod balancer;

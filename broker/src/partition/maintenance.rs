@@ -1,5 +1,5 @@
-//! Starts the periodic tasks on a broker's partitions (retention, compaction, scrubbing, promotion), and
-//! previews the effect of other retention limits.
+//! Starts the periodic tasks on a broker's partitions (compaction, scrubbing, promotion), runs
+//! retention, and previews the effect of other retention limits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,9 +10,82 @@ use quorate_protocol::{Bounded, PeerExpired, PeerRetention, TopicSettings};
 use crate::partition::compactor::Compactor;
 use crate::partition::handle::Partition;
 use crate::partition::registry::{Config, Environment, Registry};
+use crate::partition::retention::Reclaim;
 use crate::partition::scrub::Scrubber;
+use crate::replication::GroupError;
+
+/// Brokers of this feature level support hiding records before their segment is removed.
+const HIDING_LEVEL: u16 = 2;
+/// Brokers of this feature level close a segment whenever the leader asks for it.
+const CLOSING_LEVEL: u16 = 3;
+/// How long retention waits for one partition before it continues with the next.
+const RETAIN_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl Registry {
+    /// An empty registry with its periodic tasks, which end with `stop`.
+    #[must_use]
+    pub fn new(config: Config, environment: Environment) -> Self {
+        let tracker = environment.tracker.clone();
+        let stop = environment.stop.clone();
+        let storage = Arc::clone(&environment.storage);
+        let clock = Arc::clone(&environment.clock);
+        let interval = config.retention_interval;
+        let registry = Self::without_tasks(config, environment);
+        let compactor = Compactor {
+            registry: registry.clone(),
+            storage: Arc::clone(&storage),
+        };
+        tracker.spawn(compactor.run(stop.clone()));
+        let scrubber = Scrubber {
+            registry: registry.clone(),
+            storage,
+            clock: Arc::clone(&clock),
+        };
+        tracker.spawn(scrubber.run(stop.clone()));
+        tracker.spawn(
+            stop.clone()
+                .run_until_cancelled_owned(registry.clone().promote_copies()),
+        );
+        let retained = registry.clone();
+        tracker.spawn(async move {
+            while stop
+                .run_until_cancelled(tokio::time::sleep(retained.space().pause(interval)))
+                .await
+                .is_some()
+            {
+                retained.retain(clock.now_micros()).await;
+            }
+        });
+        registry
+    }
+
+    /// Runs one retention step in every partition that this broker leads.
+    pub async fn retain(&self, now_micros: u64) {
+        let level = self.feature_level();
+        let hides = level >= HIDING_LEVEL;
+        for partition in self.all() {
+            let spec = partition.spec();
+            let reclaim = match self.space().is_low_for(&partition) {
+                _ if level < CLOSING_LEVEL => Reclaim::AtSegmentAge,
+                true => Reclaim::Urgently,
+                false => Reclaim::Soon,
+            };
+            // On a full disk a proposal waits for space, which the other partitions must be able to
+            // free. After the timeout the proposal may still be applied; the next run sees the result.
+            let retained = partition.retain(now_micros, self.clock().monotonic(), hides, reclaim);
+            let step = tokio::time::timeout(RETAIN_TIME_MAX, retained).await;
+            match step.unwrap_or(Err(GroupError::Unknown)) {
+                Ok(Some(step)) => {
+                    tracing::debug!(topic = %spec.name, partition = %spec.partition, ?step, "retention step applied");
+                }
+                Ok(None) => {}
+                Err(failure) => {
+                    tracing::debug!(topic = %spec.name, partition = %spec.partition, %failure, "retention step failed; will retry");
+                }
+            }
+        }
+    }
+
     /// The bytes of the segments that other retention limits of a topic would remove at once from the partitions that this broker
     /// leads. Brokers of version 0.3 ask for this.
     #[must_use]
@@ -68,42 +141,5 @@ impl Registry {
         let mut topics = BTreeSet::new();
         short.retain(|(partition, _)| topics.insert(partition.spec().topic));
         short
-    }
-
-    /// An empty registry with its periodic tasks, which end with `stop`.
-    #[must_use]
-    pub fn new(config: Config, environment: Environment) -> Self {
-        let tracker = environment.tracker.clone();
-        let stop = environment.stop.clone();
-        let storage = Arc::clone(&environment.storage);
-        let clock = Arc::clone(&environment.clock);
-        let interval = config.retention_interval;
-        let registry = Self::without_tasks(config, environment);
-        let compactor = Compactor {
-            registry: registry.clone(),
-            storage: Arc::clone(&storage),
-        };
-        tracker.spawn(compactor.run(stop.clone()));
-        let scrubber = Scrubber {
-            registry: registry.clone(),
-            storage,
-            clock: Arc::clone(&clock),
-        };
-        tracker.spawn(scrubber.run(stop.clone()));
-        tracker.spawn(
-            stop.clone()
-                .run_until_cancelled_owned(registry.clone().promote_copies()),
-        );
-        let retained = registry.clone();
-        tracker.spawn(async move {
-            while stop
-                .run_until_cancelled(tokio::time::sleep(retained.space().pause(interval)))
-                .await
-                .is_some()
-            {
-                retained.retain(clock.now_micros()).await;
-            }
-        });
-        registry
     }
 }

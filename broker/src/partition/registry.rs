@@ -1,4 +1,4 @@
-//! [`Registry`]: opens, finds, trims and deletes the partitions of this broker.
+//! [`Registry`]: opens, finds and deletes the partitions of this broker.
 //!
 //! It never changes the directory of a Raft group that the caller has not named.
 
@@ -32,18 +32,11 @@ use crate::partition::progress::{LeadershipChanges, Progress};
 use crate::partition::quarantine::quarantine;
 use crate::partition::reads::CommittedReader;
 use crate::partition::retention;
-use crate::partition::retention::{Reclaim, needs_smaller_segments};
+use crate::partition::retention::needs_smaller_segments;
 use crate::partition::rules::Rules;
 use crate::partition::space::SpaceReports;
 use crate::partition::spec::{DeletedReplica, PartitionSpec, durability, group_dir, group_of_dir};
-use crate::replication::{Durability, GroupError, GroupSpec, Halt, Inspection, Replication};
-
-/// Brokers of this feature level support hiding records before their segment is removed.
-const HIDING_LEVEL: u16 = 2;
-/// Brokers of this feature level close a segment whenever the leader asks for it.
-const CLOSING_LEVEL: u16 = 3;
-/// How long retention waits for one partition before it continues with the next.
-const RETAIN_TIME_MAX: Duration = Duration::from_secs(1);
+use crate::replication::{Durability, GroupSpec, Halt, Inspection, Replication};
 
 /// Settings that all partitions of a broker share.
 #[derive(Debug, Clone)]
@@ -566,35 +559,13 @@ impl Registry {
         let _known = self.shared.feature_level.set(level);
     }
 
-    /// Runs one retention step in every partition that this broker leads.
-    pub async fn retain(&self, now_micros: u64) {
-        let level = self
-            .shared
-            .feature_level
-            .get()
-            .map_or(1, |level| *level.borrow());
-        let hides = level >= HIDING_LEVEL;
-        for partition in self.all() {
-            let spec = partition.spec();
-            let reclaim = match self.space().is_low_for(&partition) {
-                _ if level < CLOSING_LEVEL => Reclaim::AtSegmentAge,
-                true => Reclaim::Urgently,
-                false => Reclaim::Soon,
-            };
-            // On a full disk a proposal waits for space, which the other partitions must be able to
-            // free. After the timeout the proposal may still be applied; the next run sees the result.
-            let retained =
-                partition.retain(now_micros, self.shared.clock.monotonic(), hides, reclaim);
-            let step = tokio::time::timeout(RETAIN_TIME_MAX, retained).await;
-            match step.unwrap_or(Err(GroupError::Unknown)) {
-                Ok(Some(step)) => {
-                    tracing::debug!(topic = %spec.name, partition = %spec.partition, ?step, "retention step applied");
-                }
-                Ok(None) => {}
-                Err(failure) => {
-                    tracing::debug!(topic = %spec.name, partition = %spec.partition, %failure, "retention step failed; will retry");
-                }
-            }
-        }
+    /// The cluster's feature level; the lowest one until the metadata has started.
+    pub(super) fn feature_level(&self) -> u16 {
+        let level = self.shared.feature_level.get();
+        level.map_or(1, |level| *level.borrow())
+    }
+
+    pub(super) fn clock(&self) -> &dyn Clock {
+        self.shared.clock.as_ref()
     }
 }

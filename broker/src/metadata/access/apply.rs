@@ -1,18 +1,13 @@
-//! Applies changes of access rules, revocations, quotas, join tokens and gateway tokens.
+//! Applies the commands that change access rules, and that begin and end a trial.
 
 use std::sync::Arc;
 
 use quorate_protocol::ErrorCode;
 
-use crate::auth::{ACCESS_RULES_MAX, AccessRule, AccessRules, Revocation, Revocations};
+use crate::auth::{ACCESS_RULES_MAX, AccessRule, AccessRules};
 use crate::metadata::access::state::AccessCommand;
 use crate::metadata::access::trial::{AccessTrial, TrialCommand};
 use crate::metadata::error::MetadataError;
-use crate::metadata::gateway_tokens::state::{GatewayCommand, GatewayTokens};
-use crate::metadata::join_tokens::state::JoinTokenCommand;
-use crate::metadata::quotas::state::QuotaCommand;
-use crate::metadata::revocations::credentials::{CredentialCommand, covering};
-use crate::metadata::revocations::state::{REVOCATIONS_MAX, RevocationCommand, key};
 use crate::metadata::state::apply::State;
 use crate::metadata::state::effect::Effect;
 
@@ -91,104 +86,5 @@ impl State {
             ErrorCode::PRECONDITION_FAILED,
             detail.to_owned(),
         ))
-    }
-
-    pub(crate) fn change_revocation(
-        &mut self,
-        change: RevocationCommand,
-    ) -> Result<Effect, MetadataError> {
-        let mut revocations = Revocations::clone(self.topology.revocations());
-        let RevocationCommand { revocation, undo } = change;
-        let found = revocations
-            .list
-            .binary_search_by(|one| key(one).cmp(&key(&revocation)));
-        match (found, undo) {
-            (Ok(at), true) => drop(revocations.list.remove(at)),
-            (Err(_), true) => {
-                let principal = &revocation.principal;
-                let detail = format!("there is no such revocation of {principal}");
-                return Err(MetadataError::invalid(detail));
-            }
-            (Ok(at), false) => {
-                if let Some(known) = revocations.list.get_mut(at) {
-                    *known = revocation;
-                }
-            }
-            (Err(_), false) if revocations.list.len() >= REVOCATIONS_MAX => {
-                let detail =
-                    format!("a cluster has at most {REVOCATIONS_MAX} revocations: undo some");
-                return Err(MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail));
-            }
-            (Err(at), false) => revocations.list.insert(at, revocation),
-        }
-        revocations.version += 1;
-        let epoch = self.update_topology(|topology| topology.revocations = Arc::new(revocations));
-        Ok(Effect::Applied { epoch })
-    }
-
-    pub(crate) fn change_credentials(
-        &mut self,
-        change: CredentialCommand,
-    ) -> Result<Effect, MetadataError> {
-        match change {
-            CredentialCommand::Issue { issued_us } => {
-                self.last_issued_us = covering(issued_us, self.last_issued_us);
-                Ok(self.unchanged())
-            }
-            CredentialCommand::CreateToken { token, now_us } => {
-                self.change_join_tokens(JoinTokenCommand::Create { token, now_us })
-            }
-            CredentialCommand::Revoke(wanted) => {
-                let effect = self.change_revocation(RevocationCommand {
-                    revocation: self.widened(&wanted),
-                    undo: false,
-                })?;
-                self.join_tokens.withdraw_for(&wanted);
-                if let Some(left) = self.topology.gateway_tokens.after(&wanted) {
-                    // A part of the same epoch as the revocation.
-                    Arc::make_mut(&mut self.topology).gateway_tokens = Arc::new(left);
-                }
-                Ok(effect)
-            }
-        }
-    }
-
-    /// Widens a new revocation to also cover the one that it replaces, and everything that brokers
-    /// have issued so far.
-    pub(crate) fn widened(&self, wanted: &Revocation) -> Revocation {
-        let mut revocation = wanted.clone();
-        revocation.issued_until_us = covering(wanted.issued_until_us, self.last_issued_us);
-        let mut known = self.topology.revocations().list.iter();
-        if let Some(known) = known.find(|known| key(known) == key(wanted)) {
-            revocation.banned |= known.banned;
-            revocation.issued_until_us = known.issued_until_us.max(revocation.issued_until_us);
-        }
-        revocation
-    }
-
-    pub(crate) fn change_quota(&mut self, change: &QuotaCommand) -> Result<Effect, MetadataError> {
-        let quotas = change.applied_to(self.topology.quotas())?;
-        let epoch = self.update_topology(|topology| topology.quotas = Arc::new(quotas));
-        Ok(Effect::Applied { epoch })
-    }
-
-    pub(crate) fn change_gateway_tokens(
-        &mut self,
-        change: GatewayCommand,
-    ) -> Result<Effect, MetadataError> {
-        let mut tokens = GatewayTokens::clone(&self.topology.gateway_tokens);
-        tokens.apply(change, self.topology.revocations())?;
-        let epoch = self.update_topology(|topology| topology.gateway_tokens = Arc::new(tokens));
-        Ok(Effect::Applied { epoch })
-    }
-
-    pub(crate) fn change_join_tokens(
-        &mut self,
-        change: JoinTokenCommand,
-    ) -> Result<Effect, MetadataError> {
-        self.join_tokens.apply(change)?;
-        // Brokers wait for the epoch to see their own change.
-        let epoch = self.update_topology(|_| {});
-        Ok(Effect::Applied { epoch })
     }
 }

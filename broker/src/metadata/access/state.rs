@@ -1,4 +1,4 @@
-//! The command that changes access rules: its encoding and its effect.
+//! The command that changes access rules, and the encoding of the rules.
 
 use crate::auth::{ACCESS_RULES_MAX, AccessRule, AccessRules, Actions};
 use crate::partition::codec::{CodecError, Reader, Writer};

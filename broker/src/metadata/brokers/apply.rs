@@ -1,28 +1,22 @@
-//! Applies the commands that change the cluster's brokers and plan moves.
-//!
-//! Invariants: a Raft group has at most one plan; replica ids are never reused; a partition keeps
-//! its number of replicas, unless too few brokers remain; an old replica stays in the metadata
-//! until the group's leader has reported the new members.
-
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+//! Applies the commands that add, register, drain, replace and remove brokers.
 
 use quorate_protocol::quantity::counted;
-use quorate_protocol::{BrokerId, ErrorCode, MoveReason, ReplicaId};
+use quorate_protocol::{BrokerId, ClusterId, ErrorCode, MoveReason, ReplicaId};
 
+use crate::config::PeerSeed;
 use crate::metadata::brokers::cancel_removal::CANCEL_REMOVAL_LEVEL;
 use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::error::MetadataError;
 use crate::metadata::placement::choice::Placement;
 use crate::metadata::placement::conditions::BrokerConditions;
-use crate::metadata::state::apply::{DeletedGroup, State, initial_replica, not_member};
+use crate::metadata::state::apply::{State, initial_replica, not_member};
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::limits::BROKERS_MAX;
 use crate::metadata::state::topology::{
-    AssignedReplica, Assignment, BrokerRecord, PartitionRef, PlannedMove,
+    AssignedReplica, Assignment, BrokerRecord, PartitionRef, PlannedMove, Registration,
 };
 
-type Applied = Result<Effect, MetadataError>;
+pub(super) type Applied = Result<Effect, MetadataError>;
 
 impl State {
     /// Applies one command. A refused command changes nothing.
@@ -70,10 +64,77 @@ impl State {
         }
     }
 
-    pub(crate) fn next_replica_id(&mut self) -> ReplicaId {
-        let replica = ReplicaId::new(self.next_replica);
-        self.next_replica += 1;
-        replica
+    pub(in crate::metadata) fn init_cluster(
+        &mut self,
+        voters: Vec<ReplicaId>,
+        seeds: Vec<PeerSeed>,
+    ) -> Effect {
+        if !self.initial_voters.is_empty() {
+            return self.unchanged();
+        }
+        self.initial_voters = voters;
+        let epoch = self.update_topology(|topology| {
+            for PeerSeed { id, name, address } in seeds {
+                let broker = BrokerRecord {
+                    name,
+                    client_address: String::new(),
+                    peer_address: address,
+                    replica: initial_replica(id),
+                    storage: None,
+                    draining: false,
+                    leaving: false,
+                };
+                topology.brokers.insert(id, broker);
+            }
+        });
+        Effect::Applied { epoch }
+    }
+
+    pub(in crate::metadata) fn set_cluster_id(&mut self, id: ClusterId) -> Effect {
+        if self.topology.cluster_id.is_none() {
+            self.update_topology(|topology| topology.cluster_id = Some(id));
+        }
+        self.unchanged()
+    }
+
+    pub(in crate::metadata) fn register_broker(
+        &mut self,
+        id: BrokerId,
+        registration: Registration,
+    ) -> Result<Effect, MetadataError> {
+        let Some(known) = self.topology.brokers.get(&id) else {
+            return Err(not_member(id));
+        };
+        if known
+            .storage
+            .is_some_and(|known| known != registration.storage)
+        {
+            let detail = format!(
+                "broker {id} has a different data directory than before: bring back the old one, or \
+                 run `quorate cluster replace {id}` and start it with --replace"
+            );
+            return Err(MetadataError::new(ErrorCode::NOT_MEMBER, detail));
+        }
+        let Registration {
+            name,
+            client_address,
+            peer_address,
+            storage,
+        } = registration;
+        let broker = BrokerRecord {
+            name,
+            client_address,
+            peer_address,
+            storage: Some(storage),
+            ..known.clone()
+        };
+        if *known == broker {
+            return Ok(self.unchanged());
+        }
+        let epoch = self.update_topology(|topology| {
+            topology.brokers.insert(id, broker);
+        });
+        Ok(Effect::Applied { epoch })
     }
 
     fn add_broker(&mut self, id: BrokerId, name: String, address: String) -> Applied {
@@ -250,149 +311,6 @@ impl State {
         Ok(Effect::Applied { epoch })
     }
 
-    fn move_partition(&mut self, partition: PartitionRef, brokers: &[BrokerId]) -> Applied {
-        let assignment = self.assignment_of(partition)?.clone();
-        let label = self.topology.label(partition);
-        if assignment.moving.is_some() {
-            let cancel = self.topology.cancel_advice(partition);
-            return Err(refused(format!(
-                "{label} is already moving: wait until the move is complete{cancel}"
-            )));
-        }
-        let distinct: BTreeSet<_> = brokers.iter().collect();
-        let count = assignment.replicas.len();
-        if distinct.len() != brokers.len() || brokers.len() != count {
-            return Err(MetadataError::invalid(format!(
-                "{label} has {}: name as many different brokers",
-                counted(count, "replica")
-            )));
-        }
-        let available = self.brokers_for_moves();
-        let mut to = Vec::new();
-        for broker in brokers {
-            let held = assignment
-                .replicas
-                .iter()
-                .find(|held| held.broker == *broker);
-            match held {
-                Some(held) => to.push(*held),
-                None if !available.contains(broker) => {
-                    return Err(cannot_take_replica(*broker));
-                }
-                None if self.topology.balancing.cordoned.contains(broker) => {
-                    return Err(refused(format!(
-                        "broker {broker} is cordoned: run `quorate cluster uncordon {broker}` first"
-                    )));
-                }
-                None if self.is_deleting(&assignment, *broker) => {
-                    return Err(refused(format!(
-                        "broker {broker} has not removed its earlier replica of {label} yet"
-                    )));
-                }
-                None => to.push(self.new_replica(*broker)),
-            }
-        }
-        if brokers.iter().all(|broker| assignment.holds(*broker)) {
-            return Ok(self.update_partition(partition, |assignment| assignment.replicas = to));
-        }
-        let epoch = self.write_plans(vec![(partition, PlannedMove { to })], |_| {});
-        Ok(Effect::Applied { epoch })
-    }
-
-    pub(in crate::metadata) fn prefer_leader(
-        &mut self,
-        partition: PartitionRef,
-        broker: BrokerId,
-    ) -> Applied {
-        let assignment = self.assignment_of(partition)?;
-        if !assignment.holds(broker) {
-            return Err(MetadataError::invalid(format!(
-                "broker {broker} has no replica of {}",
-                self.topology.label(partition)
-            )));
-        }
-        if assignment
-            .replicas
-            .first()
-            .is_some_and(|first| first.broker == broker)
-        {
-            return Ok(self.unchanged());
-        }
-        Ok(self.update_partition(partition, |assignment| {
-            assignment
-                .replicas
-                .sort_by_key(|held| held.broker != broker);
-            if let Some(moving) = &mut assignment.moving {
-                moving.to.sort_by_key(|held| held.broker != broker);
-            }
-        }))
-    }
-
-    fn rebuild_replica(&mut self, partition: PartitionRef, replica: ReplicaId) -> Applied {
-        let assignment = self.assignment_of(partition)?;
-        let mut to = assignment.planned().to_vec();
-        let Some(own) = to.iter_mut().find(|held| held.replica == replica) else {
-            // The replica is already being replaced, or was removed.
-            return Ok(self.unchanged());
-        };
-        let settled = assignment
-            .replicas
-            .iter()
-            .any(|held| held.replica == replica);
-        if settled && assignment.replicas.len() == 1 {
-            return Err(refused(format!(
-                "the only replica of {} cannot be rebuilt: restore it, or delete the topic",
-                self.topology.label(partition)
-            )));
-        }
-        // A cancelled move may wait for this very replica.
-        let is_cancelled =
-            self.topology.move_reason(partition.group) == Some(MoveReason::CANCELLED);
-        if settled && assignment.moving.is_some() && !is_cancelled {
-            return Err(refused(format!(
-                "{} is moving: its replica {replica} can be rebuilt after the move",
-                self.topology.label(partition)
-            )));
-        }
-        let broker = own.broker;
-        *own = self.new_replica(broker);
-        let epoch = self.write_plans(vec![(partition, PlannedMove { to })], |_| {});
-        Ok(Effect::Applied { epoch })
-    }
-
-    fn complete_move(&mut self, partition: PartitionRef, members: &[ReplicaId]) -> Applied {
-        let assignment = self.assignment_of(partition)?;
-        let reported: BTreeSet<_> = members.iter().copied().collect();
-        let planned = assignment.moving.as_ref().map(|moving| &moving.to);
-        let planned = planned.filter(|to| {
-            to.len() == reported.len() && to.iter().all(|held| reported.contains(&held.replica))
-        });
-        let Some(to) = planned.cloned() else {
-            let label = self.topology.label(partition);
-            return Err(refused(format!("{label} has a newer plan")));
-        };
-        let group = assignment.group;
-        let tag = assignment.tag;
-        let gone = assignment.replicas.iter().filter(|held| {
-            let stays = to.iter().any(|other| other.broker == held.broker);
-            !stays && self.topology.brokers.contains_key(&held.broker)
-        });
-        let gone: Vec<_> = gone.map(|held| (held.broker, held.replica)).collect();
-        if !gone.is_empty() {
-            let holders = BTreeMap::new();
-            let deleted = self
-                .deleted
-                .entry(group)
-                .or_insert(DeletedGroup { tag, holders });
-            deleted.holders.extend(gone);
-        }
-        self.forget_move(group);
-        Ok(self.update_partition(partition, |assignment| {
-            assignment.replicas = to;
-            assignment.moving = None;
-        }))
-    }
-
     fn forget_broker(&mut self, id: BrokerId) -> Applied {
         let Some(known) = self.topology.brokers.get(&id) else {
             return Ok(self.unchanged());
@@ -421,133 +339,8 @@ impl State {
     fn member(&self, id: BrokerId) -> Result<&BrokerRecord, MetadataError> {
         self.topology.brokers.get(&id).ok_or_else(|| not_member(id))
     }
-
-    pub(crate) fn new_replica(&mut self, broker: BrokerId) -> AssignedReplica {
-        AssignedReplica {
-            broker,
-            replica: self.next_replica_id(),
-            created: false,
-        }
-    }
-
-    /// The replicas on these brokers: those of `held`, and new ones on the others.
-    pub(in crate::metadata) fn replicas_on(
-        &mut self,
-        brokers: &[BrokerId],
-        held: &[AssignedReplica],
-    ) -> Vec<AssignedReplica> {
-        let replicas = brokers.iter().map(|broker| {
-            let kept = held.iter().find(|held| held.broker == *broker);
-            kept.copied().unwrap_or_else(|| self.new_replica(*broker))
-        });
-        replicas.collect()
-    }
-
-    /// The brokers that can take a replica of an existing partition.
-    pub(crate) fn brokers_for_moves(&self) -> BTreeSet<BrokerId> {
-        let mut brokers = self.brokers_for_new_replicas();
-        brokers.retain(|id| {
-            let broker = self.topology.brokers.get(id);
-            broker.is_some_and(|broker| broker.storage.is_some())
-        });
-        brokers
-    }
-
-    /// The brokers that can take a replica of a new topic. A bootstrap broker that has not
-    /// registered yet counts, and so does one that is being replaced.
-    pub(crate) fn brokers_for_new_replicas(&self) -> BTreeSet<BrokerId> {
-        let brokers = self.topology.brokers.iter().filter(|(id, broker)| {
-            let initial = broker.replica == initial_replica(**id);
-            !broker.leaving && (initial || broker.has_registered())
-        });
-        brokers.map(|(id, _)| *id).collect()
-    }
-
-    /// Every broker that has, had or will have a replica of a group.
-    pub(crate) fn brokers_of(&self, assignment: &Assignment) -> BTreeSet<BrokerId> {
-        let deleted = self.deleted.get(&assignment.group);
-        let deleted = deleted
-            .into_iter()
-            .flat_map(|deleted| deleted.holders.keys().copied());
-        let planned = assignment.planned().iter().map(|held| held.broker);
-        let held = assignment.replicas.iter().map(|held| held.broker);
-        held.chain(planned).chain(deleted).collect()
-    }
-
-    fn is_deleting(&self, assignment: &Assignment, broker: BrokerId) -> bool {
-        let deleted = self.deleted.get(&assignment.group);
-        deleted.is_some_and(|deleted| deleted.holders.contains_key(&broker))
-    }
-
-    fn assignment_of(&self, partition: PartitionRef) -> Result<&Assignment, MetadataError> {
-        self.topology.assignment(partition).ok_or_else(|| {
-            let detail = format!("{partition} does not exist any more");
-            MetadataError::new(ErrorCode::UNKNOWN_PARTITION, detail)
-        })
-    }
-
-    /// Collects new plans for all partitions. If one is refused, none is written.
-    fn each_assignment(
-        &mut self,
-        mut plan: impl FnMut(
-            &mut Self,
-            PartitionRef,
-            &Assignment,
-        ) -> Result<Option<PlannedMove>, MetadataError>,
-    ) -> Result<Vec<(PartitionRef, PlannedMove)>, MetadataError> {
-        let topology = Arc::clone(&self.topology);
-        let mut planned = Vec::new();
-        for (partition, assignment) in topology.assignments() {
-            if let Some(moving) = plan(self, partition, assignment)? {
-                planned.push((partition, moving));
-            }
-        }
-        Ok(planned)
-    }
-
-    /// Writes plans and edits brokers in one change. Clients see a plan only once it is carried
-    /// out.
-    fn write_plans(
-        &mut self,
-        planned: Vec<(PartitionRef, PlannedMove)>,
-        edit: impl FnOnce(&mut BTreeMap<BrokerId, BrokerRecord>),
-    ) -> u64 {
-        self.update_topology(|topology| {
-            for (partition, moving) in planned {
-                if let Some(assignment) = topology.assignment_mut(partition) {
-                    assignment.moving = Some(moving);
-                }
-            }
-            edit(&mut topology.brokers);
-        })
-    }
-
-    /// Changes what clients see of one partition.
-    pub(in crate::metadata) fn update_partition(
-        &mut self,
-        partition: PartitionRef,
-        edit: impl FnOnce(&mut Assignment),
-    ) -> Effect {
-        let epoch = self.update_topology(|topology| {
-            let epoch = topology.epoch;
-            if let Some(topic) = topology.topics.get_mut(&partition.topic) {
-                Arc::make_mut(topic).epoch = epoch;
-            }
-            if let Some(assignment) = topology.assignment_mut(partition) {
-                edit(assignment);
-            }
-        });
-        Effect::Applied { epoch }
-    }
 }
 
-fn refused(detail: String) -> MetadataError {
+pub(super) fn refused(detail: String) -> MetadataError {
     MetadataError::new(ErrorCode::PRECONDITION_FAILED, detail)
-}
-
-fn cannot_take_replica(broker: BrokerId) -> MetadataError {
-    refused(format!(
-        "broker {broker} cannot take a replica: it is not a member, has not joined yet, or is \
-         being removed"
-    ))
 }

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_protocol::internal::split_mix;
 use quorate_protocol::{BrokerId, GroupId};
 
 use crate::metadata::placement::conditions::BrokerConditions;
 use crate::metadata::placement::replica_counts::ReplicaCounts;
-use crate::metadata::state::origin::mix;
 use crate::metadata::state::topology::{AssignedReplica, Assignment, Topology};
 use crate::metadata::zones::state::ZoneLayout;
 
@@ -254,5 +254,5 @@ fn brokers_in(replicas: &[AssignedReplica]) -> Vec<BrokerId> {
 /// A deterministic tie-breaker between equal brokers, different for each Raft group and each
 /// `purpose`.
 fn tie_breaker(group: GroupId, broker: BrokerId, purpose: u8) -> u64 {
-    mix(u64::from(group.get()) << 24 | u64::from(broker.get()) << 8 | u64::from(purpose))
+    split_mix(u64::from(group.get()) << 24 | u64::from(broker.get()) << 8 | u64::from(purpose))
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::internal::Backoff;
 use quorate_protocol::{Blob, Body, BrokerId, ErrorCode, GroupTag, Op, PeerForward, PeerForwarded};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -69,7 +70,7 @@ struct RetryState {
     uncertain: bool,
     leader_hint: Option<BrokerId>,
     next_target: usize,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Proposer {
@@ -197,10 +198,9 @@ impl Proposer {
                 Attempt::Retry { error, uncertain } => retries.failed(error, uncertain),
             }
             // Retries early if the leader of the group changes.
-            if let Ok(Err(_)) = timeout(retries.pause, status.changed()).await {
+            if let Ok(Err(_)) = timeout(retries.backoff.next_wait(), status.changed()).await {
                 return Err(retries.final_error(MetadataError::of_failure(&GroupError::Poisoned)));
             }
-            retries.pause = (retries.pause * 2).min(PAUSES.1);
         }
     }
 
@@ -329,7 +329,7 @@ impl RetryState {
             uncertain: false,
             leader_hint: None,
             next_target: 0,
-            pause: PAUSES.0,
+            backoff: Backoff::new(PAUSES.0, PAUSES.1),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The command that changes revocations: its encoding and its effect.
+//! The command that changes revocations, and their encoding.
 
 use crate::auth::{Revocation, Revocations};
 use crate::partition::codec::{CodecError, Reader, Writer};

@@ -1,4 +1,4 @@
-//! The replicated state of group 0: the commands that change it, and how they are applied.
+//! What all subjects share: the replicated state of group 0, its commands and its checkpoint.
 
 pub(super) mod apply;
 pub(super) mod checkpoint;

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_protocol::internal::split_mix;
 use quorate_protocol::{BrokerId, GroupTag, ReplicaId, crc32c};
 use quorate_storage::{Storage, read_file, write_file};
 
@@ -73,7 +74,9 @@ impl ClusterOrigin {
     /// clusters never exchange entries.
     pub(in crate::metadata) fn tag(&self) -> GroupTag {
         let ids: BTreeSet<_> = self.voters.iter().map(|voter| voter.get()).collect();
-        let mixed = ids.into_iter().fold(0u64, |hash, id| mix(hash ^ mix(id)));
+        let mixed = ids
+            .into_iter()
+            .fold(0u64, |hash, id| split_mix(hash ^ split_mix(id)));
         GroupTag::new(mixed)
     }
 
@@ -173,14 +176,6 @@ pub(crate) const fn voters_wanted(brokers: usize) -> usize {
         3..=4 => 3,
         _ => VOTERS_MAX,
     }
-}
-
-/// A hash that spreads a number over all 64 bits.
-pub(crate) fn mix(number: u64) -> u64 {
-    let mut mixed = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }
 
 #[cfg(test)]

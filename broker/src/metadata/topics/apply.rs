@@ -1,20 +1,23 @@
-//! Applies the changes of existing topics.
+//! Applies the commands that create, change and delete topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_protocol::{BrokerId, ErrorCode, TopicId};
+use quorate_protocol::quantity::counted;
+use quorate_protocol::{BrokerId, ErrorCode, TopicId, TopicName};
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::placement::choice::Placement;
 use crate::metadata::placement::conditions::BrokerConditions;
-use crate::metadata::state::apply::State;
+use crate::metadata::state::apply::{DeletedGroup, State};
 use crate::metadata::state::effect::Effect;
-use crate::metadata::state::limits::{PARTITIONS_MAX, PARTITIONS_TOTAL_MAX, to_usize};
+use crate::metadata::state::limits::{
+    DELETED_MAX, PARTITIONS_MAX, PARTITIONS_TOTAL_MAX, REPLICAS_DEFAULT, TOPICS_MAX, to_usize,
+};
 use crate::metadata::state::topology::{
     AssignedReplica, Assignment, PartitionRef, PlannedMove, Topic,
 };
-use crate::metadata::topics::change::TopicChange;
+use crate::metadata::topics::change::{NewTopic, TopicChange};
 
 /// What a change does to the partitions of a topic.
 #[derive(Default)]
@@ -25,6 +28,124 @@ struct NewPlacement {
 }
 
 impl State {
+    /// Returns the number of replicas for a new topic, or why it cannot be created.
+    pub(crate) fn check_create(
+        &self,
+        name: &TopicName,
+        partitions: u32,
+        replicas: u32,
+    ) -> Result<usize, MetadataError> {
+        if self.topology.names.contains_key(name) {
+            let detail = format!("topic {name} already exists");
+            return Err(MetadataError::new(ErrorCode::ALREADY_EXISTS, detail));
+        }
+        if self.topology.topics.len() >= TOPICS_MAX {
+            let detail = format!("the cluster has {TOPICS_MAX} topics: delete one first");
+            return Err(MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail));
+        }
+        let partitions = usize::try_from(partitions).unwrap_or(usize::MAX);
+        let held = self.topology.partition_count();
+        if held.saturating_add(partitions) > PARTITIONS_TOTAL_MAX {
+            let detail = format!(
+                "topic {name} asks for {}, but the cluster already has {held} of at most {PARTITIONS_TOTAL_MAX}",
+                counted(partitions, "partition")
+            );
+            return Err(MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail));
+        }
+        let brokers = self.brokers_for_new_replicas().len();
+        let wanted = match usize::try_from(replicas) {
+            Ok(0) => to_usize(REPLICAS_DEFAULT).min(brokers),
+            Ok(wanted) => wanted,
+            Err(_) => usize::MAX,
+        };
+        if wanted > brokers || wanted == 0 {
+            let detail = format!(
+                "topic {name} asks for {wanted} replicas, but the cluster has {brokers} broker(s)"
+            );
+            return Err(MetadataError::new(ErrorCode::INVALID_ARGUMENT, detail));
+        }
+        Ok(wanted)
+    }
+
+    pub(in crate::metadata) fn create_topic(
+        &mut self,
+        topic: NewTopic,
+        conditions: Option<&BrokerConditions>,
+    ) -> Result<Effect, MetadataError> {
+        let NewTopic {
+            id,
+            name,
+            partitions,
+            replicas,
+            settings,
+            segment_bytes,
+        } = topic;
+        let has_default = replicas == 0 && conditions.is_some();
+        let replicas = self.check_create(&name, partitions, replicas)?;
+        let enough = self.next_group.checked_add(partitions).is_some();
+        if !enough || self.topology.topics.contains_key(&id) {
+            let detail = "no numbers are left for new groups or topics".to_owned();
+            return Err(MetadataError::new(ErrorCode::INTERNAL, detail));
+        }
+        let mut placement = self.placement(self.brokers_for_new_replicas(), conditions);
+        let partitions = self.new_assignments(id, to_usize(partitions), replicas, &mut placement);
+        let epoch = self.topology.epoch + 1;
+        let topic = Arc::new(Topic {
+            id,
+            name: name.clone(),
+            epoch,
+            settings,
+            segment_bytes,
+            partitions,
+        });
+        let epoch = self.update_topology(|topology| {
+            topology.names.insert(name, id);
+            topology.topics.insert(id, topic);
+            topology.default_replicas.extend(has_default.then_some(id));
+        });
+        Ok(Effect::TopicCreated { id, epoch })
+    }
+
+    pub(in crate::metadata) fn delete_topic(
+        &mut self,
+        name: &TopicName,
+    ) -> Result<Effect, MetadataError> {
+        let Some(topic) = self.topology.topic_named(name).cloned() else {
+            return Err(MetadataError::unknown_topic(name.as_str()));
+        };
+        if self.deleted.len().saturating_add(topic.partitions.len()) > DELETED_MAX {
+            let detail = "too many deleted partitions still have files on brokers: check whether \
+             a broker is down";
+            return Err(MetadataError::new(
+                ErrorCode::QUOTA_EXCEEDED,
+                detail.to_owned(),
+            ));
+        }
+        for assignment in &topic.partitions {
+            let all = assignment.replicas.iter().chain(assignment.planned());
+            let holders = all.map(|held| (held.broker, held.replica));
+            let deleted = self
+                .deleted
+                .entry(assignment.group)
+                .or_insert(DeletedGroup {
+                    tag: assignment.tag,
+                    holders: BTreeMap::new(),
+                });
+            deleted.holders.extend(holders);
+        }
+        self.forget_partitions(&topic.partitions);
+        let epoch = self.update_topology(|topology| {
+            topology.names.remove(name);
+            topology.topics.remove(&topic.id);
+            topology.default_replicas.remove(&topic.id);
+            Arc::make_mut(&mut topology.copies).remove(&topic.id);
+        });
+        Ok(Effect::TopicDeleted {
+            id: topic.id,
+            epoch,
+        })
+    }
+
     /// Changes a topic. A refused change changes nothing.
     pub(crate) fn alter_topic(
         &mut self,

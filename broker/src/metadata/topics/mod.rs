@@ -4,4 +4,5 @@ mod alter;
 mod apply;
 mod auto_create;
 pub(super) mod change;
+mod requests;
 pub(super) mod validate;

@@ -5,12 +5,12 @@
 //! the steps end, and a step is undone only after the gap has changed by more than the margin.
 
 use quorate_protocol::MoveReason;
+use quorate_protocol::internal::split_mix;
 
 use crate::metadata::balancer::planner::model::{PartitionInput, PlannedStep};
 use crate::metadata::balancer::planner::round::{
     PlanningRound, RATE_FLOOR, Weight, combine, dot, weigh,
 };
-use crate::metadata::state::origin::mix;
 
 /// The margin of the first step, as a fraction of the mean load of a broker.
 const START_MARGIN: f64 = 0.05;
@@ -169,7 +169,7 @@ impl PlanningRound<'_> {
             let squared = dot(weight, weight);
             let gain = dot(&gap, weight) - squared;
             // Among equal partitions a hash chooses, so that a topic does not move as a whole.
-            let rank = (gain, mix((*number as u64) << 16 | to as u64));
+            let rank = (gain, split_mix((*number as u64) << 16 | to as u64));
             if gain <= margin * squared.sqrt() || best.is_some_and(|(other, _)| rank <= other) {
                 continue;
             }

@@ -1,12 +1,12 @@
 //! The planner on generated clusters. The number in a failure is the seed.
 
 use quorate_protocol::MoveReason;
+use quorate_protocol::internal::split_mix;
 
 use crate::metadata::balancer::planner::{
     Allowed, BrokerInput, ClusterInput, DiskRoom, Obstruction, PartitionInput, PlannedStep, plan,
     plan_to_end,
 };
-use crate::metadata::state::origin::mix;
 use crate::metrics::float;
 
 const ALL: Allowed = Allowed {
@@ -22,7 +22,7 @@ struct Dice(u64);
 impl Dice {
     fn below(&mut self, end: usize) -> usize {
         self.0 += 1 << 32;
-        usize::try_from(mix(self.0) % end as u64).unwrap()
+        usize::try_from(split_mix(self.0) % end as u64).unwrap()
     }
 }
 

@@ -1,0 +1,69 @@
+//! Applies the commands about producer ids.
+
+use quorate_protocol::{ErrorCode, ProducerEpoch, ProducerId};
+
+use crate::auth::PrincipalKey;
+use crate::metadata::error::MetadataError;
+use crate::metadata::producers::state::{IdsExhausted, NamedProducer, RANGES_LEVEL};
+use crate::metadata::state::apply::State;
+use crate::metadata::state::effect::Effect;
+
+impl State {
+    pub(in crate::metadata) fn allocate_producer_ids(
+        &mut self,
+        principal: PrincipalKey,
+    ) -> Result<Effect, MetadataError> {
+        let block = match self.feature_level >= RANGES_LEVEL {
+            true => self.producers.allocate_in_range(principal),
+            false => self.producers.allocate_block(principal),
+        };
+        block.map(Effect::ProducerIds).map_err(exhausted_error)
+    }
+
+    pub(in crate::metadata) fn claim_producer_name(
+        &mut self,
+        principal: PrincipalKey,
+        name: &str,
+        candidate: ProducerId,
+    ) -> Result<Effect, MetadataError> {
+        let claimed = self.producers.claim(principal, name, candidate);
+        claimed.map(Effect::Producer).map_err(exhausted_error)
+    }
+
+    /// Checks that a producer may continue with its id and epoch.
+    pub(in crate::metadata) fn resume_producer(
+        &self,
+        principal: PrincipalKey,
+        name: Option<&str>,
+        producer: ProducerId,
+        epoch: ProducerEpoch,
+    ) -> Result<Effect, MetadataError> {
+        if self.producers.owner_of(producer) != Some(principal) {
+            let detail = format!("producer {producer} belongs to another principal");
+            return Err(MetadataError::new(ErrorCode::AUTHORIZATION_FAILED, detail));
+        }
+        let current = match name {
+            Some(name) => self.producers.named(principal, name),
+            None if self.producers.is_named(principal, producer) => None,
+            None => Some(NamedProducer {
+                producer,
+                epoch: ProducerEpoch::new(0),
+            }),
+        };
+        if current == Some(NamedProducer { producer, epoch }) {
+            return Ok(Effect::Producer(NamedProducer { producer, epoch }));
+        }
+        let detail = format!("producer {producer} with epoch {epoch} is fenced by a newer one");
+        Err(MetadataError::new(ErrorCode::PRODUCER_FENCED, detail))
+    }
+}
+
+fn exhausted_error(reason: IdsExhausted) -> MetadataError {
+    let detail = match reason {
+        IdsExhausted::Names => "too many named producers: use fewer names, or none",
+        IdsExhausted::Blocks => {
+            "no producer ids are left: finish the upgrade with `quorate cluster finalize`"
+        }
+    };
+    MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail.to_owned())
+}
