@@ -152,9 +152,12 @@ async fn ack_and_wait(records: Vec<GroupRecord>) -> quorate::Result<()> {
         .into_iter()
         .map(|record| Box::pin(record.ack_wait()));
     let mut storing: Vec<Pin<Box<_>>> = storing.collect();
-    storing.retain_mut(|one| {
+    storing.retain_mut(|pending| {
         // The first poll acknowledges the record, so one request covers all.
-        match one.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        match pending
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
             Poll::Ready(stored) => {
                 result = std::mem::replace(&mut result, Ok(())).and(stored);
                 false

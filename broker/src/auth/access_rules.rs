@@ -505,7 +505,7 @@ mod tests {
             "allow client/a/ops consume b.*",
             "allow client/b consume b.*",
         ]);
-        let covers = |one, other| rules.consumes_as_much(&principal(one), &principal(other));
+        let covers = |left, right| rules.consumes_as_much(&principal(left), &principal(right));
         assert!(covers("client/a/ops", "client/a/till") && covers("client/a/crm", "client/a/till"));
         assert!(!covers("client/a/till", "client/a/ops") && !covers("client/b", "client/a/till"));
         assert!(covers("admin/root", "client/b") && !covers("client/a/ops", "admin/root"));

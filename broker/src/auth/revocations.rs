@@ -58,13 +58,13 @@ impl Revocations {
         }
         let principal = credential.principal;
         let name = format!("{}/{}", principal.role(), principal.name());
-        let first = self.list.partition_point(|one| one.principal < name);
+        let first = self.list.partition_point(|entry| entry.principal < name);
         let mut own = self
             .list
             .iter()
             .skip(first)
-            .take_while(|one| one.principal == name);
-        let Some(found) = own.find(|one| one.refuses(credential)) else {
+            .take_while(|entry| entry.principal == name);
+        let Some(found) = own.find(|entry| entry.refuses(credential)) else {
             return Ok(());
         };
         let reason = match found.banned && found.serial.is_empty() {

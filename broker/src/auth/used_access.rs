@@ -78,7 +78,7 @@ impl AccessRecorder {
     /// Up to `most` uses that follow `after`, in order.
     pub fn behind(&self, after: Option<&Use>, most: usize) -> Vec<Use> {
         let used = self.0.lock();
-        let is_behind = |one: &Use| after.is_none_or(|after| one > after);
+        let is_behind = |used: &Use| after.is_none_or(|after| used > after);
         let observers = used.consumes.iter().filter(|(_, consumes)| !**consumes);
         let monitoring = observers.map(|(principal, _)| Use {
             principal: principal.clone(),
@@ -88,7 +88,7 @@ impl AccessRecorder {
         let recorded = used
             .all
             .iter()
-            .filter(|one| is_behind(one))
+            .filter(|used| is_behind(used))
             .take(most)
             .cloned();
         let behind: BTreeSet<_> = recorded.chain(monitoring.filter(is_behind)).collect();
@@ -118,7 +118,7 @@ mod tests {
         let all = used.behind(None, 10);
         let seen: Vec<_> = all
             .iter()
-            .map(|one| (one.on.as_str(), &*one.action))
+            .map(|used| (used.on.as_str(), &*used.action))
             .collect();
         let expected = [
             ("*", "monitor"),
@@ -142,7 +142,7 @@ mod tests {
         let all = used.behind(None, 10);
         let seen: Vec<_> = all
             .iter()
-            .map(|one| (&*one.principal, &*one.action))
+            .map(|used| (&*used.principal, &*used.action))
             .collect();
         assert_eq!(seen, [("client/a", "consume"), ("client/b", "monitor")]);
     }

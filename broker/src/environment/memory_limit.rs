@@ -27,7 +27,10 @@ fn limit_files(line: &str) -> Option<Vec<PathBuf>> {
     let (controllers, path) = group.split_once(':')?;
     let (mount, file) = match controllers {
         "" => ("/sys/fs/cgroup", "memory.max"),
-        _ if controllers.split(',').any(|one| one == "memory") => {
+        _ if controllers
+            .split(',')
+            .any(|controller| controller == "memory") =>
+        {
             ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
         }
         _ => return None,

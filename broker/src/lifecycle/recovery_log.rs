@@ -26,7 +26,12 @@ pub(crate) fn log_recovery(
     let wanted: usize = topology
         .topics()
         .flat_map(|topic| &topic.partitions)
-        .filter(|one| one.replicas.iter().any(|replica| replica.broker == here))
+        .filter(|assignment| {
+            assignment
+                .replicas
+                .iter()
+                .any(|replica| replica.broker == here)
+        })
         .count();
     let open = partitions.len();
     let unavailable = wanted.saturating_sub(partitions.len());

@@ -294,7 +294,12 @@ mod tests {
 
     fn table(metrics: &Metrics) -> String {
         let rows = metrics.described().iter();
-        let rows = rows.map(|one| format!("| `{}` | {} | {} |\n", one.name, one.kind, one.meaning));
+        let rows = rows.map(|metric| {
+            format!(
+                "| `{}` | {} | {} |\n",
+                metric.name, metric.kind, metric.meaning
+            )
+        });
         let head = "| name | kind | what it says |\n|---|---|---|\n";
         head.to_owned() + &rows.collect::<String>()
     }

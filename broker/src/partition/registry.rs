@@ -529,7 +529,7 @@ impl Registry {
         if open
             .published
             .get(&key)
-            .is_some_and(|one| one.spec().group == group)
+            .is_some_and(|published| published.spec().group == group)
         {
             open.published.remove(&key);
         }

@@ -132,8 +132,10 @@ impl Hub {
     /// Replaces the member list. Returns the new peers; disconnects the removed ones, and those with a
     /// new data directory.
     pub(crate) fn update_members(&self, members: Vec<Member>) -> Vec<Arc<Peer>> {
-        let others = members.into_iter().filter(|one| one.id != self.config.me);
-        let mut others: BTreeMap<_, _> = others.map(|one| (one.id, one)).collect();
+        let others = members
+            .into_iter()
+            .filter(|member| member.id != self.config.me);
+        let mut others: BTreeMap<_, _> = others.map(|member| (member.id, member)).collect();
         let mut removed = Vec::new();
         let mut replaced = Vec::new();
         let mut new = Vec::new();

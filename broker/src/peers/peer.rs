@@ -163,7 +163,9 @@ impl Peer {
     pub(crate) fn disconnect(&self, code: ErrorCode, text: &str) {
         let dialled = self.dialled.lock().clone();
         let admitted = self.admitted.lock().take();
-        let (admitted, token) = admitted.map(|one| (one.connection, one.token)).unzip();
+        let (admitted, token) = admitted
+            .map(|admitted| (admitted.connection, admitted.token))
+            .unzip();
         for connection in [dialled, admitted].into_iter().flatten() {
             if let Some(connection) = connection.upgrade() {
                 connection.close(code, text);
@@ -221,7 +223,7 @@ impl Peer {
 
     /// Drops a request; returns whether it may have been sent.
     pub(crate) fn forget(&self, correlation: u64) -> bool {
-        let one = self.waiting.lock().remove(&correlation);
-        one.is_some_and(|one| one.sent)
+        let request = self.waiting.lock().remove(&correlation);
+        request.is_some_and(|request| request.sent)
     }
 }

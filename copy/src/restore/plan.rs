@@ -236,9 +236,11 @@ fn check_same_cluster(backups: &[Backup]) -> Result<()> {
         // A data directory without its metadata, or of an earlier version, has no id.
         .filter(|(_, id)| id.get() != 0);
     let first = known.next();
-    match first.and_then(|(one, id)| Some((one, known.find(|(_, other)| *other != id)?.0))) {
-        Some((one, other)) => Err(Error::refused(
-            format!("{one} and {other} are backups of different clusters"),
+    match first
+        .and_then(|(location, id)| Some((location, known.find(|(_, other)| *other != id)?.0)))
+    {
+        Some((location, other)) => Err(Error::refused(
+            format!("{location} and {other} are backups of different clusters"),
             "restore one after the other",
         )),
         None => Ok(()),

@@ -80,7 +80,7 @@ impl TargetCluster {
         for new in access
             .revocations
             .iter()
-            .filter(|one| !present.revocations.contains(one))
+            .filter(|revocation| !present.revocations.contains(revocation))
         {
             let (serial, until) = (new.serial.as_deref(), clock::time_of(new.issued_until_us));
             copies
@@ -106,7 +106,7 @@ impl TargetCluster {
         for new in access
             .quotas
             .iter()
-            .filter(|one| !present.quotas.contains(one))
+            .filter(|quota| !present.quotas.contains(quota))
         {
             let quota = admin.set_quota(&new.principals).publish(new.publish);
             quota

@@ -280,7 +280,11 @@ impl KeyIndex {
             return;
         };
         let same = ranges.skip(at).zip(merged);
-        if same.filter(|(one, other)| Arc::ptr_eq(one, other)).count() == merged.len() {
+        if same
+            .filter(|(left, right)| Arc::ptr_eq(left, right))
+            .count()
+            == merged.len()
+        {
             indexed.ranges.splice(at..at + merged.len(), [Arc::new(by)]);
         }
     }

@@ -55,7 +55,7 @@ impl PageBuilder {
     /// Adds an entry after the others. Returns false if it does not fit.
     pub(crate) fn push(&mut self, key: &[u8], value: u64) -> bool {
         let pairs = self.last.iter().zip(key);
-        let shared = pairs.take_while(|(one, other)| one == other).count();
+        let shared = pairs.take_while(|(left, right)| left == right).count();
         let (_, rest) = key.split_at(shared);
         let before = self.bytes.len();
         put_varint(&mut self.bytes, shared as u64);

@@ -193,7 +193,7 @@ impl ConsumerGroups {
     pub(super) fn led_in(&self, topic: &str) -> Vec<Partition> {
         let mut led = self.shared.parts.partitions.led();
         led.retain(|partition| topic.is_empty() || place(partition).0 == topic);
-        led.sort_by(|one, other| place(one).cmp(&place(other)));
+        led.sort_by(|left, right| place(left).cmp(&place(right)));
         led
     }
 

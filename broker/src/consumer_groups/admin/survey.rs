@@ -42,7 +42,7 @@ impl ConsumerGroups {
                 && (wanted.topic.is_empty() || name == wanted.topic.as_str())
                 && viewer.sees_topic(name)
         });
-        all.sort_by(|one, other| one.name.as_str().cmp(other.name.as_str()));
+        all.sort_by(|left, right| left.name.as_str().cmp(right.name.as_str()));
         let all_led = self.led_in(wanted.topic.as_str());
         let (mut topics, mut entries) = (Vec::new(), 0);
         for topic in &all {

@@ -42,7 +42,9 @@ pub(crate) async fn write(
         all.push((group.id, CursorChange::Begin { next }));
         all.extend(first_generation(partition, now_us).map(|change| (group.id, change)));
     }
-    let ends = changes.iter().any(|one| matches!(one, CursorChange::End));
+    let ends = changes
+        .iter()
+        .any(|change| matches!(change, CursorChange::End));
     all.extend(changes.into_iter().map(|change| (group.id, change)));
     for part in parts(&all) {
         let written = partition.change_cursors(part).await;

@@ -349,7 +349,12 @@ mod tests {
         let assigned = report.inherited(&rules(), &group).settings;
         let assigned: Vec<_> = assigned
             .iter()
-            .map(|one| (one.setting.name.as_str(), one.ignored_because.as_str()))
+            .map(|inherited| {
+                (
+                    inherited.setting.name.as_str(),
+                    inherited.ignored_because.as_str(),
+                )
+            })
             .collect();
         let forbidden = "client/report may not delete a.jobs: no rule allows it";
         assert_eq!(assigned, [("order", ""), ("release", forbidden)]);

@@ -87,7 +87,7 @@ mod tests {
         let notices = crashes.notices(&set(8, 30));
         let assigned = notices
             .iter()
-            .map(|one| (one.records[0].1, one.alone, one.wait_ms));
+            .map(|notice| (notice.records[0].1, notice.alone, notice.wait_ms));
         assert_eq!(
             assigned.collect::<Vec<_>>(),
             [(12, false, 4_000), (2, true, 4_000)]

@@ -49,7 +49,7 @@ pub(crate) fn decode_rules(reader: &mut Reader<'_>) -> Result<AccessRules, Codec
         rules: decode_list(reader)?,
     };
     let mut numbers = rules.rules.iter().map(|rule| rule.id);
-    let in_order = numbers.clone().is_sorted_by(|one, next| one < next);
+    let in_order = numbers.clone().is_sorted_by(|id, next| id < next);
     if rules.version == 0 || !in_order || numbers.next_back() > Some(rules.last_id) {
         return Err(CodecError::Invalid("the access rules are not in order"));
     }

@@ -211,15 +211,18 @@ impl Topology {
     ) -> Result<Option<Vec<AssignedReplica>>, MetadataError> {
         let moving = self
             .assignment(partition)
-            .filter(|one| one.moving.is_some());
+            .filter(|assignment| assignment.moving.is_some());
         let reason = self.balancing.reasons.get(&partition.group);
         let Some(assignment) = moving.filter(|_| reason != Some(&MoveReason::CANCELLED)) else {
             return Ok(None);
         };
         let count = assignment.planned().len();
         let to: Vec<_> = assignment.replicas.iter().take(count).copied().collect();
-        let leaves =
-            |held: &&AssignedReplica| self.brokers.get(&held.broker).is_none_or(|one| one.leaving);
+        let leaves = |held: &&AssignedReplica| {
+            self.brokers
+                .get(&held.broker)
+                .is_none_or(|broker| broker.leaving)
+        };
         let why = if let Some(held) = assignment.replicas.iter().find(leaves) {
             format!(
                 "broker {id} is being removed; `quorate cluster remove {id} --cancel` keeps it, and cancels all its moves",

@@ -25,7 +25,7 @@ impl ReconcilerContext {
         let topology = self.topology();
         let moving = topology
             .assignments()
-            .filter(|(_, one)| one.moving.is_some());
+            .filter(|(_, assignment)| assignment.moving.is_some());
         let moving: BTreeSet<_> = moving.map(|(partition, _)| partition.group).collect();
         let (copied, copied_by_group) =
             space.copy_throttle().copied(|group| moving.contains(group));

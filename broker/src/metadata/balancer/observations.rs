@@ -183,7 +183,7 @@ impl Observations {
             }
         }
         self.traffic
-            .retain(|_, one| now.saturating_sub(one.reported) <= times.smoothing);
+            .retain(|_, traffic| now.saturating_sub(traffic.reported) <= times.smoothing);
         self.departures
             .retain(|_, then| now.saturating_sub(*then) < times.rest);
     }

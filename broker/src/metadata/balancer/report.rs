@@ -38,7 +38,7 @@ impl ClusterSurvey<'_> {
             .collect();
         let pinned = self.partitions.iter().zip(&self.input.partitions);
         let pinned = pinned
-            .filter(|(_, one)| one.pinned)
+            .filter(|(_, partition)| partition.pinned)
             .map(|(partition, _)| PartitionCursor {
                 topic: self.topic_of(*partition),
                 partition: partition.id,
@@ -46,10 +46,10 @@ impl ClusterSurvey<'_> {
         let moves_total = count(self.moving().count());
         let running = self
             .moving()
-            .filter(|(one, _)| !self.queued.contains(&one.group));
+            .filter(|(partition, _)| !self.queued.contains(&partition.group));
         let queued = self
             .moving()
-            .filter(|(one, _)| self.queued.contains(&one.group));
+            .filter(|(partition, _)| self.queued.contains(&partition.group));
         BalanceReport {
             settings: self.settings().clone(),
             balanced: moves_total == 0 && self.is_at_rest(&next),
@@ -57,7 +57,7 @@ impl ClusterSurvey<'_> {
             moves: Bounded::clipped(
                 running
                     .chain(queued)
-                    .map(|(at, one)| self.progress(at, one)),
+                    .map(|(at, partition)| self.progress(at, partition)),
             ),
             moves_total,
             steps_total: count(steps.len()),
@@ -75,18 +75,23 @@ impl ClusterSurvey<'_> {
     fn is_at_rest(&self, next: &RoundPlan) -> bool {
         let mut obstructions = next.obstructions.keys();
         next.steps.is_empty()
-            && obstructions.all(|one| *one == Obstruction::PinnedInZone)
+            && obstructions.all(|obstruction| *obstruction == Obstruction::PinnedInZone)
             && !(self.input.zones_incomplete && self.enabled().replicas)
             && self.held_back() == 0
     }
 
     /// The partitions that do not move, and have a replica that is not in sync.
     fn held_back(&self) -> usize {
-        let lags = |one: &&PartitionInput| one.replicas.iter().any(|at| !one.in_sync.contains(at));
+        let lags = |partition: &&PartitionInput| {
+            partition
+                .replicas
+                .iter()
+                .any(|at| !partition.in_sync.contains(at))
+        };
         self.input
             .partitions
             .iter()
-            .filter(|one| !one.moving)
+            .filter(|partition| !partition.moving)
             .filter(lags)
             .count()
     }
@@ -259,7 +264,7 @@ impl ClusterSurvey<'_> {
         texts.extend(
             next.obstructions
                 .iter()
-                .map(|(one, times)| self.explain(*one, *times)),
+                .map(|(obstruction, times)| self.explain(*obstruction, *times)),
         );
         for (id, broker) in self.brokers.iter().zip(&self.input.brokers) {
             if broker

@@ -169,16 +169,19 @@ mod tests {
             (longest, true),
             (longest + 1, false),
         ] {
-            assert_eq!(is_valid(&|one| one.settle_ms = Some(ms)), valid);
-            assert_eq!(is_valid(&|one| one.replace_after_ms = Some(ms)), valid);
+            assert_eq!(is_valid(&|change| change.settle_ms = Some(ms)), valid);
+            assert_eq!(
+                is_valid(&|change| change.replace_after_ms = Some(ms)),
+                valid
+            );
         }
-        assert!(is_valid(&|one| one.replace_after_ms = Some(0)));
-        assert!(!is_valid(&|one| one.settle_ms = Some(0)));
+        assert!(is_valid(&|change| change.replace_after_ms = Some(0)));
+        assert!(!is_valid(&|change| change.settle_ms = Some(0)));
         for (rate, valid) in [(0, true), (RATE_MIN - 1, false), (RATE_MIN, true)] {
-            assert_eq!(is_valid(&|one| one.rate = Some(rate)), valid);
+            assert_eq!(is_valid(&|change| change.rate = Some(rate)), valid);
         }
         assert!(!is_valid(
-            &|one| one.leader_zones = Some(Bounded::clipped([Text::clipped("a")]))
+            &|change| change.leader_zones = Some(Bounded::clipped([Text::clipped("a")]))
         ));
     }
 }

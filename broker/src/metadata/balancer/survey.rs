@@ -39,7 +39,7 @@ impl<'a> ClusterSurvey<'a> {
             let state = context.applied.state.read();
             let deleted = state.deleted.iter();
             let deleting =
-                deleted.map(|(group, one)| (*group, one.holders.keys().copied().collect()));
+                deleted.map(|(group, deleted)| (*group, deleted.holders.keys().copied().collect()));
             let deleting: BTreeMap<GroupId, Vec<BrokerId>> = deleting.collect();
             (Arc::clone(&state.topology), deleting)
         };
@@ -89,14 +89,15 @@ impl<'a> ClusterSurvey<'a> {
     /// A reserve is for the growth of the replicas. A cluster with little data on large, shared disks needs little of it.
     fn limit_reserves(&mut self) {
         let partitions = self.input.partitions.iter();
-        let bytes = partitions.map(|one| u128::from(one.bytes) * one.replicas.len() as u128);
+        let bytes = partitions
+            .map(|partition| u128::from(partition.bytes) * partition.replicas.len() as u128);
         let mean = bytes.sum::<u128>() / self.brokers.len().max(1) as u128;
         let most = i64::try_from(mean / 4).unwrap_or(i64::MAX);
         for disk in self
             .input
             .brokers
             .iter_mut()
-            .filter_map(|one| one.disk.as_mut())
+            .filter_map(|broker| broker.disk.as_mut())
         {
             disk.reserve = disk.reserve.min(most);
         }
@@ -123,7 +124,7 @@ impl<'a> ClusterSurvey<'a> {
                 cordoned: topology.balancing.cordoned.contains(id),
                 may_lead: eligible.contains(id),
                 outside_leader_zones: !leader_zones.is_empty()
-                    && !leader_zones.iter().any(|one| one.as_str() == zone),
+                    && !leader_zones.iter().any(|name| name.as_str() == zone),
                 disk: seen.and_then(|seen| seen.disk),
             }
         });
@@ -173,9 +174,9 @@ impl<'a> ClusterSurvey<'a> {
         let left = |since: Duration, time: Duration| Some((since + time).saturating_sub(self.now));
         let brokers = self.brokers.iter().zip(&self.input.brokers);
         let waits = brokers
-            .filter(|(_, one)| one.member && !one.lost)
-            .map(|(id, one)| {
-                let seen = self.seen.brokers.get(id).filter(|_| one.up);
+            .filter(|(_, broker)| broker.member && !broker.lost)
+            .map(|(id, broker)| {
+                let seen = self.seen.brokers.get(id).filter(|_| broker.up);
                 (
                     Some(*id),
                     seen.and_then(|seen| left(seen.since, self.times.settle)),
@@ -186,7 +187,7 @@ impl<'a> ClusterSurvey<'a> {
             .input
             .partitions
             .iter()
-            .map(|one| one.written + one.delivered)
+            .map(|partition| partition.written + partition.delivered)
             .sum();
         let has_traffic = traffic > RATE_FLOOR * float(self.brokers.len() as u64) / 3.0;
         let began = self.seen.began.unwrap_or(self.now);
@@ -210,7 +211,7 @@ impl<'a> ClusterSurvey<'a> {
     /// The partitions that move.
     pub(super) fn moving(&self) -> impl Iterator<Item = (PartitionRef, &PartitionInput)> {
         let all = self.partitions.iter().copied().zip(&self.input.partitions);
-        all.filter(|(_, one)| one.moving)
+        all.filter(|(_, partition)| partition.moving)
     }
 
     pub(super) fn move_marks(&self) -> Vec<(GroupId, MoveMark)> {
@@ -220,7 +221,11 @@ impl<'a> ClusterSurvey<'a> {
             let mark = MoveMark {
                 plan: planned.iter().map(|held| held.replica).collect(),
                 queued: self.queued.contains(&group),
-                copied: self.seen.traffic.get(&group).map_or(0, |one| one.copied),
+                copied: self
+                    .seen
+                    .traffic
+                    .get(&group)
+                    .map_or(0, |traffic| traffic.copied),
             };
             Some((group, mark))
         });

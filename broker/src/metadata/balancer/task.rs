@@ -123,8 +123,8 @@ impl Balancer {
         );
         // Uptime is reported in whole seconds, about once a second.
         let uptime = |id| {
-            reports.get(id).map_or(Duration::ZERO, |one| {
-                Duration::from_secs(one.uptime_s.saturating_add(2))
+            reports.get(id).map_or(Duration::ZERO, |report| {
+                Duration::from_secs(report.uptime_s.saturating_add(2))
             })
         };
         let topology = context.topology();
@@ -306,9 +306,11 @@ impl Balancer {
         // A broker that has started since the last round has not reported its disk yet.
         let up = self.context.liveness.up();
         let seen = self.seen.lock().await;
-        let is_known = up
-            .iter()
-            .all(|id| seen.brokers.get(id).is_some_and(|one| one.disk.is_some()));
+        let is_known = up.iter().all(|id| {
+            seen.brokers
+                .get(id)
+                .is_some_and(|broker| broker.disk.is_some())
+        });
         drop(seen);
         let loads = match is_known {
             true => BTreeMap::new(),

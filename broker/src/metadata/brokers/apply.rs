@@ -194,7 +194,8 @@ impl State {
         })?;
         // The broker may stay after all, so it must delete the replicas that it was still getting.
         for (partition, PlannedMove { to }) in &planned {
-            let is_getting = |one: &Assignment| !one.holds(id) && one.can_be_replanned();
+            let is_getting =
+                |assignment: &Assignment| !assignment.holds(id) && assignment.can_be_replanned();
             if self.feature_level >= CANCEL_REMOVAL_LEVEL
                 && self.topology.assignment(*partition).is_some_and(is_getting)
             {
@@ -315,7 +316,10 @@ impl State {
         let Some(known) = self.topology.brokers.get(&id) else {
             return Ok(self.unchanged());
         };
-        let busy = self.topology.assignments().any(|(_, one)| one.involves(id));
+        let busy = self
+            .topology
+            .assignments()
+            .any(|(_, assignment)| assignment.involves(id));
         if !known.leaving || busy {
             return Err(refused(format!("broker {id} still has replicas")));
         }

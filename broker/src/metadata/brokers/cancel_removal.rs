@@ -37,8 +37,9 @@ impl State {
         let has_disk = broker.storage.is_some();
         let zones = self.topology.zone_layout();
         let assignments = self.topology.assignments().filter(|_| has_disk);
-        let plans = assignments
-            .filter_map(|(partition, one)| Some((partition, self.plan_with(id, one, &zones)?)));
+        let plans = assignments.filter_map(|(partition, assignment)| {
+            Some((partition, self.plan_with(id, assignment, &zones)?))
+        });
         for (partition, to) in plans.collect::<Vec<_>>() {
             self.replan(partition, to, MoveReason::CANCELLED);
         }
@@ -100,7 +101,7 @@ impl Topology {
         let replicas = self
             .assignment(partition)
             .into_iter()
-            .flat_map(|one| &one.replicas);
+            .flat_map(|assignment| &assignment.replicas);
         if let Some(id) = replicas
             .map(|held| held.broker)
             .find(|id| self.is_leaving(*id))

@@ -80,7 +80,7 @@ impl Metadata {
             .topology()
             .brokers()
             .get(&broker)
-            .map(|one| one.name.clone());
+            .map(|record| record.name.clone());
         name.ok_or_else(|| {
             MetadataError::new(
                 if_unknown,

@@ -197,9 +197,9 @@ impl GatewayTokens {
         };
         check_room(alike.count(), what)?;
         let mut revoked = revocations.list.iter();
-        if let Some(revoked) =
-            revoked.find(|one| one.principal == token.principal && one.serial.is_empty())
-        {
+        if let Some(revoked) = revoked.find(|revocation| {
+            revocation.principal == token.principal && revocation.serial.is_empty()
+        }) {
             if revoked.banned {
                 let detail = format!(
                     "{0} is banned: first run `quorate cert revoke {0} --undo`",

@@ -155,11 +155,11 @@ impl Placement {
         let mut taken: Vec<_> = slots.iter().flatten().copied().collect();
         let can_lead = |id: &BrokerId| {
             let candidate = self.candidates.get(id);
-            candidate.is_some_and(|one| one.may_lead && one.fitness != Fitness::Down)
+            candidate.is_some_and(|load| load.may_lead && load.fitness != Fitness::Down)
         };
         let is_up = |id: &BrokerId| {
             let candidate = self.candidates.get(id);
-            candidate.is_some_and(|one| one.fitness != Fitness::Down)
+            candidate.is_some_and(|load| load.fitness != Fitness::Down)
         };
         let mut fill = |slot: &Option<BrokerId>| {
             if slot.is_some() {
@@ -172,10 +172,10 @@ impl Placement {
                 .iter()
                 .filter(|(id, _)| !taken.contains(id) && !excluded.contains(id));
             let (id, _) = match self.spreads {
-                true => free.min_by_key(|(id, one)| {
-                    let down = one.fitness == Fitness::Down;
-                    let cannot_lead = needs_leader && !one.may_lead;
-                    let leads = needs_leader.then_some(one.leads);
+                true => free.min_by_key(|(id, load)| {
+                    let down = load.fitness == Fitness::Down;
+                    let cannot_lead = needs_leader && !load.may_lead;
+                    let leads = needs_leader.then_some(load.leads);
                     let tie_breaker = tie_breaker(group, **id, 0);
                     let above_limit = zones.map_or(0, |(zones, allowed)| {
                         (zones.share(**id, &taken) + 1).saturating_sub(allowed)
@@ -185,13 +185,13 @@ impl Placement {
                         above_limit,
                         down,
                         cannot_lead,
-                        one.fitness,
-                        one.replicas,
+                        load.fitness,
+                        load.replicas,
                         leads,
                         tie_breaker,
                     )
                 }),
-                false => free.min_by_key(|(id, one)| (one.replicas.cluster, **id)),
+                false => free.min_by_key(|(id, load)| (load.replicas.cluster, **id)),
             }?;
             taken.push(*id);
             Some(*id)
@@ -205,7 +205,7 @@ impl Placement {
         let candidate = |id: &BrokerId| self.candidates.get(id);
         if !self.spreads {
             if is_new {
-                brokers.sort_by_key(|id| (candidate(id).map(|one| one.leads.topic), *id));
+                brokers.sort_by_key(|id| (candidate(id).map(|load| load.leads.topic), *id));
             }
             return;
         }

@@ -55,7 +55,11 @@ impl ReplicaCounts {
 
     fn count(&mut self, topic: &Topic, change: isize) {
         let add = |number: &mut usize| *number = number.saturating_add_signed(change);
-        for planned in topic.partitions.iter().map(|one| one.planned()) {
+        for planned in topic
+            .partitions
+            .iter()
+            .map(|assignment| assignment.planned())
+        {
             for held in planned {
                 add(self.replicas.entry(held.broker).or_default());
             }

@@ -102,7 +102,10 @@ impl BrokerDirectory {
             true => members_from_seeds(&self.origin.seeds),
             false => brokers.iter().map(member_of_record).collect(),
         };
-        let mut members: BTreeMap<_, _> = known.into_iter().map(|one| (one.id, one)).collect();
+        let mut members: BTreeMap<_, _> = known
+            .into_iter()
+            .map(|member| (member.id, member))
+            .collect();
         let received = self.received.read();
         let newer = received.unknown_to(&state).map(received_member);
         members.extend(newer.map(|member| (member.id, member)));

@@ -99,7 +99,7 @@ pub(crate) fn decode_quotas(reader: &mut Reader<'_>) -> Result<QuotaTable, Codec
             connections: reader.u32()?,
         });
     }
-    if version == 0 || !list.is_sorted_by(|one, next| one.principals < next.principals) {
+    if version == 0 || !list.is_sorted_by(|quota, next| quota.principals < next.principals) {
         return Err(CodecError::Invalid("the quotas are not in order"));
     }
     Ok(QuotaTable { version, list })

@@ -66,8 +66,8 @@ impl ReconcilerContext {
         let mut effect = describe_effect(&command, &checked);
         let mut notes = Vec::from_iter(checked.unchecked_disks(rooms, &up));
         if let PlanCommand::RemoveBroker { .. } = command {
-            let [old, new] =
-                [&checked.before, &checked.after].map(|all| all.assignments().map(|(_, one)| one));
+            let [old, new] = [&checked.before, &checked.after]
+                .map(|all| all.assignments().map(|(_, assignment)| assignment));
             notes.extend(safety::waits_for_brokers(old, new, &up));
         }
         effect.extend(notes.iter().map(|note| format!("; {note}")));
@@ -293,7 +293,7 @@ fn describe_effect(command: &PlanCommand, checked: &CheckedCommand) -> String {
         PlanCommand::DrainBroker { id, draining: true } => {
             let only = after
                 .assignments()
-                .filter(|(_, one)| one.only_holder() == Some(*id));
+                .filter(|(_, assignment)| assignment.only_holder() == Some(*id));
             let except = match only.count() {
                 0 => String::new(),
                 count => format!(
@@ -329,7 +329,7 @@ fn describe_effect(command: &PlanCommand, checked: &CheckedCommand) -> String {
 fn describe_cancel(name: &str, id: BrokerId, after: &Topology) -> String {
     let kept = after
         .assignments()
-        .filter(|(_, one)| one.planned().iter().any(|held| held.broker == id));
+        .filter(|(_, assignment)| assignment.planned().iter().any(|held| held.broker == id));
     let mut text = format!(
         "{name} stays a member and keeps {}; those that it has given up do not return with this command",
         counted(kept.count(), "replica")
@@ -337,12 +337,12 @@ fn describe_cancel(name: &str, id: BrokerId, after: &Topology) -> String {
     let others = after
         .brokers
         .iter()
-        .filter(|(other, one)| **other != id && !one.leaving)
+        .filter(|(other, broker)| **other != id && !broker.leaving)
         .count();
     // A removal lowers the number of replicas to that of the remaining brokers.
     if after
         .assignments()
-        .any(|(_, one)| one.planned().len() == others && !one.involves(id))
+        .any(|(_, assignment)| assignment.planned().len() == others && !assignment.involves(id))
     {
         text.push_str(". If `quorate topic describe` shows too few replicas, run `quorate topic set TOPIC --replicas N`");
     }
@@ -356,8 +356,9 @@ fn describe_cancel(name: &str, id: BrokerId, after: &Topology) -> String {
 fn count_fewer_replicas(after: &Topology) -> usize {
     let assignments = after.assignments();
     // The replicas of a move that was planned again include those that it has given up.
-    let fewer = assignments.filter(|(partition, one)| {
-        one.planned().len() < one.replicas.len() && after.move_reason(partition.group).is_none()
+    let fewer = assignments.filter(|(partition, assignment)| {
+        assignment.planned().len() < assignment.replicas.len()
+            && after.move_reason(partition.group).is_none()
     });
     fewer.count()
 }
@@ -366,11 +367,13 @@ fn count_fewer_replicas(after: &Topology) -> usize {
 fn count_new_plans(before: &Topology, after: &Topology) -> usize {
     let plan = |topology: &Topology, partition| {
         let assignment: Option<&Assignment> = topology.assignment(partition);
-        assignment.and_then(|one| one.moving.clone())
+        assignment.and_then(|assignment| assignment.moving.clone())
     };
-    let assignments = after.assignments().filter(|(_, one)| one.moving.is_some());
+    let assignments = after
+        .assignments()
+        .filter(|(_, assignment)| assignment.moving.is_some());
     assignments
-        .filter(|(partition, one)| plan(before, *partition) != one.moving)
+        .filter(|(partition, assignment)| plan(before, *partition) != assignment.moving)
         .count()
 }
 

@@ -32,7 +32,7 @@ impl ReconcilerContext {
     pub(super) fn is_planned(&self, pending: &PendingMove) -> bool {
         let topology = self.topology();
         let assignment = topology.assignment(pending.partition);
-        let moving = assignment.and_then(|one| one.moving.as_ref());
+        let moving = assignment.and_then(|assignment| assignment.moving.as_ref());
         moving.is_some_and(|moving| moving.to.iter().map(|held| &held.replica).eq(&pending.to))
     }
 

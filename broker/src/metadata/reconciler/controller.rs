@@ -86,7 +86,8 @@ impl Reconciler {
             let next = tokio::time::sleep(ROUND / STEPS_PER_ROUND);
             self.update_moves();
             let led = self.context.registry.led().into_iter();
-            let moving = led.filter(|one| self.pending_moves.contains_key(&one.spec().group));
+            let moving =
+                led.filter(|partition| self.pending_moves.contains_key(&partition.spec().group));
             stepping = self.advance_moves(&inspect(moving).await, false).await;
             next.await;
         }
@@ -101,7 +102,10 @@ impl Reconciler {
             let report = self.context.liveness.leaders.report(group);
             report.leader.map(|_| report.bytes)
         });
-        if topology.assignments().all(|(_, one)| one.moving.is_none()) {
+        if topology
+            .assignments()
+            .all(|(_, assignment)| assignment.moving.is_none())
+        {
             self.settled_epoch = topology.epoch;
         }
     }
@@ -142,7 +146,10 @@ impl Reconciler {
             elsewhere || self.pending_moves.contains_key(&spec.group)
         });
         let inspected = inspect(concerned).await;
-        let groups: BTreeSet<_> = inspected.iter().map(|(one, _)| one.spec().group).collect();
+        let groups: BTreeSet<_> = inspected
+            .iter()
+            .map(|(partition, _)| partition.spec().group)
+            .collect();
         self.catch_up.retain(|group, _| groups.contains(group));
         for (partition, now) in &inspected {
             let catch_up = self.catch_up.entry(partition.spec().group).or_default();
@@ -264,7 +271,8 @@ impl Reconciler {
         };
         for id in empty {
             let broker = topology.brokers.get(&id);
-            let Some(broker) = broker.filter(|one| !now.membership.contains(one.replica)) else {
+            let Some(broker) = broker.filter(|broker| !now.membership.contains(broker.replica))
+            else {
                 continue;
             };
             let command = Command::Plan(PlanCommand::ForgetBroker { id });

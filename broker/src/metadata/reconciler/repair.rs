@@ -61,8 +61,8 @@ impl ReconcilerContext {
             leaderless,
             reopened,
         } = repairs;
-        logged.retain(|group, _| damaged.iter().any(|one| one.group == *group));
-        leaderless.retain(|group, _| damaged.iter().any(|one| one.group == *group));
+        logged.retain(|group, _| damaged.iter().any(|damage| damage.group == *group));
+        leaderless.retain(|group, _| damaged.iter().any(|damage| damage.group == *group));
         reopened.end_round();
         for damage in damaged {
             if damage.unread && self.reopen_after_read_error(&damage, reopened) {

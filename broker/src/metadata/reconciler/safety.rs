@@ -67,7 +67,9 @@ pub(crate) fn check_leaders(
     id: BrokerId,
     is_led: impl Fn(GroupId) -> bool,
 ) -> Result<(), MetadataError> {
-    let Some(topics) = topics_with(topology, |one| one.holds(id) && !is_led(one.group)) else {
+    let Some(topics) = topics_with(topology, |assignment| {
+        assignment.holds(id) && !is_led(assignment.group)
+    }) else {
         return Ok(());
     };
     Err(refused(format!(
@@ -83,8 +85,9 @@ pub(crate) fn waits_for_brokers<'a>(
     after: impl IntoIterator<Item = &'a Assignment>,
     up: &BTreeSet<BrokerId>,
 ) -> Option<String> {
-    let absent = |one: &'a Assignment| {
-        one.planned()
+    let absent = |assignment: &'a Assignment| {
+        assignment
+            .planned()
             .iter()
             .filter(|held| !up.contains(&held.broker))
     };
@@ -130,7 +133,9 @@ fn check_partition_majorities(
         let replicas = &assignment.replicas;
         assignment.holds(id) && replicas.iter().filter(helps).count() < majority(replicas.len())
     };
-    if let Some(topics) = topics_with(topology, |one| is_stuck(one) && one.replicas.len() == 1) {
+    if let Some(topics) = topics_with(topology, |assignment| {
+        is_stuck(assignment) && assignment.replicas.len() == 1
+    }) {
         return Err(refused(format!(
             "broker {id} has the only replica of partitions in {topics}. To keep their records, start it on its data \
              directory, and run `quorate topic set TOPIC --replicas 3`. If that directory is lost, so are the records: run \
@@ -140,11 +145,18 @@ fn check_partition_majorities(
     let Some(topics) = topics_with(topology, is_stuck) else {
         return Ok(());
     };
-    let stuck = topology.assignments().filter(|(_, one)| is_stuck(one));
-    let missing = stuck.flat_map(|(_, one)| {
-        let lacks =
-            |held: &&AssignedReplica| !up.contains(&held.broker) || one.is_being_replaced(held);
-        one.replicas.iter().filter(lacks).map(|held| held.broker)
+    let stuck = topology
+        .assignments()
+        .filter(|(_, assignment)| is_stuck(assignment));
+    let missing = stuck.flat_map(|(_, assignment)| {
+        let lacks = |held: &&AssignedReplica| {
+            !up.contains(&held.broker) || assignment.is_being_replaced(held)
+        };
+        assignment
+            .replicas
+            .iter()
+            .filter(lacks)
+            .map(|held| held.broker)
     });
     Err(refused(format!(
         "partitions in {topics} would have no majority without broker {id}. Down, or not refilled yet: {}. Start these \

@@ -91,7 +91,7 @@ pub(crate) fn copy_paused(
     let percent = (*registry.space().own_disk().borrow())?.paused_until_percent?;
     let mut arriving = topology
         .assignments()
-        .filter(|(_, one)| one.arriving().any(|held| held.broker == own_id));
+        .filter(|(_, assignment)| assignment.arriving().any(|held| held.broker == own_id));
     let (first, _) = arriving.next()?;
     let text = format!(
         "copying {} to broker {own_id}, such as that of {}, is paused until {percent} % of its disk is free: enlarge the disk or \
@@ -136,14 +136,14 @@ pub(crate) fn few_replicas(topology: &Topology) -> Vec<Alarm> {
         let fewest = topic
             .partitions
             .iter()
-            .map(|one| one.replicas.len())
+            .map(|assignment| assignment.replicas.len())
             .min()?;
         (fewest < wanted).then_some((topic, fewest))
     });
     let named = short.by_ref().take(TOPIC_ALARMS_MAX).map(|(topic, fewest)| {
         let name = &topic.name;
         let has = counted(fewest, "replica");
-        match topic.partitions.iter().all(|one| one.planned().len() >= wanted) {
+        match topic.partitions.iter().all(|assignment| assignment.planned().len() >= wanted) {
             true => format!("topic {name} has {has}; the others are being copied"),
             false => format!(
                 "topic {name} has {has}, from when the cluster had fewer brokers: run `quorate topic set {name} --replicas \

@@ -202,7 +202,10 @@ fn partition_healths<'a>(
     rest.map(move |(number, assignment)| {
         let partition = PartitionId::new(u32::try_from(number).unwrap_or(u32::MAX));
         let report = leaders.report(assignment.group);
-        let lags = report.followers.iter().map(|one| (one.broker, one.lag));
+        let lags = report
+            .followers
+            .iter()
+            .map(|follower| (follower.broker, follower.lag));
         health_of(
             topic.name.to_text(),
             partition,

@@ -347,7 +347,7 @@ impl StatusReporter {
     fn forget_deleted(&self) {
         let topology = self.proposer.directory().applied.topology.borrow().clone();
         let partitions = topology.topics().flat_map(|topic| &topic.partitions);
-        let groups = partitions.map(|one| one.group).collect();
+        let groups = partitions.map(|assignment| assignment.group).collect();
         self.leaders.retain(&groups);
         self.leaders.registry().retain_changes(&groups);
     }
@@ -370,7 +370,10 @@ fn led_partition(
     // A learner does not count as in sync: operators must see that it cannot replace a stopped
     // broker.
     let votes = |replica| inspection.membership.voters.contains(&replica);
-    let others = inspection.progress.iter().filter(|one| one.replica != own);
+    let others = inspection
+        .progress
+        .iter()
+        .filter(|progress| progress.replica != own);
     let followers = others.filter_map(|progress| {
         Some(FollowerState {
             broker: members.broker_of(progress.replica)?,

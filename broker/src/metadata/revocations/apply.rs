@@ -21,7 +21,7 @@ impl State {
         let RevocationCommand { revocation, undo } = change;
         let found = revocations
             .list
-            .binary_search_by(|one| key(one).cmp(&key(&revocation)));
+            .binary_search_by(|known| key(known).cmp(&key(&revocation)));
         match (found, undo) {
             (Ok(at), true) => drop(revocations.list.remove(at)),
             (Err(_), true) => {

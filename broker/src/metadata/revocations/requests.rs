@@ -32,7 +32,7 @@ impl Metadata {
         let wanted = revocations
             .list
             .iter()
-            .filter(|one| principal.is_empty() || one.principal == principal);
+            .filter(|revocation| principal.is_empty() || revocation.principal == principal);
         RevocationList {
             revocations: Bounded::clipped(wanted.map(to_text)),
         }
@@ -164,7 +164,9 @@ impl Metadata {
         dry_run: bool,
     ) -> Result<RevocationChanged, MetadataError> {
         let mut stored = self.revocations().list.clone();
-        stored.retain(|one| one.principal == wanted.principal && one.has_serial(&wanted.serial));
+        stored.retain(|revocation| {
+            revocation.principal == wanted.principal && revocation.has_serial(&wanted.serial)
+        });
         if stored.is_empty() {
             return Err(MetadataError::invalid(format!(
                 "there is no such revocation of {}: see quorate cert revoke --list",

@@ -41,7 +41,7 @@ pub(crate) fn decode_revocations(reader: &mut Reader<'_>) -> Result<Revocations,
     let count = reader.count("revocations", REVOCATIONS_MAX)?;
     let list = (0..count).map(|_| decode_revocation(reader));
     let list: Vec<_> = list.collect::<Result<_, _>>()?;
-    if version == 0 || !list.is_sorted_by(|one, next| key(one) < key(next)) {
+    if version == 0 || !list.is_sorted_by(|revocation, next| key(revocation) < key(next)) {
         return Err(CodecError::Invalid("the revocations are not in order"));
     }
     Ok(Revocations { version, list })

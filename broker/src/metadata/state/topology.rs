@@ -336,7 +336,7 @@ impl Topology {
     pub(in crate::metadata) fn replicas_of(&self, broker: BrokerId) -> usize {
         let assignments = self.topics.values().flat_map(|topic| &topic.partitions);
         assignments
-            .flat_map(|one| &one.replicas)
+            .flat_map(|assignment| &assignment.replicas)
             .filter(|held| held.broker == broker)
             .count()
     }
@@ -350,12 +350,17 @@ impl Topology {
 
     /// Whether a broker is being removed.
     pub(in crate::metadata) fn is_leaving(&self, broker: BrokerId) -> bool {
-        self.brokers.get(&broker).is_some_and(|one| one.leaving)
+        self.brokers
+            .get(&broker)
+            .is_some_and(|record| record.leaving)
     }
 
     /// Whether a broker that is being removed has no current or planned replica left.
     pub(in crate::metadata) fn has_left_all_partitions(&self, broker: BrokerId) -> bool {
-        self.is_leaving(broker) && !self.assignments().any(|(_, one)| one.involves(broker))
+        self.is_leaving(broker)
+            && !self
+                .assignments()
+                .any(|(_, assignment)| assignment.involves(broker))
     }
 
     /// The replicas of a partition, unless it was deleted.

@@ -389,7 +389,7 @@ proptest! {
         }
         cluster.settle();
         let leaving: Vec<_> = cluster.state.topology.brokers.iter()
-            .filter(|(_, one)| one.leaving)
+            .filter(|(_, record)| record.leaving)
             .map(|(id, _)| *id)
             .collect();
         for id in leaving {
@@ -411,7 +411,10 @@ fn broker_stays_when_no_other_can_take_its_replicas() {
     cluster.ask(Ask::Remove(2));
     cluster.settle();
     let mut assignments = cluster.state.topology.assignments();
-    assert!(assignments.all(|(_, one)| !one.holds(broker(2)) && one.holds(broker(4))));
+    assert!(
+        assignments
+            .all(|(_, assignment)| !assignment.holds(broker(2)) && assignment.holds(broker(4)))
+    );
 }
 
 #[test]
@@ -426,7 +429,10 @@ fn cluster_shrinks_to_one_broker_from_level_2_on() {
     }
     assert_eq!(cluster.state.topology.brokers.len(), 1);
     let mut assignments = cluster.state.topology.assignments();
-    assert!(assignments.all(|(_, one)| one.replicas.len() == 1 && one.holds(broker(1))));
+    assert!(
+        assignments
+            .all(|(_, assignment)| assignment.replicas.len() == 1 && assignment.holds(broker(1)))
+    );
 }
 
 #[test]

@@ -101,7 +101,7 @@ impl Placer {
         let topology = self.state.topology.clone();
         for (partition, one) in topology
             .assignments()
-            .filter(|(_, one)| one.moving.is_some())
+            .filter(|(_, assignment)| assignment.moving.is_some())
         {
             let to = one.planned().iter().map(|held| held.replica).collect();
             self.apply(Command::Plan(PlanCommand::CompleteMove { partition, to }));
@@ -114,7 +114,7 @@ impl Placer {
             .state
             .topology
             .assignments()
-            .map(|(_, one)| one.planned());
+            .map(|(_, assignment)| assignment.planned());
         planned
             .map(|all| all.iter().map(|held| held.broker.get()).collect())
             .collect()

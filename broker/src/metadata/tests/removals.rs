@@ -35,7 +35,7 @@ fn deleting(cluster: &Balanced) -> Vec<u16> {
         .0
         .deleted
         .values()
-        .flat_map(|one| one.holders.keys());
+        .flat_map(|deleted| deleted.holders.keys());
     holders.map(|broker| broker.get()).collect()
 }
 

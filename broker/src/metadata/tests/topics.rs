@@ -622,7 +622,11 @@ fn topic_description_matches_its_partitions() {
         let guard = partition.subscriber_joined(Offset::ZERO, 0);
         let topology = broker.metadata.topology();
         let info = describe::topic_info(topology.topic(topic).unwrap(), broker.metadata.leaders());
-        let leaders: Vec<_> = info.partitions.iter().map(|one| one.leader).collect();
+        let leaders: Vec<_> = info
+            .partitions
+            .iter()
+            .map(|partition| partition.leader)
+            .collect();
         assert_eq!(leaders, [Some(super::fixture::BROKER); 2]);
         let list = describe::topic_list(topology.topics(), broker.metadata.leaders());
         assert_eq!((list.topics[0].records, list.topics[0].subscribers), (7, 1));

@@ -57,7 +57,7 @@ impl Metadata {
             let drained = topology
                 .brokers
                 .iter()
-                .filter(|(id, one)| one.draining && !down.contains(id));
+                .filter(|(id, broker)| broker.draining && !down.contains(id));
             let drained: Vec<_> = drained.map(|(id, _)| *id).collect();
             down.extend(drained);
         }
@@ -216,7 +216,7 @@ impl Metadata {
         let moves = after
             .partitions
             .iter()
-            .filter(|one| one.moving.is_some())
+            .filter(|assignment| assignment.moving.is_some())
             .count();
         match planned.cmp(&before.replica_count()) {
             std::cmp::Ordering::Greater => {
@@ -281,7 +281,7 @@ impl Metadata {
             .chain(own)
             .flat_map(|reply| reply.partitions.into_vec());
         // Two brokers answer for a partition whose leader changes meanwhile.
-        let answers: BTreeMap<_, _> = answers.map(|one| (one.partition, one)).collect();
+        let answers: BTreeMap<_, _> = answers.map(|answer| (answer.partition, answer)).collect();
         answers.into_values().collect()
     }
 }
@@ -305,10 +305,14 @@ fn describe_deletions(
         _ => "within a minute, or as new records arrive",
     };
     let amounts = [
-        (sum(|one| one.records), sum(|one| one.bytes), "now"),
         (
-            sum(|one| one.later_records),
-            sum(|one| one.later_bytes),
+            sum(|answer| answer.records),
+            sum(|answer| answer.bytes),
+            "now",
+        ),
+        (
+            sum(|answer| answer.later_records),
+            sum(|answer| answer.later_bytes),
             later,
         ),
     ];

@@ -103,7 +103,7 @@ impl Topology {
         let replicas = self
             .assignment(partition)
             .into_iter()
-            .flat_map(|one| &one.replicas);
+            .flat_map(|assignment| &assignment.replicas);
         let now: Vec<_> = replicas.map(|held| held.broker).collect();
         let members: BTreeSet<_> = to
             .iter()

@@ -102,11 +102,17 @@ impl Model {
         }
         let same_epoch: Vec<_> = of_producer
             .into_iter()
-            .filter(|one| one.batch.epoch == epoch)
+            .filter(|admitted| admitted.batch.epoch == epoch)
             .collect();
-        let flying = same_epoch.iter().filter(|one| one.index > applied).count();
+        let flying = same_epoch
+            .iter()
+            .filter(|admitted| admitted.index > applied)
+            .count();
         let known = &same_epoch[same_epoch.len().saturating_sub(REMEMBERED + flying)..];
-        if let Some(first) = known.iter().find(|one| one.batch.base == batch.base) {
+        if let Some(first) = known
+            .iter()
+            .find(|admitted| admitted.batch.base == batch.base)
+        {
             let same = first.batch.values == batch.values && first.batch.ids == batch.ids;
             return Some(match same {
                 true => Expected::Duplicate(Some(first.base_offset), first.index > applied),
@@ -234,8 +240,10 @@ fn next_batch(model: &Model, log: &[Logged], producer: u64) -> (u32, u64) {
     let epoch = model.epochs.get(&producer).copied().unwrap_or(0);
     let last = Model::of_producer(log, producer)
         .into_iter()
-        .rfind(|one| one.batch.epoch == epoch);
-    let next = last.map_or(0, |one| one.batch.base + one.batch.values.len() as u64);
+        .rfind(|admitted| admitted.batch.epoch == epoch);
+    let next = last.map_or(0, |admitted| {
+        admitted.batch.base + admitted.batch.values.len() as u64
+    });
     (epoch, next)
 }
 

@@ -53,7 +53,7 @@ impl<M: StateMachine> Shard<M> {
     pub(super) fn admit_reads(&mut self, group: GroupId, free: usize) -> usize {
         let replica = self.groups.get_mut(&group);
         let Some(replica) =
-            replica.filter(|one| one.wants_pages() && one.reads_for_learners_only())
+            replica.filter(|replica| replica.wants_pages() && replica.reads_for_learners_only())
         else {
             return free;
         };

@@ -355,7 +355,10 @@ impl<M: StateMachine> Shard<M> {
             held > most && self.awake_replicas().map(Replica::unwritten).sum::<usize>() > most;
         let was = std::mem::replace(&mut self.backlogged, backlogged);
         if was && !self.backlogged {
-            let waiting = self.groups.iter().filter(|(_, one)| one.can_propose());
+            let waiting = self
+                .groups
+                .iter()
+                .filter(|(_, replica)| replica.can_propose());
             self.dirty.extend(waiting.map(|(group, _)| *group));
         }
     }

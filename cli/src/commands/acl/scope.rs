@@ -29,7 +29,11 @@ pub(super) fn on_group(name: &str) -> Result<String, String> {
 /// are accepted because they apply to the topics.
 pub(super) fn group_actions(actions: &str, with_topics: bool) -> Result<String, String> {
     let actions = Actions::parse(actions)?.to_string();
-    let named = |action: &&str| actions.split(',').any(|one| one == *action || one == "all");
+    let named = |action: &&str| {
+        actions
+            .split(',')
+            .any(|listed| listed == *action || listed == "all")
+    };
     let kept: Vec<_> = GROUP_ACTIONS.into_iter().filter(named).collect();
     let of_groups = |action| action == "all" || GROUP_ACTIONS.contains(&action);
     if kept.is_empty() || !(with_topics || actions.split(',').all(of_groups)) {

@@ -188,13 +188,13 @@ fn list(revocations: Vec<Revocation>, output: &Output) -> Result<Exit, Failure> 
         output.note("nothing is revoked");
         return Ok(Exit::Done);
     }
-    let row = |one: RevocationOutput| {
-        let refused = match (one.banned, one.serial) {
+    let row = |revocation: RevocationOutput| {
+        let refused = match (revocation.banned, revocation.serial) {
             (true, None) => "everything".to_owned(),
             (_, Some(serial)) => format!("certificate {serial}"),
-            (false, None) => format!("issued until {}", one.issued_until),
+            (false, None) => format!("issued until {}", revocation.issued_until),
         };
-        vec![one.principal, refused]
+        vec![revocation.principal, refused]
     };
     let rows = revocations.into_iter().map(row).collect();
     output.table(&["PRINCIPAL", "REFUSED"], rows)?;

@@ -133,7 +133,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 fn change(admin: &Admin, changes: &[BalancerSetting]) -> SetBalancing {
     changes
         .iter()
-        .fold(admin.set_balancing(), |all, one| match one {
+        .fold(admin.set_balancing(), |all, setting| match setting {
             BalancerSetting::Paused(paused) => all.paused(*paused),
             BalancerSetting::Replicas(on) => all.replicas(*on),
             BalancerSetting::Leaders(on) => all.leaders(*on),

@@ -18,7 +18,7 @@ pub(super) async fn change(
         let known: Vec<_> = status
             .zones
             .iter()
-            .filter_map(|one| one.name.as_deref())
+            .filter_map(|zone| zone.name.as_deref())
             .collect();
         let help = match known.is_empty() {
             true => "no broker has a zone: set node.zone".to_owned(),

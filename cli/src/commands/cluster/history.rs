@@ -35,7 +35,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
             );
             return Ok(Exit::Done);
         }
-        let row = |one: ChangeView| vec![one.time, one.principal, one.action, one.on, one.detail];
+        let row = |change: ChangeView| vec![change.time, change.principal, change.action, change.on, change.detail];
         let rows = history.changes.into_iter().map(row).collect();
         output.table(&["TIME", "WHO", "DID", "ON", "DETAIL"], rows)?;
         Ok(Exit::Done)

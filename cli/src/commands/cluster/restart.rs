@@ -136,19 +136,19 @@ async fn dry_run(
         });
     }
     let plan = DryRun {
-        ok: checks.iter().all(|one| one.check != "failed"),
+        ok: checks.iter().all(|check| check.check != "failed"),
         brokers: checks,
         waits_for: obstacles(client, status).await,
     };
     if output.is_json() {
         output.object(&plan)?;
     } else {
-        let rows = (1_usize..).zip(&plan.brokers).map(|(number, one)| {
+        let rows = (1_usize..).zip(&plan.brokers).map(|(number, planned)| {
             vec![
                 number.to_string(),
-                one.broker.to_owned(),
-                one.check.replace('_', " "),
-                one.detail.clone(),
+                planned.broker.to_owned(),
+                planned.check.replace('_', " "),
+                planned.detail.clone(),
             ]
         });
         output.table(&["ORDER", "BROKER", "CHECK", "DETAIL"], rows.collect())?;
@@ -163,7 +163,7 @@ async fn dry_run(
 }
 
 async fn restart(wait: SyncWait<'_>, brokers: &[&BrokerStatus]) -> Result<Exit, Failure> {
-    let is_meant = |broker: &BrokerStatus| brokers.iter().any(|one| one.id == broker.id);
+    let is_meant = |broker: &BrokerStatus| brokers.iter().any(|chosen| chosen.id == broker.id);
     wait.until("the cluster", |broker| {
         just_started(broker).filter(|_| is_meant(broker))
     })

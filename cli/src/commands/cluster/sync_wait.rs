@@ -47,7 +47,7 @@ impl SyncWait<'_> {
                         let running = status
                             .brokers
                             .iter()
-                            .filter(|one| one.state != BrokerState::Down);
+                            .filter(|broker| broker.state != BrokerState::Down);
                         found.extend(running.filter_map(&also));
                         if found.is_empty() {
                             return status;

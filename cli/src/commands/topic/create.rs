@@ -160,7 +160,7 @@ async fn warn_about_brokers_down(
     down.retain(|broker| {
         partitions
             .iter()
-            .any(|one| one.replicas.contains(&broker.id))
+            .any(|partition| partition.replicas.contains(&broker.id))
     });
     let names: Vec<_> = down.iter().map(|broker| broker.name.as_str()).collect();
     if !names.is_empty() {

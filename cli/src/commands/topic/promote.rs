@@ -165,7 +165,7 @@ async fn ends(client: &Client, copy: &CopyOf, dry_run: bool) -> quorate::Result<
         let partitions = client.admin().topic(&copy.name).await?.partitions;
         return Ok(partitions
             .iter()
-            .map(|one| one.high_watermark.get())
+            .map(|partition| partition.high_watermark.get())
             .collect());
     }
     // Also for a promoted topic, which waits for partitions that had no leader.

@@ -44,7 +44,7 @@ impl DelayedRecords {
     /// Adds records, which must be in offset order.
     pub(super) fn add(&mut self, records: &[(Offset, u64)]) {
         let block_of = |(offset, _): &(Offset, u64)| offset.get() / BLOCK;
-        for part in records.chunk_by(|one, other| block_of(one) == block_of(other)) {
+        for part in records.chunk_by(|left, right| block_of(left) == block_of(right)) {
             let block = part.first().map_or(0, block_of);
             if self.known + part.len() <= KNOWN_MAX {
                 let times = self.times.entry(block).or_default();

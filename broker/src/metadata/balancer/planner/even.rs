@@ -21,18 +21,24 @@ const LEADERS_PER_ROUND_MAX: usize = 256;
 
 impl PlanningRound<'_> {
     pub(super) fn even_replicas(&mut self) {
-        let is_source = |at| self.broker(at).is_some_and(|one| one.member && one.up);
+        let is_source = |at| {
+            self.broker(at)
+                .is_some_and(|broker| broker.member && broker.up)
+        };
         let pairs = self.pairs(|from, to| is_source(from) && self.accepts(to));
         self.even_out(MoveReason::REPLICAS, pairs, usize::MAX);
     }
 
     pub(super) fn even_leaders(&mut self) {
-        let raw = |one: &PartitionInput| [1.0, 0.0, one.written + one.delivered];
+        let raw = |partition: &PartitionInput| [1.0, 0.0, partition.written + partition.delivered];
         (self.weights, self.loads) =
             weigh(self.cluster, raw, [f64::MIN_POSITIVE, 1.0, RATE_FLOOR], 1);
         self.return_to_leader_zones();
         // A drained broker keeps its partitions, so that it gets the same ones back.
-        let leads = |at| self.broker(at).filter(|one| one.up && one.may_lead);
+        let leads = |at| {
+            self.broker(at)
+                .filter(|broker| broker.up && broker.may_lead)
+        };
         let pairs = self.pairs(|from, to| match (leads(from), leads(to)) {
             (Some(from), Some(to)) => from.outside_leader_zones == to.outside_leader_zones,
             _ => false,
@@ -42,16 +48,21 @@ impl PlanningRound<'_> {
 
     fn return_to_leader_zones(&mut self) {
         for number in 0..self.cluster.partitions.len() {
-            let partition = self.unchanged(number).filter(|one| one.is_free());
-            let Some([from, others @ ..]) = partition.map(|one| one.replicas.as_slice()) else {
+            let partition = self
+                .unchanged(number)
+                .filter(|partition| partition.is_free());
+            let Some([from, others @ ..]) =
+                partition.map(|partition| partition.replicas.as_slice())
+            else {
                 continue;
             };
             let is_outside = self
                 .broker(*from)
-                .is_some_and(|one| one.outside_leader_zones);
+                .is_some_and(|broker| broker.outside_leader_zones);
             let inside = others.iter().copied().filter(|at| {
-                self.broker(*at)
-                    .is_some_and(|one| one.up && one.may_lead && !one.outside_leader_zones)
+                self.broker(*at).is_some_and(|broker| {
+                    broker.up && broker.may_lead && !broker.outside_leader_zones
+                })
             });
             if is_outside
                 && !self.has_enough_transfers()
@@ -91,14 +102,15 @@ impl PlanningRound<'_> {
                 && (self.best(held_by(pair.0), *pair, reason, START_MARGIN)).is_some()
         };
         // A move by hand pins its partition.
-        let continues = reason == MoveReason::REPLICAS && self.running().any(|one| !one.pinned);
+        let continues =
+            reason == MoveReason::REPLICAS && self.running().any(|partition| !partition.pinned);
         if !continues && !pairs.iter().any(starts) {
             return;
         }
         let mut smallest = END_MARGIN;
         while reason != MoveReason::LEADERS || !self.has_enough_transfers() {
             let excesses = pairs.iter().map(|pair| self.excess(*pair)).enumerate();
-            let widest = excesses.max_by(|one, other| one.1.total_cmp(&other.1));
+            let widest = excesses.max_by(|left, right| left.1.total_cmp(&right.1));
             let Some((position, excess)) = widest.filter(|(_, excess)| *excess > smallest) else {
                 return;
             };
@@ -127,7 +139,7 @@ impl PlanningRound<'_> {
     fn free_partitions(&self, holders: usize) -> Vec<Vec<usize>> {
         let mut held = vec![Vec::new(); self.cluster.brokers.len()];
         let partitions = self.cluster.partitions.iter().enumerate();
-        for (number, partition) in partitions.filter(|(_, one)| one.is_free()) {
+        for (number, partition) in partitions.filter(|(_, partition)| partition.is_free()) {
             for at in partition.replicas.iter().take(holders) {
                 if let Some(held) = held.get_mut(*at) {
                     held.push(number);

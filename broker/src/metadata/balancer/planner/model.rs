@@ -185,7 +185,11 @@ impl ClusterInput {
     /// Records that all running moves are complete.
     pub fn complete_moves(&mut self) {
         self.count_moves_on_disks();
-        for partition in self.partitions.iter_mut().filter(|one| one.moving) {
+        for partition in self
+            .partitions
+            .iter_mut()
+            .filter(|partition| partition.moving)
+        {
             partition.moving = false;
             partition.in_sync.append(&mut partition.arriving);
             let left = std::mem::take(&mut partition.leaving);

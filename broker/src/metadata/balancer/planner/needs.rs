@@ -50,13 +50,14 @@ impl PlanningRound<'_> {
     /// Takes one replica out of each zone that has too many of a partition.
     pub(super) fn correct_zones(&mut self) {
         for number in 0..self.cluster.partitions.len() {
-            let Some(partition) = self.unchanged(number).filter(|one| !one.moving) else {
+            let Some(partition) = self.unchanged(number).filter(|partition| !partition.moving)
+            else {
                 continue;
             };
             let crowded = partition.replicas.iter().copied();
             let crowded = crowded.filter(|at| self.in_zone_of(partition, *at) > partition.per_zone);
             let count = |at: &usize| self.loads.get(*at).map_or(0.0, |[count, ..]| *count);
-            let from = crowded.max_by(|one, other| count(one).total_cmp(&count(other)));
+            let from = crowded.max_by(|left, right| count(left).total_cmp(&count(right)));
             let Some(from) = from else {
                 continue;
             };
@@ -77,9 +78,10 @@ impl PlanningRound<'_> {
                 continue;
             }
             let partitions = self.cluster.partitions.iter().enumerate();
-            let held = partitions.filter(|(_, one)| one.bytes > 0 && one.replicas.contains(&from));
+            let held = partitions
+                .filter(|(_, partition)| partition.bytes > 0 && partition.replicas.contains(&from));
             let mut held: Vec<_> = held.collect();
-            held.sort_by_key(|(_, one)| Reverse(one.bytes));
+            held.sort_by_key(|(_, partition)| Reverse(partition.bytes));
             let mut has_hope = held.is_empty();
             for (number, partition) in held {
                 if !self.is_full(from) {
@@ -93,7 +95,7 @@ impl PlanningRound<'_> {
                     has_hope |= self.move_off(number, from, MoveReason::DISK) != Search::NoTarget;
                 }
             }
-            let is_left = |one: &PartitionInput| one.leaving.contains(&from);
+            let is_left = |partition: &PartitionInput| partition.leaving.contains(&from);
             if !has_hope && !self.cluster.partitions.iter().any(is_left) {
                 self.obstructed(Obstruction::DiskFull(from));
             }

@@ -41,7 +41,7 @@ impl<'a> PlanningRound<'a> {
                 }
             }
         }
-        let raw = |one: &PartitionInput| [1.0, float(one.bytes), one.written];
+        let raw = |partition: &PartitionInput| [1.0, float(partition.bytes), partition.written];
         let floors = [f64::MIN_POSITIVE, BYTES_FLOOR, RATE_FLOOR];
         let (weights, loads) = weigh(cluster, raw, floors, usize::MAX);
         Self {
@@ -60,7 +60,7 @@ impl<'a> PlanningRound<'a> {
     pub(super) fn running(&self) -> impl Iterator<Item = &'a PartitionInput> {
         let is_up = |at: &usize| self.broker(*at).is_some_and(|broker| broker.up);
         let partitions = self.cluster.partitions.iter();
-        partitions.filter(move |one| one.moving && one.replicas.iter().all(is_up))
+        partitions.filter(move |partition| partition.moving && partition.replicas.iter().all(is_up))
     }
 
     /// Whether no move is planned or running.
@@ -152,7 +152,7 @@ impl<'a> PlanningRound<'a> {
     ) -> Option<usize> {
         let weight = self.weights.get(number)?;
         let costs = brokers.filter_map(|at| Some((dot(self.loads.get(at)?, weight), at)));
-        let lightest = costs.min_by(|one, other| one.0.total_cmp(&other.0));
+        let lightest = costs.min_by(|left, right| left.0.total_cmp(&right.0));
         lightest.map(|(_, at)| at)
     }
 
@@ -170,7 +170,11 @@ pub(super) fn weigh(
     floors: Weight,
     holders: usize,
 ) -> (Vec<Weight>, Vec<Weight>) {
-    let members = cluster.brokers.iter().filter(|one| one.member).count();
+    let members = cluster
+        .brokers
+        .iter()
+        .filter(|broker| broker.member)
+        .count();
     let mut means = [[0.0; 3]];
     for partition in &cluster.partitions {
         let copies = partition.replicas.len().min(holders);

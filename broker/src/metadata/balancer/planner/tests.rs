@@ -89,7 +89,7 @@ fn settle(cluster: &mut ClusterInput) -> Vec<PlannedStep> {
         cluster.start(&steps);
         cluster.complete_moves();
         for step in &steps {
-            let [old, new] = [&before, &*cluster].map(|one| &one.partitions[step.partition]);
+            let [old, new] = [&before, &*cluster].map(|state| &state.partitions[step.partition]);
             let target = &cluster.brokers[step.to];
             assert!(target.up && old.replicas.contains(&step.from), "{step:?}");
             assert!(step.reason == MoveReason::LEADERS || !target.cordoned);
@@ -163,7 +163,7 @@ fn growth_is_even_with_nearly_the_fewest_moves() {
             "{seed}"
         );
         assert!(
-            skew(&cluster, 3, |one| float(one.bytes + 1)) <= 0.1,
+            skew(&cluster, 3, |partition| float(partition.bytes + 1)) <= 0.1,
             "{seed}"
         );
     }
@@ -197,7 +197,7 @@ fn steps_end_and_keep_safety_in_any_cluster() {
         cluster
             .partitions
             .iter_mut()
-            .for_each(|one| one.pinned = dice.below(8) == 0);
+            .for_each(|partition| partition.pinned = dice.below(8) == 0);
         cluster.brokers[dice.below(brokers)].cordoned = true;
         cluster.brokers[dice.below(brokers)].may_lead = false;
         cluster.brokers[dice.below(brokers)].outside_leader_zones = true;
@@ -217,7 +217,11 @@ fn small_changes_of_the_rates_cause_no_steps_back_and_forth() {
     let (mut cluster, mut dice) = (cluster(9, 3, 300), Dice(1));
     add_load(&mut cluster, &mut dice);
     settle(&mut cluster);
-    let rates: Vec<_> = cluster.partitions.iter().map(|one| one.written).collect();
+    let rates: Vec<_> = cluster
+        .partitions
+        .iter()
+        .map(|partition| partition.written)
+        .collect();
     let steps = (0..60).map(|_| {
         for (partition, rate) in cluster.partitions.iter_mut().zip(&rates) {
             partition.written = rate * float(97 + dice.below(7) as u64) / 100.0;
@@ -269,7 +273,7 @@ fn zones_are_corrected_once_every_broker_has_one() {
         .brokers
         .iter_mut()
         .enumerate()
-        .for_each(|(at, one)| one.zone = at / 2);
+        .for_each(|(at, broker)| broker.zone = at / 2);
     cluster.zones_incomplete = true;
     assert_eq!(moves(&plan(&cluster, ALL).steps), 0);
     cluster.zones_incomplete = false;
@@ -282,7 +286,7 @@ fn zones_are_corrected_once_every_broker_has_one() {
         cluster
             .partitions
             .iter()
-            .all(|one| zone_maximum(&cluster, one) == 1)
+            .all(|partition| zone_maximum(&cluster, partition) == 1)
     );
 }
 
@@ -292,7 +296,7 @@ fn full_disk_is_relieved_or_reported() {
     cluster
         .partitions
         .iter_mut()
-        .for_each(|one| one.bytes = 1 << 30);
+        .for_each(|partition| partition.bytes = 1 << 30);
     let mut with_spare = |full, others| {
         for (at, broker) in cluster.brokers.iter_mut().enumerate() {
             let spare = if at == 0 { full } else { others };
@@ -325,7 +329,7 @@ fn broker_receives_32_small_moves_or_4_large_ones() {
         cluster
             .partitions
             .iter_mut()
-            .for_each(|one| one.bytes = bytes);
+            .for_each(|partition| partition.bytes = bytes);
         add_brokers(&mut cluster, 1, 1);
         let steps = plan(&cluster, ALL).steps;
         assert_eq!(steps.len(), most);
@@ -348,14 +352,14 @@ fn leaders_go_to_their_zones_256_at_a_time() {
     cluster
         .brokers
         .iter_mut()
-        .for_each(|one| one.outside_leader_zones = one.zone != 1);
+        .for_each(|broker| broker.outside_leader_zones = broker.zone != 1);
     assert_eq!(plan(&cluster, ALL).steps.len(), 256);
     assert_eq!(moves(&settle(&mut cluster)), 0);
     assert!(
         cluster
             .partitions
             .iter()
-            .all(|one| one.replicas[0] % 3 == 1)
+            .all(|partition| partition.replicas[0] % 3 == 1)
     );
 }
 
@@ -366,7 +370,7 @@ fn replica_does_not_return_to_the_broker_that_it_has_left() {
     cluster
         .partitions
         .iter_mut()
-        .for_each(|one| one.recent_holders = vec![3]);
+        .for_each(|partition| partition.recent_holders = vec![3]);
     assert_eq!(moves(&settle(&mut cluster)), 0);
 }
 

@@ -27,7 +27,7 @@ pub(super) fn topics(survivor: &Survivor) -> Vec<(TopicPoint, Vec<LogName>)> {
         (topic, vec![log])
     });
     let mut topics: Vec<_> = named.chain(unnamed).collect();
-    topics.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+    topics.sort_by(|(left, _), (right, _)| left.name.cmp(&right.name));
     topics
 }
 
@@ -44,7 +44,10 @@ fn named(topic: &Topic) -> (TopicPoint, Vec<LogName>) {
         partitions: Vec::new(),
         files: Files::default(),
     };
-    let logs = topic.partitions.iter().map(|one| (one.group, one.tag));
+    let logs = topic
+        .partitions
+        .iter()
+        .map(|assignment| (assignment.group, assignment.tag));
     (point, logs.collect())
 }
 
@@ -73,11 +76,11 @@ pub(super) fn access(topology: &Topology) -> AccessPoint {
         .revocations()
         .list
         .iter()
-        .map(|one| RevocationPoint {
-            principal: one.principal.clone(),
-            serial: Some(one.serial.clone()).filter(|serial| !serial.is_empty()),
-            issued_until_us: one.issued_until_us,
-            banned: one.banned,
+        .map(|revocation| RevocationPoint {
+            principal: revocation.principal.clone(),
+            serial: Some(revocation.serial.clone()).filter(|serial| !serial.is_empty()),
+            issued_until_us: revocation.issued_until_us,
+            banned: revocation.banned,
         });
     AccessPoint {
         rules: rules.collect(),

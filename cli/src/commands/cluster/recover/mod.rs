@@ -75,7 +75,9 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
 /// Whether a path, which need not exist, leads into a directory.
 fn is_within(path: &std::path::Path, dir: &std::path::Path) -> bool {
     let path = absolute(path).unwrap_or_default();
-    let existing = path.ancestors().find_map(|one| one.canonicalize().ok());
+    let existing = path
+        .ancestors()
+        .find_map(|ancestor| ancestor.canonicalize().ok());
     let both = existing.zip(dir.canonicalize().ok());
     both.is_some_and(|(path, dir)| path.starts_with(dir))
 }
@@ -123,7 +125,10 @@ async fn write(
         topics: point.topics.len(),
         groups: point.groups.len(),
         bytes: point.new_bytes,
-        complete: survivor.damage().is_empty() && partitions.iter().all(|one| one.lacks.is_empty()),
+        complete: survivor.damage().is_empty()
+            && partitions
+                .iter()
+                .all(|partition| partition.lacks.is_empty()),
         metadata_damage: survivor.damage().to_vec(),
         partitions,
     })
