@@ -27,23 +27,23 @@ pub(crate) enum Value {
 /// Checks that a raw setting has this form, and returns its value.
 pub(crate) fn check_form(raw: &RawSetting, form: Form) -> Result<Value, ConfigError> {
     match form {
-        Form::Number { unit, min, max } => check_number(raw, unit, (min, max)),
+        Form::Number { unit, min, max } => check_number(raw, unit, min, max),
         Form::CountOrAuto(max) if !matches!(&raw.value, RawValue::Text(text) if text == "auto") => {
-            check_number(raw, Unit::One, (1, max)).map_err(|_| wrong_form(raw, &text_form(form)))
+            check_number(raw, Unit::One, 1, max).map_err(|_| wrong_form(raw, &text_form(form)))
         }
         _ => check_text(raw, form),
     }
 }
 
-fn check_number(raw: &RawSetting, unit: Unit, range: (u64, u64)) -> Result<Value, ConfigError> {
+fn check_number(raw: &RawSetting, unit: Unit, min: u64, max: u64) -> Result<Value, ConfigError> {
     let base = match &raw.value {
         RawValue::Number(number) => number.checked_mul(unit.factor()),
         RawValue::Text(text) => unit.parse(text),
         RawValue::List(_) | RawValue::Other(_) => None,
     };
     let base = base.ok_or_else(|| wrong_form(raw, unit.form()))?;
-    let min = range.0 * unit.factor();
-    let max = range.1 * unit.factor();
+    let min = min * unit.factor();
+    let max = max * unit.factor();
     if (min..=max).contains(&base) {
         return Ok(Value::Number(base));
     }

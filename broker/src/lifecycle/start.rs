@@ -123,13 +123,12 @@ async fn start(
     let used = !starting_point.fresh;
     let groups = startup.start_groups(&peers, used)?;
     let registry = startup.registry(&groups);
-    let components = (&groups, &registry, &peers);
     let metadata = tokio::select! {
         biased;
         Poison { path, error } = storage_failed(&groups) => {
             return Err(StartError::Storage { path, error });
         }
-        started = startup.start_metadata(components, addresses, starting_point) => started?,
+        started = startup.start_metadata(&groups, &registry, &peers, addresses, starting_point) => started?,
     };
     startup.spawn_until_stopped(membership.update(metadata.watch(), used).await?);
     let took = startup.since(began);
@@ -461,7 +460,9 @@ impl Startup {
 
     async fn start_metadata(
         &self,
-        (groups, registry, peers): (&RaftGroups, &Registry, &Peers),
+        groups: &RaftGroups,
+        registry: &Registry,
+        peers: &Peers,
         bound: ListenAddresses,
         starting_point: StartingPoint,
     ) -> Result<Metadata, StartError> {

@@ -93,8 +93,7 @@ impl Metadata {
             stop,
             ..
         } = environment;
-        let group = (&proposer, &applied);
-        start_group_tasks(group, newest_level, &clock, (&tracker, &stop));
+        start_group_tasks(&proposer, &applied, newest_level, &clock, &tracker, &stop);
         let context = ReconcilerContext {
             proposer: Arc::clone(&proposer),
             applied: Arc::clone(&applied),
@@ -110,7 +109,7 @@ impl Metadata {
         };
         let (storage, metrics) = (environment.storage, environment.metrics);
         let balancer = Balancer::new(context.clone(), Arc::clone(&clock), storage, metrics);
-        let reconciled_epoch = start_controllers(&context, &balancer, &handler, (&tracker, stop));
+        let reconciled_epoch = start_controllers(&context, &balancer, &handler, &tracker, stop);
         let metadata = Self::of(MetadataInner {
             limits: RwLock::new(config.limits),
             config,
@@ -142,7 +141,8 @@ fn start_controllers(
     context: &ReconcilerContext,
     balancer: &Balancer,
     handler: &PeerRequestHandler,
-    (tracker, stop): (&TaskTracker, CancellationToken),
+    tracker: &TaskTracker,
+    stop: CancellationToken,
 ) -> watch::Receiver<u64> {
     let (local_replicas, reconciled_epoch) = LocalReplicas::new(
         context.own_id(),
@@ -160,10 +160,12 @@ fn start_controllers(
 
 /// Starts the tasks that the leader of group 0 runs for the cluster.
 fn start_group_tasks(
-    (proposer, applied): (&Arc<Proposer>, &Arc<AppliedMetadata>),
+    proposer: &Arc<Proposer>,
+    applied: &Arc<AppliedMetadata>,
     newest_level: u16,
     clock: &Arc<dyn Clock>,
-    (tracker, stop): (&TaskTracker, &CancellationToken),
+    tracker: &TaskTracker,
+    stop: &CancellationToken,
 ) {
     let voters = maintain_voters(Arc::clone(proposer), Arc::clone(clock), stop.clone());
     tracker.spawn(voters);

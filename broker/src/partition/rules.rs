@@ -54,8 +54,10 @@ pub(crate) struct Rules {
     pub(crate) window: WindowLimits,
     /// Only the newest record of each key is kept.
     pub(crate) compacted: bool,
-    /// This partition, and how many the topic has.
-    place: (u32, u32),
+    /// The number of this partition.
+    partition: u32,
+    /// How many partitions its topic has.
+    partitions: u32,
 }
 
 impl Rules {
@@ -72,14 +74,18 @@ impl Rules {
             record_bytes_max: settings.record_bytes_max,
             window: WindowLimits::of_topic(settings),
             compacted: settings.is_compacted(),
-            place: (0, 1),
+            partition: 0,
+            partitions: 1,
         }
     }
 
     /// The same rules for one of several partitions.
     pub(crate) fn of_partition(self, partition: PartitionId, partitions: u32) -> Self {
-        let place = (partition.get(), partitions);
-        Self { place, ..self }
+        Self {
+            partition: partition.get(),
+            partitions,
+            ..self
+        }
     }
 
     pub(crate) fn settings(&self) -> &Arc<LiveSettings> {
@@ -136,7 +142,7 @@ impl Rules {
             ));
         }
         if self.compacted {
-            check_keys(draft, self.place)?;
+            check_keys(draft, self.partition, self.partitions)?;
         }
         Ok(())
     }
@@ -182,7 +188,7 @@ impl Rules {
 
 /// In a compacted topic each record needs a key that the broker can read, and that belongs to this partition: `get` looks in no other,
 /// and the records of two partitions have no order.
-fn check_keys(draft: &DraftBatch, (partition, partitions): (u32, u32)) -> Result<(), Refusal> {
+fn check_keys(draft: &DraftBatch, partition: u32, partitions: u32) -> Result<(), Refusal> {
     if draft.attributes().codec != Codec::NONE {
         return Err(Refusal::new(
             ErrorCode::UNSUPPORTED_CODEC,
@@ -334,12 +340,12 @@ mod tests {
             builder.finish(BatchIdentity::default())
         };
         let own = partition_of_key(b"ann", 2);
-        assert!(check_keys(&batch_of(&["ann"]), (own, 2)).is_ok());
-        let refusal = check_keys(&batch_of(&["ann"]), (1 - own, 2)).unwrap_err();
+        assert!(check_keys(&batch_of(&["ann"]), own, 2).is_ok());
+        let refusal = check_keys(&batch_of(&["ann"]), 1 - own, 2).unwrap_err();
         assert_eq!(refusal.code, ErrorCode::INVALID_ARGUMENT);
         let mut keys = (0..).map(|number| format!("key-{number}"));
         let other = keys.find(|key| partition_of_key(key.as_bytes(), 2) != own);
-        assert!(check_keys(&batch_of(&["ann", &other.unwrap()]), (own, 2)).is_err());
+        assert!(check_keys(&batch_of(&["ann", &other.unwrap()]), own, 2).is_err());
     }
 
     #[test]
@@ -355,7 +361,7 @@ mod tests {
         builder.push(&record).unwrap();
         let draft = builder.finish_with(BatchIdentity::default(), Codec::LZ4, |_| vec![0; 50]);
         assert_eq!(
-            check_keys(&draft, (0, 1)).unwrap_err().code,
+            check_keys(&draft, 0, 1).unwrap_err().code,
             ErrorCode::UNSUPPORTED_CODEC
         );
     }

@@ -97,7 +97,7 @@ async fn greet(hub: &Hub, connection: &PeerConnection) -> Result<GreetedConnecti
     // The member record may have changed during that write, and a change closes only admitted connections.
     identify(hub, connection, &hello, &identity)
         .map_err(|Rejection { code, text }| Fault::Wrong { code, text })?;
-    let token = admit(hub, &peer, connection, (hello.purpose, &identity));
+    let token = admit(hub, &peer, connection, hello.purpose, &identity);
     connection.raise_limits();
     receiver.set_limits(PeerConnection::LIMITS);
     let levels = hub.feature_levels();
@@ -161,7 +161,8 @@ fn admit(
     hub: &Hub,
     peer: &Peer,
     connection: &PeerConnection,
-    (purpose, identity): (PeerPurpose, &ProcessIdentity),
+    purpose: PeerPurpose,
+    identity: &ProcessIdentity,
 ) -> CancellationToken {
     if purpose != PeerPurpose::RAFT {
         return peer.process();

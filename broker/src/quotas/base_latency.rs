@@ -69,7 +69,8 @@ impl BaseLatency {
     pub(super) fn is_slow(
         &mut self,
         now: Duration,
-        (bytes, took): (u64, Duration),
+        bytes: u64,
+        took: Duration,
         known: &Mutex<KnownBase>,
     ) -> Option<bool> {
         if bytes > SAMPLE_BYTES_MAX {
@@ -117,10 +118,10 @@ mod tests {
     impl Broker {
         /// How many of the acks of these seconds are slow, at ten per second.
         fn slow(&mut self, stream: &mut BaseLatency, seconds: u32, latency_ms: u64) -> usize {
-            let ack = (1_000, Duration::from_millis(latency_ms));
+            let took = Duration::from_millis(latency_ms);
             let acks = (0..seconds * 10).filter(|_| {
                 self.now += Duration::from_millis(100);
-                stream.is_slow(self.now, ack, &self.known) == Some(true)
+                stream.is_slow(self.now, 1_000, took, &self.known) == Some(true)
             });
             acks.count()
         }
@@ -133,7 +134,7 @@ mod tests {
         broker.slow(&mut stream, 10, 10);
         assert_eq!(broker.slow(&mut stream, 10, 20), 0);
         assert_eq!(broker.slow(&mut stream, 10, 21), 100);
-        let mut is_slow = |bytes| stream.is_slow(broker.now, (bytes, BASE_PERIOD), &broker.known);
+        let mut is_slow = |bytes| stream.is_slow(broker.now, bytes, BASE_PERIOD, &broker.known);
         assert_eq!(is_slow(SAMPLE_BYTES_MAX), Some(true));
         assert_eq!(is_slow(SAMPLE_BYTES_MAX + 1), None);
     }

@@ -78,7 +78,8 @@ impl IdentityLoad {
     pub(super) fn add(
         &mut self,
         now: Duration,
-        (bytes, took): (u64, Duration),
+        bytes: u64,
+        took: Duration,
         is_slow: Option<bool>,
     ) -> Option<LoadVerdict> {
         self.interval_bytes = self.interval_bytes.saturating_add(bytes);
@@ -200,7 +201,7 @@ mod tests {
                 let bytes = limit.unwrap_or(self.rate).min(self.rate) / 10;
                 self.limit = self
                     .load
-                    .add(self.now, (bytes, self.took), None)
+                    .add(self.now, bytes, self.took, None)
                     .unwrap()
                     .limit;
             }
@@ -214,7 +215,8 @@ mod tests {
         let acks = (1..5_000).map(|ack| {
             load.add(
                 every * ack,
-                (bytes, every),
+                bytes,
+                every,
                 Some(ack > 2_000 && ack % 10 < slow),
             )
         });

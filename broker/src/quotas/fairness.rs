@@ -127,10 +127,10 @@ impl StreamShare {
         let is_slow = match load.is_light() {
             true => self
                 .base
-                .is_slow(now, (bytes, took), &share.fairness.known_base),
+                .is_slow(now, bytes, took, &share.fairness.known_base),
             false => None,
         };
-        let Some(verdict) = load.add(now, (bytes, took), is_slow) else {
+        let Some(verdict) = load.add(now, bytes, took, is_slow) else {
             return;
         };
         drop(load);

@@ -383,10 +383,16 @@ impl<M: StateMachine> ReplicationCore<M> {
         if recovered.may_have_lost {
             window = window.behind(&self.config);
         }
-        let shared = (reader.clone(), files.checkpoints.clone());
+        let checkpoints = files.checkpoints.clone();
         self.io.open(spec, files);
         self.routes.set(spec.group, spec.holders.clone());
-        let transfer = GroupTransfer::new(spec.clone(), window, shared, watch.clone());
+        let transfer = GroupTransfer::new(
+            spec.clone(),
+            window,
+            reader.clone(),
+            checkpoints,
+            watch.clone(),
+        );
         self.transfers.open(transfer);
         self.request(GroupRequest::Open(Box::new(ReplicaSetup {
             recovered,

@@ -18,7 +18,8 @@ pub struct StateLogOpenError {
 
 /// The open files of a shard.
 pub(super) struct ShardFiles {
-    pub(super) state_log: (StateLog, HardStates),
+    pub(super) state_log: StateLog,
+    pub(super) states: HardStates,
     pub(super) journal: Journal,
     pub(super) journal_dir: PathBuf,
 }
@@ -53,7 +54,8 @@ impl ShardFiles {
             tracing::info!(path = %journal_dir.display(), "read the journal of the last run; logs get the entries that they lack");
         }
         Ok(Self {
-            state_log: (log, states),
+            state_log: log,
+            states,
             journal,
             journal_dir,
         })

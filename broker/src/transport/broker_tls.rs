@@ -64,7 +64,7 @@ impl BrokerTls {
         crypto: Crypto,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, TlsConfigError> {
-        let identity = BrokerIdentity::load(material, &cluster, (&crypto, &clock))?;
+        let identity = BrokerIdentity::load(material, &cluster, &crypto, &clock)?;
         let current = watch::Sender::new(Arc::new(TlsSet::new(&identity, material)?));
         Ok(Self {
             name: identity.name().to_owned(),
@@ -83,7 +83,7 @@ impl BrokerTls {
     /// # Errors
     /// The certificates cannot be used, or name another broker. The present ones stay in use.
     pub fn replace(&self, material: &TlsMaterial) -> Result<(), TlsConfigError> {
-        let identity = BrokerIdentity::load(material, &self.cluster, (&self.crypto, &self.clock))?;
+        let identity = BrokerIdentity::load(material, &self.cluster, &self.crypto, &self.clock)?;
         if identity.name() != self.name {
             return Err(TlsConfigError::OtherBroker {
                 found: identity.name().to_owned(),

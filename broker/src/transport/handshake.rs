@@ -60,7 +60,7 @@ impl Handshaker {
     pub(crate) fn handle_refusal(&self, remote: SocketAddr, error: &HandshakeError) {
         self.metrics.handle_refusal(error);
         let now = self.clock.monotonic();
-        self.refusals.log(now, self.plane, (remote, error));
+        self.refusals.log(now, self.plane, remote, error);
     }
 
     fn authenticate(

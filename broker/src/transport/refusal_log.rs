@@ -19,7 +19,8 @@ impl RefusalLog {
         &self,
         now: Duration,
         plane: Plane,
-        (remote, error): (SocketAddr, &HandshakeError),
+        remote: SocketAddr,
+        error: &HandshakeError,
     ) {
         let Some(suppressed) = self.0.lock().sample(now) else {
             return;

@@ -147,10 +147,11 @@ impl BrokerIdentity {
     pub(crate) fn load(
         material: &TlsMaterial,
         cluster: &TrustDomain,
-        (crypto, clock): (&Crypto, &Arc<dyn Clock>),
+        crypto: &Crypto,
+        clock: &Arc<dyn Clock>,
     ) -> Result<Self, TlsConfigError> {
         let chain = certificates("cert_file", &material.certificate)?;
-        let principal = check_own(&chain, material, cluster, (crypto, clock.as_ref()))?;
+        let principal = check_own(&chain, material, cluster, crypto, clock.as_ref())?;
         let key = quorate_pem::private_key(&material.key)
             .map_err(|error| unreadable("key_file", "private key", error))?;
         Ok(Self {
@@ -267,7 +268,8 @@ fn check_own(
     chain: &[CertificateDer<'static>],
     material: &TlsMaterial,
     cluster: &TrustDomain,
-    (crypto, clock): (&Crypto, &dyn Clock),
+    crypto: &Crypto,
+    clock: &dyn Clock,
 ) -> Result<Principal, TlsConfigError> {
     let bytes = chain.iter().map(|certificate| certificate.len()).sum();
     if bytes > CHAIN_BYTES_MAX {

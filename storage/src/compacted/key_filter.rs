@@ -73,7 +73,8 @@ impl KeyFilterBuilder {
     /// Writes the filter to a file, from a position on.
     pub(crate) fn finish(
         mut self,
-        (path, file): (&Path, Arc<dyn File>),
+        path: &Path,
+        file: Arc<dyn File>,
         position: u64,
     ) -> Result<KeyFilter, Fault> {
         for block in self.bytes.chunks_exact_mut(BLOCK_BYTES) {
@@ -125,7 +126,7 @@ mod tests {
         let mut builder = KeyFilterBuilder::new(20_000);
         let key = |number: u32| number.to_le_bytes();
         (0..20_000).for_each(|number| builder.add(&key(number)));
-        let filter = builder.finish((path, file.unwrap()), 100).unwrap();
+        let filter = builder.finish(path, file.unwrap(), 100).unwrap();
         let found = |number| filter.may_have(path, &key(number)).unwrap();
         assert!((0..20_000).all(found));
         let wrong = (20_000..40_000).filter(|number| found(*number)).count();

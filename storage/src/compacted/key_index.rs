@@ -4,6 +4,7 @@
 //! New keys are sorted in memory, and spill to a table on disk when they reach the memory limit.
 //! The tables are unlinked files, so a restart discards them and the keys are indexed again.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -56,18 +57,14 @@ impl RangeWriter {
     }
 
     /// The range of these offsets, whose keys were merged this many times.
-    pub(crate) fn finish(
-        self,
-        (from, until): (Offset, Offset),
-        merges: u32,
-    ) -> Result<IndexedRange, Fault> {
+    pub(crate) fn finish(self, offsets: Range<Offset>, merges: u32) -> Result<IndexedRange, Fault> {
         let table = self.table.finish_unlinked()?;
         let (path, file, end) = table.file();
         Ok(IndexedRange {
-            from,
-            until,
+            from: offsets.start,
+            until: offsets.end,
             merges,
-            filter: self.filter.finish((path, file), end)?,
+            filter: self.filter.finish(path, file, end)?,
             table,
         })
     }
@@ -113,12 +110,12 @@ impl IndexedKeys {
     }
 }
 
-/// Passes the key of each record of a batch in `from..end` to a function, the oldest first. A record that cannot be
+/// Passes the key of each record of a batch in `offsets` to a function, the oldest first. A record that cannot be
 /// decoded is damage of the log in `dir`: a pass would remove it, and the rest of its batch.
 pub(crate) fn each_key(
     dir: &Path,
     batch: &RecordBatch,
-    (from, end): (Offset, Offset),
+    offsets: Range<Offset>,
     mut visit: impl FnMut(&[u8], KeyEntry),
 ) -> Result<(), ReadError> {
     let payload = batch.payload();
@@ -127,8 +124,7 @@ pub(crate) fn each_key(
     for record in all {
         let record =
             record.map_err(|_| ReadError::damaged(dir, 0, "a record cannot be decoded"))?;
-        if offset >= from
-            && offset < end
+        if offsets.contains(&offset)
             && let Some(key) = record.key
         {
             let deleted = record.value.is_none();
@@ -158,7 +154,8 @@ impl KeyIndex {
     /// offset on. Returns how many bytes, or `None` if all of them are indexed. Blocks on disk I/O.
     pub(crate) fn extend(
         &self,
-        (start, end): (Offset, Offset),
+        start: Offset,
+        end: Offset,
         read: impl FnOnce(Offset) -> Result<Vec<RecordBatch>, ReadError>,
     ) -> Result<Option<usize>, PassError> {
         let mut indexed = self.indexed.lock();
@@ -208,7 +205,7 @@ impl KeyIndex {
             for (key, entry) in indexed.new.sorted() {
                 writer.push(key, entry)?;
             }
-            let range = writer.finish((from, until), 0)?;
+            let range = writer.finish(from..until, 0)?;
             indexed.ranges.push(Arc::new(range));
         }
         indexed.new.clear();

@@ -91,7 +91,7 @@ impl IndexUpkeep {
             let Some(merged) = merging.merge.next()? else {
                 let ranges = &merging.ranges;
                 if let (Some(first), Some(last)) = (ranges.first(), ranges.last()) {
-                    let offsets = (first.from, last.until);
+                    let offsets = first.from..last.until;
                     let by = merging.writer.finish(offsets, last.merges + 1)?;
                     self.log.shared().keys.replace(ranges, by);
                 }

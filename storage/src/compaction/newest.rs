@@ -95,7 +95,7 @@ impl LogReader {
         end: Offset,
     ) -> Result<Option<usize>, PassError> {
         let start = self.keys_until().max(self.log_start());
-        index.extend((start, end), |from| self.read_step(from, end))
+        index.extend(start, end, |from| self.read_step(from, end))
     }
 
     fn read_step(&self, from: Offset, end: Offset) -> Result<Vec<RecordBatch>, ReadError> {

@@ -176,7 +176,7 @@ pub(crate) fn open_with(
     };
     let mut writer = open_writer(&shared, config, crc)?;
     restore(&mut writer, &lost)?;
-    let recovery = describe(&shared, writer.roller(), (indices, newest), torn);
+    let recovery = describe(&shared, writer.roller(), indices, newest, torn);
     let reader = LogReader::new(shared);
     Ok(OpenedLog {
         writer,
@@ -301,7 +301,7 @@ fn recover_segments(
         let time = sealed
             .back()
             .map_or(HybridTime::new(0), |segment| segment.end.time);
-        scan = undo_roll(storage, dir, scan, (older, time), identity)?;
+        scan = undo_roll(storage, dir, scan, older, time, identity)?;
     }
     Ok((sealed, scan))
 }
@@ -312,7 +312,8 @@ fn undo_roll(
     storage: &dyn Storage,
     dir: &Path,
     blank: SegmentScan,
-    (older, time): (Segment, HybridTime),
+    older: Segment,
+    time: HybridTime,
     identity: LogIdentity,
 ) -> Result<SegmentScan, OpenError> {
     let base = older.header.base_index;
@@ -422,7 +423,8 @@ fn fits_log(checkpoint: &Checkpoint, state: &SegmentMap) -> bool {
 fn describe(
     shared: &SharedLog,
     roller: SegmentRoller,
-    (checkpoints, newest): (Vec<LogIndex>, Checkpoint),
+    checkpoints: Vec<LogIndex>,
+    newest: Checkpoint,
     truncated: Option<TornTail>,
 ) -> Recovery {
     let state = shared.state.read();

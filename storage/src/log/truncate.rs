@@ -53,13 +53,14 @@ impl LogWriter {
         let file = staged.publish(storage)?;
         self.active_file
             .write_successor_mark(next.header.base_index)?;
-        self.begin(next, (file, stale), &seal)
+        self.begin(next, file, stale, &seal)
     }
 
     fn begin(
         &mut self,
         mut next: Segment,
-        (file, stale): (Arc<dyn File>, u64),
+        file: Arc<dyn File>,
+        stale: u64,
         seal: &IndexSeal,
     ) -> Result<(), Fault> {
         let limit = self.config.preallocation_limit();

@@ -128,11 +128,8 @@ impl ConsumerGroups {
                 break;
             }
             let counts = counts.get(&(partition.spec().topic, position.partition));
-            let open = OpenRecords::new(
-                (position.next, position.high_watermark),
-                position.lag,
-                counts,
-            );
+            let open =
+                OpenRecords::new(position.next, position.high_watermark, position.lag, counts);
             if let Some(first) = open.first_due {
                 position.lag_ms = self.age(partition, first).await;
             }

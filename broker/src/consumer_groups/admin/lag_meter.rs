@@ -99,8 +99,8 @@ impl LagMeter {
                 };
                 let counts = counts.get(&id);
                 let counts = counts.and_then(|counts| counts.get(&(spec.topic, spec.partition)));
-                let span = (position.next, range(partition).1);
-                let open = OpenRecords::new(span, position.lag, counts);
+                let (_, end) = range(partition);
+                let open = OpenRecords::new(position.next, end, position.lag, counts);
                 let key = (spec.group, id);
                 let known = self.oldest.get(&key).copied();
                 let record = match open.first_due {

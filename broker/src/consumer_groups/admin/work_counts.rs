@@ -23,11 +23,7 @@ pub(super) struct OpenRecords {
 
 impl OpenRecords {
     /// `lag` records between `next` and `end` are not settled. The counts were taken a moment earlier; without them all records wait.
-    pub(super) fn new(
-        (next, end): (Offset, Offset),
-        lag: u64,
-        counts: Option<&WorkCounts>,
-    ) -> Self {
+    pub(super) fn new(next: Offset, end: Offset, lag: u64, counts: Option<&WorkCounts>) -> Self {
         let running = counts.map_or(0, |counts| counts.running.min(lag));
         let delayed = counts.map_or(0, |counts| counts.delayed.min(lag - running));
         let waiting = lag - running - delayed;
@@ -81,7 +77,7 @@ mod tests {
                 delayed,
                 first_due: first.map(Offset::new),
             });
-            let open = OpenRecords::new((Offset::new(10), Offset::new(20)), lag, counts.as_ref());
+            let open = OpenRecords::new(Offset::new(10), Offset::new(20), lag, counts.as_ref());
             let first = open.first_due.map(Offset::get);
             (open.waiting, open.running, open.delayed, first)
         };

@@ -20,7 +20,8 @@ pub(crate) async fn write(
     partition: &Partition,
     group: &ConsumerGroup,
     changes: Vec<CursorChange>,
-    (level, now_us): (u16, u64),
+    level: u16,
+    now_us: u64,
 ) -> Result<(), ErrorCode> {
     let changes: Vec<_> = changes
         .into_iter()

@@ -201,7 +201,8 @@ impl Strategy for PartitionedGroup {
     fn written(
         &mut self,
         now: Duration,
-        (key, term): (PartitionKey, u64),
+        key: PartitionKey,
+        term: u64,
         result: Result<(), ErrorCode>,
         ownership: Ownership,
     ) -> bool {

@@ -293,7 +293,7 @@ impl World {
                 log.apply(&encode_changes(&changes)).unwrap();
                 let ownership = self.ownership(partition);
                 self.leader
-                    .written(self.now, (partition, self.term), Ok(()), ownership);
+                    .written(self.now, partition, self.term, Ok(()), ownership);
             }
             Action::Assign {
                 stream,

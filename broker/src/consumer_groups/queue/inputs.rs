@@ -39,9 +39,7 @@ impl WorkQueue {
                 from,
                 read,
             } => {
-                self.update(partition, term, |led| {
-                    led.times_read((now, wall), from, read)
-                });
+                self.update(partition, term, |led| led.times_read(now, wall, from, read));
             }
             QueueEvent::Committed {
                 partition,

@@ -110,7 +110,7 @@ impl WorkQueue {
             return Err(ErrorCode::INVALID_ARGUMENT);
         }
         self.members.note_answers(stream, settle);
-        let freed = self.take_answers(now, (id, key), settle, false);
+        let freed = self.take_answers(now, id, key, settle, false);
         let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
         if let Some(load) = self.loads.get_mut(&stream) {
             load.release(freed);
@@ -337,7 +337,8 @@ impl Strategy for WorkQueue {
     fn written(
         &mut self,
         _now: Duration,
-        (key, term): (PartitionKey, u64),
+        key: PartitionKey,
+        term: u64,
         result: Result<(), ErrorCode>,
         ownership: Ownership,
     ) -> bool {

@@ -488,7 +488,7 @@ impl World {
             false => Ok(()),
         };
         let Leader { state, term, .. } = &mut self.leaders[0];
-        if state.written(self.now, (partition, *term), result, ownership) {
+        if state.written(self.now, partition, *term, result, ownership) {
             self.set_partitions();
         }
     }

@@ -67,7 +67,8 @@ impl Blockage {
     pub(super) fn of(
         partition: &Partition,
         group: String,
-        (offset, cause): (Offset, BlockageCause),
+        offset: Offset,
+        cause: BlockageCause,
         finished: u64,
     ) -> Option<Self> {
         let status = partition.describe();

@@ -82,7 +82,7 @@ impl ReleaseRound<'_> {
                 NoRelease::Forbidden(reason) => (BlockageCause::Forbidden, reason),
             };
             let finished = need.offset.distance_from(status.log_start);
-            let blockage = Blockage::of(partition, group, (status.log_start, cause), finished);
+            let blockage = Blockage::of(partition, group, status.log_start, cause, finished);
             return blockage.map(|blockage| blockage.because(reason));
         }
         if need.offset > status.log_start
@@ -90,7 +90,7 @@ impl ReleaseRound<'_> {
         {
             let finished = need.offset.distance_from(status.log_start);
             let group = group.map(|group| self.name(group)).unwrap_or_default();
-            return Blockage::of(partition, group, (status.log_start, cause), finished);
+            return Blockage::of(partition, group, status.log_start, cause, finished);
         }
         // A group may have been reset, or gained a member, while other brokers were being asked.
         // Its later progress waits for the next round.
@@ -103,12 +103,7 @@ impl ReleaseRound<'_> {
             true => BlockageCause::Parked,
             false => BlockageCause::Unfinished,
         };
-        let blockage = Blockage::of(
-            partition,
-            self.name(group),
-            (now.offset, cause),
-            now.finished,
-        );
+        let blockage = Blockage::of(partition, self.name(group), now.offset, cause, now.finished);
         let mut blockage = blockage?;
         if !now.parked && is_delayed(partition, now.offset, self.now_micros).await {
             blockage.cause = BlockageCause::Delayed;

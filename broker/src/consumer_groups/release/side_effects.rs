@@ -38,9 +38,11 @@ impl MemberProfile {
     /// Checks that the author of an inherited setting has a permission on a topic of this member.
     fn check_author(
         &self,
-        (rules, group): (&AccessRules, &ConsumerGroup),
+        rules: &AccessRules,
+        group: &ConsumerGroup,
         setting: &str,
-        (permission, topic): (Permission, &str),
+        permission: Permission,
+        topic: &str,
     ) -> Result<(), String> {
         let author = match setting {
             "release" => &group.authors.release,
@@ -67,7 +69,7 @@ impl MemberProfile {
     ) -> Result<(), String> {
         let own = rules.check(&self.principal, Permission::Delete, Some(topic));
         own.map_err(|denied| denied.to_string())?;
-        self.check_author((rules, group), "release", (Permission::Delete, topic))
+        self.check_author(rules, group, "release", Permission::Delete, topic)
     }
 
     /// The settings that the member did not request, and those that are ignored for it.
@@ -75,7 +77,7 @@ impl MemberProfile {
         let topics = || self.topics.as_slice().iter();
         // The author may be able to read the dead-letter topic.
         let disclosure = topics().try_for_each(|topic| {
-            self.check_author((rules, group), "dead_letter", (Permission::Read, topic))
+            self.check_author(rules, group, "dead_letter", Permission::Read, topic)
         });
         let defaults = GroupSettings::default();
         let inherited = |setting: GroupSetting| {

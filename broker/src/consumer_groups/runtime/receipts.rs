@@ -52,7 +52,8 @@ impl ConsumerGroups {
     pub(crate) async fn answer_leases(
         &self,
         wanted: AnswerLeases,
-        (principal, topic): (&Principal, &str),
+        principal: &Principal,
+        topic: &str,
     ) -> Result<LeasesAnswered, GroupError> {
         let hold = Duration::from_millis(wanted.hold_ms);
         if hold > HOLD_MAX {

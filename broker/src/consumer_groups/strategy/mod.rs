@@ -91,7 +91,8 @@ pub(crate) trait Strategy: Send {
     fn written(
         &mut self,
         now: Duration,
-        partition: (PartitionKey, u64),
+        key: PartitionKey,
+        term: u64,
         result: Result<(), ErrorCode>,
         ownership: Ownership,
     ) -> bool;

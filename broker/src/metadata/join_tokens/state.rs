@@ -273,7 +273,7 @@ mod tests {
         tokens
     }
 
-    fn refusal(tokens: &mut JoinTokens, (id, key, now_us): (u64, u128, u64)) -> String {
+    fn refusal(tokens: &mut JoinTokens, id: u64, key: u128, now_us: u64) -> String {
         let used = tokens.apply(JoinTokenCommand::Use { id, key, now_us });
         used.map_or_else(|error| error.detail, |_| String::new())
     }
@@ -281,15 +281,15 @@ mod tests {
     #[test]
     fn token_is_used_once_by_each_key() {
         let mut tokens = tokens();
-        assert_eq!(refusal(&mut tokens, (7, 1, 10)), "");
-        assert_eq!(refusal(&mut tokens, (7, 1, 20)), "", "the answer was lost");
-        assert_eq!(refusal(&mut tokens, (7, 2, 30)), "");
-        assert!(refusal(&mut tokens, (7, 3, 40)).contains("was used"));
-        assert!(refusal(&mut tokens, (7, 1, 1_000)).contains("has expired"));
-        assert!(refusal(&mut tokens, (8, 1, 10)).contains("was withdrawn"));
+        assert_eq!(refusal(&mut tokens, 7, 1, 10), "");
+        assert_eq!(refusal(&mut tokens, 7, 1, 20), "", "the answer was lost");
+        assert_eq!(refusal(&mut tokens, 7, 2, 30), "");
+        assert!(refusal(&mut tokens, 7, 3, 40).contains("was used"));
+        assert!(refusal(&mut tokens, 7, 1, 1_000).contains("has expired"));
+        assert!(refusal(&mut tokens, 8, 1, 10).contains("was withdrawn"));
         let withdraw = || JoinTokenCommand::Withdraw { id: 7 };
         tokens.apply(withdraw()).unwrap();
-        assert!(refusal(&mut tokens, (7, 1, 10)).contains("was withdrawn"));
+        assert!(refusal(&mut tokens, 7, 1, 10).contains("was withdrawn"));
         assert!(tokens.apply(withdraw()).is_err());
     }
 

@@ -92,7 +92,7 @@ impl<M: StateMachine> IoScheduler<M> {
             storage,
             memory,
             inbox,
-            states: HardStateLog::new(files.state_log),
+            states: HardStateLog::new(files.state_log, files.states),
             journal_policy: Mutex::new(journal_policy),
             journal: files.journal,
             journal_dir: files.journal_dir,

@@ -37,7 +37,7 @@ pub(super) fn screen(
             previous,
             previous_term,
             ..
-        } => append(raw, message.term, (*previous, *previous_term), entries),
+        } => append(raw, message.term, *previous, *previous_term, entries),
         // No replica can have more of this leader's log than the leader.
         PeerBody::Appended { index, .. }
             if message.term.get() == raw.raft.term && *index > last =>
@@ -54,10 +54,11 @@ pub(super) fn screen(
 fn append(
     raw: &RawNode<Store>,
     leader_term: Term,
-    previous: (LogIndex, Term),
+    previous: LogIndex,
+    previous_term: Term,
     entries: &[Entry],
 ) -> ScreenResult {
-    let mut term = previous.1;
+    let mut term = previous_term;
     for entry in entries {
         let next = entry.batch.term();
         if next < term || next > leader_term {
@@ -69,7 +70,7 @@ fn append(
         .iter()
         .map(|entry| (entry.index, entry.batch.term()));
     if leader_term.get() >= raw.raft.term
-        && std::iter::once(previous)
+        && std::iter::once((previous, previous_term))
             .chain(positions)
             .any(|(index, term)| contradicts(raw, index, term))
     {

@@ -46,7 +46,8 @@ impl GroupTransfer {
     pub(in crate::replication) fn new(
         spec: GroupSpec,
         window: ElectionWindow,
-        (reader, checkpoints): (LogReader, CheckpointStore),
+        reader: LogReader,
+        checkpoints: CheckpointStore,
         status: watch::Receiver<GroupStatus>,
     ) -> Self {
         Self {

@@ -57,7 +57,8 @@ pub(super) async fn fetch(
     transfer: &GroupTransfer,
     install: &Install,
     stream: &mut dyn SnapshotStream,
-    (stop, received): (&CancellationToken, &Counter),
+    stop: &CancellationToken,
+    received: &Counter,
 ) -> Result<VerifiedSnapshot, FetchError> {
     let requesting = stop.run_until_cancelled(request(install, stream));
     let files = requesting.await.ok_or(FetchError::Stopped)??;

@@ -96,7 +96,7 @@ impl OutgoingTransfers {
             return Err(ServeError::Resume);
         }
         let bytes = self
-            .send_chunks((storage, shipment), &have, throttled, stream)
+            .send_chunks(storage, shipment, &have, throttled, stream)
             .await?;
         stream::send(stream, vec![SnapshotDone { bytes }.to_frame()]).await?;
         // Keep the stream until the receiver has read everything. The receiver reports the outcome to the leader.
@@ -124,7 +124,8 @@ impl OutgoingTransfers {
     /// Sends the missing bytes of each file; returns how many there were.
     async fn send_chunks(
         &self,
-        (storage, shipment): (&dyn Storage, SnapshotExport),
+        storage: &dyn Storage,
+        shipment: SnapshotExport,
         have: &[u64],
         throttled: Option<(GroupId, ReplicaId)>,
         stream: &mut dyn SnapshotStream,

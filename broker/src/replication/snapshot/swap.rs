@@ -45,7 +45,8 @@ pub(super) fn swap_and_reopen<M: StateMachine>(
     transfer: &GroupTransfer,
     arrived: &VerifiedSnapshot,
     wanted: HardState,
-    (machine, tail_bytes_max): (M, usize),
+    machine: M,
+    tail_bytes_max: usize,
 ) -> Result<Reopened<M>, SwapFailure> {
     let spec = &transfer.spec;
     let saved = io.saved(spec.replica);

@@ -159,13 +159,13 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         let token = transfer.as_ref().map(|transfer| transfer.tasks.token());
         let open = transfer.filter(|transfer| !transfer.stop.is_cancelled());
         let arrived = open.and_then(|transfer| Some((transfer.take_arrived(&install)?, transfer)));
-        let Some((arrived, transfer)) = arrived else {
+        let Some(((arrived, guard), transfer)) = arrived else {
             // The group closes, with its old files.
             return self.swapped(install, false);
         };
         let transfers = Arc::clone(self);
         self.parts.tracker.spawn(async move {
-            transfers.swap_files(&transfer, arrived, swap).await;
+            transfers.swap_files(&transfer, arrived, guard, swap).await;
             drop(token);
         });
     }
@@ -270,8 +270,14 @@ impl<M: StateMachine> SnapshotTransfers<M> {
             .ok_or(FetchError::Stopped)?;
         let late = |_| StreamError("the other broker cannot be reached".into());
         let mut stream = opened.map_err(late)??;
-        let counted = (stop, &self.received_bytes);
-        receive::fetch(transfer, install, stream.as_mut(), counted).await
+        receive::fetch(
+            transfer,
+            install,
+            stream.as_mut(),
+            stop,
+            &self.received_bytes,
+        )
+        .await
     }
 
     async fn discard(&self, transfer: &GroupTransfer, guard: StagingGuard) {
@@ -291,7 +297,8 @@ impl<M: StateMachine> SnapshotTransfers<M> {
     async fn swap_files(
         &self,
         transfer: &Arc<GroupTransfer>,
-        (arrived, guard): (VerifiedSnapshot, StagingGuard),
+        arrived: VerifiedSnapshot,
+        guard: StagingGuard,
         swap: Swap<M>,
     ) {
         let Swap {
@@ -305,7 +312,7 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         let scheduler = Arc::clone(io);
         let of = Arc::clone(transfer);
         let tail = self.tail_bytes_max;
-        let work = move || swap_and_reopen(&scheduler, &of, &arrived, hard, (machine, tail));
+        let work = move || swap_and_reopen(&scheduler, &of, &arrived, hard, machine, tail);
         let panicked = |_| {
             let halt = Halt::Broken(WorkerPanicked.to_string());
             Err(SwapFailure::Replica(halt))

@@ -282,6 +282,6 @@ pub(super) async fn answer_leases(
 ) -> Result<LeasesAnswered, Refusal> {
     let topic = topic_of_receipts(session, &wanted.answers)?;
     Ok(groups(session)
-        .answer_leases(wanted.clone(), (session.identity(), &topic))
+        .answer_leases(wanted.clone(), session.identity(), &topic)
         .await?)
 }

@@ -55,10 +55,11 @@ impl FailedAttempts {
         offset: Offset,
         attempt: u32,
         due: Duration,
-        receipt_lease: (MemberId, Duration),
+        member: MemberId,
+        length: Duration,
     ) {
         self.add(offset, attempt, Some(due));
-        self.records.entry(offset).or_default().receipt_lease = Some(Box::new(receipt_lease));
+        self.records.entry(offset).or_default().receipt_lease = Some(Box::new((member, length)));
     }
 
     /// The member and duration of a record's receipt lease for this attempt, and whether the record

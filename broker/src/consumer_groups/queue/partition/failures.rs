@@ -24,10 +24,9 @@ impl QueuePartition {
             }
             let time = Duration::from_millis(failure.delay.delay_ms);
             match lessee {
-                Some(id) => {
-                    self.failed
-                        .add_receipt_lease(offset, failure.attempts, due, (id, time))
-                }
+                Some(id) => self
+                    .failed
+                    .add_receipt_lease(offset, failure.attempts, due, id, time),
                 None => {
                     self.failed
                         .add(offset, failure.attempts, Some(due).filter(|due| *due > now))
@@ -153,7 +152,7 @@ impl QueuePartition {
         let length = Duration::from_millis(time.delay_ms);
         self.drop_records(offset, offset.next());
         self.failed
-            .add_receipt_lease(offset, attempt, now + length, (id, length));
+            .add_receipt_lease(offset, attempt, now + length, id, length);
         self.changes.push(CursorChange::Lease {
             member: id,
             offset,

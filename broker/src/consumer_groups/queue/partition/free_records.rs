@@ -1,6 +1,8 @@
 //! The records of a work queue partition that are free to be leased, and the choice of the next
 //! lease.
 
+use std::ops::Range;
+
 use quorate_protocol::{Offset, RangeSet};
 
 use crate::consumer_groups::queue::member_load::{LeaseLimits, Pick};
@@ -120,7 +122,7 @@ impl FreeRecords {
     }
 
     /// Whether a record in a range may be leased.
-    pub(super) fn has_next(&self, (from, below): (Offset, Offset)) -> bool {
+    pub(super) fn has_next(&self, from: Offset, below: Offset) -> bool {
         match &self.keys {
             Some(keys) => keys.has_ready(from),
             None => self.records.within(from, below).next().is_some(),
@@ -131,11 +133,12 @@ impl FreeRecords {
     /// which is the case for the records in `alone`.
     pub(super) fn next_lease(
         &mut self,
-        (mut from, below): (Offset, Offset),
+        range: Range<Offset>,
         failed: &FailedAttempts,
         alone: &RangeSet,
         limits: LeaseLimits,
     ) -> Option<(RangeSet, bool)> {
+        let (mut from, below) = (range.start, range.end);
         let limits = LeaseLimits {
             capacity: limits.capacity.min(failed.lease_records_max()),
             ..limits
@@ -153,8 +156,8 @@ impl FreeRecords {
                 .filter(|newest| *newest >= from)?;
         }
         let (leased, alone) = match &mut self.keys {
-            Some(keys) => keys.next_lease(from, &self.records, (skipped, alone), limits),
-            None => self.oldest((from, below), (skipped, alone), limits),
+            Some(keys) => keys.next_lease(from, &self.records, skipped, alone, limits),
+            None => self.oldest(from, below, skipped, alone, limits),
         };
         (!leased.is_empty()).then_some((leased, alone))
     }
@@ -177,8 +180,10 @@ impl FreeRecords {
     /// Chooses the oldest records, ignoring keys.
     fn oldest(
         &self,
-        (mut at, below): (Offset, Offset),
-        (skipped, alone): (&RangeSet, &RangeSet),
+        mut at: Offset,
+        below: Offset,
+        skipped: &RangeSet,
+        alone: &RangeSet,
         limits: LeaseLimits,
     ) -> (RangeSet, bool) {
         let most = limits.capacity.min(limits.share);
@@ -220,7 +225,7 @@ mod tests {
         isolates: true,
         pick: Pick::Oldest,
     };
-    const ALL: (Offset, Offset) = (Offset::ZERO, Offset::new(u64::MAX));
+    const ALL: Range<Offset> = Offset::ZERO..Offset::new(u64::MAX);
 
     fn free(offsets: impl Iterator<Item = u64>) -> FreeRecords {
         let mut free = FreeRecords::default();
@@ -285,7 +290,7 @@ mod tests {
             (9, false, false)
         );
         let (one, alone) = free
-            .next_lease((deadly, ALL.1), &failed, &suspects, LIMITS)
+            .next_lease(deadly..ALL.end, &failed, &suspects, LIMITS)
             .unwrap();
         assert_eq!((one.len(), one.contains(deadly), alone), (1, true, true));
     }

@@ -177,7 +177,8 @@ impl KeyOrder {
         &mut self,
         from: Offset,
         free: &RangeSet,
-        (skipped, alone): (&RangeSet, &RangeSet),
+        skipped: &RangeSet,
+        alone: &RangeSet,
         limits: LeaseLimits,
     ) -> (RangeSet, bool) {
         let capacity = limits.capacity.min(LEASE_RECORDS_MAX);

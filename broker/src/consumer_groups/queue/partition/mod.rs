@@ -457,7 +457,7 @@ impl QueuePartition {
 
     /// Whether a member could get records, or the group has no position yet.
     pub(super) fn has_work(&self, now: Duration) -> bool {
-        let ready = self.free.has_next((self.unknown_below, self.timed_below));
+        let ready = self.free.has_next(self.unknown_below, self.timed_below);
         now >= self.paused_until && (!self.is_loaded() || ready)
     }
 
@@ -473,12 +473,12 @@ impl QueuePartition {
             (_, true) => &[Pick::NewestUntried],
             (_, false) => &[Pick::Untried],
         };
-        let range = (self.unknown_below, self.timed_below);
         let lease = picks.iter().find_map(|pick| {
             let limits = LeaseLimits {
                 pick: *pick,
                 ..limits
             };
+            let range = self.unknown_below..self.timed_below;
             self.free
                 .next_lease(range, &self.failed, self.crashes.alone(), limits)
         })?;

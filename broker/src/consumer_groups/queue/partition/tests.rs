@@ -31,7 +31,7 @@ fn take_over(log: &Cursors, now: Duration) -> QueuePartition {
     };
     let mut partition = QueuePartition::new(&led, log.get(GROUP), now, START);
     let (to, times) = (led.high_watermark, Vec::new());
-    partition.times_read((now, now), Offset::ZERO, TimesRead::Times { to, times });
+    partition.times_read(now, now, Offset::ZERO, TimesRead::Times { to, times });
     partition
 }
 
@@ -204,7 +204,7 @@ fn next_leader_reads_a_block_of_delayed_records_when_due() {
             .collect(),
     };
     let mut partition = lead(&mut log, START);
-    partition.times_read((START, START), Offset::ZERO, delayed(0, end));
+    partition.times_read(START, START, Offset::ZERO, delayed(0, end));
     partition.end_delays(START, START);
     partition.forget(MEMBER);
     write(&mut partition, &mut log);
@@ -218,7 +218,7 @@ fn next_leader_reads_a_block_of_delayed_records_when_due() {
     let mut partition = QueuePartition::new(&led, log.get(GROUP), START, START);
     let from = partition.take_times_read(START).unwrap();
     assert_eq!(from.get(), end - 1);
-    partition.times_read((START, START), from, delayed(end - 1, end));
+    partition.times_read(START, START, from, delayed(end - 1, end));
     assert_eq!(lease(&mut partition, 9).0, [end - 1]);
     assert_eq!(partition.counts().delayed, end - 1);
     assert_eq!(
@@ -230,7 +230,7 @@ fn next_leader_reads_a_block_of_delayed_records_when_due() {
     );
     partition.end_delays(due, due);
     assert_eq!(partition.take_times_read(due), Some(Offset::ZERO));
-    partition.times_read((due, due), Offset::ZERO, delayed(0, end));
+    partition.times_read(due, due, Offset::ZERO, delayed(0, end));
     assert_eq!(
         (lease(&mut partition, 9).0, partition.counts().delayed),
         (vec![0], end - 2)
@@ -284,7 +284,7 @@ fn scattered_removed_records_take_several_changes() {
         .map(|at| (Offset::new(at * 2), u64::MAX))
         .collect();
     let to = Offset::new(140_000);
-    partition.times_read((START, START), Offset::ZERO, TimesRead::Times { to, times });
+    partition.times_read(START, START, Offset::ZERO, TimesRead::Times { to, times });
     while !lease(&mut partition, 4_096).0.is_empty() {}
     partition.miss(to);
     write(&mut partition, &mut log);
@@ -306,7 +306,8 @@ fn times_are_read_again_once_the_backlog_is_short() {
     let to = Offset::new(ENOUGH);
     partition.committed(to.next());
     partition.times_read(
-        (START, START),
+        START,
+        START,
         Offset::ZERO,
         TimesRead::Times {
             to,

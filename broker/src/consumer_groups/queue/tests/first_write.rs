@@ -16,7 +16,7 @@ fn poll(world: &mut World) -> (usize, Vec<u64>) {
 fn finish_write(world: &mut World) {
     let ownership = Ownership::of(world.log[&key(0)].get(GROUP));
     let Leader { state, term, .. } = &mut world.leaders[0];
-    if state.written(world.now, (key(0), *term), Ok(()), ownership) {
+    if state.written(world.now, key(0), *term, Ok(()), ownership) {
         world.set_partitions();
     }
 }

@@ -27,9 +27,10 @@ impl Dispatcher {
         let group = Arc::clone(&self.group);
         let parts = &self.groups.shared.parts;
         let settled = SettledRecords::before(&parts.metrics, &partition, &group, &changes);
-        let cluster = (parts.metadata.feature_level(), parts.clock.now_micros());
+        let level = parts.metadata.feature_level();
+        let now_us = parts.clock.now_micros();
         self.writes.spawn(async move {
-            let result = positions::write(&partition, &group, changes, cluster).await;
+            let result = positions::write(&partition, &group, changes, level, now_us).await;
             match (result, settled) {
                 (Ok(()), Some(settled)) => settled.count(&partition, &group),
                 (Err(ErrorCode::QUOTA_EXCEEDED), _) => tokio::time::sleep(REFUSED_PAUSE).await,
@@ -111,7 +112,7 @@ impl Dispatcher {
             }
             if self
                 .strategy
-                .written(now, (partition, term), result, ownership)
+                .written(now, partition, term, result, ownership)
             {
                 self.refresh();
             }

@@ -191,7 +191,7 @@ impl PlanningRound<'_> {
                 }
                 _ => {
                     !partition.recent_holders.contains(&to)
-                        && self.may_move(partition, (from, to), reason)
+                        && self.may_move(partition, from, to, reason)
                 }
             };
             if is_possible {

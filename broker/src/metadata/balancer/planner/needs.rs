@@ -113,7 +113,7 @@ impl PlanningRound<'_> {
             return Search::Later;
         };
         let targets = 0..self.cluster.brokers.len();
-        let targets = targets.filter(|to| self.may_move(partition, (from, *to), reason));
+        let targets = targets.filter(|to| self.may_move(partition, from, *to, reason));
         let targets: Vec<_> = targets.collect();
         // A repair cannot wait for the best target.
         let is_free =

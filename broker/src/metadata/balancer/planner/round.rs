@@ -95,7 +95,8 @@ impl<'a> PlanningRound<'a> {
     pub(super) fn may_move(
         &self,
         partition: &PartitionInput,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         reason: MoveReason,
     ) -> bool {
         let has_one = [&partition.replicas, &partition.leaving, &partition.deleting];
