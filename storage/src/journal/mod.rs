@@ -28,7 +28,7 @@ use crate::identity::LogIdentity;
 use crate::log::{ChainedEntry, LogConfig, LogWriter, OpenContext, OpenedLog, open_with};
 use crate::state_log::HardState;
 
-/// Saves the journal's record in the state log, durably.
+/// Saves the journal's record in the state log, durably. Only the journal interprets its fields.
 pub type SaveRecord<'a> = &'a dyn Fn(HardState) -> Result<(), WriteError>;
 
 /// The journal of the logs that share a state log. Its calls block on disk I/O.
@@ -37,32 +37,57 @@ pub struct Journal {
     storage: Arc<dyn Storage>,
     root: PathBuf,
     /// Locked for a whole rotation.
-    generations: Mutex<Generations>,
+    generations: Mutex<JournalRecord>,
     /// Copies from before the start whose logs have not been opened since.
     unrestored: Mutex<BTreeMap<ReplicaId, Vec<ChainedEntry>>>,
     current: Mutex<Option<Generation>>,
 }
 
-/// The generations that may have entries which their logs have not flushed.
+/// The journal's record in the state log: the generations that may have entries which their logs
+/// have not flushed.
 #[derive(Clone, Copy, Debug)]
-struct Generations {
+pub(crate) struct JournalRecord {
     /// Distinguishes this journal from those of other data directories.
-    journal: u64,
+    pub(crate) journal: u64,
     first: u64,
     /// Below `first` if there are none.
     last: u64,
 }
 
-impl Generations {
-    const fn record(self) -> HardState {
-        HardState {
-            term: Term::new(self.last),
-            vote: ReplicaId::new(self.journal),
-            commit: LogIndex::new(self.first),
+// The state log stores only hard states. It merges two of them by keeping the higher term and the
+// higher commit index, so these hold the two numbers that only grow.
+impl From<JournalRecord> for HardState {
+    fn from(record: JournalRecord) -> Self {
+        Self {
+            term: Term::new(record.last),
+            vote: ReplicaId::new(record.journal),
+            commit: LogIndex::new(record.first),
+        }
+    }
+}
+
+impl From<HardState> for JournalRecord {
+    fn from(saved: HardState) -> Self {
+        Self {
+            journal: saved.vote.get(),
+            first: saved.commit.get(),
+            last: saved.term.get(),
+        }
+    }
+}
+
+impl JournalRecord {
+    /// A journal without generations.
+    fn new(unique: u64) -> Self {
+        Self {
+            // The state log takes a vote of 0 for none.
+            journal: unique.max(1),
+            first: 1,
+            last: 0,
         }
     }
 
-    const fn numbers(self) -> RangeInclusive<u64> {
+    pub(crate) const fn numbers(self) -> RangeInclusive<u64> {
         self.first..=self.last
     }
 
@@ -101,11 +126,7 @@ impl Journal {
         saved: Option<HardState>,
         unique: u64,
     ) -> Result<Self, OpenError> {
-        let generations = Generations {
-            journal: saved.map_or_else(|| unique.max(1), |saved| saved.vote.get()),
-            first: saved.map_or(1, |saved| saved.commit.get()),
-            last: saved.map_or(0, |saved| saved.term.get()),
-        };
+        let generations = saved.map_or_else(|| JournalRecord::new(unique), JournalRecord::from);
         let mut unrestored = BTreeMap::<_, Vec<ChainedEntry>>::new();
         for number in generations.numbers() {
             generation::read(storage, root, generations.id(number), |replica, copy| {
@@ -219,11 +240,11 @@ impl Journal {
         }
         flush_logs()?;
         if generations.first < first {
-            let newer = Generations {
+            let newer = JournalRecord {
                 first,
                 ..*generations
             };
-            save(newer.record())?;
+            save(newer.into())?;
             *generations = newer;
         }
         generation::remove_except(&*self.storage, &self.root, generations.numbers())?;
@@ -233,10 +254,10 @@ impl Journal {
     /// The record names a generation only when its copies are durable, so no start reads a part of them.
     fn begin_generation(
         &self,
-        generations: &mut Generations,
+        generations: &mut JournalRecord,
         save: SaveRecord<'_>,
     ) -> Result<(), WriteError> {
-        let newer = Generations {
+        let newer = JournalRecord {
             last: generations.last.saturating_add(1),
             ..*generations
         };
@@ -255,7 +276,7 @@ impl Journal {
         // A record that found no space may still be saved with a later one. So its generation must stay, and neither
         // generation may take appends: this one may never be read, and the old one may be read before these copies.
         *generations = newer;
-        let saved = save(newer.record());
+        let saved = save(newer.into());
         let successor = saved.is_ok().then_some(next);
         let ended = std::mem::replace(&mut *self.current.lock(), successor);
         drop((unrestored, ended));

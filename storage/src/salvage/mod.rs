@@ -19,7 +19,7 @@ pub use self::log::SalvagedLog;
 use crate::data_dir::{DataDirError, LOCK_FILE, STORAGE_FILE};
 use crate::file::Storage;
 use crate::identity::LogIdentity;
-use crate::journal::{JOURNAL_GROUP, Journal, add_copy, decode_copies};
+use crate::journal::{JOURNAL_GROUP, Journal, JournalRecord, add_copy, decode_copies};
 use crate::json_file::{fields, read_small};
 use crate::log::{ChainedEntry, log_identity};
 use crate::state_log::{HardStates, read_states};
@@ -137,10 +137,11 @@ impl SalvagedDir {
     /// Reads the generations that the state log names, or all if it names none.
     fn read_journal(&mut self) {
         let root = self.root.join(JOURNAL);
-        let (tag, numbers) = match self.states.get(&Journal::RECORD) {
-            Some(saved) => (
-                Some(GroupTag::new(saved.vote.get())),
-                (saved.commit.get()..=saved.term.get()).collect(),
+        let saved = self.states.get(&Journal::RECORD).copied();
+        let (tag, numbers) = match saved.map(JournalRecord::from) {
+            Some(record) => (
+                Some(GroupTag::new(record.journal)),
+                record.numbers().collect(),
             ),
             None => {
                 let listed = self.storage.list(&root).unwrap_or_default();
