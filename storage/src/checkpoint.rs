@@ -15,9 +15,12 @@ use crate::segment::{checkpoint_index, checkpoint_path};
 
 const MAGIC: &[u8; 8] = b"QRTCKPT\x01";
 const VERSION: u16 = 1;
+/// The fields before the membership and the state.
 const FIXED_LEN: usize = 80;
 /// Largest file that is read. The owners of the states keep them far below this limit.
 pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Leaves space for the fixed fields and the checksum, so that no file is written that is too long
+/// to be read.
 const CONTENT_BYTES_MAX: u64 = FILE_BYTES_MAX - 4096;
 
 /// The state of a replica after one log entry.

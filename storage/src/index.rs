@@ -9,9 +9,12 @@ use crate::layout::{FieldReader, FieldWriter, checked, in_memory};
 use crate::segment::LogCursor;
 
 const MAGIC: &[u8; 8] = b"QRTINDX\x01";
-/// Distance in bytes after which the next frame is indexed.
+/// Distance in bytes after which the next frame is indexed. The index takes less than 1 % of the
+/// segment, and a read passes at most this many bytes of frames that it does not need.
 pub(crate) const STRIDE: u64 = 4096;
+/// Offset, index and time as u64; position and chain as u32.
 const ENTRY_LEN: usize = 32;
+/// The magic, the fields that tie the index to its segment, and the count.
 const HEAD_LEN: usize = 32;
 
 /// An indexed frame.

@@ -100,8 +100,10 @@ impl Default for ReplicationConfig {
     fn default() -> Self {
         Self {
             tick: Duration::from_millis(50),
+            // Five heartbeats per election timeout, so that a few lost ones start no election.
             heartbeat_ticks: 2,
             election_ticks: 10,
+            // Three replicas get three ticks each, so that their elections rarely compete.
             election_spread_ticks: 10,
             append_bytes_max: ByteSize::new(MIB),
             inflight_appends_max: 256,
@@ -111,6 +113,7 @@ impl Default for ReplicationConfig {
             group_commit_bytes_max: ByteSize::new(4 * MIB),
             tail_bytes_max: ByteSize::new(4 * MIB),
             tail_bytes_total_max: ByteSize::new(64 * MIB),
+            // A page fills one append message.
             page_bytes_max: ByteSize::new(1024 * KIB),
             pages_bytes_total_max: ByteSize::new(64 * MIB),
             snapshot_bytes_per_second: ByteSize::new(256 * MIB),
@@ -137,6 +140,7 @@ impl ElectionWindow {
         let members = members.max(1);
         let stride = (config.election_spread_ticks / members).max(1);
         let order = (members - 1).saturating_sub(rank);
+        // The first window opens only after the others are free to vote for a new leader.
         let min = config.election_ticks + 1 + order * stride;
         Self {
             min,

@@ -7,7 +7,8 @@ use quorate_storage::Storage;
 
 /// Age in milliseconds at which a generation ends. It limits how long the journal keeps copies of deleted records.
 const GENERATION_MS: u64 = 30_000;
-/// Length at which a generation ends.
+/// Length at which a generation ends. It limits the disk space of the journal, and what a start
+/// after a crash reads into memory.
 const GENERATION_BYTES: u64 = 64 << 20;
 /// After so many small writes in a row, a group counts as writing alone. It then flushes its own log, and writes its entries once.
 const ALONE_AFTER: u32 = 16;
@@ -118,6 +119,8 @@ impl JournalPolicy {
     /// Counts a small write.
     pub(super) fn write(&mut self, group: GroupId) -> Option<Rotation> {
         let count = match self.streak {
+            // The first group counts as alone, so that a shard with one busy group never begins a
+            // journal.
             None => ALONE_AFTER,
             Some((last, count)) if last == group => count.saturating_add(1),
             Some(_) => 1,

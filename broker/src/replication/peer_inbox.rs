@@ -15,7 +15,8 @@ use crate::replication::machine::StateMachine;
 use crate::replication::routes::Routes;
 use crate::replication::shard::input::{Input, PeerEvent};
 
-/// Limit on the bytes of messages that wait for the shard.
+/// Limit on the bytes of messages that wait for the shard. Beyond it no appends are read, and
+/// QUIC's flow control slows their senders.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 
 /// Receives the messages of other brokers.

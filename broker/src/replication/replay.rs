@@ -27,7 +27,7 @@ fn removable_by(entry: &Entry) -> LogIndex {
     }
 }
 
-/// Bytes of entries read at once.
+/// Bytes of entries read at once. It bounds the memory of a replay, whatever the length of the log.
 const CHUNK_BYTES: u64 = 4 << 20;
 
 /// The state of one replay.

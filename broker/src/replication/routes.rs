@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use quorate_protocol::{BrokerId, GroupId, PeerMessage, ReplicaId};
 
-/// Limit on the replicas per group that are only known from their messages.
+/// Limit on the replicas per group that are only known from their messages. Without it, another
+/// broker could make the table grow without bound.
 const LEARNED_MAX: usize = 16;
 
 /// The replicas of one group and their brokers.

@@ -25,9 +25,10 @@ use crate::replication::shard::input::{GroupRequest, Input, PeerEvent};
 use crate::replication::shard::{INPUTS_MAX, Shard};
 use crate::replication::snapshot::transfers::SnapshotTransfers;
 
-/// Ticks between attempts to write to a full disk, and between updates of the round trip.
+/// Ticks between attempts to write to a full disk, and between updates of the round trip. A second,
+/// at the default tick.
 const RETRY_TICKS: u32 = 20;
-/// Turns after which messages are sent and the task yields.
+/// Turns after which messages are sent and the task yields. Sessions and ticks share its thread.
 const TURNS_MAX: usize = 8;
 /// How often the task yields to gather proposals before a turn.
 const GATHER_ROUNDS_MAX: usize = 8;
@@ -169,6 +170,7 @@ impl<M: StateMachine> ShardTask<M> {
             self.poisoned = true;
             self.parts.shard.poison();
         }
+        // `perform` borrows all of `self`. The vector is put back for its capacity.
         let mut actions = std::mem::take(&mut self.actions);
         self.parts.shard.turn(now, &mut self.inputs, &mut actions);
         for action in actions.drain(..) {

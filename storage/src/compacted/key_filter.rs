@@ -12,6 +12,7 @@ use crate::layout::{checked, crc32c, in_memory};
 
 /// Bits, and their CRC32C.
 const BLOCK_BYTES: usize = BLOCK_BITS / 8 + 4;
+/// With its checksum, a block has 64 bytes.
 const BLOCK_BITS: usize = 480;
 /// Gives a false positive rate of about 1 %.
 const BITS_PER_KEY: u64 = 10;
@@ -37,6 +38,7 @@ fn place(key: &[u8], blocks: usize) -> (usize, u64) {
 /// The bits of a key in its block, each as byte and mask.
 fn bits(mut number: u64) -> impl Iterator<Item = (usize, u8)> {
     (0..BITS_SET).map(move |_| {
+        // Nine bits of the number choose one bit. They are scaled, because a block has only 480.
         let bit = in_memory(number & 511) * BLOCK_BITS / 512;
         number >>= 9;
         (bit / 8, 1 << (bit % 8))

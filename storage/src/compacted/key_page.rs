@@ -13,6 +13,7 @@ use quorate_protocol::{COMPACTED_KEY_BYTES_MAX, put_varint, take_varint};
 use crate::layout::{checked, crc32c};
 
 pub(crate) const PAGE_BYTES: usize = 4096;
+/// The level, a zero and the count.
 const HEAD: usize = 4;
 const CRC: usize = 4;
 /// A page holds two keys of this length, so each level of a table has fewer pages than the one below.

@@ -23,6 +23,7 @@ use crate::layout::{Crc, FieldReader, FieldWriter, checked, crc32c, field_u32, i
 use crate::read_mode::ReadMode;
 
 const MAGIC: &[u8; 8] = b"QRTPART\x01";
+// The lengths of the fixed parts that the module's comment shows.
 const HEAD_BYTES: usize = 40;
 const END_BYTES: usize = 36;
 const BLOCK_HEAD_BYTES: usize = 8;

@@ -15,7 +15,7 @@ use crate::error::ReadError;
 use crate::file::{IoPool, Storage};
 use crate::read_mode::ReadMode;
 
-/// Parts whose handle and index are kept in memory.
+/// Parts whose handle and index are kept in memory. Each takes a file descriptor.
 const LOADED_MAX: usize = 8;
 /// Bytes read at once during a search by time.
 const SEEK_BYTES: usize = 256 << 10;

@@ -10,7 +10,8 @@ use crate::compacted::key_table::KeyTable;
 use crate::compacted::pass_error::PassError;
 use crate::log::LogReader;
 
-/// Number of adjacent ranges that are merged into one.
+/// Number of adjacent ranges that are merged into one. A search looks into each range, so there
+/// must be few of them.
 const MERGE_FAN_IN: usize = 8;
 /// The newest ranges stay as they are: the next pass probably ends at one of them.
 const NEWEST_UNMERGED: usize = 8;

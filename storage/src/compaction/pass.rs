@@ -466,6 +466,8 @@ impl ChosenOffsets {
             return;
         }
         self.offsets.push(offset);
+        // A selection takes linear time. After as many new offsets as it keeps, that is constant
+        // for each.
         if self.offsets.len() >= CHOSEN_MAX * 2 {
             self.shrink();
         }

@@ -9,7 +9,8 @@ use std::sync::{Arc, Weak};
 
 use super::thread_pool::ThreadPool;
 
-/// Smaller files are closed at once.
+/// Smaller files are closed at once. At a millisecond per MiB, that blocks the caller for less than
+/// 8 ms.
 const BYTES_MIN: u64 = 8 << 20;
 
 /// A reference to an open file. It must be dropped after all others.

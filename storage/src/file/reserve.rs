@@ -25,7 +25,8 @@ use crate::layout::in_memory;
 const RESERVE_BYTES: u64 = 4 << 20;
 /// The reserve is shortened by whole pieces of this size, because directories and other processes need space too.
 const PIECE_BYTES: u64 = 64 << 10;
-/// Each piece begins with a hole of this size.
+/// Each piece begins with a hole of this size. It ends the extent of the piece before, so that each
+/// piece can be freed by itself.
 const HOLE_BYTES: u64 = 4 << 10;
 /// The share of the remaining reserve that one write may take.
 const SHARE: u64 = 4;
@@ -166,6 +167,7 @@ impl Reserve {
 
 /// The bytes of a piece.
 fn noise() -> Vec<u8> {
+    // A file system that compresses would store a repeated byte in almost no space.
     let xorshift = |word: &u64| {
         let word = word ^ (word << 13);
         let word = word ^ (word >> 7);

@@ -13,6 +13,7 @@ use crate::layout::{FieldReader, FieldWriter, checked};
 
 const START_FILE: &str = "ids";
 const MAGIC: &[u8; 8] = b"QRTIDST\x01";
+/// The magic, three u64 and the checksum.
 const START_BYTES: usize = 36;
 
 pub(crate) fn start_path(dir: &Path) -> PathBuf {

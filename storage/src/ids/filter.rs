@@ -40,6 +40,7 @@ pub(super) fn hash(id: MessageId, tag: GroupTag) -> u64 {
 /// The number of blocks in the filter of so many ids.
 #[inline]
 pub(super) const fn blocks_for(ids: u64) -> u64 {
+    // A block has eight words of 64 bits, and is one cache line.
     (ids * BITS_PER_ID).div_ceil(512)
 }
 
@@ -59,6 +60,7 @@ impl FilterBlock {
     #[inline]
     pub(super) fn of(hash: u64) -> Self {
         let bits = mix(hash, ODD[0]);
+        // Six bits choose a bit of a word, so the eight words use the upper 48 bits.
         let bit = |shift: u32| 1 << ((bits >> shift) & 63);
         Self([
             bit(16),

@@ -111,6 +111,8 @@ impl TableMerge {
         let Some((shape, tables)) = due.min_by_key(|(shape, _)| shape.ids) else {
             return Ok(None);
         };
+        // The inputs are removed only after the new table is durable, so a merge needs its space
+        // twice. It waits if it would take more than a quarter of what is free.
         let space = directory.storage.space(&directory.path);
         if space
             .map_err(|error| Fault::of(&directory.path, error))?

@@ -11,8 +11,9 @@ use crate::file::{Fault, File, Staged};
 use crate::layout::{Crc, crc32c, in_memory};
 
 pub(super) const PAGE_BYTES: u64 = 1_024;
+/// A page without its u32 checksum.
 pub(super) const CONTENT_BYTES: usize = 1_020;
-/// The u64 words in a page of the index, the filter or the fences.
+/// The u64 words in a page of the index, the filter or the fences. As many as fit into its content.
 pub(super) const PAGE_WORDS: u64 = 127;
 /// Pages that are read or written at once.
 pub(super) const RUN_PAGES: u64 = 64;

@@ -8,6 +8,7 @@ use quorate_protocol::{HybridTime, MessageId, Offset, Term};
 use super::page::{CONTENT_BYTES, Page};
 use crate::layout::FieldReader;
 
+/// The u16 count, and the first offset, the term and the time as u64.
 const RUN_HEADER_BYTES: usize = 26;
 const ID_BYTES: usize = 16;
 

@@ -68,6 +68,7 @@ impl TableShape {
             self.oldest.get(),
             self.newest.get(),
         ];
+        // The magic, seven u64 and the checksum.
         let front = FieldWriter::new(68).bytes(MAGIC);
         fields
             .into_iter()

@@ -23,8 +23,11 @@ use crate::log::{ChainedEntry, LogConfig, LogWriter, create_log, open_log};
 
 /// No Raft group has this number.
 pub(crate) const GROUP: GroupId = GroupId::new(u32::MAX);
+/// The format needs a term, but the journal has no elections.
 const TERM: Term = Term::new(1);
 const CONFIG: LogConfig = LogConfig {
+    // Twice the length at which the broker stops writing to a generation, so that it stays one
+    // file: `Generation::bytes` counts only the active segment.
     segment_bytes: ByteSize::new(256 << 20),
     segment_age: Duration::ZERO,
     compacted: false,
@@ -112,6 +115,7 @@ impl Generation {
             entries.push(Entry { index, kind, batch });
         }
         self.writer.write(&entries, true)?;
+        // The journal is read only after a restart.
         self.writer.release_cache();
         Ok(())
     }

@@ -133,6 +133,7 @@ impl Journal {
                 add_copy(unrestored.entry(replica).or_default(), copy);
             })?;
         }
+        // A crash may have left generations that had ended, or that the record did not name yet.
         generation::remove_except(&**storage, root, generations.numbers())?;
         Ok(Self {
             storage: Arc::clone(storage),
@@ -239,6 +240,8 @@ impl Journal {
             *self.current.lock() = None;
         }
         flush_logs()?;
+        // Only after the logs are flushed may the record stop naming their copies. The files are
+        // removed last, because a start that misses a named generation fails.
         if generations.first < first {
             let newer = JournalRecord {
                 first,

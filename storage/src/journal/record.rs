@@ -12,8 +12,10 @@ use crate::log::ChainedEntry;
 
 /// The first byte of a record's key.
 const VERSION: u8 = 1;
+/// The version and the kind, the replica and the index as u64, and the chain as u32.
 const KEY_LEN: usize = 22;
-/// A batch of the journal takes no further record once it has this length.
+/// A batch of the journal takes no further record once it has this length. That keeps it far below
+/// the 8 MiB that a frame can hold.
 const BATCH_LEN: u64 = 1 << 20;
 
 /// Copies of entries of any number of logs, which become durable with one flush.

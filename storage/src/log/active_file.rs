@@ -14,8 +14,10 @@ use crate::segment::{
     DurableMark, LogCursor, MARK_SECTORS, PAGE, SUCCESSOR_SECTOR, encode_successor,
 };
 
+/// Bytes read at a time for the checksum of all frames.
 const CHUNK: usize = 1 << 20;
-/// The page cache is released when so many more bytes are durable.
+/// The page cache is released when so many more bytes are durable. A release after each small flush
+/// would cost one more system call per flush.
 const RELEASE_STEP: u64 = 512 << 10;
 /// The kernel caches a file in aligned folios of up to this size, and keeps those that a range
 /// covers only in part.
@@ -159,6 +161,8 @@ impl ActiveFile {
     pub(crate) fn truncate(&mut self, end: LogCursor) -> Result<(), Fault> {
         let mark = DurableMark::at(&end);
         if self.marked > mark {
+            // The longer valid mark counts, so both must be lowered. Each has its own flush, so
+            // that a torn write leaves the other one valid.
             for _ in MARK_SECTORS {
                 self.write_mark(mark)?;
                 self.sync_data()?;

@@ -133,6 +133,7 @@ pub(crate) fn open_with(
     let (sealed, mut scan) = recover_segments(&**storage, dir, &listing.bases, identity)?;
     let copies = known.copies.filter(|(owner, _)| *owner == identity);
     let lost = continuation(scan.segment.end, copies.map_or(&[], |(_, copies)| copies));
+    // Entries that only the journal has were acknowledged too, so they count towards the end.
     let last = lost.last().map(|entry| entry.index);
     if last.unwrap_or_else(|| scan.segment.last_index()) < known.committed {
         let why = "the log ends before an entry that this broker knows to be committed";
@@ -143,6 +144,7 @@ pub(crate) fn open_with(
         ));
     }
     scan.make_durable(&**storage)?;
+    // A log that goes through the journal is not flushed, so its torn end is expected.
     let torn = scan.torn.filter(|_| lost.is_empty());
     let crc = scan.crc;
     let state = SegmentMap::new(sealed, scan.segment);

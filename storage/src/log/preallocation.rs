@@ -16,17 +16,20 @@ use parking_lot::Mutex;
 use crate::file::{Access, File, IoPool, Storage, is_temporary};
 use crate::segment::PAGE;
 
+/// The first chunk is small, because a log may stop being busy at once.
 const CHUNK_MIN: u64 = 64 << 10;
 /// Each chunk ends with a flush that delays the writer's next flush. Chunks of this size are few,
 /// and their flushes are short. A log that stops being busy has preallocated at most this much
 /// needlessly.
 const CHUNK_MAX: u64 = 4 << 20;
+/// The fourth chunk has the largest size.
 const CHUNK_GROWTH: u64 = 4;
 /// Bytes written at a time. The writer may have to wait for one such write.
 const PIECE: usize = 256 << 10;
 /// A volume with less than this share of free space keeps it for entries.
 const FREE_SHARE_MIN: u64 = 8;
-/// A log whose flushes are larger is not preallocated.
+/// A log whose flushes are larger is not preallocated. Writing the zeros would take longer than the
+/// file system needs to record new blocks.
 const FLUSH_MAX: u64 = 128 << 10;
 /// Small flushes in a row before a log is preallocated. A log under full load has a small one now and then.
 const SMALL_FLUSHES_MIN: u32 = 8;
@@ -99,6 +102,7 @@ impl Preallocation {
             let mut frontier = self.frontier.lock();
             let ahead = frontier.at.saturating_sub(written);
             let goal = frontier.at.saturating_add(self.chunk).min(self.limit);
+            // The job starts while the writer still has zeros ahead of it.
             let due = written > BUSY_AFTER && ahead < self.chunk / 2 && goal > frontier.at;
             if frontier.running || frontier.stopped || !due {
                 return;

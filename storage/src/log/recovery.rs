@@ -21,6 +21,7 @@ use crate::segment::{
     TRAILER_LEN, decode_reuse, decode_successor, segment_path,
 };
 
+/// Bytes read at a time, unless one frame is longer.
 const CHUNK: u64 = 1 << 20;
 /// Maximum length of a footer: that of a 4 GiB segment of smallest frames, each with a new term.
 const FOOTER_MAX: u64 = 1 << 30;
@@ -174,6 +175,7 @@ impl OpenedSegment {
             let why = "the segment has no valid durable mark";
             OpenError::damaged(&self.path, MARK_SECTORS[0], why)
         })?;
+        // The mark lags one flush behind, but a sealed segment was flushed as a whole.
         if let (true, Some(footer)) = (synced, &footer) {
             mark = DurableMark {
                 length: footer.frames_end,
@@ -200,6 +202,7 @@ impl OpenedSegment {
         };
         let bad = scan.frames()?;
         let sealed = footer.is_some_and(|footer| scan.ends_with(&footer));
+        // Without the successor mark, this would look like a crash right after sealing.
         if let (true, false, Some(next)) = (sealed, synced, successor) {
             let why = "the segment is missing, but the previous one records that it was created";
             return Err(OpenError::damaged(&segment_path(dir, next), 0, why));

@@ -50,6 +50,8 @@ impl LogWriter {
             }
             return Err(fault);
         }
+        // The new file gets its name after the footer is durable, because opening a log requires a
+        // footer in each segment but the newest.
         let file = staged.publish(storage)?;
         self.active_file
             .write_successor_mark(next.header.base_index)?;
@@ -245,6 +247,7 @@ impl LogWriter {
     fn truncate_active(&mut self, end: LogCursor) -> Result<(), Fault> {
         self.active_file.truncate(end)?;
         self.active_file.preallocation = self.active_file.preallocation.restarted(end.position);
+        // A checksum cannot give back bytes, so the file is read when it is sealed.
         self.active_file.crc = None;
         let first_time = self.shared.state.read().active.first_time;
         self.roller = SegmentRoller::new(self.config.segment_bytes, self.config.segment_age)

@@ -11,6 +11,7 @@ use crate::error::WriteError;
 use crate::file::{Access, BootId, Storage, replace};
 
 const FILE: &str = "unflushed";
+/// The length of the kernel's boot id.
 const BYTES: usize = 16;
 
 /// Marks the log, durably: until the next boot, the kernel may hold bytes of it that are not on disk.

@@ -28,7 +28,8 @@ use crate::segment::{
 
 /// Batches up to this length are copied next to their frame, which is cheaper than one more slice.
 const COPY_MAX: usize = 2048;
-/// Capacity of the scratch buffer that is kept between writes.
+/// Capacity of the scratch buffer that is kept between writes. Each log has one, so a large write
+/// must not keep its memory.
 const SCRATCH_KEPT: usize = 64 << 10;
 
 /// Writes one log. Needs exclusive access; meant to run on [`IoPool::Flush`](crate::IoPool::Flush).
@@ -315,6 +316,7 @@ impl LogWriter {
 
     /// Removes what a call wrote before the volume was full.
     fn undo_writes(&mut self, undo: LogIndex) -> Result<(), Fault> {
+        // The volume is full, and the write is repeated: it needs the space of the spare files.
         self.spares.discard(&*self.shared.storage)?;
         if undo < self.active_file.end.next_index {
             return self.truncate(undo);
@@ -337,6 +339,7 @@ impl LogWriter {
         };
         let mut unused = Vec::new();
         for (path, base) in removed {
+            // A segment that is being sent to another replica is removed when that transfer ends.
             if !self.shared.pins.lock().defer_removal(base, &path) {
                 unused.push(path);
             }

@@ -54,6 +54,7 @@ impl Footer {
     pub(crate) fn begins_at(trailer: &[u8]) -> Option<u64> {
         let mut fields = FieldReader::new(trailer);
         (fields.bytes(MAGIC.len())? == MAGIC).then_some(())?;
+        // The count, the last index, the next offset and two times come before the position.
         fields.bytes(5 * 8)?;
         fields.u64()
     }

@@ -8,6 +8,7 @@ use crate::layout::{FieldReader, FieldWriter, checked};
 
 const MAGIC: &[u8; 8] = b"QRTSEGM\x01";
 const VERSION: u16 = 1;
+/// The fields and their checksum. The rest of the sector is zeros.
 const HEADER_LEN: usize = 56;
 
 /// The content of the static sector.

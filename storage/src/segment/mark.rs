@@ -9,9 +9,11 @@ use super::{LogCursor, SECTOR};
 use crate::layout::{FieldReader, FieldWriter, checked};
 
 const MAGIC: u32 = 0x4b52_4d51;
+/// The fields and their checksum. The rest of the sector is zeros.
 const MARK_LEN: usize = 28;
 
-/// Positions of the two sectors.
+/// Positions of the two sectors. They are written in turn, so a torn write can damage only one
+/// mark.
 pub(crate) const MARK_SECTORS: [u64; 2] = [512, 1024];
 
 /// The part of a segment that was durable when the mark was written.

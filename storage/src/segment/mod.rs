@@ -70,6 +70,7 @@ pub(crate) fn is_part_of_log(name: &str) -> bool {
 
 fn numbered(name: &str, suffix: &str) -> Option<LogIndex> {
     let digits = name.strip_suffix(suffix)?;
+    // The largest u64 has 20 digits. With leading zeros, names sort like their numbers.
     let exact = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     exact.then(|| digits.parse().ok().map(LogIndex::new))?
 }

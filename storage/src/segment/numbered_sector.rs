@@ -3,6 +3,7 @@
 use super::SECTOR;
 use crate::layout::{FieldReader, FieldWriter, checked};
 
+/// The magic, the fingerprint, the number and the checksum.
 const LEN: usize = 20;
 
 /// Encodes the sector. `fingerprint` is that of the segment header, so the sector is valid only in its own file.

@@ -29,13 +29,16 @@ const FILE_MAGIC: &[u8; 8] = b"QRTSTAT\x02";
 /// Version 1: the blocks of a new file do not record it as durable.
 const FILE_MAGIC_1: &[u8; 8] = b"QRTSTAT\x01";
 const BLOCK_MAGIC: u32 = 0x4b42_5351;
+/// The bytes of a block besides its records: 16 before them and 8 after them.
 const BLOCK_HEAD: usize = 24;
+/// Replica, term, vote and commit index, as u64.
 const RECORD_LEN: usize = 32;
 /// Maximum number of replicas per block.
 const RECORDS_MAX: usize = 4096;
 /// The file is rewritten when it is longer than this and than four times the length that it would have after
 /// rewriting.
 const REWRITE_ABOVE: u64 = 64 << 10;
+/// The file is read into memory as a whole, so a longer one counts as damaged.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// Appends hard states. Needs exclusive access; meant to run on [`IoPool::Flush`](crate::IoPool::Flush).
@@ -160,6 +163,8 @@ impl StateLog {
         }
         let compact = (self.states.len() as u64).saturating_mul(RECORD_LEN as u64);
         let long = (self.storage).threshold("state log", 256, REWRITE_ABOVE);
+        // At four times the length, a rewrite adds a third to the bytes that were appended since
+        // the last one.
         if self.end > long.max(compact.saturating_mul(4)) {
             match rewrite(&*self.storage, &self.path, &self.states) {
                 Ok((file, end)) => {
@@ -328,6 +333,7 @@ fn durable_at_creation(bytes: &[u8]) -> Option<u64> {
 
 /// Whether a valid block after the invalid one at `bad` was written when the invalid one was durable.
 fn is_durable_by_a_later_block(bytes: &[u8], bad: usize) -> bool {
+    // The length of the invalid block is not known, but every block begins at a multiple of 8.
     let starts = (bad..bytes.len()).step_by(8).skip(1);
     starts
         .filter_map(|at| decode_block(bytes.get(at..)?))

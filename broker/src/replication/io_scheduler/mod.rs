@@ -45,6 +45,7 @@ const SPARE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Staggers the flushes of logs that become idle together.
 fn mark_wait(group: GroupId) -> Duration {
+    // 64 slots, 100 ms apart: the last log waits 6.3 s longer than the first.
     IDLE + Duration::from_millis(u64::from(group.get() % 64) * 100)
 }
 
@@ -210,6 +211,7 @@ impl<M: StateMachine> IoScheduler<M> {
             queue.writes.push_back(job);
             queue.full
         };
+        // Without space the write would fail again. `retry` wakes the group.
         if !full {
             self.wake(&files);
         }
@@ -398,6 +400,8 @@ impl<M: StateMachine> IoScheduler<M> {
 
     fn next_step(&self, files: &GroupFiles) -> Option<IoStep> {
         let mut queue = files.queue.lock();
+        // Steps that free space come before writes, which may be waiting for it. Closing comes
+        // last.
         let step = if self.is_poisoned() {
             queue.close = None;
             None
@@ -457,6 +461,7 @@ impl<M: StateMachine> IoScheduler<M> {
         let group = job.group;
         let epoch = job.epoch;
         let number = job.number;
+        // The term and the vote are durable before the entries that depend on them.
         let saved = job
             .hard
             .map_or(Ok(()), |hard| self.states.save(job.replica, hard));
@@ -486,6 +491,8 @@ impl<M: StateMachine> IoScheduler<M> {
                     epoch,
                     number,
                 });
+                // A follower's readers are rare, so the page cache is left to the partitions that
+                // this broker leads.
                 if !job.leads {
                     writer.release_cache();
                 }

@@ -19,7 +19,8 @@ use crate::replication::poison::Poison;
 use crate::replication::shard::action::WriteJob;
 use crate::replication::shard::input::{Completion, Input};
 
-/// Bytes that one flush of the journal covers, unless one write exceeds them.
+/// Bytes that one flush of the journal covers, unless one write exceeds them. Every group in a
+/// flush waits for all of its bytes.
 const FLUSH_BYTES_MAX: u64 = 4 << 20;
 /// The journal needs so many free bytes: several times its largest size.
 const FREE_BYTES_MIN: u64 = 1 << 30;
@@ -108,6 +109,8 @@ impl<M: StateMachine> IoScheduler<M> {
             return Ok(());
         }
         let length = self.journal.append(write)?;
+        // The journal has no generation or no space. The entries are in their logs already, so a
+        // flush of each makes them durable.
         if length.is_none() {
             staged.iter().try_for_each(|(files, _)| files.flush_log())?;
         }

@@ -14,7 +14,8 @@ use crate::replication::machine::StateMachine;
 use crate::replication::shard::halt::Halt;
 use crate::replication::status::GroupStatus;
 
-/// The largest write that goes through the journal, in bytes.
+/// The largest write that goes through the journal, in bytes. The journal writes each entry a
+/// second time, so large batches flush their own log.
 pub(in crate::replication) const SMALL_WRITE_MAX: usize = 128 << 10;
 
 /// Counts how often replicas were opened. A completion carries the epoch of its action, so that a

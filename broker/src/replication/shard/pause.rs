@@ -36,6 +36,7 @@ impl<M: StateMachine> Replica<M> {
             heartbeat_ticks,
             peers,
             absent,
+            // The replica resumes well before an election or a quorum check could be due.
             silence_max: self.election_ticks() / 2,
             hint_at: until_hint.map(|ticks| self.ticks + ticks),
             since: self.ticks,

@@ -4,7 +4,8 @@ use quorate_protocol::{LogIndex, ReplicaId};
 
 use crate::replication::membership::Membership;
 
-/// Ticks after which an offer of a snapshot is repeated if the peer has not reported its outcome.
+/// Ticks after which an offer of a snapshot is repeated if the peer has not reported its outcome. A
+/// minute, at the default tick.
 const OFFER_TICKS: u64 = 1200;
 
 /// When each peer was last heard from, and which messages to it were lost. Times are in ticks.

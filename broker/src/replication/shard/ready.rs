@@ -29,6 +29,7 @@ impl<M: StateMachine> Replica<M> {
         backlogged: bool,
         out: &mut Vec<Action<M>>,
     ) -> Result<(), Halt> {
+        // Role changes come first, so that a replica that has lost its leadership proposes nothing.
         self.drain_ready(now, out)?;
         self.leave_joint(now)?;
         self.drain_ready(now, out)?;
@@ -40,6 +41,7 @@ impl<M: StateMachine> Replica<M> {
         for peer in self.peers.take_unsent() {
             self.raw.report_unreachable(peer.get());
         }
+        // Entries stay in memory only for followers.
         let bytes_max = if self.is_alone() { 0 } else { self.limits.tail };
         self.evict(bytes_max);
         self.evict_replicated();
@@ -73,9 +75,12 @@ impl<M: StateMachine> Replica<M> {
         );
         self.confirm_reads(ready.take_read_states());
         let entries = self.take_entries(ready.entries(), now)?;
+        // A leader's appends leave before its own write, so that all disks flush at the same time.
         let messages = ready.take_messages();
         self.send(&messages, out);
         let after_persist = ready.take_persisted_messages();
+        // A `Ready` without a write still waits for earlier ones: its votes and acks may depend on
+        // them.
         let queued = ready.must_sync() || !self.persistence.is_idle();
         if ready.must_sync() {
             // A commit index alone is a hint: it is written only along with a new term or vote.

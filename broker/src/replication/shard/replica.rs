@@ -378,7 +378,9 @@ fn engine_config(
         // Proposals are held back at the group's own limit; the engine's must never drop one.
         max_uncommitted_size: config.uncommitted_bytes_max.get().saturating_mul(2),
         max_committed_size_per_ready: config.apply_bytes_max.get(),
+        // A leader that is cut off steps down, so that its clients look for the new one.
         check_quorum: true,
+        // A replica that was cut off cannot raise the term and end a working leadership.
         pre_vote: true,
         ..Default::default()
     }

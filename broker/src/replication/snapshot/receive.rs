@@ -19,7 +19,7 @@ use crate::replication::snapshot::incoming_files::IncomingFiles;
 use crate::replication::snapshot::stream::{ReceivedFrame, SnapshotStream, StreamError};
 use crate::replication::snapshot::{disk_task, stream};
 
-/// The files of a snapshot.
+/// The files of a snapshot. The limit is that of an export in `quorate_storage`.
 type Files = Bounded<SnapshotFile, 65_536>;
 
 /// Why a transfer failed. The data that was received is kept for the next attempt.

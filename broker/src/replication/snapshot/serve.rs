@@ -20,7 +20,8 @@ use crate::replication::snapshot::rate_limiter::RateLimiter;
 use crate::replication::snapshot::stream::{SnapshotStream, StreamError};
 use crate::replication::snapshot::{disk_task, stream};
 
-/// A transfer is refused if it waits longer than this for others to end.
+/// A transfer is refused if it waits longer than this for others to end. It is shorter than the
+/// time without progress after which the receiver gives up.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// While copies to a learner are paused, its request is refused after this time, because it repeats the request at once.
 const PAUSED_DELAY: Duration = Duration::from_secs(1);
@@ -137,6 +138,7 @@ impl OutgoingTransfers {
         while let Some(((file, at), reading)) = coming.take() {
             let (shipment, bytes) = reading.await.map_err(|_| WorkerPanicked)?;
             let bytes = bytes?;
+            // The next chunk is read from the disk while this one is sent.
             coming = positions.next().map(|at| (at, read(storage, shipment, at)));
             self.rate.wait_for(bytes.len()).await;
             if let Some((group, learner)) = throttled {

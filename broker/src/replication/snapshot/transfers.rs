@@ -39,7 +39,8 @@ use crate::replication::snapshot::swap::{Reopened, SwapFailure, swap_and_reopen,
 use crate::replication::snapshot::{disk_task, receive, stream};
 use crate::transport::{FrameReceiver, FrameSender};
 
-/// How long the data of a failed transfer is kept for the next attempt.
+/// How long the data of a failed transfer is kept for the next attempt. The files are the same on
+/// every replica, so that attempt may use another sender.
 const KEEP: Duration = Duration::from_secs(600);
 
 /// The parts of [`SnapshotTransfers`].

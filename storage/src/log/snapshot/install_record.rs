@@ -20,7 +20,7 @@ use crate::segment::{is_part_of_log, segment_path};
 
 const MAGIC: &[u8; 8] = b"QRTSWAP\x01";
 const RECORD_FILE: &str = "swap";
-/// Maximum length of the record.
+/// Maximum length of the record. The 65,536 files that a snapshot may have take 22 bytes each.
 const RECORD_BYTES_MAX: u64 = 4 << 20;
 
 /// Writes the install record. It is durable when this returns; from then on, opening the log installs these
