@@ -159,10 +159,7 @@ impl Broker {
         );
         self.service.drain(deadline);
         self.sessions.close();
-        if tokio::time::timeout(deadline, self.sessions.wait())
-            .await
-            .is_err()
-        {
+        if !ends_within(&self.sessions, deadline).await {
             tracing::warn!(
                 clients = self.sessions.len(),
                 "deadline reached: disconnecting the remaining clients"
@@ -171,10 +168,7 @@ impl Broker {
         self.stop.cancel();
         self.listener
             .close(ErrorCode::OK, "the broker has shut down");
-        if tokio::time::timeout(TASK_END_TIME_MAX, self.sessions.wait())
-            .await
-            .is_err()
-        {
+        if !ends_within(&self.sessions, TASK_END_TIME_MAX).await {
             tracing::warn!("sessions still running after the shutdown deadline");
         }
         self.groups.partitions.shutdown().await;
@@ -199,10 +193,7 @@ impl Broker {
         // The endpoint tasks end when the last of these is dropped.
         drop((reloader, listener, service, groups, metadata, peers));
         tracker.close();
-        if tokio::time::timeout(TASK_END_TIME_MAX, tracker.wait())
-            .await
-            .is_err()
-        {
+        if !ends_within(&tracker, TASK_END_TIME_MAX).await {
             tracing::warn!(
                 tasks = tracker.len(),
                 "tasks still running after the shutdown deadline"
@@ -218,6 +209,11 @@ impl Broker {
         tracing::info!(?took, "broker has shut down");
         Ok(())
     }
+}
+
+/// Waits for the tasks of a closed tracker, and returns whether they ended in time.
+async fn ends_within(tasks: &TaskTracker, time: Duration) -> bool {
+    tokio::time::timeout(time, tasks.wait()).await.is_ok()
 }
 
 /// Waits until both sockets are free.

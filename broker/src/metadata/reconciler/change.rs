@@ -290,22 +290,7 @@ fn describe_effect(command: &PlanCommand, checked: &CheckedCommand) -> String {
             name(id),
             rounded_size(checked.copied.get(id).copied().unwrap_or(0))
         ),
-        PlanCommand::DrainBroker { id, draining: true } => {
-            let only = after
-                .assignments()
-                .filter(|(_, assignment)| assignment.only_holder() == Some(*id));
-            let except = match only.count() {
-                0 => String::new(),
-                count => format!(
-                    ", except for {} of which it has or is getting the only replica",
-                    counted(count, "partition")
-                ),
-            };
-            format!(
-                "{} transfers its leaderships and gets no new ones{except}",
-                name(id)
-            )
-        }
+        PlanCommand::DrainBroker { id, draining: true } => describe_drain(&name(id), *id, after),
         PlanCommand::DrainBroker { id, .. } => format!("{} may lead again", name(id)),
         PlanCommand::PreferLeader { partition, broker } => {
             format!(
@@ -323,6 +308,21 @@ fn describe_effect(command: &PlanCommand, checked: &CheckedCommand) -> String {
         }
         _ => "done".to_owned(),
     }
+}
+
+/// Describes a broker that is drained, and the leaderships that no other broker can take.
+fn describe_drain(name: &str, id: BrokerId, after: &Topology) -> String {
+    let only = after
+        .assignments()
+        .filter(|(_, assignment)| assignment.only_holder() == Some(id));
+    let except = match only.count() {
+        0 => String::new(),
+        count => format!(
+            ", except for {} of which it has or is getting the only replica",
+            counted(count, "partition")
+        ),
+    };
+    format!("{name} transfers its leaderships and gets no new ones{except}")
 }
 
 /// Describes a broker whose removal is cancelled, and what the cancellation does not undo.
