@@ -28,6 +28,11 @@ fn values(range: std::ops::Range<u64>) -> Vec<String> {
     range.map(|number| format!("record {number}")).collect()
 }
 
+async fn ready(partition: &Partition) {
+    let mut leadership = partition.leadership();
+    leadership.wait_for(|now| now.ready).await.unwrap();
+}
+
 async fn delete(broker: &TestBroker, name: &str) -> Result<(), ErrorCode> {
     let request = DeleteTopic {
         name: Text::try_from(name).unwrap(),
@@ -62,11 +67,7 @@ fn acked_records_and_dedup_survive_a_kill() {
         let mut sent = 0u64;
         for life in 0..4u64 {
             let partition = broker.partition(topic, 1);
-            partition
-                .leadership()
-                .wait_for(|leadership| leadership.ready)
-                .await
-                .unwrap();
+            ready(&partition).await;
             let mut pending = Vec::new();
             for batch in 0..30 {
                 let batch = draft(topic, sent + batch * 10, &values(0..10), life % 2 == 0);
@@ -88,11 +89,7 @@ fn acked_records_and_dedup_survive_a_kill() {
             drop(partition);
             broker = machine.restart().await;
             let partition = broker.partition(topic, 1);
-            partition
-                .leadership()
-                .wait_for(|leadership| leadership.ready)
-                .await
-                .unwrap();
+            ready(&partition).await;
             assert_eq!(contents(&partition).await, before);
             let again = draft(topic, sent - 20, &values(0..10), life % 2 == 0);
             let receipt = publish(&partition, again).await.unwrap();
@@ -128,11 +125,7 @@ fn acked_records_survive_a_power_cut() {
                 early == end || early == Err(PartitionReadError::NotServing),
                 "{early:?}"
             );
-            partition
-                .leadership()
-                .wait_for(|leadership| leadership.ready)
-                .await
-                .unwrap();
+            ready(&partition).await;
             assert_eq!(contents(&partition).await, before, "seed {seed}");
             broker.shutdown().await;
         }
@@ -317,25 +310,18 @@ fn creating_a_topic_twice_is_refused_by_default() {
         let topology = broker.metadata.topology();
         let names: Vec<_> = topology.topics().map(|topic| topic.name.as_str()).collect();
         assert_eq!(names, ["made", "orders"]);
-        let full = broker
-            .metadata
-            .create_topic(&create("full", 16))
-            .await
-            .map(|_| ());
-        assert_eq!(full, Ok(()));
-        let over = broker
-            .metadata
-            .create_topic(&create("over", 20))
-            .await
-            .unwrap_err();
-        assert_eq!(over.code, ErrorCode::INVALID_ARGUMENT);
-        broker.create("more", 16).await;
-        let over = broker
-            .metadata
-            .create_topic(&create("over", 16))
-            .await
-            .unwrap_err();
-        assert_eq!(over.code, ErrorCode::QUOTA_EXCEEDED);
+        let cases = [
+            ("full", 16, Ok(())),
+            ("over", 20, Err(ErrorCode::INVALID_ARGUMENT)),
+            ("more", 16, Ok(())),
+            ("over", 16, Err(ErrorCode::QUOTA_EXCEEDED)),
+        ];
+        for (name, partitions, expected) in cases {
+            let request = create(name, partitions);
+            let created = broker.metadata.create_topic(&request).await;
+            let outcome = created.map(drop).map_err(|error| error.code);
+            assert_eq!(outcome, expected, "{name} with {partitions} partitions");
+        }
         broker.shutdown().await;
     });
 }
@@ -354,29 +340,20 @@ fn producer_ids_have_owners_and_names_fence() {
             name: Some(Text::try_from("till-7").unwrap()),
             resume: None,
         };
+        let init = async |broker: &TestBroker, principal, request: &InitProducer| {
+            broker.metadata.init_producer(principal, request).await
+        };
         let broker = machine.start().await;
-        let first = broker
-            .metadata
-            .init_producer(alice, &unnamed)
-            .await
-            .unwrap();
-        let second = broker
-            .metadata
-            .init_producer(alice, &unnamed)
-            .await
-            .unwrap();
-        let other = broker.metadata.init_producer(bob, &unnamed).await.unwrap();
+        let first = init(&broker, alice, &unnamed).await.unwrap();
+        let second = init(&broker, alice, &unnamed).await.unwrap();
+        let other = init(&broker, bob, &unnamed).await.unwrap();
         assert_ne!(first.producer, second.producer);
         assert_eq!(broker.metadata.owner_of(first.producer), Some(alice));
         assert_eq!(broker.metadata.owner_of(other.producer), Some(bob));
-        let till = broker.metadata.init_producer(alice, &named).await.unwrap();
+        let till = init(&broker, alice, &named).await.unwrap();
         broker.shutdown().await;
         let broker = machine.restart().await;
-        let third = broker
-            .metadata
-            .init_producer(alice, &unnamed)
-            .await
-            .unwrap();
+        let third = init(&broker, alice, &unnamed).await.unwrap();
         assert!(
             third.producer > till.producer && third.producer != other.producer,
             "ids from before the restart are not reused"
@@ -386,24 +363,13 @@ fn producer_ids_have_owners_and_names_fence() {
             resume: Some((granted.producer, granted.epoch)),
             ..named.clone()
         };
-        assert_eq!(
-            broker.metadata.init_producer(alice, &resume(till)).await,
-            Ok(till)
-        );
-        let newer = broker.metadata.init_producer(alice, &named).await.unwrap();
+        assert_eq!(init(&broker, alice, &resume(till)).await, Ok(till));
+        let newer = init(&broker, alice, &named).await.unwrap();
         assert_eq!(newer.producer, till.producer);
         assert!(newer.epoch > till.epoch);
-        let fenced = broker
-            .metadata
-            .init_producer(alice, &resume(till))
-            .await
-            .unwrap_err();
+        let fenced = init(&broker, alice, &resume(till)).await.unwrap_err();
         assert_eq!(fenced.code, ErrorCode::PRODUCER_FENCED);
-        let foreign = broker
-            .metadata
-            .init_producer(bob, &resume(newer))
-            .await
-            .unwrap_err();
+        let foreign = init(&broker, bob, &resume(newer)).await.unwrap_err();
         assert_eq!(foreign.code, ErrorCode::AUTHORIZATION_FAILED);
         broker.shutdown().await;
     });
@@ -522,11 +488,7 @@ fn retention_by_time_keeps_dedup_of_an_idle_topic() {
         broker.shutdown().await;
         let broker = machine.restart().await;
         let partition = broker.partition(topic, 0);
-        partition
-            .leadership()
-            .wait_for(|leadership| leadership.ready)
-            .await
-            .unwrap();
+        ready(&partition).await;
         assert_eq!(partition.resolve_start(Start::Earliest).await, Ok(end));
         let receipt = publish(&partition, draft(topic, 29, &large(), false))
             .await
@@ -554,8 +516,7 @@ fn reopened_replica_has_all_its_records() {
                 None => tokio::time::sleep(Duration::from_millis(5)).await,
             }
         };
-        let mut leadership = again.leadership();
-        leadership.wait_for(|now| now.ready).await.unwrap();
+        ready(&again).await;
         let second = draft(topic, 2, &values(2..4), false);
         publish(&again, second).await.unwrap();
         assert_eq!(contents(&again).await.len(), 4);
@@ -578,30 +539,29 @@ fn start_positions_resolve_by_offset_time_and_count() {
             times.push(receipt.unwrap().append_time.micros());
             broker.clock.advance(Duration::from_secs(1));
         }
-        let start = |start| partition.resolve_start(start);
-        assert_eq!(start(Start::Latest).await, Ok(Offset::new(10)));
-        assert_eq!(
-            start(Start::Offset(Offset::new(10))).await,
-            Ok(Offset::new(10))
-        );
-        assert!(start(Start::Offset(Offset::new(11))).await.is_err());
-        assert_eq!(start(Start::Time(times[2])).await, Ok(Offset::new(4)));
-        assert_eq!(start(Start::Time(times[2] + 1)).await, Ok(Offset::new(6)));
-        assert_eq!(start(Start::Time(times[4] + 1)).await, Ok(Offset::new(10)));
-        let end = async |until| {
+        let starts = [
+            (Start::Latest, 10),
+            (Start::Offset(Offset::new(10)), 10),
+            (Start::Time(times[2]), 4),
+            (Start::Time(times[2] + 1), 6),
+            (Start::Time(times[4] + 1), 10),
+        ];
+        for (start, offset) in starts {
+            let resolved = partition.resolve_start(start).await;
+            assert_eq!(resolved, Ok(Offset::new(offset)), "{start:?}");
+        }
+        let beyond = Start::Offset(Offset::new(11));
+        assert!(partition.resolve_start(beyond).await.is_err());
+        let ends = [
+            (Until::Tail, ReadEnd::Offset(Offset::new(10))),
+            (Until::Time(times[1]), ReadEnd::Offset(Offset::new(2))),
+            (Until::Time(times[4] + 1), ReadEnd::Time(times[4] + 1)),
+            (Until::Never, ReadEnd::Never),
+        ];
+        for (until, end) in ends {
             let range = partition.resolve_range(Start::Earliest, until).await;
-            range.map(|(_, end)| end)
-        };
-        assert_eq!(end(Until::Tail).await, Ok(ReadEnd::Offset(Offset::new(10))));
-        assert_eq!(
-            end(Until::Time(times[1])).await,
-            Ok(ReadEnd::Offset(Offset::new(2)))
-        );
-        assert_eq!(
-            end(Until::Time(times[4] + 1)).await,
-            Ok(ReadEnd::Time(times[4] + 1))
-        );
-        assert_eq!(end(Until::Never).await, Ok(ReadEnd::Never));
+            assert_eq!(range.map(|(_, end)| end), Ok(end), "{until:?}");
+        }
         assert_eq!(partition.read(Offset::new(10), 100).await, Ok(vec![]));
         let beyond = partition.read(Offset::new(11), 100).await;
         assert!(matches!(beyond, Err(PartitionReadError::OutOfRange { .. })));

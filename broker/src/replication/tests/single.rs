@@ -66,6 +66,16 @@ async fn ready(group: &Group<TestMachine>) {
     group.watch().wait_for(|status| status.ready).await.unwrap();
 }
 
+/// Opens a group and waits until it leads.
+async fn open(replication: &Replication<TestMachine>, spec: GroupSpec) -> Group<TestMachine> {
+    let group = replication
+        .open(spec, TestMachine::default())
+        .await
+        .unwrap();
+    ready(&group).await;
+    group
+}
+
 async fn write(group: &Group<TestMachine>, number: u64) -> Result<Offset, GroupError> {
     let ticket = group
         .propose(TestProposal::Write {
@@ -105,11 +115,7 @@ fn a_sole_voter_acknowledges_and_remembers_after_a_power_cut() {
         let mut next = 0;
         for life in 0..4 {
             let replication = start(&storage);
-            let group = replication
-                .open(spec("/g", 1 << 20), TestMachine::default())
-                .await
-                .unwrap();
-            ready(&group).await;
+            let group = open(&replication, spec("/g", 1 << 20)).await;
             for number in 0..50 {
                 assert_eq!(write(&group, number).await, Ok(Offset::new(next)));
                 next += 3;
@@ -129,11 +135,7 @@ fn tickets_settle_at_commit_at_apply_or_at_once() {
     run(async {
         let storage = Arc::new(SimulatedStorage::inline());
         let replication = start(&storage);
-        let group = replication
-            .open(spec("/g", 1 << 20), TestMachine::default())
-            .await
-            .unwrap();
-        ready(&group).await;
+        let group = open(&replication, spec("/g", 1 << 20)).await;
         let first = group
             .propose(TestProposal::Write {
                 number: 1,
@@ -164,11 +166,7 @@ fn retention_removes_files_and_survives_a_restart() {
     run(async {
         let storage = Arc::new(SimulatedStorage::inline());
         let replication = start(&storage);
-        let group = replication
-            .open(spec("/g", 8 << 10), TestMachine::default())
-            .await
-            .unwrap();
-        ready(&group).await;
+        let group = open(&replication, spec("/g", 8 << 10)).await;
         for number in 0..120 {
             write(&group, number).await.unwrap();
         }
@@ -190,11 +188,7 @@ fn retention_removes_files_and_survives_a_restart() {
         );
         storage.crash(Crash::Synced);
         let replication = start(&storage);
-        let group = replication
-            .open(spec("/g", 8 << 10), TestMachine::default())
-            .await
-            .unwrap();
-        ready(&group).await;
+        let group = open(&replication, spec("/g", 8 << 10)).await;
         assert_eq!(group.reader().log_start(), begin);
         assert_eq!(data(&group), 121 * 3 - begin.get());
     });
@@ -205,11 +199,7 @@ fn full_disk_refuses_proposals_until_there_is_space() {
     run(async {
         let storage = Arc::new(SimulatedStorage::inline());
         let replication = start(&storage);
-        let group = replication
-            .open(spec("/g", 64 << 10), TestMachine::default())
-            .await
-            .unwrap();
-        ready(&group).await;
+        let group = open(&replication, spec("/g", 64 << 10)).await;
         storage.limit_space(Some(0));
         // Preallocated space may still take some records.
         let mut waiting = Vec::new();
@@ -294,9 +284,7 @@ fn journal_is_not_used_with_less_than_a_gibibyte_free() {
             };
             let mut groups = Vec::new();
             for spec in [spec("/g", 1 << 20), other] {
-                let group = replication.open(spec, TestMachine::default());
-                groups.push(group.await.unwrap());
-                ready(groups.last().unwrap()).await;
+                groups.push(open(&replication, spec).await);
                 // Before two groups have written, which would begin a generation.
                 storage.limit_space(Some(free));
             }
@@ -362,11 +350,7 @@ fn a_failed_flush_acknowledges_nothing_and_poisons_the_volume() {
     run(async {
         let storage = Arc::new(SimulatedStorage::inline());
         let replication = start(&storage);
-        let group = replication
-            .open(spec("/g", 1 << 20), TestMachine::default())
-            .await
-            .unwrap();
-        ready(&group).await;
+        let group = open(&replication, spec("/g", 1 << 20)).await;
         let mut poisoned = replication.poisoned();
         storage.fail_sync_after(0);
         assert_eq!(write(&group, 1).await, Err(GroupError::Poisoned));
@@ -378,11 +362,7 @@ fn a_failed_flush_acknowledges_nothing_and_poisons_the_volume() {
         replication.close_group(GROUP).await;
         storage.crash(Crash::Synced);
         let replication = start(&storage);
-        let group = replication
-            .open(spec("/g", 1 << 20), TestMachine::default())
-            .await
-            .unwrap();
-        ready(&group).await;
+        let group = open(&replication, spec("/g", 1 << 20)).await;
         assert_eq!(write(&group, 3).await, Ok(Offset::ZERO));
     });
 }
@@ -393,11 +373,7 @@ fn a_group_is_closed_opened_again_and_deleted() {
         let storage = Arc::new(SimulatedStorage::inline());
         let replication = start(&storage);
         for life in 0..3 {
-            let group = replication
-                .open(spec("/g", 1 << 20), TestMachine::default())
-                .await
-                .unwrap();
-            ready(&group).await;
+            let group = open(&replication, spec("/g", 1 << 20)).await;
             let again = replication
                 .open(spec("/g", 1 << 20), TestMachine::default())
                 .await;
@@ -410,11 +386,7 @@ fn a_group_is_closed_opened_again_and_deleted() {
             .delete(GROUP, ReplicaId::new(11), "/g".into())
             .await
             .unwrap();
-        let group = replication
-            .open(spec("/g", 1 << 20), TestMachine::default())
-            .await
-            .unwrap();
-        ready(&group).await;
+        let group = open(&replication, spec("/g", 1 << 20)).await;
         assert_eq!(write(&group, 1).await, Ok(Offset::ZERO));
         assert_eq!(group.status().first, LogIndex::new(2));
     });
@@ -428,14 +400,7 @@ fn many_proposals_at_once_keep_their_order_on_a_real_disk() {
         let storage: Arc<dyn Storage> = Arc::new(DiskStorage::new());
         let replication = start_on(storage, state.to_str().unwrap());
         let place = dir.path().join("g");
-        let group = replication
-            .open(
-                spec(place.to_str().unwrap(), 1 << 20),
-                TestMachine::default(),
-            )
-            .await;
-        let group = group.unwrap();
-        ready(&group).await;
+        let group = open(&replication, spec(place.to_str().unwrap(), 1 << 20)).await;
         let mut tickets = Vec::new();
         for number in 0..2000 {
             tickets.push(
@@ -474,11 +439,7 @@ fn many_groups_share_a_state_log_and_come_back_together() {
                 spec.voters = vec![spec.replica];
                 let replication = replication.clone();
                 lives.spawn(async move {
-                    let group = replication
-                        .open(spec, TestMachine::default())
-                        .await
-                        .unwrap();
-                    ready(&group).await;
+                    let group = open(&replication, spec).await;
                     assert_eq!(write(&group, 1).await, Ok(Offset::new(3 * life)));
                     group.status().term
                 });
