@@ -6,8 +6,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::Command;
 
-use crate::task;
 use crate::task::{Result, Task};
+use crate::{api, task};
 
 /// Generators that run by default. One that reads a generated file comes after its generator.
 pub(crate) const DERIVED: &[Task<fn() -> Result>] = &[
@@ -71,7 +71,7 @@ pub(crate) const DERIVED: &[Task<fn() -> Result>] = &[
     },
 ];
 
-/// Generators whose output a reviewer has to accept: a new format, or a slower hot path.
+/// Generators whose output a reviewer has to accept: a new format, a slower hot path, or a release.
 pub(crate) const DECISIONS: &[Task<fn() -> Result>] = &[
     Task {
         name: "golden",
@@ -90,6 +90,11 @@ pub(crate) const DECISIONS: &[Task<fn() -> Result>] = &[
                 "test --config tests/simulation/optimised.toml --workspace --bench instructions";
             generate(task::command("cargo", arguments)).map(drop)
         },
+    },
+    Task {
+        name: "api",
+        about: "xtask/api/released, from the present API; only for a release",
+        action: api::renew,
     },
 ];
 

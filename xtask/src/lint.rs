@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-use crate::task;
 use crate::task::{Result, Task};
+use crate::{api, task};
 
 /// The fast ones come first.
 pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
@@ -19,6 +19,11 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
         name: "shell",
         about: "shellcheck, on every shell script",
         action: || run_if_installed(task::command("shellcheck", "").args(shell_scripts()?)),
+    },
+    Task {
+        name: "workflows",
+        about: "actionlint, on .github/workflows",
+        action: || run_if_installed(&mut task::command("actionlint", "")),
     },
     Task {
         name: "alerts",
@@ -63,22 +68,25 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
     Task {
         name: "doc",
         about: "rustdoc",
-        action: || {
-            let arguments = "doc --workspace --features rivals --no-deps --locked --quiet";
-            task::run(task::command("cargo", arguments).env("RUSTDOCFLAGS", "-D warnings"))
-        },
+        action: || task::run(task::command("cargo", api::DOC).env("RUSTDOCFLAGS", "-D warnings")),
+    },
+    Task {
+        name: "api",
+        about: "that the Rust, C and Python API of the last release is intact",
+        action: api::check,
     },
 ];
 
 /// The directories that are searched for shell scripts.
-const SHELL_DIRECTORIES: [&str; 5] = [".ci", "ffi", "packaging", "python", "tests"];
+const SHELL_DIRECTORIES: [&str; 6] = [".ci", "ffi", "packaging", "python", "tests", "xtask"];
 /// Each has a `pyproject.toml` that configures ruff and mypy.
-const PYTHON_PROJECTS: [&str; 5] = [
+const PYTHON_PROJECTS: [&str; 6] = [
     "python",
     "tests/conformance",
     "tests/kubernetes",
     "packaging",
     "bench",
+    "xtask/api",
 ];
 
 pub(crate) fn run(names: &[&str]) -> Result {

@@ -9,6 +9,7 @@
     reason = "a command-line tool for developers"
 )]
 
+mod api;
 mod generate;
 mod lint;
 mod package;
@@ -39,7 +40,10 @@ cargo xtask package NAME [DIR]
 }
 
 fn run(arguments: &[&str]) -> Result {
-    if arguments.iter().any(|one| matches!(*one, "--help" | "-h")) {
+    if arguments
+        .iter()
+        .any(|argument| matches!(*argument, "--help" | "-h"))
+    {
         print!("{}", help());
         return Ok(());
     }
