@@ -1,3 +1,5 @@
+//! A part of Quorate that is not meant for applications, which use the crate `quorate`.
+//!
 //! The Quorate broker as a library.
 //!
 //! [`Broker::start`] starts a broker in the current tokio runtime; [`Broker::drain`] shuts it down.
@@ -18,6 +20,7 @@ mod monitor;
 pub mod partition;
 pub mod peers;
 pub mod quotas;
+#[doc(hidden)]
 pub mod replication;
 pub mod salvage;
 pub mod session;

@@ -1,3 +1,5 @@
+//! A part of Quorate that is not meant for applications, which use the crate `quorate`.
+//!
 //! Creates the two certificate authorities (CAs) of a cluster and issues certificates.
 //!
 //! The peer CA issues certificates of brokers, the client CA all others. A certificate has one identity. The caller

@@ -1,6 +1,6 @@
-//! Copies of a Quorate cluster that keep offsets, append times, message ids and the positions of groups.
+//! A part of Quorate that is not meant for applications, which use the crate `quorate`.
 //!
-//! The `quorate` command is the supported interface; this crate changes with it.
+//! Copies of a Quorate cluster that keep offsets, append times, message ids and the positions of groups.
 
 #![forbid(unsafe_code)]
 

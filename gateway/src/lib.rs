@@ -1,3 +1,5 @@
+//! A part of Quorate that is not meant for applications, which use the crate `quorate`.
+//!
 //! The HTTP gateway: REST, live streams, health, metrics and a dashboard, over HTTPS.
 //!
 //! The gateway is an ordinary client of the cluster: it publishes and reads through

@@ -1,3 +1,5 @@
+//! A part of Quorate that is not meant for applications, which use the crate `quorate`.
+//!
 //! The segmented log of one replica: append, flush, read, truncate, recover, retain.
 //!
 //! This crate has no networking, no async runtime and no notion of topics. Bytes from disk give a
@@ -38,14 +40,12 @@ pub use compaction::{CompactionPass, IndexUpkeep, KeyCheck, PassStep};
 pub use data_dir::{DataDir, DataDirError, StorageIdentity};
 pub use entry::{Entry, EntryKind};
 pub use error::{CreateError, OpenError, ReadError, TrimError, WriteError};
-#[cfg(feature = "simulation")]
-pub use file::Crash;
-#[cfg(feature = "simulation")]
-pub use file::SimulatedStorage;
 pub use file::{
     Access, BootId, CheckSpace, DirEntry, DiskStorage, File, IoPool, RamStorage, ReservedStorage,
     Space, Storage, Work, read_file, write_file,
 };
+#[doc(hidden)]
+pub use file::{Crash, SimulatedStorage};
 pub use identity::LogIdentity;
 pub use ids::{IdCheck, IdFiles, IdMergeLimits, IdPosition, IdTables, NewIds};
 pub use journal::{Journal, JournalWrite, SaveRecord};

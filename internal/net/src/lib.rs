@@ -1,3 +1,5 @@
+//! A part of Quorate that is not meant for applications, which use the crate `quorate`.
+//!
 //! Network code shared by brokers, clients and gateways: the verification of certificate chains,
 //! UDP sends that the kernel accepts, how often packets are acknowledged, congestion control,
 //! addresses without their secrets, and trace contexts.

@@ -1,3 +1,5 @@
+//! A part of Quorate that is not meant for applications, which use the crate `quorate`.
+//!
 //! Reads certificates and private keys from the text of PEM files, and explains why a file has
 //! none. Decides which permissions a private key's file may have. Replaces a certificate file
 //! atomically.

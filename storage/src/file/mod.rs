@@ -13,7 +13,6 @@ mod fault;
 mod ram;
 mod replace;
 mod reserve;
-#[cfg(feature = "simulation")]
 mod simulated;
 mod thread_pool;
 
@@ -26,10 +25,7 @@ use std::sync::Arc;
 
 pub use disk::DiskStorage;
 pub use ram::RamStorage;
-#[cfg(feature = "simulation")]
-pub use simulated::Crash;
-#[cfg(feature = "simulation")]
-pub use simulated::SimulatedStorage;
+pub use simulated::{Crash, SimulatedStorage};
 
 pub(crate) use fault::{Fault, is_full, is_temporary};
 pub(crate) use replace::{Staged, TEMPORARY, create_dir_durably, replace};

@@ -17,7 +17,7 @@ use quorate_protocol::{BrokerId, ByteSize, GroupId, PartitionId, ProducerId, Ses
 use tokio::sync::watch;
 
 use crate::audit::Audit;
-use crate::auth::{Authorizer, CertificateAuthority, PrincipalKey, Revoked};
+use crate::auth::{AccessRecorder, Authorizer, CertificateAuthority, PrincipalKey, Revoked};
 use crate::clock::Clock;
 use crate::config::LimitsConfig;
 use crate::consumer_groups::ConsumerGroups;
@@ -153,6 +153,13 @@ impl Service {
     /// The identities that publish to this broker.
     pub(super) fn fairness(&self) -> &Arc<Fairness> {
         &self.fairness
+    }
+
+    /// What clients have done since the start of the broker.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn used_access(&self) -> &AccessRecorder {
+        self.authorizer.used()
     }
 
     /// Decides what clients may do.
