@@ -18,6 +18,9 @@ use crate::metadata::Entropy;
 use crate::metrics::{Metrics, SpanSink, TimedStorage};
 use crate::transport::{Crypto, Socket};
 
+/// Tests set this environment variable for the brokers that they start as processes. See [`DiskStorage::with_fixed_space`].
+const FIXED_SPACE_VARIABLE: &str = "QRT_FIXED_SPACE";
+
 /// Binds a UDP socket.
 pub type Sockets = Arc<dyn Fn(SocketAddr) -> io::Result<Socket> + Send + Sync>;
 
@@ -51,9 +54,13 @@ impl Environment {
     /// The machine that this process runs on.
     #[must_use]
     pub fn machine() -> Self {
+        let disk = match std::env::var_os(FIXED_SPACE_VARIABLE) {
+            Some(_) => DiskStorage::with_fixed_space(),
+            None => DiskStorage::new(),
+        };
         Self {
             sockets: Arc::new(|address| UdpSocket::bind(address).map(Socket::from)),
-            storage: Arc::new(DiskStorage::new()),
+            storage: Arc::new(disk),
             crypto: Crypto::aws_lc(),
             clock: Arc::new(SystemClock::new()),
             entropy: Arc::new(random),

@@ -18,8 +18,11 @@ use super::fault::lacks_files;
 use super::thread_pool::ThreadPool;
 use super::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work, direct};
 
+/// Flushes that run at once. The writes of a log that waits for a thread are flushed together.
 const FLUSH_THREADS_MAX: usize = 16;
+/// Reads have their own threads, so that they never take one from a flush that an ack waits for.
 const READ_THREADS_MAX: usize = 4;
+/// `IoPool::Background` promises the order of submission, which only one thread keeps.
 const BACKGROUND_THREADS_MAX: usize = 1;
 /// Directory handles that are kept open as spare file descriptors: closing one allows opening
 /// another.
@@ -28,6 +31,11 @@ const SPARE_DIRS_MAX: usize = 8;
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Slices that one system call accepts (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
+/// Above every default threshold, and below the highest that can be set, so that a test can still raise the alarm.
+const FIXED_SPACE: Space = Space {
+    free: 400 << 30,
+    total: 1000 << 30,
+};
 
 /// Storage on the machine's file systems.
 #[derive(Debug)]
@@ -36,6 +44,7 @@ pub struct DiskStorage {
     read: ThreadPool,
     background: Arc<ThreadPool>,
     spare_dirs: Mutex<Vec<fs::File>>,
+    fixed_space: Option<Space>,
 }
 
 impl DiskStorage {
@@ -47,6 +56,17 @@ impl DiskStorage {
             read: ThreadPool::new("quorate-read", READ_THREADS_MAX),
             background: Arc::new(ThreadPool::new("quorate-disk", BACKGROUND_THREADS_MAX)),
             spare_dirs: Mutex::default(),
+            fixed_space: None,
+        }
+    }
+
+    /// Creates a storage that reports the same free space on every machine, so that a test does not depend on its host's disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_fixed_space() -> Self {
+        Self {
+            fixed_space: Some(FIXED_SPACE),
+            ..Self::new()
         }
     }
 
@@ -158,10 +178,10 @@ impl Storage for DiskStorage {
 
     fn space(&self, path: &Path) -> io::Result<Space> {
         let volume = rustix::fs::statvfs(path)?;
-        Ok(Space {
+        Ok(self.fixed_space.unwrap_or_else(|| Space {
             free: volume.f_bavail.saturating_mul(volume.f_frsize),
             total: volume.f_blocks.saturating_mul(volume.f_frsize),
-        })
+        }))
     }
 
     fn read_from_device(&self, path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>> {

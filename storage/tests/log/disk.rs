@@ -11,7 +11,10 @@ use quorate_storage::{
 use crate::fixture::*;
 
 fn volume() -> (tempfile::TempDir, Arc<dyn Storage>) {
-    (tempfile::tempdir().unwrap(), Arc::new(DiskStorage::new()))
+    (
+        tempfile::tempdir().unwrap(),
+        Arc::new(DiskStorage::with_fixed_space()),
+    )
 }
 
 fn reopen(storage: &Arc<dyn Storage>, root: &Path, segment_bytes: u64) -> OpenedLog {
@@ -59,7 +62,7 @@ fn preallocation_never_overwrites_entries() {
 #[test]
 fn zeros_are_written_only_ahead_of_many_small_flushes() {
     let root = tempfile::tempdir().unwrap();
-    let disk = Arc::new(DiskStorage::new());
+    let disk = Arc::new(DiskStorage::with_fixed_space());
     let storage: Arc<dyn Storage> = disk.clone();
     let mut opened = start(&storage, root.path(), 64 << 20);
     let has_zeros = || {
