@@ -4,11 +4,11 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 usage() {
-  echo "usage: ffi/install.sh --prefix DIR [--libdir DIR] [--destdir DIR] [--profile dev|release|dist]" >&2
+  echo "usage: ffi/install.sh --prefix DIR [--libdir DIR] [--destdir DIR] [--profile dev|release|dist | --from BUILD_DIR]" >&2
   exit 2
 }
 
-prefix='' libdir='' destdir='' profile=dist
+prefix='' libdir='' destdir='' built='' profile=dist
 while [ $# -gt 0 ]; do
   [ $# -ge 2 ] || usage
   case "$1" in
@@ -16,6 +16,7 @@ while [ $# -gt 0 ]; do
     --libdir) libdir=$2 ;;
     --destdir) destdir=$2 ;;
     --profile) profile=$2 ;;
+    --from) built=$2 ;;
     *) usage ;;
   esac
   shift 2
@@ -23,9 +24,12 @@ done
 case "$prefix" in /*) ;; *) echo "ffi/install.sh: --prefix must be an absolute path" >&2; exit 2 ;; esac
 libdir=${libdir:-$prefix/lib}
 
-cargo build --locked -p quorate-ffi --profile "$profile"
-target=${CARGO_TARGET_DIR:-target}
-case "$profile" in dev) built=$target/debug ;; *) built=$target/$profile ;; esac
+# --from names a directory with the built libraries, such as target/debug, relative to the repository.
+if [ -z "$built" ]; then
+  cargo build --locked -p quorate-ffi --profile "$profile"
+  target=${CARGO_TARGET_DIR:-target}
+  case "$profile" in dev) built=$target/debug ;; *) built=$target/$profile ;; esac
+fi
 version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 
 # The installed files refer to each other by relative paths, so that the prefix can be moved.

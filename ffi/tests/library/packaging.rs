@@ -12,17 +12,12 @@ use crate::broker::TestBroker;
 use crate::support;
 use crate::support::{require, run};
 
-/// The command that installs the library.
+/// The command that installs the library that the other tests use.
 fn install(prefix: &Path) -> Command {
-    let built = support::built();
-    let profile = match built.file_name().unwrap().to_str().unwrap() {
-        "debug" => "dev".to_owned(),
-        profile => profile.to_owned(),
-    };
+    support::library();
     let mut install = Command::new(support::workspace().join("ffi/install.sh"));
     install.arg("--prefix").arg(prefix);
-    install.args(["--profile", &profile]);
-    install.env("CARGO_TARGET_DIR", built.parent().unwrap());
+    install.arg("--from").arg(support::built());
     install
 }
 

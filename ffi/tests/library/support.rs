@@ -29,18 +29,25 @@ pub(crate) struct Library {
     _dir: TempDir,
 }
 
-/// Builds a package of the workspace with this test's profile and target directory.
-pub(crate) fn build(package: &str) {
+/// Builds the library and the command, with this test's profile and target directory.
+///
+/// `cargo test` builds no library for C. Selecting the workspace and a test gives every dependency the features that it has
+/// under `cargo test --workspace`, so only the library itself is compiled.
+fn build() {
     let built = built();
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args([
-        "build",
-        "--quiet",
-        "--locked",
-        "-p",
-        package,
-        "--target-dir",
-    ]);
+    // Cargo has set these for this test. A build script that watches one of them would run again.
+    for (name, _) in std::env::vars_os() {
+        let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"];
+        if prefixes
+            .iter()
+            .any(|prefix| name.to_string_lossy().starts_with(prefix))
+        {
+            cargo.env_remove(name);
+        }
+    }
+    cargo.args(["build", "--quiet", "--locked", "--workspace"]);
+    cargo.args(["--lib", "--bins", "--test", "library", "--target-dir"]);
     cargo.arg(built.parent().unwrap()).current_dir(workspace());
     match built.file_name().unwrap().to_str().unwrap() {
         "debug" => {}
@@ -53,7 +60,7 @@ pub(crate) fn build(package: &str) {
 pub(crate) fn library() -> &'static Library {
     static BUILT: OnceLock<Library> = OnceLock::new();
     BUILT.get_or_init(|| {
-        build("quorate-ffi");
+        build();
         let built = built();
         let dir = scratch();
         let shared = dir.path().join("shared");
