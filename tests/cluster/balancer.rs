@@ -10,12 +10,8 @@ use crate::failover::Traffic;
 const SETTLE: Duration = Duration::from_secs(1);
 const MIB: u64 = 1 << 20;
 
-/// Three brokers that accept replicas unless the machine's disk is nearly full.
 async fn start() -> Brokers {
-    ClusterPlan::of(3)
-        .with("storage.disk_warn_percent", "5")
-        .start()
-        .await
+    ClusterPlan::of(3).start().await
 }
 
 async fn add_broker(brokers: &mut Brokers, client: &Client) {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::process::Stdio;
 
-use quorate_tests::{copy_dir, eventually, free_ports, within};
+use quorate_tests::{ReservedPorts, copy_dir, eventually, within};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
@@ -16,7 +16,7 @@ const PAGE: &str = include_str!("../../docs/operations/cluster-gone.md");
 
 /// The hosts of the page.
 struct Site {
-    hosts: BTreeMap<&'static str, (Operator, u16)>,
+    hosts: BTreeMap<&'static str, (Operator, ReservedPorts)>,
     brokers: BTreeMap<String, Child>,
     /// What all hosts have at `/mnt`.
     shared: Operator,
@@ -28,7 +28,7 @@ impl Site {
         let names = ["old1", "old2", "old3", "new1", "new2", "new3", "app"];
         Self {
             hosts: names
-                .map(|name| (name, (Operator::new(), free_ports()[0])))
+                .map(|name| (name, (Operator::new(), ReservedPorts::take())))
                 .into(),
             brokers: BTreeMap::new(),
             shared: Operator::new(),

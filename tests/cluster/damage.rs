@@ -1,9 +1,7 @@
 //! Damaged log files: a torn tail is truncated; other damage is reported and never skipped.
 
 use quorate::{Client, ErrorKind};
-use quorate_tests::{
-    LogDir, TestBroker, TestCluster, cut, end_of_frames, flip, overwrite, read_all,
-};
+use quorate_tests::{Brokers, ClusterPlan, LogDir, cut, end_of_frames, flip, overwrite, read_all};
 
 use crate::topic;
 
@@ -19,7 +17,7 @@ async fn assert_whole(client: &Client, partition: u32, records: usize) {
 }
 
 /// One partition with messages 0 to 99, another with 100 to 199.
-async fn two_partitions(broker: &TestBroker, filler: usize) -> Client {
+async fn two_partitions(broker: &Brokers, filler: usize) -> Client {
     let client = broker
         .client_with(&[("client.request_timeout_ms", "2000")])
         .await;
@@ -31,17 +29,17 @@ async fn two_partitions(broker: &TestBroker, filler: usize) -> Client {
 
 #[tokio::test]
 async fn torn_tail_is_truncated_and_logged_without_loss() {
-    let mut broker = TestCluster::new().start().await;
+    let mut broker = ClusterPlan::single().start().await;
     let client = two_partitions(&broker, 100).await;
     for tear in [torn_frame, garbage, cut_garbage] {
-        broker.kill().await;
-        let dir = LogDir::holding(broker.data_dir(), topic::text(0).as_bytes());
+        broker.kill(1).await;
+        let dir = LogDir::holding(&broker.data_dir(1), topic::text(0).as_bytes());
         let segment = dir.newest();
         let end = end_of_frames(&segment);
         tear(&segment, end);
-        let before = broker.stderr().len();
-        broker.restart().await;
-        let log = broker.stderr().split_off(before);
+        let before = broker.stderr(1).len();
+        broker.restart(1).await;
+        let log = broker.stderr(1).split_off(before);
         let torn = log.lines().find(|line| line.contains("torn"));
         let torn = torn.unwrap_or_else(|| panic!("the torn tail is not logged: {log}"));
         assert!(torn.contains(&segment.display().to_string()), "{torn}");
@@ -70,21 +68,21 @@ fn cut_garbage(segment: &std::path::Path, end: usize) {
 
 #[tokio::test]
 async fn damage_in_a_sealed_segment_is_reported_to_readers() {
-    let cluster = TestCluster::new().with("storage.segment_bytes", "1MiB");
+    let cluster = ClusterPlan::single().with("storage.segment_bytes", "1MiB");
     let mut broker = cluster.start().await;
     let client = two_partitions(&broker, 50_000).await;
-    assert_eq!(broker.terminate().await, Some(0));
+    assert_eq!(broker.terminate(1).await, Some(0));
     let victim = topic::text(30);
-    let dir = LogDir::holding(broker.data_dir(), victim.as_bytes());
+    let dir = LogDir::holding(&broker.data_dir(1), victim.as_bytes());
     let (segment, at) = dir.place_of(victim.as_bytes()).unwrap();
     assert_ne!(segment, dir.newest());
     flip(&segment, at + 20_000);
-    broker.restart().await;
+    broker.restart(1).await;
     let error = read_all(&client, "orders", 0)
         .await
         .expect_err("damaged records are not served");
     assert_eq!(error.kind(), ErrorKind::DataUnavailable, "{error:?}");
-    let log = broker.stderr();
+    let log = broker.stderr(1);
     println!("LOG {log}");
     assert!(log.contains(&segment.display().to_string()), "{log}");
     assert_whole(&client, 1, 100).await;
@@ -101,20 +99,20 @@ async fn damage_in_a_sealed_segment_is_reported_to_readers() {
 
 #[tokio::test]
 async fn damage_below_the_durable_mark_closes_only_its_partition() {
-    let mut broker = TestCluster::new().start().await;
+    let mut broker = ClusterPlan::single().start().await;
     let client = two_partitions(&broker, 100).await;
-    assert_eq!(broker.terminate().await, Some(0));
+    assert_eq!(broker.terminate(1).await, Some(0));
     let victim = topic::text(30);
-    let dir = LogDir::holding(broker.data_dir(), victim.as_bytes());
+    let dir = LogDir::holding(&broker.data_dir(1), victim.as_bytes());
     let (segment, at) = dir.place_of(victim.as_bytes()).unwrap();
     let before = std::fs::read(&segment).unwrap();
     flip(&segment, at);
     let damaged = std::fs::read(&segment).unwrap();
-    broker.restart().await;
+    broker.restart(1).await;
     let error = read_all(&client, "orders", 0)
         .await
         .expect_err("damaged records are not served");
-    let log = broker.stderr();
+    let log = broker.stderr(1);
     assert!(
         log.contains(&segment.display().to_string()),
         "{error:?}: {log}"
@@ -123,9 +121,9 @@ async fn damage_below_the_durable_mark_closes_only_its_partition() {
     let receipts = topic::publish(&client, 1, 500..501, 0).await;
     assert_eq!(topic::offsets(&receipts), [100]);
     // The broker changes nothing in a damaged file, so that the right bytes can be restored.
-    assert_eq!(broker.terminate().await, Some(0));
+    assert_eq!(broker.terminate(1).await, Some(0));
     assert!(std::fs::read(&segment).unwrap() == damaged);
     std::fs::write(&segment, before).unwrap();
-    broker.restart().await;
+    broker.restart(1).await;
     assert_whole(&client, 0, 100).await;
 }

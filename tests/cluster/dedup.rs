@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate::{BrokerId, Client, PartitionId, Receipt, TopicSettings};
-use quorate_tests::{ClusterPlan, LogDir, TestCluster, eventually, read_all, within};
+use quorate_tests::{ClusterPlan, LogDir, eventually, read_all, within};
 
 use crate::topic;
 
@@ -23,12 +23,12 @@ async fn records(client: &Client) -> usize {
 
 #[tokio::test]
 async fn resent_ids_are_duplicates_after_a_kill() {
-    let mut broker = TestCluster::new().start().await;
+    let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
     topic::create(&client, 1).await;
     let first = topic::publish(&client, 0, 0..MESSAGES, 0).await;
-    broker.kill().await;
-    broker.restart().await;
+    broker.kill(1).await;
+    broker.restart(1).await;
     let again = topic::publish(&client, 0, 0..MESSAGES, 0).await;
     assert_same(&first, &again);
     assert_eq!(records(&client).await, MESSAGES);
@@ -36,12 +36,12 @@ async fn resent_ids_are_duplicates_after_a_kill() {
 
 #[tokio::test]
 async fn known_and_new_ids_are_distinguished_after_a_kill() {
-    let mut broker = TestCluster::new().start().await;
+    let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
     topic::create(&client, 1).await;
     let first = topic::publish(&client, 0, 0..100, 0).await;
-    broker.kill().await;
-    broker.restart().await;
+    broker.kill(1).await;
+    broker.restart(1).await;
     let mixed = topic::publish(&client, 0, 50..150, 0).await;
     let (known, new) = mixed.split_at(50);
     assert_eq!(topic::offsets(known), topic::offsets(&first[50..]));
@@ -53,7 +53,7 @@ async fn known_and_new_ids_are_distinguished_after_a_kill() {
 /// Retention removes the segments with the records; the ids remain in a checkpoint.
 #[tokio::test]
 async fn ids_are_known_after_retention_removed_their_records() {
-    let mut broker = TestCluster::new()
+    let mut broker = ClusterPlan::single()
         .with("storage.segment_bytes", "1MiB")
         .start()
         .await;
@@ -73,14 +73,14 @@ async fn ids_are_known_after_retention_removed_their_records() {
     gone.await;
     for kill in [true, false] {
         match kill {
-            true => broker.kill().await,
-            false => assert_eq!(broker.terminate().await, Some(0)),
+            true => broker.kill(1).await,
+            false => assert_eq!(broker.terminate(1).await, Some(0)),
         }
-        broker.restart().await;
+        broker.restart(1).await;
         let again = topic::publish(&client, 0, 0..200, 100).await;
         assert_same(&first, &again);
     }
-    let dir = LogDir::holding(broker.data_dir(), topic::text(1039).as_bytes());
+    let dir = LogDir::holding(&broker.data_dir(1), topic::text(1039).as_bytes());
     assert!(dir.place_of(topic::text(0).as_bytes()).is_none());
 }
 
@@ -147,24 +147,27 @@ async fn ids_in_files_reach_a_replica_that_lost_them() {
 
 #[tokio::test]
 async fn ids_of_compacted_records_are_known_after_a_kill() {
-    let cluster = TestCluster::new().with("storage.segment_bytes", "1MiB");
+    let cluster = ClusterPlan::single().with("storage.segment_bytes", "1MiB");
     let mut broker = cluster.with("storage.dedup_table_ids", "16").start().await;
     let client = broker.client().await;
     topic::create_with(&client, 1, &[("topic.storage", "compacted")]).await;
     let first = publish_slowly(&client, 10_000).await;
-    let dir = id_tables(broker.data_dir())[0].parent().unwrap().to_owned();
+    let dir = id_tables(&broker.data_dir(1))[0]
+        .parent()
+        .unwrap()
+        .to_owned();
     eventually("compaction removes the first segment", async || {
         (!dir.join(format!("{:020}.seg", 2)).exists()).then_some(())
     })
     .await;
-    broker.kill().await;
-    broker.restart().await;
+    broker.kill(1).await;
+    broker.restart(1).await;
     assert_same(&first, &topic::publish(&client, 0, 0..MESSAGES, 0).await);
 }
 
 #[tokio::test]
 async fn cap_that_cuts_the_window_short_is_reported() {
-    let broker = TestCluster::new()
+    let broker = ClusterPlan::single()
         .with("storage.dedup_table_ids", "16")
         .start()
         .await;

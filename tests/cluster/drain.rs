@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_tests::{History, Load, Plan, TestCluster, eventually};
+use quorate_tests::{ClusterPlan, History, Load, Plan, eventually};
 
 use crate::topic;
 
@@ -12,7 +12,7 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(25);
 
 #[tokio::test]
 async fn sigterm_under_load_loses_nothing_and_exits_with_0() {
-    let mut broker = TestCluster::new().start().await;
+    let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
     topic::create(&client, 2).await;
     let plan = Plan {
@@ -25,9 +25,9 @@ async fn sigterm_under_load_loses_nothing_and_exits_with_0() {
     let load = Load::start(&client, &plan, &history).await;
     for _ in 0..2 {
         topic::progress(&history, 200).await;
-        let ended = tokio::time::timeout(DRAIN_LIMIT, broker.terminate());
+        let ended = tokio::time::timeout(DRAIN_LIMIT, broker.terminate(1));
         assert_eq!(ended.await.expect("the broker exits in time"), Some(0));
-        broker.restart().await;
+        broker.restart(1).await;
     }
     topic::progress(&history, 200).await;
     load.finish().await;
@@ -37,7 +37,7 @@ async fn sigterm_under_load_loses_nothing_and_exits_with_0() {
 
 #[tokio::test]
 async fn batches_in_flight_at_shutdown_get_an_outcome() {
-    let mut broker = TestCluster::new().start().await;
+    let mut broker = ClusterPlan::single().start().await;
     let options = [("producer.delivery_timeout_ms", "1500")];
     let client = broker.client_with(&options).await;
     topic::create(&client, 1).await;
@@ -50,11 +50,11 @@ async fn batches_in_flight_at_shutdown_get_an_outcome() {
     let history = Arc::new(History::new());
     let load = Load::start(&client, &plan, &history).await;
     topic::progress(&history, 200).await;
-    assert_eq!(broker.terminate().await, Some(0));
+    assert_eq!(broker.terminate(1).await, Some(0));
     let refused = || (history.refused() > 0).then_some(());
     eventually("some publishes fail without a broker", async || refused()).await;
     load.finish().await;
-    broker.restart().await;
+    broker.restart(1).await;
     let verdict = topic::check_history(&client, &history, "drain without return").await;
     assert!(verdict.not_applied > 0, "{verdict}");
 }

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use quorate_tests::{History, Load, Plan, SyncFault, TestCluster, could_not_run, within};
+use quorate_tests::{ClusterPlan, History, Load, Plan, SyncFault, could_not_run, within};
 
 use crate::topic;
 
 /// `EX_IOERR`: the storage has failed.
 const STORAGE_FAILED: Option<i32> = Some(74);
 
-fn fault(cluster: &TestCluster, test: &str) -> Option<SyncFault> {
+fn fault(cluster: &ClusterPlan, test: &str) -> Option<SyncFault> {
     match SyncFault::prepare(cluster.dir()) {
         Ok(fault) => Some(fault),
         Err(why) => {
@@ -21,24 +21,24 @@ fn fault(cluster: &TestCluster, test: &str) -> Option<SyncFault> {
 
 #[tokio::test]
 async fn no_batch_is_acked_after_a_failed_flush() {
-    let cluster = TestCluster::new();
+    let cluster = ClusterPlan::single();
     let Some(fault) = fault(&cluster, "no_batch_is_acked_after_a_failed_flush") else {
         return;
     };
-    let mut broker = fault.install(cluster).start().await;
+    let mut broker = fault.install_on(cluster, 1).start().await;
     let client = broker.client().await;
     topic::create(&client, 1).await;
     let first = topic::publish(&client, 0, 0..100, 0).await;
     let producer = within(client.producer("orders")).await.unwrap();
     fault.activate();
     let delivery = within(producer.send("never flushed")).await.unwrap();
-    assert_eq!(broker.wait_for_exit().await.code(), STORAGE_FAILED);
+    assert_eq!(broker.wait_for_exit(1).await, STORAGE_FAILED);
     assert!(delivery.try_receipt().is_none(), "{delivery:?}");
-    assert!(broker.stderr().contains(".seg"), "{}", broker.stderr());
-    let refused = broker.expect_failed_restart().await;
+    assert!(broker.stderr(1).contains(".seg"), "{}", broker.stderr(1));
+    let refused = broker.expect_failed_start(1, &[]).await;
     assert_ne!(refused.code, Some(0));
     fault.deactivate();
-    broker.restart().await;
+    broker.restart(1).await;
     let again = topic::publish(&client, 0, 0..100, 0).await;
     assert_eq!(topic::offsets(&first), topic::offsets(&again));
     assert!(again.iter().all(|receipt| receipt.duplicate));
@@ -47,11 +47,11 @@ async fn no_batch_is_acked_after_a_failed_flush() {
 
 #[tokio::test]
 async fn acked_records_survive_failed_flushes_under_load() {
-    let cluster = TestCluster::new();
+    let cluster = ClusterPlan::single();
     let Some(fault) = fault(&cluster, "acked_records_survive_failed_flushes_under_load") else {
         return;
     };
-    let mut broker = fault.install(cluster).start().await;
+    let mut broker = fault.install_on(cluster, 1).start().await;
     let client = broker.client().await;
     topic::create(&client, 3).await;
     let plan = Plan {
@@ -65,9 +65,9 @@ async fn acked_records_survive_failed_flushes_under_load() {
     for _ in 0..2 {
         topic::progress(&history, 200).await;
         fault.activate();
-        assert_eq!(broker.wait_for_exit().await.code(), STORAGE_FAILED);
+        assert_eq!(broker.wait_for_exit(1).await, STORAGE_FAILED);
         fault.deactivate();
-        broker.restart().await;
+        broker.restart(1).await;
     }
     topic::progress(&history, 200).await;
     load.finish().await;
@@ -76,19 +76,19 @@ async fn acked_records_survive_failed_flushes_under_load() {
 
 #[tokio::test]
 async fn failed_flush_during_a_stop_is_no_clean_exit() {
-    let cluster = TestCluster::new();
+    let cluster = ClusterPlan::single();
     let Some(fault) = fault(&cluster, "failed_flush_during_a_stop_is_no_clean_exit") else {
         return;
     };
-    let mut broker = fault.install(cluster).start().await;
+    let mut broker = fault.install_on(cluster, 1).start().await;
     let client = broker.client().await;
     topic::create(&client, 1).await;
     let first = topic::publish(&client, 0, 0..10, 0).await;
     fault.activate();
-    assert_eq!(broker.terminate().await, STORAGE_FAILED);
-    assert!(!broker.stderr().contains("broker has shut down"));
+    assert_eq!(broker.terminate(1).await, STORAGE_FAILED);
+    assert!(!broker.stderr(1).contains("broker has shut down"));
     fault.deactivate();
-    broker.restart().await;
+    broker.restart(1).await;
     let again = topic::publish(&client, 0, 0..10, 0).await;
     assert_eq!(topic::offsets(&first), topic::offsets(&again));
 }

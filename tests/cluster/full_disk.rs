@@ -5,7 +5,7 @@ use std::fs;
 
 use quorate::{Client, ErrorKind, Message, Outcome, Receipt};
 use quorate_tests::{
-    History, SmallDisk, TestCluster, could_not_run, eventually, read_topic, within,
+    ClusterPlan, History, SmallDisk, could_not_run, eventually, read_topic, within,
 };
 
 use crate::topic;
@@ -33,7 +33,7 @@ async fn full_disk_refuses_publishing_until_there_is_space() {
         Ok(disk) => disk,
         Err(why) => return could_not_run(NAME, &why),
     };
-    let cluster = TestCluster::new().with_data(disk.path().join("data"));
+    let cluster = ClusterPlan::single().with_data(1, disk.path().join("data"));
     let mut broker = cluster.start().await;
     let options = [
         ("producer.delivery_timeout_ms", "1000"),
@@ -62,8 +62,8 @@ async fn full_disk_refuses_publishing_until_there_is_space() {
     })
     .await;
     topic::check_history(&client, &history, "full disk").await;
-    broker.kill().await;
-    broker.restart().await;
+    broker.kill(1).await;
+    broker.restart(1).await;
     topic::check_history(&client, &history, "full disk, restarted").await;
     drop(broker);
 }
@@ -99,7 +99,7 @@ async fn spool_drains_on_a_full_btrfs() {
     }
     spool.close().await.unwrap();
     disk.fill();
-    let cluster = TestCluster::new();
+    let cluster = ClusterPlan::single();
     let broker = cluster.start().await;
     let client = broker.client().await;
     topic::create(&client, 1).await;
@@ -112,12 +112,12 @@ async fn spool_drains_on_a_full_btrfs() {
 }
 
 async fn restart_read_and_delete(disk: &SmallDisk) {
-    let cluster = TestCluster::new().with_data(disk.path().join("data"));
+    let cluster = ClusterPlan::single().with_data(1, disk.path().join("data"));
     let mut broker = cluster.start().await;
     let client = broker.client().await;
     topic::create(&client, 2).await;
     topic::publish(&client, 0, 0..20, 10_000).await;
-    let reserve = broker.data_dir().join("reserve");
+    let reserve = broker.data_dir(1).join("reserve");
     eventually("the disk has its reserve", async || {
         let length = fs::metadata(&reserve).map_or(0, |file| file.len());
         (length == RESERVE_BYTES).then_some(())
@@ -125,8 +125,8 @@ async fn restart_read_and_delete(disk: &SmallDisk) {
     .await;
     disk.fill();
     for _ in 0..3 {
-        broker.kill().await;
-        broker.restart().await;
+        broker.kill(1).await;
+        broker.restart(1).await;
         let client = broker.client().await;
         assert_eq!(topic::records(&client).await, 20);
     }
@@ -146,7 +146,7 @@ async fn fast_producers_cannot_use_up_the_disk() {
         Ok(disk) => disk,
         Err(why) => return could_not_run("fast_producers_cannot_use_up_the_disk", &why),
     };
-    let cluster = TestCluster::new().with_data(disk.path().join("data"));
+    let cluster = ClusterPlan::single().with_data(1, disk.path().join("data"));
     let mut broker = cluster.start().await;
     let options = [("producer.delivery_timeout_ms", "5000")];
     let client = broker.client_with(&options).await;
@@ -169,10 +169,10 @@ async fn fast_producers_cannot_use_up_the_disk() {
     assert_eq!(refused.kind(), ErrorKind::DiskFull, "{refused:?}");
     assert_eq!(refused.outcome(), Outcome::NotApplied, "{refused:?}");
     assert!(stored > 300, "{stored} stored");
-    let log = broker.stderr();
+    let log = broker.stderr(1);
     assert!(!log.contains("writes wait for space"), "{log}");
-    broker.kill().await;
-    broker.restart().await;
+    broker.kill(1).await;
+    broker.restart(1).await;
     let client = broker.client().await;
     let last = within(client.read("orders").partition(0).limit(1))
         .await

@@ -1,7 +1,7 @@
 //! A work queue that has filled the disk with its open segments frees it once its jobs are done.
 
 use quorate::ErrorKind;
-use quorate_tests::{SmallDisk, TestCluster, could_not_run, eventually, kept_offsets, within};
+use quorate_tests::{ClusterPlan, SmallDisk, could_not_run, eventually, kept_offsets, within};
 
 use crate::topic;
 
@@ -11,7 +11,7 @@ async fn publishing_continues_when_a_full_queue_is_done() {
         Ok(disk) => disk,
         Err(why) => return could_not_run("publishing_continues_when_a_full_queue_is_done", &why),
     };
-    let cluster = TestCluster::new().with_data(disk.path().join("data"));
+    let cluster = ClusterPlan::single().with_data(1, disk.path().join("data"));
     let broker = cluster
         .with("storage.disk_stop_percent", "15")
         .start()

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate::Client;
-use quorate_tests::{History, Load, Plan, TestBroker, TestCluster, eventually, within};
+use quorate_tests::{Brokers, ClusterPlan, History, Load, Plan, eventually, within};
 
 use crate::topic;
 
@@ -13,16 +13,16 @@ const PARTITIONS: u32 = 12;
 /// The length of an empty segment.
 const HEADER_BYTES: u64 = 4096;
 
-fn journal(broker: &TestBroker) -> PathBuf {
-    broker.data_dir().join("state/partitions-journal")
+fn journal(broker: &Brokers) -> PathBuf {
+    broker.data_dir(1).join("state/partitions-journal")
 }
 
-fn generations(broker: &TestBroker) -> usize {
+fn generations(broker: &Brokers) -> usize {
     fs::read_dir(journal(broker)).map_or(0, Iterator::count)
 }
 
 /// Publishes to all partitions until the broker uses its journal.
-async fn loaded(cluster: TestCluster) -> (TestBroker, Client, Arc<History>) {
+async fn loaded(cluster: ClusterPlan) -> (Brokers, Client, Arc<History>) {
     let broker = cluster.start().await;
     let client = broker.client().await;
     topic::create(&client, PARTITIONS).await;
@@ -44,45 +44,45 @@ async fn loaded(cluster: TestCluster) -> (TestBroker, Client, Arc<History>) {
 
 #[tokio::test]
 async fn broker_does_not_start_without_the_journal_of_a_crash() {
-    let (mut broker, client, history) = loaded(TestCluster::new()).await;
-    broker.kill().await;
-    let aside = broker.data_dir().with_file_name("journal-aside");
+    let (mut broker, client, history) = loaded(ClusterPlan::single()).await;
+    broker.kill(1).await;
+    let aside = broker.data_dir(1).with_file_name("journal-aside");
     fs::rename(journal(&broker), &aside).unwrap();
-    let refused = format!("{:?}", broker.expect_failed_restart().await);
+    let refused = format!("{:?}", broker.expect_failed_start(1, &[]).await);
     assert!(refused.contains("partitions-journal"), "{refused}");
     assert!(refused.contains("acknowledged records"), "{refused}");
     fs::rename(&aside, journal(&broker)).unwrap();
-    broker.restart().await;
+    broker.restart(1).await;
     topic::check_history(&client, &history, "journal put back").await;
 }
 
 /// With several threads, so that a clean stop is checked for those too.
 #[tokio::test]
 async fn clean_stop_leaves_complete_logs_and_no_journal() {
-    let cluster = TestCluster::new().with("node.threads", "3");
+    let cluster = ClusterPlan::single().with("node.threads", "3");
     let (mut broker, client, history) = loaded(cluster).await;
-    assert_eq!(broker.terminate().await, Some(0));
+    assert_eq!(broker.terminate(1).await, Some(0));
     assert_eq!(generations(&broker), 0);
     fs::remove_dir(journal(&broker)).unwrap();
-    broker.restart().await;
+    broker.restart(1).await;
     topic::check_history(&client, &history, "clean stop").await;
 }
 
 #[tokio::test]
 async fn records_of_a_deleted_topic_leave_the_journal() {
-    let (mut broker, client, _) = loaded(TestCluster::new()).await;
+    let (mut broker, client, _) = loaded(ClusterPlan::single()).await;
     within(client.admin().delete_topic("orders")).await.unwrap();
-    let logs = broker.data_dir().join("g");
+    let logs = broker.data_dir(1).join("g");
     let is_removed = async || (fs::read_dir(&logs).ok()?.count() == 1).then_some(());
     eventually("the removal of the replicas", is_removed).await;
     // The broker reports the removal before it opens the next topic, so no later start learns of it.
     within(client.admin().create_topic("next")).await.unwrap();
-    broker.kill().await;
+    broker.kill(1).await;
     assert_ne!(generations(&broker), 0);
-    broker.restart().await;
+    broker.restart(1).await;
     let producer = within(client.producer("next")).await.unwrap();
     let delivery = within(producer.send("caught up")).await.unwrap();
     within(delivery).await.unwrap();
-    assert_eq!(broker.terminate().await, Some(0));
+    assert_eq!(broker.terminate(1).await, Some(0));
     assert_eq!(generations(&broker), 0);
 }

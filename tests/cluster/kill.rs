@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_tests::{History, Load, Plan, TestCluster};
+use quorate_tests::{ClusterPlan, History, Load, Plan};
 
 use crate::topic;
 
@@ -16,7 +16,7 @@ fn kills() -> usize {
 
 #[tokio::test]
 async fn acked_records_survive_kills_of_a_single_broker() {
-    let cluster = TestCluster::new().with("storage.segment_bytes", "4MiB");
+    let cluster = ClusterPlan::single().with("storage.segment_bytes", "4MiB");
     let mut broker = cluster.start().await;
     let client = broker.client().await;
     topic::create(&client, 3).await;
@@ -30,8 +30,8 @@ async fn acked_records_survive_kills_of_a_single_broker() {
     let load = Load::start(&client, &plan, &history).await;
     for _ in 0..kills() {
         topic::progress(&history, RECEIPTS).await;
-        broker.kill().await;
-        broker.restart().await;
+        broker.kill(1).await;
+        broker.restart(1).await;
     }
     topic::progress(&history, RECEIPTS).await;
     load.finish().await;

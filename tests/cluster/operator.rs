@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use quorate::{Client, Message, MessageId, Receipt, Record};
-use quorate_tests::{Brokers, eventually, program, within};
+use quorate_tests::{Brokers, FIXED_SPACE, eventually, program, within};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
@@ -57,6 +57,7 @@ impl Operator {
         let mut command = Command::new(program);
         command.args(line.split_whitespace()).env_clear();
         command
+            .envs([FIXED_SPACE])
             .env("HOME", self.0.path())
             .current_dir(self.0.path());
         command.stdin(Stdio::null()).kill_on_drop(true);

@@ -1,7 +1,7 @@
 //! A broker that is paused for longer than the delivery timeout of its clients.
 
 use quorate::{Delivery, Message, MessageId, Outcome, Producer};
-use quorate_tests::{History, TestCluster, within};
+use quorate_tests::{ClusterPlan, History, within};
 
 use crate::topic;
 
@@ -21,7 +21,7 @@ async fn send(history: &History, producer: &Producer, number: u64) -> (String, D
 
 #[tokio::test]
 async fn resending_settles_unknown_outcomes_after_a_pause() {
-    let broker = TestCluster::new().start().await;
+    let broker = ClusterPlan::single().start().await;
     let options = [("producer.delivery_timeout_ms", "1000")];
     let client = broker.client_with(&options).await;
     topic::create(&client, 1).await;
@@ -29,7 +29,7 @@ async fn resending_settles_unknown_outcomes_after_a_pause() {
     let producer = within(client.producer("orders")).await.unwrap();
     let (key, delivery) = send(&history, &producer, 0).await;
     history.answer(&key, &within(delivery).await);
-    broker.pause();
+    broker.pause(1);
     let mut waiting = Vec::new();
     for number in 1..MESSAGES {
         waiting.push(send(&history, &producer, number).await);
@@ -47,7 +47,7 @@ async fn resending_settles_unknown_outcomes_after_a_pause() {
         !unknown.is_empty(),
         "batches in flight have an unknown outcome"
     );
-    broker.resume();
+    broker.resume(1);
     let again = broker.client().await;
     for key in unknown {
         let settled = within(again.publish("orders", message(&key))).await;

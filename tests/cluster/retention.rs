@@ -1,7 +1,7 @@
 //! Retention as clients see it: the log start moves, and readers get an error or a gap.
 
 use quorate::{Client, ErrorKind, GapReason, OnTruncated, Start};
-use quorate_tests::{ClusterPlan, TestCluster, eventually, kept_offsets, read_all, within};
+use quorate_tests::{ClusterPlan, eventually, kept_offsets, read_all, within};
 
 use crate::topic;
 
@@ -43,7 +43,7 @@ async fn assert_removed_are_reported(client: &Client, (start, end): (u64, u64)) 
 
 #[tokio::test]
 async fn readers_get_a_gap_when_retention_by_bytes_removes_records() {
-    let mut broker = TestCluster::new().start().await;
+    let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
     create(&client, "topic.retention_bytes", "4MiB").await;
     let slow = client.subscribe("orders").from(Start::Earliest);
@@ -74,8 +74,8 @@ async fn readers_get_a_gap_when_retention_by_bytes_removes_records() {
             }
         }
     }
-    broker.kill().await;
-    broker.restart().await;
+    broker.kill(1).await;
+    broker.restart(1).await;
     let records = read_all(&client, "orders", 0).await.unwrap();
     let after = bounds(&client).await;
     assert!(
@@ -87,7 +87,7 @@ async fn readers_get_a_gap_when_retention_by_bytes_removes_records() {
 
 #[tokio::test]
 async fn offsets_continue_after_retention_by_time() {
-    let mut broker = TestCluster::new().start().await;
+    let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
     create(&client, "topic.retention_time_ms", "1s").await;
     topic::publish(&client, 0, 0..30, 1000).await;
@@ -96,8 +96,8 @@ async fn offsets_continue_after_retention_by_time() {
     })
     .await;
     assert_removed_are_reported(&client, (30, 30)).await;
-    broker.kill().await;
-    broker.restart().await;
+    broker.kill(1).await;
+    broker.restart(1).await;
     let receipts = topic::publish(&client, 0, 30..31, 10).await;
     assert_eq!(topic::offsets(&receipts), [30]);
 }

@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use quorate::{Client, Message};
-use quorate_tests::{Brokers, ClusterPlan, eventually, within};
+use quorate_tests::{Brokers, ClusterPlan, ReservedPorts, eventually, within};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::process::{Child, ChildStdout};
 use tokio::task::JoinSet;
 
@@ -288,11 +288,8 @@ async fn fail_back(pair: &Pair) {
 async fn mirror_follows_changes_and_stops_at_promotion() {
     let pair = Pair::start(1).await;
     let operator = &pair.operator;
-    let address = TcpListener::bind("127.0.0.1:0")
-        .await
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let port = ReservedPorts::take();
+    let address = format!("127.0.0.1:{port}");
     let mut mirror = pair.run_mirror(&format!("--topics orders,users --metrics-listen {address}"));
     pair.all_ok(&[
         "topic create orders",

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate::{Start, Subscription};
-use quorate_tests::{History, Load, Plan, TestCluster, eventually, read_topic, within};
+use quorate_tests::{ClusterPlan, History, Load, Plan, eventually, read_topic, within};
 use tokio::task::JoinSet;
 
 use crate::topic;
@@ -19,7 +19,7 @@ async fn follow(mut subscription: Subscription, history: Arc<History>) {
 
 #[tokio::test]
 async fn subscriber_gets_each_record_once_despite_restarts() {
-    let mut broker = TestCluster::new().start().await;
+    let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
     topic::create(&client, 2).await;
     let history = Arc::new(History::new());
@@ -39,10 +39,10 @@ async fn subscriber_gets_each_record_once_despite_restarts() {
         let delivered = || (history.delivered("subscriber") >= goal).then_some(());
         eventually("deliveries", async || delivered()).await;
         match kill {
-            true => broker.kill().await,
-            false => assert_eq!(broker.terminate().await, Some(0)),
+            true => broker.kill(1).await,
+            false => assert_eq!(broker.terminate(1).await, Some(0)),
         }
-        broker.restart().await;
+        broker.restart(1).await;
     }
     topic::progress(&history, 200).await;
     load.finish().await;

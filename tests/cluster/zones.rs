@@ -18,8 +18,7 @@ const ZONES: [&str; 3] = ["a", "b", "c"];
 
 /// Brokers with neighboring ids share a zone, so the first voters of the metadata are badly spread.
 fn plan(per_zone: u16) -> ClusterPlan {
-    // The alarm for this machine's disk would keep the health from `ok`.
-    let mut plan = ClusterPlan::of(3 * per_zone).with("storage.disk_warn_percent", "5");
+    let mut plan = ClusterPlan::of(3 * per_zone);
     for id in 1..=3 * per_zone {
         plan.set(id, "node.zone", ZONES[usize::from((id - 1) / per_zone)]);
     }

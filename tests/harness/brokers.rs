@@ -178,7 +178,7 @@ impl Brokers {
             !self.processes.contains_key(&id),
             "the broker must be stopped"
         );
-        Process::expect_failed_start(&self.plan.launch(id, arguments)).await
+        self.plan.expect_failed_start(id, arguments).await
     }
 
     /// Starts a broker, expects that the others reject it and that it logs `reason`, and terminates it.

@@ -1,4 +1,4 @@
-//! Runs brokers as real processes and injects faults into them.
+//! Runs brokers for tests, as processes or in the process of the test, and injects faults into them.
 
 #![forbid(unsafe_code)]
 #![expect(
@@ -14,40 +14,44 @@
 use std::io;
 use std::io::Write;
 
-mod broker;
 mod brokers;
-mod cluster;
 mod files;
 mod follow;
 mod full_disk;
 mod load;
 mod network;
 mod plan;
+mod ports;
 mod process;
 mod reading;
 mod replicas;
 mod secrets;
+mod single;
 mod sync_fault;
 mod timeouts;
 
-pub use broker::TestBroker;
 pub use brokers::Brokers;
-pub use cluster::{TestCluster, now};
 pub use files::{LogDir, copy_dir, cut, end_of_frames, flip, overwrite};
 pub use follow::Follower;
 pub use full_disk::SmallDisk;
 pub use load::{Load, Plan};
 pub use network::{CLIENT, Network};
-pub use plan::{ClusterPlan, free_ports};
-pub use process::{FailedStart, program};
+pub use plan::ClusterPlan;
+pub use ports::ReservedPorts;
+pub use process::{FIXED_SPACE, FailedStart, program};
 pub use reading::{kept_offsets, read_all, read_topic};
 pub use replicas::{Comparison, compare_replicas, compare_volumes};
 pub use secrets::revealed;
+pub use single::SingleBroker;
 pub use sync_fault::SyncFault;
 pub use timeouts::{eventually, within};
 
 pub use quorate_checker::{
     Answer, Attempt, Content, History, NAME_HEADER, ObservedRecord, RecordPosition, Verdict, check,
+};
+pub use quorate_test::parts::{
+    BrokerRun, BrokerSettings, BrokerSockets, ClusterFiles, broker_name, client_builder,
+    client_options, client_variables, now,
 };
 
 /// Reports that a test could not run on this machine.

@@ -1,110 +1,126 @@
-//! Certificates, configuration, directories and ports of a cluster with several brokers.
+//! The brokers of a cluster of processes before they are started: files, settings and addresses.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
-use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use quorate::Client;
-use quorate_certs::{Authority, BrokerRequest, InitRequest, Initialised, IssueRequest, Role};
-use tempfile::TempDir;
+use quorate_certs::{BrokerRequest, Role};
+use quorate_test::parts::{
+    BrokerSettings, ClusterFiles, broker_name, client_builder, client_options,
+};
 
 use crate::brokers::Brokers;
-use crate::cluster::now;
 use crate::network::Network;
-use crate::process::Launch;
-use crate::timeouts::within;
+use crate::ports::ReservedPorts;
+use crate::process::{FIXED_SPACE, FailedStart, Launch, Process};
 
-const LOOPBACK: &str = "127.0.0.1";
-/// Below the range of ephemeral ports, so that no client takes the port of a stopped broker.
-const PORTS: std::ops::Range<u32> = 10_000..32_000;
-
-static PORTS_TAKEN: AtomicU32 = AtomicU32::new(0);
+const CLUSTER: &str = "promises";
+/// The port for clients on a host of a [`Network`], where nothing else runs.
+const NETWORK_PORT: u16 = 4747;
+const NETWORK_PORT_OF_DUPLICATE: u16 = 5747;
 
 /// The brokers of a cluster, with ids from 1, before they are started.
 #[derive(Debug)]
 pub struct ClusterPlan {
-    dir: TempDir,
-    certificates: Initialised,
-    /// The number of initial brokers.
-    initial: u16,
+    files: ClusterFiles,
+    /// `[[peers]]` lists the brokers up to this id.
+    listed: u16,
     hosts: BTreeMap<u16, Host>,
-    settings: Vec<(String, String)>,
+    settings: BrokerSettings,
     network: Option<Network>,
 }
 
 #[derive(Debug)]
 struct Host {
     address: String,
-    ports: [u16; 2],
-    data: PathBuf,
+    /// `None` on a network. The broker has the first two ports, and a duplicate of it the others.
+    ports: Option<ReservedPorts>,
+    /// A data directory that the test has chosen.
+    data: Option<PathBuf>,
     variables: Vec<(String, OsString)>,
-    settings: Vec<(String, String)>,
+    settings: BrokerSettings,
+}
+
+impl Host {
+    /// The addresses for clients and for peers.
+    fn listeners(&self) -> [String; 2] {
+        let first = self.ports.as_ref().map(ReservedPorts::first);
+        self.listeners_from(first.unwrap_or(NETWORK_PORT))
+    }
+
+    fn listeners_of_duplicate(&self) -> [String; 2] {
+        let first = self.ports.as_ref().map(|ports| ports.first() + 2);
+        self.listeners_from(first.unwrap_or(NETWORK_PORT_OF_DUPLICATE))
+    }
+
+    fn listeners_from(&self, first: u16) -> [String; 2] {
+        [first, first + 1].map(|port| format!("{}:{port}", self.address))
+    }
 }
 
 impl ClusterPlan {
     /// A cluster of this many brokers on the loopback interface.
     #[must_use]
     pub fn of(brokers: u16) -> Self {
-        Self::make(brokers, None)
+        Self::make(CLUSTER, brokers, None)
+    }
+
+    /// A cluster of one broker whose configuration has no `[[peers]]`.
+    #[must_use]
+    pub fn single() -> Self {
+        Self::single_named(CLUSTER)
+    }
+
+    /// As [`Self::single`], with another name of the cluster.
+    #[must_use]
+    pub fn single_named(cluster: &str) -> Self {
+        Self {
+            listed: 0,
+            ..Self::make(cluster, 1, None)
+        }
     }
 
     /// A cluster of this many brokers, each on its own host of the network.
     #[must_use]
     pub fn in_network(network: Network, brokers: u16) -> Self {
-        Self::make(brokers, Some(network))
+        Self::make(CLUSTER, brokers, Some(network))
     }
 
-    fn make(initial: u16, network: Option<Network>) -> Self {
-        let mut dir = TempDir::new().unwrap();
+    fn make(cluster: &str, brokers: u16, network: Option<Network>) -> Self {
+        let hosts = (1..=brokers).map(|id| (id, new_host(id, network.as_ref())));
+        let hosts: BTreeMap<_, _> = hosts.collect();
+        let requests = hosts.iter().map(|(id, host)| BrokerRequest {
+            name: broker_name(*id),
+            hosts: vec![host.address.clone()],
+        });
+        let mut files = ClusterFiles::new(cluster, requests.collect(), network.is_none()).unwrap();
         if std::env::var_os("KEEP").is_some() {
-            dir.disable_cleanup(true);
-            println!("data and logs are kept in {}", dir.path().display());
+            files.dir.disable_cleanup(true);
+            println!("data and logs are kept in {}", files.dir.path().display());
         }
-        let host = |id| match network {
-            Some(_) => Network::address(id),
-            None => LOOPBACK.to_owned(),
-        };
-        let request = InitRequest {
-            cluster: "promises".to_owned(),
-            out: dir.path().join("certificates"),
-            brokers: (1..=initial)
-                .map(|id| BrokerRequest {
-                    name: name(id),
-                    hosts: vec![host(id)],
-                })
-                .collect(),
-            development: network.is_none(),
-            now: now(),
-        };
-        let certificates = quorate_certs::init(&request).unwrap();
-        let mut plan = Self {
-            dir,
-            certificates,
-            initial,
-            hosts: BTreeMap::new(),
-            settings: Vec::new(),
+        let plan = Self {
+            files,
+            listed: brokers,
+            hosts,
+            settings: BrokerSettings::new(),
             network,
         };
-        for id in 1..=initial {
-            plan.add_host(id);
-        }
-        plan
+        plan.with("logging.format", "json")
     }
 
     /// Adds a setting of every broker.
     #[must_use]
     pub fn with(mut self, key: &str, value: &str) -> Self {
-        self.settings.push((key.to_owned(), value.to_owned()));
+        self.settings.insert(key.to_owned(), value.to_owned());
         self
     }
 
-    /// Sets the data directory of one broker.
+    /// Sets the data directory of one broker, which then reports the real space of that disk instead of a fixed one.
     #[must_use]
     pub fn with_data(mut self, id: u16, data: impl Into<PathBuf>) -> Self {
-        self.host_mut(id).data = data.into();
+        self.host_mut(id).data = Some(data.into());
         self
     }
 
@@ -119,8 +135,7 @@ impl ClusterPlan {
     /// Changes a setting of one broker; it applies from its next start.
     pub fn set(&mut self, id: u16, key: &str, value: &str) {
         let settings = &mut self.host_mut(id).settings;
-        settings.retain(|(known, _)| known != key);
-        settings.push((key.to_owned(), value.to_owned()));
+        settings.insert(key.to_owned(), value.to_owned());
     }
 
     /// Starts all brokers in empty directories.
@@ -128,10 +143,22 @@ impl ClusterPlan {
         Brokers::start(self).await
     }
 
+    /// Expects that a broker does not start with these arguments.
+    pub async fn expect_failed_start(&self, id: u16, arguments: &[&str]) -> FailedStart {
+        Process::expect_failed_start(&self.launch(id, arguments)).await
+    }
+
     /// A temporary directory for other files of the test.
     #[must_use]
     pub fn dir(&self) -> &Path {
-        self.dir.path()
+        self.files.dir.path()
+    }
+
+    /// The data directory of a broker.
+    #[must_use]
+    pub fn data_dir(&self, id: u16) -> PathBuf {
+        let chosen = self.host(id).data.clone();
+        chosen.unwrap_or_else(|| self.files.data_dir(id))
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = u16> {
@@ -142,174 +169,91 @@ impl ClusterPlan {
         self.network.as_ref()
     }
 
-    pub(crate) fn data_dir(&self, id: u16) -> PathBuf {
-        self.host(id).data.clone()
-    }
-
     pub(crate) fn log(&self, id: u16) -> PathBuf {
-        self.dir.path().join(format!("{}.log", name(id)))
+        self.dir().join(format!("{}.log", broker_name(id)))
     }
 
     pub(crate) fn peer_address(&self, id: u16) -> String {
-        let Host { address, ports, .. } = self.host(id);
-        format!("{address}:{}", ports[1])
+        let [_, peer] = self.host(id).listeners();
+        peer
     }
 
     pub(crate) async fn client(&self, ids: &[u16], set: &[(&str, &str)]) -> Client {
-        let mut builder = Client::builder();
-        for (key, value) in self.administrator(ids) {
-            builder = builder.set(key, &value);
-        }
+        let mut builder = client_builder(&self.files.certificates.admin, &self.servers(ids));
         for (key, value) in set {
             builder = builder.set(key, value);
         }
-        let connected = within(builder).await;
-        connected.expect("a broker accepts the administrator")
+        builder.await.expect("a broker accepts the administrator")
     }
 
     /// The options of a client with the administrator's identity and the addresses of these brokers.
     pub(crate) fn administrator(&self, ids: &[u16]) -> [(&'static str, String); 4] {
-        let admin = &self.certificates.admin;
-        let addresses = ids.iter().map(|id| {
-            let Host { address, ports, .. } = self.host(*id);
-            format!("{address}:{}", ports[0])
-        });
-        let addresses: Vec<_> = addresses.collect();
-        let text = |path: &Path| path.to_str().unwrap().to_owned();
-        [
-            ("client.servers", addresses.join(",")),
-            ("client.ca_file", text(&admin.ca_file)),
-            ("client.cert_file", text(&admin.cert_file)),
-            ("client.key_file", text(admin.key_file.as_ref().unwrap())),
-        ]
+        client_options(&self.files.certificates.admin, &self.servers(ids))
+    }
+
+    fn servers(&self, ids: &[u16]) -> String {
+        let listeners = ids.iter().map(|id| self.host(*id).listeners());
+        let addresses: Vec<_> = listeners.map(|[client, _]| client).collect();
+        addresses.join(",")
     }
 
     pub(crate) fn create_broker(&mut self) -> u16 {
         let id = self.ids().max().unwrap_or(0) + 1;
-        let authority = Authority::load(&self.certificates.dir).unwrap();
-        let host = match self.network {
-            Some(_) => Network::address(id),
-            None => LOOPBACK.to_owned(),
-        };
-        let request = IssueRequest {
-            role: Role::Broker,
-            name: name(id),
-            sans: vec![host],
-            ttl: None,
-            csr: None,
-            out: None,
-            now: now(),
-        };
-        authority.issue(&request).unwrap();
-        self.add_host(id);
+        let host = new_host(id, self.network());
+        let issued = self.files.issue(Role::Broker, &broker_name(id), |request| {
+            request.sans = vec![host.address.clone()];
+        });
+        self.files.certificates.brokers.push(issued.unwrap());
+        self.hosts.insert(id, host);
         id
     }
 
     pub(crate) fn launch(&self, id: u16, more: &[&str]) -> Launch {
-        let file = self.dir.path().join(format!("{}.toml", name(id)));
-        fs::write(&file, self.configuration(id)).unwrap();
-        self.launch_from(file, id, more)
+        self.launch_at(id, self.host(id).listeners(), &self.data_dir(id), more)
     }
 
     /// Starts a second process with the same identity, but other ports and an empty directory.
     pub(crate) fn launch_duplicate(&self, id: u16, more: &[&str]) -> Launch {
-        let Host { address, ports, .. } = self.host(id);
-        let [client, peer] = match self.network {
-            Some(_) => [5747, 5748],
-            None => free_ports(),
-        };
-        let data = self.dir.path().join("duplicate");
+        let data = self.dir().join("duplicate");
         if data.exists() {
             fs::remove_dir_all(&data).unwrap();
         }
-        let text = self.configuration(id);
-        // The list of peers keeps the addresses of the real broker.
-        let (own, peers) = text.split_once("[[peers]]").unwrap();
-        let own = own
-            .replace(
-                &format!("{address}:{}", ports[0]),
-                &format!("{address}:{client}"),
-            )
-            .replace(
-                &format!("{address}:{}", ports[1]),
-                &format!("{address}:{peer}"),
-            )
-            .replace(
-                &self.data_dir(id).display().to_string(),
-                &data.display().to_string(),
-            );
-        let file = self.dir.path().join("duplicate.toml");
-        fs::write(&file, format!("{own}[[peers]]{peers}")).unwrap();
-        let launch = self.launch_from(file, id, more);
         Launch {
-            log: self.dir.path().join("duplicate.log"),
-            ..launch
+            log: self.dir().join("duplicate.log"),
+            ..self.launch_at(id, self.host(id).listeners_of_duplicate(), &data, more)
         }
     }
 
-    fn launch_from(&self, file: PathBuf, id: u16, more: &[&str]) -> Launch {
+    fn launch_at(&self, id: u16, listeners: [String; 2], data: &Path, more: &[&str]) -> Launch {
+        let host = self.host(id);
+        let peers = (1..=self.listed).map(|peer| (peer, self.peer_address(peer)));
+        let file = self.files.write_config(id, &peers.collect::<Vec<_>>());
         let mut arguments: Vec<OsString> = vec!["serve".into(), "--json".into()];
-        arguments.extend(["--config".into(), file.into()]);
+        arguments.extend(["--config".into(), file.unwrap().into()]);
         arguments.extend(["--parent".into(), std::process::id().to_string().into()]);
         arguments.extend(more.iter().map(OsString::from));
-        let host = self.host(id);
-        for (key, value) in self.settings.iter().chain(&host.settings) {
+        let [client, peer] = listeners;
+        let mut settings = BrokerSettings::from([
+            ("listeners.client".to_owned(), client),
+            ("listeners.peer".to_owned(), peer),
+            ("node.data_dir".to_owned(), data.display().to_string()),
+        ]);
+        settings.extend(self.settings.clone());
+        settings.extend(host.settings.clone());
+        for (key, value) in settings {
             arguments.extend(["--set".into(), format!("{key}={value}").into()]);
         }
+        let mut variables = host.variables.clone();
+        if host.data.is_none() {
+            variables.push((FIXED_SPACE.0.to_owned(), FIXED_SPACE.1.into()));
+        }
+        let prefix = self.network().map(|network| network.command_prefix(id));
         Launch {
-            prefix: self
-                .network
-                .as_ref()
-                .map_or_else(Vec::new, |n| n.command_prefix(id)),
+            prefix: prefix.unwrap_or_default(),
             arguments,
-            variables: host.variables.clone(),
+            variables,
             log: self.log(id),
         }
-    }
-
-    fn configuration(&self, id: u16) -> String {
-        let leaf = self.certificates.dir.join("brokers").join(name(id));
-        let leaf = leaf.display();
-        let cluster = &self.certificates.cluster;
-        let Host {
-            address,
-            ports: [client, peer],
-            data,
-            ..
-        } = self.host(id);
-        let name = name(id);
-        let data = data.display();
-        let mut text = format!(
-            "[node]\nid = {id}\nname = '{name}'\ncluster = '{cluster}'\ndata_dir = '{data}'\n\
-             [listeners]\nclient = '{address}:{client}'\npeer = '{address}:{peer}'\n\
-             [tls]\npeer_ca_file = '{leaf}/ca.pem'\nclient_ca_file = '{leaf}/client-ca.pem'\n\
-             cert_file = '{leaf}/cert.pem'\nkey_file = '{leaf}/key.pem'\n\
-             [logging]\nformat = 'json'\n"
-        );
-        for id in 1..=self.initial {
-            let address = self.peer_address(id);
-            let name = self::name(id);
-            text += &format!("[[peers]]\nid = {id}\nname = '{name}'\naddr = '{address}'\n");
-        }
-        text
-    }
-
-    fn add_host(&mut self, id: u16) {
-        let on_network = self.network.is_some();
-        let host = Host {
-            address: match on_network {
-                true => Network::address(id),
-                false => LOOPBACK.to_owned(),
-            },
-            ports: match on_network {
-                true => [4747, 4748],
-                false => free_ports(),
-            },
-            data: self.dir.path().join(name(id)),
-            variables: Vec::new(),
-            settings: Vec::new(),
-        };
-        self.hosts.insert(id, host);
     }
 
     fn host(&self, id: u16) -> &Host {
@@ -321,24 +265,16 @@ impl ClusterPlan {
     }
 }
 
-fn name(id: u16) -> String {
-    format!("broker-{id}")
-}
-
-/// Two consecutive free ports, in a range that depends on the process so that parallel tests do not
-/// collide.
-#[must_use]
-pub fn free_ports() -> [u16; 2] {
-    let count = PORTS.end - PORTS.start;
-    let process = std::process::id();
-    for _ in 0..count {
-        let taken = PORTS_TAKEN.fetch_add(2, Ordering::Relaxed);
-        let first = PORTS.start + process.wrapping_mul(62).wrapping_add(taken) % count;
-        let ports = [first, first + 1].map(|port| u16::try_from(port).unwrap());
-        let free = |port: &u16| UdpSocket::bind((LOOPBACK, *port)).is_ok();
-        if ports.iter().all(free) {
-            return ports;
-        }
+fn new_host(id: u16, network: Option<&Network>) -> Host {
+    let (address, ports) = match network {
+        Some(_) => (Network::address(id), None),
+        None => ("127.0.0.1".to_owned(), Some(ReservedPorts::take())),
+    };
+    Host {
+        address,
+        ports,
+        data: None,
+        variables: Vec::new(),
+        settings: BrokerSettings::new(),
     }
-    panic!("no free ports")
 }

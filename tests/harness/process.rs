@@ -12,6 +12,9 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use crate::timeouts::within;
 
+/// The environment variable with which a broker reports the same free space on every machine.
+pub const FIXED_SPACE: (&str, &str) = ("QRT_FIXED_SPACE", "1");
+
 /// The result of a start that failed.
 #[derive(Debug)]
 pub struct FailedStart {
@@ -108,6 +111,7 @@ fn spawn(launch: &Launch) -> Child {
         }
     }
     command
+        .env_remove(FIXED_SPACE.0)
         .args(rest)
         .args(&launch.arguments)
         .envs(launch.variables.iter().map(|(name, value)| (name, value)))

@@ -4,7 +4,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::cluster::TestCluster;
 use crate::plan::ClusterPlan;
 
 /// Fails every flush with EIO while the file named in `QRT_SYNC_FAILS` exists, or waits if it is not empty.
@@ -71,14 +70,6 @@ impl SyncFault {
             Ok(output) => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
             Err(error) => Err(format!("cc: {error}")),
         }
-    }
-
-    /// Preloads the library into the broker.
-    #[must_use]
-    pub fn install(&self, cluster: TestCluster) -> TestCluster {
-        cluster
-            .with_variable("LD_PRELOAD", &self.library)
-            .with_variable("QRT_SYNC_FAILS", &self.trigger)
     }
 
     /// Preloads the library into one broker.

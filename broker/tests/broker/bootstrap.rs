@@ -20,8 +20,7 @@ fn lose_volume(brokers: &Brokers, id: u16) {
 
 /// Checks that the broker neither becomes ready nor exits within this time.
 async fn assert_waits(run: &mut BrokerRun, seconds: u64) {
-    let started = tokio::time::timeout(Duration::from_secs(seconds), run.ready.as_mut().unwrap());
-    let started = started.await.map(|started| started.unwrap().map(drop));
+    let started = tokio::time::timeout(Duration::from_secs(seconds), run.ready()).await;
     assert!(started.is_err(), "{started:?}");
 }
 

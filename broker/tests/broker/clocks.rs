@@ -117,7 +117,7 @@ async fn clock_that_jumps_for_a_moment_dates_no_record() {
     let (site, clock) = (Site::new(), Shifted::ahead(Duration::ZERO));
     let environment = Environment {
         clock: clock.clone(),
-        ..Environment::machine()
+        ..site.environment()
     };
     let start = Broker::start(site.config(), InitMode::Init, environment);
     let broker = within(Box::pin(start)).await.unwrap();

@@ -229,10 +229,7 @@ async fn added_broker_joins_and_an_unknown_one_is_refused() {
     let mut joiner = brokers.begin(2, InitMode::Init, &[1]);
     // The new broker dials, and is refused because it is not in the cluster.
     let add = change(ClusterChangeKind::ADD, 2, &brokers);
-    let uninvited = tokio::time::timeout(
-        std::time::Duration::from_secs(1),
-        joiner.ready.as_mut().unwrap(),
-    );
+    let uninvited = tokio::time::timeout(std::time::Duration::from_secs(1), joiner.ready());
     assert!(uninvited.await.is_err());
     let changed: ClusterChanged = client.ask(Op::CLUSTER_CHANGE, &add).await;
     assert!(changed.changed);

@@ -30,7 +30,7 @@ async fn panic_closes_only_its_own_connection() {
     let site = Site::new();
     let armed = Arc::new(AtomicBool::new(false));
     let trap = Arc::clone(&armed);
-    let machine = Environment::machine();
+    let machine = site.environment();
     let entropy = Arc::clone(&machine.entropy);
     let environment = Environment {
         entropy: Arc::new(move || {
@@ -322,7 +322,7 @@ impl Clock for FastClock {
 #[tokio::test]
 async fn session_ends_with_its_certificate_after_a_notice() {
     let site = Site::new();
-    let machine = Environment::machine();
+    let machine = site.environment();
     let until_two_seconds_before_the_end = site.admin_lifetime() - Duration::from_secs(2);
     let clock = Arc::new(FastClock(
         Arc::clone(&machine.clock),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::{Client, ErrorCode, Group, GroupRecord, JoinGroup};
 use quorate_broker::{Broker, InitMode};
 
-use crate::sdk::{connect, free_port};
+use crate::sdk::connect;
 use crate::world::{Site, within};
 
 /// Each topic gets `jobs` records.
@@ -49,7 +49,7 @@ async fn connected_member_uses_a_new_dead_letter_topic() {
 
 #[tokio::test]
 async fn only_a_running_member_may_expect_the_old_settings() {
-    let site = Site::new().with_setting("listeners.client", &free_port().await);
+    let site = Site::new().with_fixed_address();
     let (broker, client) = start(&site, &["jobs"], 0).await;
     let joining = worker(&client, &["jobs"]).set("group.retry_attempts_max", "5");
     let mut group = within(joining.clone()).await.unwrap();

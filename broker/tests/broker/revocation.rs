@@ -274,7 +274,7 @@ async fn history_and_audit_log_say_who_did_what() {
     let lines = Arc::<Lines>::default();
     let environment = Environment {
         audit: Some(Arc::clone(&lines) as _),
-        ..Environment::machine()
+        ..site.environment()
     };
     let started = Broker::start(site.config(), InitMode::Init, environment);
     let broker = within(started).await.unwrap();

@@ -168,7 +168,7 @@ async fn reader_returns_a_page_of_history() {
 
 #[tokio::test]
 async fn client_survives_a_restart_of_its_broker() {
-    let site = Site::new().with_setting("listeners.client", &free_port().await);
+    let site = Site::new().with_fixed_address();
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
     within(client.admin().create_topic("orders")).await.unwrap();
@@ -187,10 +187,4 @@ async fn client_survives_a_restart_of_its_broker() {
         let record = within(subscription.next()).await.unwrap().unwrap();
         assert_eq!(record.text(), Some(expected));
     }
-}
-
-/// A free address of this machine.
-pub(crate) async fn free_port() -> String {
-    let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    socket.local_addr().unwrap().to_string()
 }

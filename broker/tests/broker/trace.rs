@@ -46,7 +46,7 @@ async fn sampled_message_has_publish_and_deliver_spans() {
     let spans = Arc::new(SpanCollector::default());
     let environment = Environment {
         spans: Some(spans.clone()),
-        ..Environment::machine()
+        ..site.environment()
     };
     let broker = within(Broker::start(site.config(), InitMode::Init, environment))
         .await

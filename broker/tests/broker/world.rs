@@ -2,19 +2,16 @@
 
 use std::future::IntoFuture;
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use quorate_broker::config::Config;
-use quorate_broker::{Broker, Environment, InitMode, StartError};
-use quorate_certs::{
-    Authority, BrokerRequest, InitRequest, Initialised, IssueRequest, Issued, Role,
-};
-use quorate_storage::DiskStorage;
+use quorate_broker::Broker;
+use quorate_certs::{Initialised, Issued, Role};
+use quorate_tests::{SingleBroker, now};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tempfile::TempDir;
 
 use crate::client::Client;
 
@@ -36,111 +33,50 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
         .unwrap()
 }
 
-/// The certificates and the directory of a broker. They outlive each run of it.
+/// A broker, and clients that send it single frames.
 #[derive(Clone)]
-pub(crate) struct Site {
-    dir: Arc<TempDir>,
-    certificates: Initialised,
-    settings: Vec<(String, String)>,
-    disk: Arc<DiskStorage>,
+pub(crate) struct Site(SingleBroker);
+
+impl Deref for Site {
+    type Target = SingleBroker;
+
+    fn deref(&self) -> &SingleBroker {
+        &self.0
+    }
 }
 
 impl Site {
     pub(crate) fn new() -> Self {
-        Self::with(&[])
+        Self(SingleBroker::of_cluster("test"))
     }
 
     /// A site with these settings instead of the defaults.
     pub(crate) fn with(settings: &[(&str, &str)]) -> Self {
-        let dir = TempDir::new().unwrap();
-        let hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-        let request = InitRequest {
-            cluster: "test".to_owned(),
-            out: dir.path().join("pki"),
-            brokers: vec![BrokerRequest {
-                name: "one".to_owned(),
-                hosts,
-            }],
-            development: true,
-            now: now(),
-        };
-        let certificates = quorate_certs::init(&request).unwrap();
-        let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-        Self {
-            dir: Arc::new(dir),
-            certificates,
-            settings: settings.iter().map(owned).collect(),
-            disk: Arc::default(),
-        }
+        let settings = settings.iter();
+        settings.fold(Self::new(), |site, (key, value)| {
+            site.with_setting(key, value)
+        })
     }
 
-    /// The same site with one more setting.
     pub(crate) fn with_setting(&self, key: &str, value: &str) -> Self {
-        let mut site = self.clone();
-        site.settings.push((key.to_owned(), value.to_owned()));
-        site
+        Self(self.0.with_setting(key, value))
+    }
+
+    pub(crate) fn with_fixed_address(&self) -> Self {
+        Self(self.0.with_fixed_address())
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
-        self.dir.path().join("data")
-    }
-
-    pub(crate) fn config(&self) -> Config {
-        let issued = &self.certificates.brokers[0];
-        let path = |path: &std::path::Path| path.to_str().unwrap().to_owned();
-        let mut flags: Vec<(String, String)> = [
-            ("node.id", "1".to_owned()),
-            ("node.cluster", "test".to_owned()),
-            ("node.data_dir", path(&self.data_dir())),
-            ("listeners.client", "127.0.0.1:0".to_owned()),
-            ("listeners.peer", "127.0.0.1:0".to_owned()),
-            ("tls.peer_ca_file", path(&issued.ca_file)),
-            (
-                "tls.client_ca_file",
-                path(issued.client_ca_file.as_ref().unwrap()),
-            ),
-            ("tls.cert_file", path(&issued.cert_file)),
-            ("tls.key_file", path(issued.key_file.as_ref().unwrap())),
-        ]
-        .map(|(key, value)| (key.to_owned(), value))
-        .to_vec();
-        for (key, value) in &self.settings {
-            flags.retain(|(set, _)| set != key);
-            flags.push((key.clone(), value.clone()));
-        }
-        Config::load(None, [], &flags).unwrap()
-    }
-
-    pub(crate) async fn try_start(&self, mode: InitMode) -> Result<Broker, StartError> {
-        let environment = Environment {
-            storage: Arc::clone(&self.disk) as _,
-            ..Environment::machine()
-        };
-        within(Broker::start(self.config(), mode, environment)).await
-    }
-
-    /// Waits until a broker whose runtime was dropped has no more work on its files.
-    pub(crate) fn wait_for_files(&self) {
-        self.disk.wait_idle();
-    }
-
-    pub(crate) async fn start(&self) -> Broker {
-        self.try_start(InitMode::Init).await.unwrap()
+        self.files.data_dir(1)
     }
 
     /// A new certificate for the broker, in files of its own.
     pub(crate) fn issue_certificate(&self, lifetime: Duration) -> Issued {
-        let request = IssueRequest {
-            role: Role::Broker,
-            name: "one".to_owned(),
-            sans: vec!["localhost".to_owned(), "127.0.0.1".to_owned()],
-            ttl: Some(lifetime),
-            csr: None,
-            out: Some(self.dir.path().join("renewed")),
-            now: now(),
-        };
-        let authority = Authority::load(&self.certificates.dir).unwrap();
-        authority.issue(&request).unwrap()
+        let issued = self.files.issue(Role::Broker, "one", |request| {
+            request.ttl = Some(lifetime);
+            request.out = Some(self.files.dir.path().join("renewed"));
+        });
+        issued.unwrap()
     }
 
     pub(crate) fn now(&self) -> SystemTime {
@@ -149,12 +85,13 @@ impl Site {
 
     /// The directory with the cluster's CAs.
     pub(crate) fn authorities(&self) -> &std::path::Path {
-        &self.certificates.dir
+        &self.files.certificates.dir
     }
 
     /// How much longer the administrator's certificate is valid.
     pub(crate) fn admin_lifetime(&self) -> Duration {
-        self.certificates
+        self.files
+            .certificates
             .admin
             .not_after
             .duration_since(now())
@@ -163,7 +100,7 @@ impl Site {
 
     /// The files with the CA, the certificate and the key of an administrator.
     pub(crate) fn admin_files(&self) -> (PathBuf, PathBuf, PathBuf) {
-        let admin = &self.certificates.admin;
+        let admin = &self.files.certificates.admin;
         (
             admin.ca_file.clone(),
             admin.cert_file.clone(),
@@ -172,7 +109,7 @@ impl Site {
     }
 
     pub(crate) fn tls(&self) -> rustls::ClientConfig {
-        tls_of(&self.certificates)
+        tls_of(&self.files.certificates)
     }
 
     /// A connected and greeted client.
@@ -200,11 +137,6 @@ pub(crate) fn tls_of(certificates: &Initialised) -> rustls::ClientConfig {
         .unwrap();
     tls.alpn_protocols = vec![b"quorate/1".to_vec()];
     tls
-}
-
-fn now() -> SystemTime {
-    let micros = Environment::machine().clock.now_micros();
-    SystemTime::UNIX_EPOCH + Duration::from_micros(micros)
 }
 
 /// A broker with one client, for tests that need no more.

@@ -22,7 +22,7 @@ fn balancer_is_shown_configured_and_steered() {
     let home = Home::new();
     let mut dev = home.command(&["dev", "--nodes", "3", "--base-port", "0", "--json"]);
     // A cordoned broker gets replicas if the others are low on disk space, as this machine may be.
-    let mut dev = JsonProcess::start(dev.args(["--set", "storage.disk_warn_percent=5"]));
+    let mut dev = JsonProcess::start(&mut dev);
     dev.event("ready");
     let words = |line: &'static str| [vec!["cluster"], line.split(' ').collect()].concat();
     let (run, json) = (

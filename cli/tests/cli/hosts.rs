@@ -5,10 +5,10 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
+use quorate_tests::ReservedPorts;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::ports::free_port;
 use crate::process::{Home, JsonProcess, read};
 
 const SERVE: [&str; 4] = ["serve", "--json", "--config", "etc/quorate.toml"];
@@ -16,14 +16,15 @@ const SERVE: [&str; 4] = ["serve", "--json", "--config", "etc/quorate.toml"];
 struct Host {
     broker: Option<JsonProcess>,
     home: Home,
-    port: String,
+    port: ReservedPorts,
 }
 
 impl Host {
     /// Runs `cluster create` or `join`, and starts the broker.
     fn set_up(command: &[&str]) -> Self {
-        let (home, port) = (Home::new(), free_port().to_string());
-        home.json(&[command, &["--advertise", "127.0.0.1", "--port", &port]].concat());
+        let (home, port) = (Home::new(), ReservedPorts::take());
+        let address = ["--advertise", "127.0.0.1", "--port", &port.to_string()];
+        home.json(&[command, &address].concat());
         let broker = None;
         let mut host = Self { broker, home, port };
         host.start(&["--init"]);
@@ -154,7 +155,7 @@ fn removed_broker_ends_with_its_own_code_each_time() {
     assert_eq!(again.code, 69, "{again:?}");
 
     // Its number is given to a new member, to which the old directory does not belong.
-    let peer = format!("127.0.0.1:{}", hosts[1].port.parse::<u16>().unwrap() + 1);
+    let peer = format!("127.0.0.1:{}", hosts[1].port.first() + 1);
     hosts[0]
         .home
         .json(&["cluster", "add", "2", "--peer", &peer]);

@@ -2,7 +2,8 @@
 
 use std::process::Stdio;
 
-use crate::ports::free_port;
+use quorate_tests::ReservedPorts;
+
 use crate::process::{Home, JsonProcess};
 
 fn cluster(home: &Home) -> JsonProcess {
@@ -100,7 +101,8 @@ fn serve(home: &Home, made: &serde_json::Value) -> JsonProcess {
 fn three_machines_become_a_cluster() {
     let homes = [Home::new(), Home::new(), Home::new()];
     let (first, others) = homes.split_first().unwrap();
-    let port = free_port().to_string();
+    let ports = homes.each_ref().map(|_| ReservedPorts::take());
+    let port = ports[0].to_string();
     let machine = ["--advertise", "127.0.0.1", "--port", &port];
     let create = [&["cluster", "create", "prod", "--dir", "etc"], &machine[..]].concat();
     let created = first.json(&create);
@@ -112,8 +114,8 @@ fn three_machines_become_a_cluster() {
     let token = first.json(&tokens)["token"].as_str().unwrap().to_owned();
     let lost = others[0].run(&["join", &token]);
     assert!(lost.stderr.contains("--advertise"), "{}", lost.stderr);
-    for (home, id) in others.iter().zip(2..) {
-        let port = free_port().to_string();
+    for ((home, port), id) in others.iter().zip(&ports[1..]).zip(2..) {
+        let port = port.to_string();
         let machine = ["--advertise", "127.0.0.1", "--port", &port, "--out", "etc"];
         let joined = home.json(&[&["join", &token], &machine[..]].concat());
         assert_eq!(
@@ -132,7 +134,8 @@ fn three_machines_become_a_cluster() {
 #[test]
 fn closed_cluster_keeps_the_rules_of_its_administrators() {
     let home = Home::new();
-    let port = free_port().to_string();
+    let ports = ReservedPorts::take();
+    let port = ports.to_string();
     let create = ["cluster", "create", "prod", "--closed", "--dir", "etc"];
     let created =
         home.json(&[&create[..], &["--advertise", "127.0.0.1", "--port", &port]].concat());

@@ -31,9 +31,6 @@ fn doctor_describes_long_links_and_their_alarm() {
         "raft.window_bytes=2MiB",
         "--set",
         "limits.congestion=bbr",
-        // This machine's disk must not raise a second alarm.
-        "--set",
-        "storage.disk_warn_percent=5",
     ];
     let mut dev = JsonProcess::start(&mut home.command(&[&dev[..], &settings].concat()));
     dev.event("ready");

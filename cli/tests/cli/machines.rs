@@ -1,9 +1,9 @@
 //! A cluster that `cluster create` and `join` have set up, with a home for each broker.
 
+use quorate_tests::ReservedPorts;
 use serde_json::Value;
 
 use crate::https::HttpsCaller;
-use crate::ports::free_port;
 use crate::process::{Home, JsonProcess};
 
 pub(crate) struct BrokerMachine {
@@ -11,6 +11,7 @@ pub(crate) struct BrokerMachine {
     pub(crate) home: Home,
     /// What `cluster create` or `join` has printed.
     pub(crate) made: Value,
+    _ports: ReservedPorts,
 }
 
 impl BrokerMachine {
@@ -32,7 +33,8 @@ impl BrokerMachine {
     }
 
     fn start(command: &[&str], settings: &str) -> Self {
-        let (home, port) = (Home::new(), free_port().to_string());
+        let (home, ports) = (Home::new(), ReservedPorts::take());
+        let port = ports.to_string();
         let made = home.json(&[command, &["--advertise", "127.0.0.1", "--port", &port]].concat());
         let config = made["config"].as_str().unwrap();
         let text = std::fs::read_to_string(config)
@@ -43,7 +45,12 @@ impl BrokerMachine {
         let log = std::fs::File::create(home.path("log")).unwrap();
         let mut broker = JsonProcess::start(serve.stderr(log));
         broker.event("ready");
-        Self { broker, home, made }
+        Self {
+            broker,
+            home,
+            made,
+            _ports: ports,
+        }
     }
 
     /// A caller of the gateway of `machine`, with the certificate of this machine's administrator.

@@ -35,7 +35,6 @@ mod machines;
 mod manifests;
 mod messages;
 mod patterns;
-mod ports;
 mod power_cuts;
 mod process;
 mod quotas;

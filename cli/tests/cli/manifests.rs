@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use crate::ports::free_port;
+use quorate_tests::ReservedPorts;
+
 use crate::process::{CommandOutput, Home, JsonProcess};
 
 /// The file in the printed ConfigMap, with these directories instead of those of a pod.
@@ -56,7 +57,10 @@ fn pods_start_twice_with_the_same_arguments() {
     ];
     let made = home.run(&made);
     assert_eq!(made.code, 0, "{}", made.stderr);
-    let pods = [1, 2, 3].map(|id| (id, free_port(), free_port()));
+    let ports = [1, 2, 3].map(|id| (id, ReservedPorts::take()));
+    let pods = ports
+        .each_ref()
+        .map(|(id, ports)| (*id, ports.first(), ports.first() + 1));
     let serve = |(id, client, peer): (u16, u16, u16)| {
         let mut text = configuration(&printed, &authority, &root.join(format!("volume-{id}")));
         for (id, _, peer) in pods {

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use quorate_tests::{Brokers, ClusterPlan, eventually, within};
+use quorate_tests::{Brokers, ClusterPlan, client_variables, eventually, within};
 
 use crate::examples::example;
 use crate::support;
@@ -12,20 +12,13 @@ const COUNT: u64 = 6_000;
 /// A command whose environment holds the options of an administrator.
 fn command(program: &std::path::Path, brokers: &Brokers) -> Command {
     let mut command = Command::new(program);
-    for (key, value) in brokers.options() {
-        let variable = format!("QUORATE_{}", key.to_uppercase().replace('.', "__"));
-        command.env(variable, value);
-    }
+    command.envs(client_variables(brokers.options()));
     command.env("XDG_CONFIG_HOME", brokers.dir());
     command
 }
 
 #[test]
 fn c_program_loses_no_message_when_leader_is_killed() {
-    // A run of all tests has built the command already.
-    if !support::built().join("quorate").exists() {
-        support::build("quorate-cli");
-    }
     let dir = support::scratch();
     let publish = example("publish.c", &dir);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();

@@ -150,7 +150,7 @@ async fn client_that_sends_too_much_gets_the_response() {
     };
     let server = TestServer::with(limits).await;
     let address = server.gateway.address();
-    let admin = Some(&server.certificates.admin);
+    let admin = Some(&server.files.certificates.admin);
     // Much more than the buffers of both sockets hold.
     let body = vec![b' '; 32 << 20];
     let sized = format!("content-length: {}\r\n\r\n", body.len());
@@ -287,9 +287,13 @@ async fn incomplete_body_publishes_nothing() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
     let address = server.gateway.address();
-    let mut stream = within(dial(&server, address, Some(&server.certificates.admin)))
-        .await
-        .unwrap();
+    let mut stream = within(dial(
+        &server,
+        address,
+        Some(&server.files.certificates.admin),
+    ))
+    .await
+    .unwrap();
     let head = format!(
         "POST {RECORDS} HTTP/1.1\r\nhost: {address}\r\n{}: {}\r\ncontent-length: 100\r\n\r\n",
         JSON.0, JSON.1

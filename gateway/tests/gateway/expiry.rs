@@ -2,11 +2,12 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use quorate_tests::now;
 use serde_json::json;
 
 use crate::http_client::HttpClient;
 use crate::live::socket::Socket;
-use crate::server::{TestServer, now, within};
+use crate::server::{TestServer, within};
 
 const RECORDS: &str = "/v1/topics/orders/records";
 

@@ -48,7 +48,7 @@ pub(crate) struct HttpClient {
 impl HttpClient {
     /// Connects with the certificate of the first administrator.
     pub(crate) async fn admin(server: &TestServer) -> Self {
-        Self::connect(server, Some(&server.certificates.admin)).await
+        Self::connect(server, Some(&server.files.certificates.admin)).await
     }
 
     pub(crate) async fn connect(server: &TestServer, identity: Option<&Issued>) -> Self {
@@ -146,7 +146,7 @@ pub(crate) async fn dial(
     identity: Option<&Issued>,
 ) -> std::io::Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
-    let ca = CertificateDer::from_pem_file(&server.certificates.peer_ca).unwrap();
+    let ca = CertificateDer::from_pem_file(&server.files.certificates.peer_ca).unwrap();
     roots.add(ca).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let tls = ClientConfig::builder_with_provider(provider)

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use quorate_certs::{Authority, IssueRequest, Issued, Role};
 use quorate_gateway::{GatewayCertificate, Limits};
+use quorate_tests::now;
 
 use crate::http_client::{HttpClient, dial};
-use crate::server::{TOKEN, TestServer, now, within};
+use crate::server::{TOKEN, TestServer, within};
 
 const TOPICS: &str = "/v1/topics";
 
 pub(crate) fn issue(server: &TestServer, role: Role, name: &str) -> Issued {
-    let authority = Authority::load(&server.certificates.dir).unwrap();
+    let authority = Authority::load(&server.files.certificates.dir).unwrap();
     let request = IssueRequest {
         role,
         name: name.to_owned(),
@@ -86,7 +87,7 @@ async fn renewed_certificate_is_presented_to_new_connections() {
     let renewed = issue(&server, Role::Broker, "two");
     let key = std::fs::read(renewed.key_file.unwrap()).unwrap();
     let certificate = std::fs::read(&renewed.cert_file).unwrap();
-    let client_ca = std::fs::read(&server.certificates.client_ca).unwrap();
+    let client_ca = std::fs::read(&server.files.certificates.client_ca).unwrap();
     let replace = |certificate: &[u8]| {
         server.gateway.replace_certificate(GatewayCertificate {
             certificate,
@@ -124,7 +125,7 @@ async fn token_is_valid_until_removed_from_file() {
         let refused = anonymous.with_headers("GET", TOPICS, &headers, "").await;
         assert_eq!(refused.status, 401, "{wrong}");
     }
-    let file = server.dir.path().join("tokens");
+    let file = server.files.dir.path().join("tokens");
     let token = quorate_gateway::add_token(&file, "client/late", None).unwrap();
     let shown = format!("Bearer {token}");
     let headers = [("authorization", shown.as_str())];
@@ -152,7 +153,7 @@ async fn token_is_valid_until_removed_from_file() {
 #[tokio::test]
 async fn login_link_works_once() {
     let server = TestServer::start().await;
-    let links = server.dir.path().join("links");
+    let links = server.files.dir.path().join("links");
     let until = Duration::from_secs(4_000_000_000);
     let token = quorate_gateway::make_link(&links, "admin/root", until).unwrap();
     let mut browser = HttpClient::connect(&server, None).await;
@@ -188,7 +189,7 @@ async fn login_link_works_once() {
 /// A new login link of an administrator.
 fn login_link(server: &TestServer) -> String {
     let (links, until) = (
-        server.dir.path().join("links"),
+        server.files.dir.path().join("links"),
         Duration::from_secs(4_000_000_000),
     );
     let token = quorate_gateway::make_link(&links, "admin/root", until).unwrap();
@@ -269,7 +270,7 @@ async fn logins_at_two_gateways_do_not_replace_each_other() {
     let servers = [TestServer::start().await, TestServer::start().await];
     let mut cookies = Vec::new();
     for server in &servers {
-        let links = server.dir.path().join("links");
+        let links = server.files.dir.path().join("links");
         let until = Duration::from_secs(4_000_000_000);
         let token = quorate_gateway::make_link(&links, "admin/root", until).unwrap();
         let mut browser = HttpClient::connect(server, None).await;
@@ -339,8 +340,8 @@ async fn principal_above_rate_limit_gets_429_with_retry_after() {
 async fn file_with_a_wrong_mode_only_withdraws_tokens() {
     let server = TestServer::start().await;
     let (file, new) = (
-        server.dir.path().join("tokens"),
-        server.dir.path().join("new"),
+        server.files.dir.path().join("tokens"),
+        server.files.dir.path().join("new"),
     );
     let mut anonymous = HttpClient::connect(&server, None).await;
     let mut accepts = async |token: &str| {

@@ -2,19 +2,17 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use quorate::{Client, QuotaLimit};
+use quorate_broker::Broker;
 use quorate_broker::auth::{AccessRules, Certificate, Principal, TrustDomain};
-use quorate_broker::config::Config;
 use quorate_broker::quotas::{Direction, Quotas, Throttle};
-use quorate_broker::{Broker, Environment, InitMode};
-use quorate_certs::{BrokerRequest, InitRequest, Initialised};
 use quorate_gateway::{
     AccessChange, Caller, CountersFuture, Gateway, Health, Host, Limits, Operation, OverQuota,
     QuotaConnection, QuotaTurns,
 };
-use tempfile::TempDir;
+use quorate_tests::{ClusterFiles, SingleBroker};
 
 /// The longest time that a test waits for anything; passing tests never reach it.
 const TIMEOUT: Duration = Duration::from_secs(40);
@@ -34,8 +32,7 @@ pub(crate) async fn within<F: Future>(future: F) -> F::Output {
 pub(crate) struct TestServer {
     pub(crate) broker: Broker,
     pub(crate) gateway: Gateway,
-    pub(crate) certificates: Initialised,
-    pub(crate) dir: TempDir,
+    pub(crate) files: Arc<ClusterFiles>,
 }
 
 impl TestServer {
@@ -49,21 +46,9 @@ impl TestServer {
 
     /// Puts the gateway in front of the cluster of `cluster`, if given, instead of its own broker.
     pub(crate) async fn in_front_of(limits: Limits, cluster: Option<Client>) -> Self {
-        let dir = TempDir::new().unwrap();
-        let certificates = quorate_certs::init(&InitRequest {
-            cluster: "test".to_owned(),
-            out: dir.path().join("pki"),
-            brokers: vec![BrokerRequest {
-                name: "one".to_owned(),
-                hosts: vec!["localhost".to_owned(), "127.0.0.1".to_owned()],
-            }],
-            development: true,
-            now: now(),
-        })
-        .unwrap();
-        let config = config(dir.path(), &certificates);
-        let started = Broker::start(config.clone(), InitMode::Init, Environment::machine());
-        let broker = within(started).await.unwrap();
+        let single = SingleBroker::of_cluster("test").with_setting("node.name", "one");
+        let (config, dir) = (single.config(), &single.files.dir);
+        let broker = single.start().await;
         let client = Client::builder()
             .servers(&broker.client_address().to_string())
             .ca_file(&config.tls.peer_ca_file)
@@ -94,8 +79,7 @@ impl TestServer {
         Self {
             broker,
             gateway: gateway.unwrap(),
-            certificates,
-            dir,
+            files: single.files,
         }
     }
 }
@@ -116,33 +100,6 @@ fn tokens(dir: &Path) -> PathBuf {
     let text = format!("# callers\n{TOKEN_HASH} client/till\n");
     std::io::Write::write_all(file.as_mut().unwrap(), text.as_bytes()).unwrap();
     path
-}
-
-fn config(dir: &Path, certificates: &Initialised) -> Config {
-    let issued = &certificates.brokers[0];
-    let text = |path: &Path| path.to_str().unwrap().to_owned();
-    let flags = [
-        ("node.id", "1".to_owned()),
-        ("node.name", "one".to_owned()),
-        ("node.cluster", "test".to_owned()),
-        ("node.data_dir", text(&dir.join("data"))),
-        ("listeners.client", "127.0.0.1:0".to_owned()),
-        ("listeners.peer", "127.0.0.1:0".to_owned()),
-        ("tls.peer_ca_file", text(&issued.ca_file)),
-        (
-            "tls.client_ca_file",
-            text(issued.client_ca_file.as_ref().unwrap()),
-        ),
-        ("tls.cert_file", text(&issued.cert_file)),
-        ("tls.key_file", text(issued.key_file.as_ref().unwrap())),
-    ];
-    let flags = flags.map(|(key, value)| (key.to_owned(), value));
-    Config::load(None, [], &flags).unwrap()
-}
-
-pub(crate) fn now() -> SystemTime {
-    let micros = Environment::machine().clock.now_micros();
-    SystemTime::UNIX_EPOCH + Duration::from_micros(micros)
 }
 
 /// Identifies callers and checks permissions with the broker's own rules, as the `quorate` program

@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::pin::Pin;
+use std::time::Duration;
 
 use quorate::{Client, ClientBuilder};
 use quorate_broker::InitMode;
 
 use crate::broker_run::BrokerRun;
 use crate::error::Error;
-use crate::files::ClusterFiles;
+use crate::files::{BrokerSettings, ClusterFiles, client_builder, client_options};
+use crate::sockets::BrokerSockets;
 
 /// The maximum number of brokers of a cluster: more would only share the machine's CPUs.
 const BROKERS_MAX: u16 = 9;
+/// How long a broker waits for its clients when it stops gracefully.
+const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Running brokers, with a directory that is removed when this is dropped. Dropping it kills the
 /// brokers; it waits for their threads, not for clients.
@@ -21,6 +25,8 @@ pub struct Cluster {
     /// Dropped before the files.
     runs: BTreeMap<u16, BrokerRun>,
     files: ClusterFiles,
+    sockets: BTreeMap<u16, BrokerSockets>,
+    settings: BrokerSettings,
 }
 
 /// A cluster that is not started. Await it to start its brokers.
@@ -28,7 +34,7 @@ pub struct Cluster {
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct ClusterBuilder {
     brokers: u16,
-    settings: Vec<(String, String)>,
+    settings: BrokerSettings,
 }
 
 impl Cluster {
@@ -44,10 +50,8 @@ impl Cluster {
 
     /// A cluster of this many brokers, whose settings can be changed before it starts.
     pub fn builder(brokers: u16) -> ClusterBuilder {
-        ClusterBuilder {
-            brokers,
-            settings: Vec::new(),
-        }
+        let settings = BrokerSettings::new();
+        ClusterBuilder { brokers, settings }.set("limits.auto_create_partitions", "1")
     }
 
     /// Connects a client with the identity of an administrator.
@@ -62,40 +66,27 @@ impl Cluster {
 
     /// A client with the identity of an administrator, whose options can be changed before it connects.
     pub fn client_builder(&self) -> ClientBuilder {
-        let options = self.options().into_iter();
-        options.fold(Client::builder(), |builder, (name, value)| {
-            builder.set(name, &value)
-        })
+        client_builder(&self.files.certificates.admin, &self.servers())
     }
 
     /// The options of a client with the identity of an administrator, for other programs: as `--set` of the `quorate` command, or
     /// in the environment, where `client.ca_file` is `QUORATE_CLIENT__CA_FILE`.
     #[must_use]
     pub fn options(&self) -> Vec<(&'static str, String)> {
-        let admin = self.files.administrator();
-        let servers: Vec<_> = self
-            .files
-            .servers()
-            .unwrap_or_default()
-            .iter()
-            .map(ToString::to_string)
-            .collect();
-        let mut options = vec![("client.servers", servers.join(","))];
-        let key_file = admin.key_file.as_ref();
-        let files = [
-            ("client.ca_file", Some(&admin.ca_file)),
-            ("client.cert_file", Some(&admin.cert_file)),
-            ("client.key_file", key_file),
-        ];
-        for (name, file) in files {
-            options.extend(file.map(|file| (name, file.to_string_lossy().into_owned())));
-        }
-        options
+        client_options(&self.files.certificates.admin, &self.servers()).into()
+    }
+
+    fn servers(&self) -> String {
+        let addresses = self
+            .sockets
+            .values()
+            .map(|sockets| sockets.client.to_string());
+        addresses.collect::<Vec<_>>().join(",")
     }
 
     /// The ids of all brokers, running or not.
     pub fn ids(&self) -> impl Iterator<Item = u16> + use<> {
-        self.files.ids()
+        self.sockets.keys().copied().collect::<Vec<_>>().into_iter()
     }
 
     /// Kills a broker like `kill -9`, and waits until it is gone. Has no effect on one that has
@@ -107,7 +98,7 @@ impl Cluster {
     /// There is no broker with this id.
     pub async fn kill(&mut self, id: u16) -> Result<(), Error> {
         if let Some(run) = self.take(id)? {
-            run.kill().await;
+            run.end().await;
         }
         Ok(())
     }
@@ -120,14 +111,15 @@ impl Cluster {
     /// # Errors
     /// There is no broker with this id.
     pub async fn stop(&mut self, id: u16) -> Result<(), Error> {
-        if let Some(run) = self.take(id)? {
-            run.stop().await;
+        if let Some(mut run) = self.take(id)? {
+            run.begin_drain(STOP_TIME_MAX);
+            run.end().await;
         }
         Ok(())
     }
 
     fn take(&mut self, id: u16) -> Result<Option<BrokerRun>, Error> {
-        match self.ids().any(|known| known == id) {
+        match self.sockets.contains_key(&id) {
             true => Ok(self.runs.remove(&id)),
             false => Err(Error::UnknownBroker(id)),
         }
@@ -149,9 +141,15 @@ impl Cluster {
     }
 
     fn begin(&mut self, id: u16, mode: InitMode) -> Result<(), Error> {
-        let config = self.files.config(id)?;
-        let environment = self.files.environment(id)?;
-        let run = BrokerRun::begin(id, config, mode, environment)?;
+        let sockets = self.sockets.get(&id).ok_or(Error::UnknownBroker(id))?;
+        let peers = self.sockets.iter();
+        let peers: Vec<_> = peers
+            .map(|(id, sockets)| (*id, sockets.peer.to_string()))
+            .collect();
+        let mut settings = sockets.settings();
+        settings.extend(self.settings.clone());
+        let config = self.files.config(id, &peers, &settings)?;
+        let run = BrokerRun::begin(config, mode, |machine| sockets.install(machine))?;
         self.runs.insert(id, run);
         Ok(())
     }
@@ -159,11 +157,11 @@ impl Cluster {
     async fn ready(&mut self, id: u16) -> Result<(), Error> {
         let run = self.runs.get_mut(&id).ok_or(Error::UnknownBroker(id))?;
         let result = run.ready().await;
-        if !matches!(result, Some(Ok(()))) {
+        if !matches!(result, Some(Ok(_))) {
             self.runs.remove(&id);
         }
         let result = result.ok_or(Error::Ended(id))?;
-        result.map_err(|reason| Error::Start {
+        result.map(drop).map_err(|reason| Error::Start {
             id,
             reason: Box::new(reason),
         })
@@ -174,8 +172,7 @@ impl ClusterBuilder {
     /// Changes a setting of all brokers, such as `limits.auto_create_partitions`.
     /// docs/reference/quorate.toml lists them.
     pub fn set(mut self, setting: &str, value: &str) -> Self {
-        self.settings.retain(|(known, _)| known != setting);
-        self.settings.push((setting.to_owned(), value.to_owned()));
+        self.settings.insert(setting.to_owned(), value.to_owned());
         self
     }
 
@@ -183,9 +180,12 @@ impl ClusterBuilder {
         if !(1..=BROKERS_MAX).contains(&self.brokers) {
             return Err(Error::Size(self.brokers));
         }
+        let sockets = (1..=self.brokers).map(|id| Ok((id, BrokerSockets::bind()?)));
         let mut cluster = Cluster {
             runs: BTreeMap::new(),
-            files: ClusterFiles::new(self.brokers, self.settings)?,
+            files: ClusterFiles::of(self.brokers)?,
+            sockets: sockets.collect::<Result<_, Error>>()?,
+            settings: self.settings,
         };
         // All start at the same time, because none is ready without a majority.
         for id in cluster.ids() {

@@ -1,186 +1,233 @@
-//! What the brokers of one cluster have on disk, and their ports.
+//! What the brokers of one cluster have on disk: certificates, configuration files and data directories.
 
-use std::net::{SocketAddr, UdpSocket};
-use std::path::Path;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::io;
+use std::io::Write;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
-use std::{fs, io};
 
 use quorate_broker::Environment;
 use quorate_broker::config::Config;
-use quorate_certs::{BrokerRequest, InitRequest, Initialised, Issued};
-use tempfile::TempDir;
+use quorate_certs::{
+    Authority, BrokerRequest, InitRequest, Initialised, IssueRequest, Issued, Role,
+};
+use tempfile::{NamedTempFile, TempDir};
 use toml::{Table, Value};
 
 use crate::error::Error;
 
-const CLUSTER: &str = "test";
-const LOOPBACK: &str = "127.0.0.1";
+/// The loopback interface, with a port that the kernel chooses.
+pub(crate) const ANY_PORT: &str = "127.0.0.1:0";
 
-/// The certificates, directories and ports of all brokers. They outlive each run of a broker.
+/// The files of brokers with the ids from 1, in a temporary directory. They outlive each run of a broker.
 #[derive(Debug)]
-pub(crate) struct ClusterFiles {
-    dir: TempDir,
-    certificates: Initialised,
-    ports: Vec<BrokerPorts>,
-    settings: Vec<(String, String)>,
-}
-
-/// The sockets of a broker. They stay open while it does not run, so that no other program takes its ports.
-#[derive(Debug)]
-struct BrokerPorts {
-    client: UdpSocket,
-    peer: UdpSocket,
+#[non_exhaustive]
+pub struct ClusterFiles {
+    /// The directory.
+    pub dir: TempDir,
+    /// The CAs, and the certificates that the brokers use from their next start on.
+    pub certificates: Initialised,
 }
 
 impl ClusterFiles {
-    pub(crate) fn new(brokers: u16, settings: Vec<(String, String)>) -> Result<Self, Error> {
+    /// The cluster `test`, with this many brokers on the loopback interface.
+    ///
+    /// # Errors
+    /// The directory or the certificates cannot be created.
+    pub fn of(brokers: u16) -> Result<Self, Error> {
+        let brokers = (1..=brokers).map(|id| on_loopback(broker_name(id)));
+        Self::new("test", brokers.collect(), true)
+    }
+
+    /// A cluster of one broker on the loopback interface, whose certificate has the name `one`.
+    ///
+    /// # Errors
+    /// The directory or the certificates cannot be created.
+    pub fn single(cluster: &str) -> Result<Self, Error> {
+        Self::new(cluster, vec![on_loopback("one".to_owned())], true)
+    }
+
+    /// A cluster of these brokers. `development` is as in [`InitRequest`].
+    ///
+    /// # Errors
+    /// The directory or the certificates cannot be created.
+    pub fn new(
+        cluster: &str,
+        brokers: Vec<BrokerRequest>,
+        development: bool,
+    ) -> Result<Self, Error> {
         let dir = TempDir::with_prefix("quorate-test-")?;
-        let request = InitRequest {
-            cluster: CLUSTER.to_owned(),
+        let certificates = quorate_certs::init(&InitRequest {
+            cluster: cluster.to_owned(),
             out: dir.path().join("certificates"),
-            brokers: (1..=brokers).map(request_for).collect(),
-            development: true,
+            brokers,
+            development,
+            now: now(),
+        })?;
+        Ok(Self { dir, certificates })
+    }
+
+    /// The data directory of a broker, unless a setting names another.
+    #[must_use]
+    pub fn data_dir(&self, id: u16) -> PathBuf {
+        self.dir.path().join(format!("data-{id}"))
+    }
+
+    /// Issues a certificate that is valid from now on, and for the loopback interface if it is a broker's, unless `change`
+    /// says otherwise.
+    ///
+    /// # Errors
+    /// The CA refuses the request, or its files cannot be used.
+    pub fn issue(
+        &self,
+        role: Role,
+        name: &str,
+        change: impl FnOnce(&mut IssueRequest),
+    ) -> io::Result<Issued> {
+        let mut request = IssueRequest {
+            role,
+            name: name.to_owned(),
+            sans: match role {
+                Role::Broker => loopback_hosts(),
+                _ => Vec::new(),
+            },
+            ttl: None,
+            csr: None,
+            out: None,
             now: now(),
         };
-        Ok(Self {
-            certificates: quorate_certs::init(&request)?,
-            dir,
-            ports: (1..=brokers)
-                .map(|_| free_ports())
-                .collect::<Result<_, _>>()?,
-            settings,
-        })
+        change(&mut request);
+        let authority = Authority::load(&self.certificates.dir).map_err(io::Error::other)?;
+        authority.issue(&request).map_err(io::Error::other)
     }
 
-    pub(crate) fn ids(&self) -> impl Iterator<Item = u16> + use<> {
-        1..=u16::try_from(self.ports.len()).unwrap_or(u16::MAX)
-    }
-
-    /// The addresses for clients.
-    pub(crate) fn servers(&self) -> io::Result<Vec<SocketAddr>> {
-        let ports = self.ports.iter();
-        ports.map(|ports| ports.client.local_addr()).collect()
-    }
-
-    pub(crate) fn administrator(&self) -> &Issued {
-        &self.certificates.admin
-    }
-
-    /// The configuration of a broker.
-    pub(crate) fn config(&self, id: u16) -> Result<Config, Error> {
-        let ports = self.ports_of(id)?;
-        let issued = self
-            .certificates
-            .brokers
-            .get(usize::from(id) - 1)
-            .ok_or(Error::UnknownBroker(id))?;
-        let file = self.dir.path().join(format!("{}.toml", name(id)));
-        fs::write(&file, self.peers()?.to_string())?;
-        let mut settings = vec![
-            ("node.id".to_owned(), id.to_string()),
-            ("node.name".to_owned(), name(id)),
-            ("node.cluster".to_owned(), CLUSTER.to_owned()),
-            (
-                "node.data_dir".to_owned(),
-                text(&self.dir.path().join(name(id))),
-            ),
-            (
-                "listeners.client".to_owned(),
-                ports.client.local_addr()?.to_string(),
-            ),
-            (
-                "listeners.peer".to_owned(),
-                ports.peer.local_addr()?.to_string(),
-            ),
-            ("tls.peer_ca_file".to_owned(), text(&issued.ca_file)),
-            ("tls.cert_file".to_owned(), text(&issued.cert_file)),
-            ("limits.auto_create_partitions".to_owned(), "1".to_owned()),
+    /// Writes the configuration file of a broker, and returns its path. `peers` has the id and the address of each `[[peers]]`.
+    /// The kernel chooses the ports, unless settings name them.
+    ///
+    /// # Errors
+    /// There is no such broker, or the file cannot be written.
+    pub fn write_config(&self, id: u16, peers: &[(u16, String)]) -> Result<PathBuf, Error> {
+        let index = usize::from(id).checked_sub(1);
+        let issued = index.and_then(|index| self.certificates.brokers.get(index));
+        let issued = issued.ok_or(Error::UnknownBroker(id))?;
+        let node = table([
+            ("id", i64::from(id).into()),
+            ("name", broker_name(id).into()),
+            ("cluster", self.certificates.cluster.as_str().into()),
+            ("data_dir", text(&self.data_dir(id)).into()),
+        ]);
+        let listeners = table([("client", ANY_PORT.into()), ("peer", ANY_PORT.into())]);
+        let tls = [
+            ("peer_ca_file", Some(&issued.ca_file)),
+            ("client_ca_file", issued.client_ca_file.as_ref()),
+            ("cert_file", Some(&issued.cert_file)),
+            ("key_file", issued.key_file.as_ref()),
         ];
-        let files = [
-            ("tls.client_ca_file", &issued.client_ca_file),
-            ("tls.key_file", &issued.key_file),
-        ];
-        for (setting, file) in files {
-            settings.extend(file.as_ref().map(|file| (setting.to_owned(), text(file))));
+        let tls = tls.map(|(key, file)| Some((key, text(file?).into())));
+        let mut config = table([
+            ("node", node.into()),
+            ("listeners", listeners.into()),
+            ("tls", table(tls.into_iter().flatten()).into()),
+        ]);
+        if !peers.is_empty() {
+            let peers = peers.iter().map(|(id, address)| {
+                Value::Table(table([
+                    ("id", i64::from(*id).into()),
+                    ("name", broker_name(*id).into()),
+                    ("addr", address.as_str().into()),
+                ]))
+            });
+            config.insert("peers".to_owned(), Value::Array(peers.collect()));
         }
-        settings.retain(|(key, _)| self.settings.iter().all(|(set, _)| set != key));
-        settings.extend(self.settings.iter().cloned());
-        Config::load(Some(&file), [], &settings).map_err(Error::Settings)
+        // Renamed into place, because a broker that is starting may be reading the file.
+        let mut file = NamedTempFile::new_in(&self.dir)?;
+        file.write_all(config.to_string().as_bytes())?;
+        let path = self.dir.path().join(format!("{}.toml", broker_name(id)));
+        file.persist(&path).map_err(io::Error::from)?;
+        Ok(path)
     }
 
-    /// The `[[peers]]` of a configuration file.
-    fn peers(&self) -> io::Result<Table> {
-        let mut peers = Vec::new();
-        for (id, ports) in self.ids().zip(&self.ports) {
-            let address = ports.peer.local_addr()?.to_string();
-            let peer = [
-                ("id", Value::from(i64::from(id))),
-                ("name", Value::from(name(id))),
-                ("addr", Value::from(address)),
-            ];
-            let peer = peer.map(|(key, value)| (key.to_owned(), value));
-            peers.push(Value::Table(peer.into_iter().collect()));
-        }
-        let peers = ("peers".to_owned(), Value::Array(peers));
-        Ok([peers].into_iter().collect())
-    }
-
-    /// The environment of this machine, with the sockets that the broker has already.
-    pub(crate) fn environment(&self, id: u16) -> Result<Environment, Error> {
-        let ports = self.ports_of(id)?;
-        let mut bound = Vec::new();
-        for socket in [&ports.client, &ports.peer] {
-            bound.push((socket.local_addr()?, socket.try_clone()?));
-        }
-        let machine = Environment::machine();
-        let others = Arc::clone(&machine.sockets);
-        let sockets = move |address| {
-            let own = bound.iter().find(|(bound, _)| *bound == address);
-            match own {
-                Some((_, socket)) => socket.try_clone().map(Into::into),
-                None => others(address),
-            }
-        };
-        Ok(Environment {
-            sockets: Arc::new(sockets),
-            ..machine
-        })
-    }
-
-    fn ports_of(&self, id: u16) -> Result<&BrokerPorts, Error> {
-        let at = usize::from(id).checked_sub(1);
-        let ports = at.and_then(|at| self.ports.get(at));
-        ports.ok_or(Error::UnknownBroker(id))
+    /// The configuration of a broker: its file, overridden by `settings`.
+    ///
+    /// # Errors
+    /// As for [`Self::write_config`], or a setting is wrong.
+    pub fn config(
+        &self,
+        id: u16,
+        peers: &[(u16, String)],
+        settings: &BrokerSettings,
+    ) -> Result<Config, Error> {
+        let file = self.write_config(id, peers)?;
+        let flags: Vec<_> = settings.clone().into_iter().collect();
+        Config::load(Some(&file), [], &flags).map_err(Error::Settings)
     }
 }
 
-fn request_for(id: u16) -> BrokerRequest {
-    BrokerRequest {
-        name: name(id),
-        hosts: vec!["localhost".to_owned(), LOOPBACK.to_owned()],
-    }
+/// Settings that override a broker's configuration file, as `--set` does.
+pub type BrokerSettings = BTreeMap<String, String>;
+
+/// The options of a client with this identity.
+#[must_use]
+pub fn client_options(identity: &Issued, servers: &str) -> [(&'static str, String); 4] {
+    // Only a certificate for a signing request has no key file; the client then reports that it lacks one.
+    let key_file = identity.key_file.as_deref().map(text).unwrap_or_default();
+    [
+        ("client.servers", servers.to_owned()),
+        ("client.ca_file", text(&identity.ca_file)),
+        ("client.cert_file", text(&identity.cert_file)),
+        ("client.key_file", key_file),
+    ]
 }
 
-fn free_ports() -> io::Result<BrokerPorts> {
-    let socket = || UdpSocket::bind((LOOPBACK, 0));
-    Ok(BrokerPorts {
-        client: socket()?,
-        peer: socket()?,
+/// A client with this identity, whose options can be changed before it connects.
+pub fn client_builder(identity: &Issued, servers: &str) -> quorate::ClientBuilder {
+    let options = client_options(identity, servers).into_iter();
+    options.fold(quorate::Client::builder(), |builder, (name, value)| {
+        builder.set(name, &value)
+    })
+}
+
+/// The same options as environment variables, for other programs.
+#[must_use]
+pub fn client_variables(options: [(&str, String); 4]) -> [(String, String); 4] {
+    options.map(|(name, value)| {
+        let name = name.to_uppercase().replace('.', "__");
+        (format!("QUORATE_{name}"), value)
     })
 }
 
 /// The name of a broker.
-pub(crate) fn name(id: u16) -> String {
+#[must_use]
+pub fn broker_name(id: u16) -> String {
     format!("broker-{id}")
+}
+
+/// The time of the machine's wall clock.
+#[must_use]
+pub fn now() -> SystemTime {
+    let micros = Environment::machine().clock.now_micros();
+    SystemTime::UNIX_EPOCH + Duration::from_micros(micros)
+}
+
+fn on_loopback(name: String) -> BrokerRequest {
+    BrokerRequest {
+        name,
+        hosts: loopback_hosts(),
+    }
+}
+
+fn loopback_hosts() -> Vec<String> {
+    vec!["localhost".to_owned(), "127.0.0.1".to_owned()]
+}
+
+fn table(entries: impl IntoIterator<Item = (&'static str, Value)>) -> Table {
+    let entries = entries.into_iter();
+    entries
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect()
 }
 
 /// Paths of temporary directories are text, unless `TMPDIR` is not: the broker then reports a missing file.
 fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
-}
-
-fn now() -> SystemTime {
-    let micros = Environment::machine().clock.now_micros();
-    SystemTime::UNIX_EPOCH + Duration::from_micros(micros)
 }

@@ -25,6 +25,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::members::assign_out_of_order;
 use crate::setup::{BrokerFiles, within};
+use crate::topic_details;
 
 const LIMITS: Limits = Limits {
     batch_bytes_max: 8 << 20,
@@ -376,7 +377,7 @@ impl FakeCluster {
 }
 
 fn listen(files: &BrokerFiles) -> quinn::Endpoint {
-    let issued = &files.certificates.brokers[0];
+    let issued = &files.certificates().brokers[0];
     let chain = CertificateDer::pem_file_iter(&issued.cert_file).unwrap();
     let chain = chain.collect::<Result<Vec<_>, _>>().unwrap();
     let key = PrivateKeyDer::from_pem_file(issued.key_file.as_ref().unwrap()).unwrap();
@@ -576,7 +577,14 @@ impl FakeStream {
                 }
                 .to_bytes()
             }
-            other => panic!("the fake brokers do not implement {other:?}"),
+            Op::LIST_TOPICS => TopicList {
+                topics: Bounded::empty(),
+            }
+            .to_bytes(),
+            other => match topic_details::answer(other, &state.topic()) {
+                Some(body) => body,
+                None => panic!("the fake brokers do not implement {other:?}"),
+            },
         };
         Reply {
             correlation: request.correlation,
@@ -645,24 +653,14 @@ impl FakeStream {
         }
     }
 
-    /// Answers a list without topics.
+    /// Answers an administrative request, without tagged fields like a broker before 0.4.
     async fn administer(mut self) -> Option<()> {
         let (request, _) = next::<Request>(&mut self.receive).await?;
         if self.ignores(request.op) {
             return std::future::pending().await;
         }
-        assert_eq!(request.op, Op::LIST_TOPICS);
         self.shared.change(|state| state.asked.push(self.id));
-        let list = TopicList {
-            topics: Bounded::empty(),
-        };
-        let reply = Reply {
-            correlation: request.correlation,
-            code: ErrorCode::OK,
-            detail: Text::default(),
-            retry_after_ms: 0,
-            body: Blob::new(list.to_bytes()).unwrap(),
-        };
+        let reply = self.answer(&request);
         self.send_message(&reply).await?;
         self.send.finish().ok()
     }

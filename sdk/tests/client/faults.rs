@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use quorate::{ErrorKind, Event, Outcome, Start, State};
+use quorate_broker::InitMode;
+use quorate_tests::BrokerRun;
 
 use crate::setup::{BrokerFiles, within};
 
 #[tokio::test]
 async fn producer_and_subscription_survive_a_broker_restart() {
-    let files = BrokerFiles::new();
+    let files = BrokerFiles::new().with_fixed_address();
     let broker = files.start().await;
     let address = broker.client_address();
     let client = files.client(address).await;
@@ -27,7 +29,6 @@ async fn producer_and_subscription_survive_a_broker_restart() {
     for n in 1000..2000u32 {
         deliveries.push(within(producer.send(n.to_string())).await.unwrap());
     }
-    let files = files.with_setting("listeners.client", &address.to_string());
     let _broker = files.start().await;
 
     for (n, delivery) in (0..).zip(deliveries) {
@@ -83,10 +84,9 @@ async fn message_expires_as_not_applied_without_a_broker() {
 
 #[tokio::test]
 async fn order_is_kept_over_many_broker_restarts() {
-    let files = BrokerFiles::new();
+    let files = BrokerFiles::new().with_fixed_address();
     let broker = files.start().await;
     let address = broker.client_address();
-    let files = files.with_setting("listeners.client", &address.to_string());
     let client = files
         .builder(address)
         .set("client.reconnect_ms_min", "20")
@@ -121,50 +121,18 @@ async fn order_is_kept_over_many_broker_restarts() {
     assert_eq!(texts, expected);
 }
 
-/// A broker in a thread of its own, so that it can stop without closing its connections.
-struct ThreadedBroker {
-    kill: tokio::sync::oneshot::Sender<()>,
-    thread: std::thread::JoinHandle<()>,
-    address: std::net::SocketAddr,
-}
-
-impl ThreadedBroker {
-    async fn start(files: BrokerFiles) -> Self {
-        let (kill, killed) = tokio::sync::oneshot::channel();
-        let (send_address, address_sent) = tokio::sync::oneshot::channel();
-        let thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .unwrap();
-            runtime.block_on(async {
-                let broker = files.start().await;
-                send_address.send(broker.client_address()).unwrap();
-                killed.await.unwrap();
-            });
-            // Ends all tasks at once, so that clients get no close frame.
-            runtime.shutdown_background();
-        });
-        let address = within(address_sent).await.unwrap();
-        Self {
-            kill,
-            thread,
-            address,
-        }
-    }
-
-    fn kill(self) {
-        self.kill.send(()).unwrap();
-        self.thread.join().unwrap();
-    }
+/// Starts a broker in a thread of its own, so that it can stop without closing its connections.
+async fn start_in_thread(files: &BrokerFiles) -> BrokerRun {
+    let mut run = BrokerRun::begin(files.config(), InitMode::Init, |machine| machine).unwrap();
+    run.ready().await.unwrap().unwrap();
+    run
 }
 
 #[tokio::test]
 async fn no_message_is_lost_or_repeated_when_a_broker_vanishes() {
-    let files = BrokerFiles::new();
-    let broker = ThreadedBroker::start(files.clone()).await;
-    let files = files.with_setting("listeners.client", &broker.address.to_string());
-    let client = files.client(broker.address).await;
+    let files = BrokerFiles::new().with_fixed_address();
+    let mut broker = start_in_thread(&files).await;
+    let client = files.client(files.fixed_address()).await;
     let producer = within(client.producer("orders").into_future())
         .await
         .unwrap();
@@ -173,11 +141,11 @@ async fn no_message_is_lost_or_repeated_when_a_broker_vanishes() {
         deliveries.push(within(producer.send(n.to_string())).await.unwrap());
         tokio::task::yield_now().await;
     }
-    broker.kill();
+    broker.join().unwrap();
     for n in 500..1000u32 {
         deliveries.push(within(producer.send(n.to_string())).await.unwrap());
     }
-    let _broker = ThreadedBroker::start(files).await;
+    let _broker = start_in_thread(&files).await;
     for (n, delivery) in (0..).zip(deliveries) {
         assert_eq!(within(delivery).await.unwrap().offset.unwrap().get(), n);
     }

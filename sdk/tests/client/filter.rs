@@ -128,7 +128,7 @@ async fn filtered_subscription_resumes_in_the_middle() {
 
 #[tokio::test]
 async fn filtered_subscription_survives_a_broker_restart() {
-    let files = BrokerFiles::new();
+    let files = BrokerFiles::new().with_fixed_address();
     let broker = files.start().await;
     let address = broker.client_address();
     let client = files.client(address).await;
@@ -137,7 +137,6 @@ async fn filtered_subscription_survives_a_broker_restart() {
     let mut subscription = open(subscribe.only_key("ten")).await;
     assert_eq!(numbers(&mut subscription, 20).await, every(10, 0..200));
     within(broker.drain(Duration::from_secs(1))).await;
-    let files = files.with_setting("listeners.client", &address.to_string());
     let _broker = files.start().await;
     publish(&client, 500..1000, Compression::None).await;
     assert_eq!(numbers(&mut subscription, 80).await, every(10, 200..1000));

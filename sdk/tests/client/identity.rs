@@ -12,9 +12,9 @@ const CONTEXT_OF_CHILD: &str = "TEST_CONTEXT";
 
 /// A builder that trusts the brokers of `trusted`, and has the administrator's certificate of `own`.
 fn in_memory(builder: ClientBuilder, trusted: &BrokerFiles, own: &BrokerFiles) -> ClientBuilder {
-    let admin = &own.certificates.admin;
+    let admin = &own.certificates().admin;
     builder.identity_pem(
-        fs::read(&trusted.certificates.admin.ca_file).unwrap(),
+        fs::read(&trusted.certificates().admin.ca_file).unwrap(),
         fs::read_to_string(&admin.cert_file).unwrap(),
         fs::read(admin.key_file.as_ref().unwrap()).unwrap(),
     )

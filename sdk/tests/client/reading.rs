@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use quorate::{Client, Cursor, End, ErrorKind, Page, Start};
+use quorate_tests::now;
 
-use crate::setup::{BrokerFiles, broker_and_client, now, within};
+use crate::setup::{BrokerFiles, broker_and_client, within};
 
 async fn publish(client: &Client, numbers: std::ops::Range<u32>) {
     let producer = within(client.producer("orders").into_future())

@@ -29,8 +29,8 @@ async fn client_of_another_cluster_is_refused() {
     let files = BrokerFiles::new();
     let broker = files.start().await;
     let other = BrokerFiles::named("other");
-    let stranger = &other.certificates.admin;
-    let ours = &files.certificates.admin;
+    let stranger = &other.certificates().admin;
+    let ours = &files.certificates().admin;
     // The client trusts the broker, so only the broker can refuse it.
     let builder = Client::builder()
         .servers(&broker.client_address().to_string())
@@ -56,10 +56,10 @@ async fn certificate_of_an_unknown_authority_is_refused() {
     let broker = files.start().await;
     // Another CA for a cluster of the same name.
     let other = BrokerFiles::named("test");
-    let forged = &other.certificates.admin;
+    let forged = &other.certificates().admin;
     let builder = Client::builder()
         .servers(&broker.client_address().to_string())
-        .ca_file(&files.certificates.admin.ca_file)
+        .ca_file(&files.certificates().admin.ca_file)
         .cert_file(&forged.cert_file)
         .key_file(forged.key_file.as_ref().unwrap());
     let error = within(builder.into_future()).await.unwrap_err();
@@ -124,7 +124,7 @@ async fn error_names_an_unknown_option_or_missing_file() {
 async fn private_key_that_other_users_can_read_is_refused() {
     use std::os::unix::fs::PermissionsExt as _;
     let files = BrokerFiles::new();
-    let key = files.certificates.admin.key_file.clone().unwrap();
+    let key = files.certificates().admin.key_file.clone().unwrap();
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).unwrap();
     let error = within(files.builder("127.0.0.1:1".parse().unwrap()).into_future()).await;
     let error = error.unwrap_err();

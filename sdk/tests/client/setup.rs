@@ -2,17 +2,14 @@
 
 use std::future::Future;
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use quorate::{Client, ClientBuilder};
-use quorate_broker::config::Config;
-use quorate_broker::{Broker, Environment, InitMode};
-use quorate_certs::{
-    Authority, BrokerRequest, InitRequest, Initialised, IssueRequest, Issued, Role,
-};
-use tempfile::TempDir;
+use quorate::Client;
+use quorate_broker::Broker;
+use quorate_certs::{Initialised, Issued, Role};
+use quorate_tests::SingleBroker;
 
 /// The longest wait of a test. No passing test takes that long.
 const WAIT_MAX: Duration = Duration::from_secs(40);
@@ -26,10 +23,14 @@ pub(crate) async fn within<F: Future>(future: F) -> F::Output {
 
 /// Certificates, settings and a data directory, which several brokers can use one after the other.
 #[derive(Clone)]
-pub(crate) struct BrokerFiles {
-    dir: Arc<TempDir>,
-    pub(crate) certificates: Initialised,
-    settings: Vec<(String, String)>,
+pub(crate) struct BrokerFiles(SingleBroker);
+
+impl Deref for BrokerFiles {
+    type Target = SingleBroker;
+
+    fn deref(&self) -> &SingleBroker {
+        &self.0
+    }
 }
 
 impl BrokerFiles {
@@ -38,105 +39,36 @@ impl BrokerFiles {
     }
 
     pub(crate) fn named(cluster: &str) -> Self {
-        let dir = TempDir::new().unwrap();
-        let hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-        let request = InitRequest {
-            cluster: cluster.to_owned(),
-            out: dir.path().join("pki"),
-            brokers: vec![BrokerRequest {
-                name: "one".to_owned(),
-                hosts,
-            }],
-            development: true,
-            now: now(),
-        };
-        Self {
-            certificates: quorate_certs::init(&request).unwrap(),
-            dir: Arc::new(dir),
-            settings: vec![("limits.auto_create_partitions".to_owned(), "1".to_owned())],
-        }
+        Self(SingleBroker::of_cluster(cluster)).with_setting("limits.auto_create_partitions", "1")
     }
 
     pub(crate) fn with_setting(&self, key: &str, value: &str) -> Self {
-        let mut files = self.clone();
-        files.settings.retain(|(set, _)| set != key);
-        files.settings.push((key.to_owned(), value.to_owned()));
-        files
+        Self(self.0.with_setting(key, value))
+    }
+
+    pub(crate) fn with_fixed_address(&self) -> Self {
+        Self(self.0.with_fixed_address())
     }
 
     pub(crate) fn dir(&self) -> &Path {
-        self.dir.path()
+        self.files.dir.path()
     }
 
-    fn config(&self) -> Config {
-        let issued = &self.certificates.brokers[0];
-        let text = |path: &Path| path.to_str().unwrap().to_owned();
-        let flags = [
-            ("node.id", "1".to_owned()),
-            ("node.cluster", self.cluster()),
-            ("node.data_dir", text(&self.dir.path().join("data"))),
-            ("listeners.client", "127.0.0.1:0".to_owned()),
-            ("listeners.peer", "127.0.0.1:0".to_owned()),
-            ("tls.peer_ca_file", text(&issued.ca_file)),
-            (
-                "tls.client_ca_file",
-                text(issued.client_ca_file.as_ref().unwrap()),
-            ),
-            ("tls.cert_file", text(&issued.cert_file)),
-            ("tls.key_file", text(issued.key_file.as_ref().unwrap())),
-        ];
-        let mut flags = flags.map(|(key, value)| (key.to_owned(), value)).to_vec();
-        for (key, value) in &self.settings {
-            flags.retain(|(set, _)| set != key);
-            flags.push((key.clone(), value.clone()));
-        }
-        Config::load(None, [], &flags).unwrap()
-    }
-
-    fn cluster(&self) -> String {
-        let identity = &self.certificates.admin.identity;
-        let rest = identity.strip_prefix("spiffe://").unwrap();
-        rest.split('/').next().unwrap().to_owned()
-    }
-
-    pub(crate) async fn start(&self) -> Broker {
-        let started = Broker::start(self.config(), InitMode::Init, Environment::machine());
-        within(started).await.unwrap()
+    pub(crate) fn certificates(&self) -> &Initialised {
+        &self.files.certificates
     }
 
     /// Issues a certificate for a client. The clock of the CA is ahead by this much.
     pub(crate) fn issue(&self, name: &str, ahead: Duration) -> Issued {
-        let authority = Authority::load(&self.certificates.dir).unwrap();
-        let request = IssueRequest {
-            role: Role::Client,
-            name: name.to_owned(),
-            sans: Vec::new(),
-            ttl: None,
-            csr: None,
-            out: None,
-            now: now() + ahead,
-        };
-        authority.issue(&request).unwrap()
-    }
-
-    /// A client builder with the identity of the administrator.
-    pub(crate) fn builder(&self, address: SocketAddr) -> ClientBuilder {
-        let admin = &self.certificates.admin;
-        Client::builder()
-            .servers(&address.to_string())
-            .ca_file(&admin.ca_file)
-            .cert_file(&admin.cert_file)
-            .key_file(admin.key_file.as_ref().unwrap())
+        let issued = self
+            .files
+            .issue(Role::Client, name, |request| request.now += ahead);
+        issued.unwrap()
     }
 
     pub(crate) async fn client(&self, address: SocketAddr) -> Client {
-        within(self.builder(address).into_future()).await.unwrap()
+        self.builder(address).await.unwrap()
     }
-}
-
-pub(crate) fn now() -> SystemTime {
-    let micros = Environment::machine().clock.now_micros();
-    SystemTime::UNIX_EPOCH + Duration::from_micros(micros)
 }
 
 /// Starts a broker and connects a client.

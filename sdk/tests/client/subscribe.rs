@@ -5,8 +5,9 @@ use std::time::Duration;
 use quorate::{
     Client, End, ErrorKind, Message, Offset, PartitionId, Position, Start, Subscription,
 };
+use quorate_tests::now;
 
-use crate::setup::{BrokerFiles, broker_and_client, now, within};
+use crate::setup::{BrokerFiles, broker_and_client, within};
 
 async fn publish(client: &Client, topic: &str, numbers: std::ops::Range<u32>) {
     let producer = within(client.producer(topic).into_future()).await.unwrap();

@@ -4,35 +4,40 @@
 //! It exits at the end of its standard input. Disk and topic are in memory, and retention limits their size.
 
 use std::io::Read;
-use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use quorate::Client;
-use quorate_broker::config::Config;
+use quorate::ClientBuilder;
 use quorate_broker::{Broker, Environment, InitMode};
-use quorate_certs::{BrokerRequest, InitRequest, Initialised};
 use quorate_storage::SimulatedStorage;
+use quorate_test::parts::{ClusterFiles, client_builder, client_options, client_variables};
+
+const SETTINGS: [(&str, &str); 3] = [
+    ("node.data_dir", "/memory"),
+    ("limits.topics_max", "8"),
+    ("limits.partitions_per_topic_max", "4"),
+];
 
 fn main() {
     let topic = std::env::args().nth(1).expect("usage: broker TOPIC");
-    let dir = tempfile::tempdir().expect("a directory for certificates");
+    let files = ClusterFiles::single("fuzz").expect("certificates");
+    let settings = SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let config = files.config(1, &[], &settings.into());
+    let config = config.expect("valid settings");
     let environment = Environment {
         storage: Arc::new(SimulatedStorage::inline()),
         ..Environment::machine()
     };
-    let micros = Duration::from_micros(environment.clock.now_micros());
-    let certificates = certificates(dir.path(), SystemTime::UNIX_EPOCH + micros);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let runtime = runtime.expect("an executor");
     let broker = runtime.block_on(async {
-        let starting = Broker::start(config(&certificates), InitMode::Init, environment);
+        let starting = Broker::start(config, InitMode::Init, environment);
         let broker = starting.await.expect("the broker starts");
         let address = broker.client_address().to_string();
-        create_topic(&topic, &address, &certificates).await;
-        print_options(&address, &certificates, dir.path());
+        create_topic(&topic, client_builder(&files.certificates.admin, &address)).await;
+        print_options(&address, &files);
         broker
     });
     let (sender, ended) = tokio::sync::oneshot::channel();
@@ -44,57 +49,7 @@ fn main() {
     runtime.block_on(broker.drain(Duration::ZERO));
 }
 
-fn certificates(dir: &Path, now: SystemTime) -> Initialised {
-    let request = InitRequest {
-        cluster: "fuzz".to_owned(),
-        out: dir.join("pki"),
-        brokers: vec![BrokerRequest {
-            name: "one".to_owned(),
-            hosts: vec!["127.0.0.1".to_owned()],
-        }],
-        development: true,
-        now,
-    };
-    quorate_certs::init(&request).expect("certificates")
-}
-
-fn text(path: &Path) -> &str {
-    path.to_str().expect("a UTF-8 path")
-}
-
-fn config(certificates: &Initialised) -> Config {
-    let issued = &certificates.brokers[0];
-    let client_ca = issued.client_ca_file.as_deref().expect("the clients' CA");
-    let key = issued.key_file.as_deref().expect("the broker's key");
-    let identity = &certificates.admin.identity;
-    let cluster = identity
-        .split('/')
-        .nth(2)
-        .expect("an identity has a domain");
-    let flags = [
-        ("node.id", "1"),
-        ("node.cluster", cluster),
-        ("node.data_dir", "/memory"),
-        ("listeners.client", "127.0.0.1:0"),
-        ("listeners.peer", "127.0.0.1:0"),
-        ("limits.topics_max", "8"),
-        ("limits.partitions_per_topic_max", "4"),
-        ("tls.peer_ca_file", text(&issued.ca_file)),
-        ("tls.client_ca_file", text(client_ca)),
-        ("tls.cert_file", text(&issued.cert_file)),
-        ("tls.key_file", text(key)),
-    ];
-    let flags = flags.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    Config::load(None, [], &flags).expect("valid settings")
-}
-
-async fn create_topic(topic: &str, address: &str, certificates: &Initialised) {
-    let admin = &certificates.admin;
-    let client = Client::builder()
-        .servers(address)
-        .ca_file(&admin.ca_file)
-        .cert_file(&admin.cert_file)
-        .key_file(admin.key_file.as_deref().expect("the client's key"));
+async fn create_topic(topic: &str, client: ClientBuilder) {
     let client = client.await.expect("the broker answers");
     let creation = client.admin().create_topic(topic);
     let creation = creation
@@ -104,13 +59,10 @@ async fn create_topic(topic: &str, address: &str, certificates: &Initialised) {
 }
 
 /// Prints the environment variables with which clients connect, then an empty line.
-fn print_options(address: &str, certificates: &Initialised, dir: &Path) {
-    let admin = &certificates.admin;
-    let key = admin.key_file.as_deref().expect("the client's key");
-    println!("XDG_CONFIG_HOME={}", text(dir));
-    println!("QUORATE_CLIENT__SERVERS={address}");
-    println!("QUORATE_CLIENT__CA_FILE={}", text(&admin.ca_file));
-    println!("QUORATE_CLIENT__CERT_FILE={}", text(&admin.cert_file));
-    println!("QUORATE_CLIENT__KEY_FILE={}", text(key));
+fn print_options(address: &str, files: &ClusterFiles) {
+    println!("XDG_CONFIG_HOME={}", files.dir.path().display());
+    for (name, value) in client_variables(client_options(&files.certificates.admin, address)) {
+        println!("{name}={value}");
+    }
     println!();
 }

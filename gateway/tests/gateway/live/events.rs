@@ -52,7 +52,7 @@ impl Reader {
 
     async fn follow(server: &TestServer, path: &str, last: Option<&str>) -> Result<Self, u16> {
         let address = server.gateway.address();
-        let identity = Some(&server.certificates.admin);
+        let identity = Some(&server.files.certificates.admin);
         let stream = within(dial(server, address, identity)).await.unwrap();
         let (mut sender, connection) = within(http1::handshake(TokioIo::new(stream)))
             .await

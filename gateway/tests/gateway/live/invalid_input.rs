@@ -14,7 +14,7 @@ use crate::server::{TOKEN, TestServer};
 #[tokio::test]
 async fn upgrade_needs_credentials_and_known_origin() {
     let server = TestServer::start().await;
-    let admin = Some(&server.certificates.admin);
+    let admin = Some(&server.files.certificates.admin);
     let bearer = format!("Authorization: Bearer {TOKEN}\r\n");
     for (path, identity, headers, status) in [
         ("/ws", None, "", "401"),

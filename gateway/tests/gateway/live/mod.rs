@@ -23,7 +23,7 @@ pub(crate) async fn client(server: &TestServer) -> Client {
 }
 
 fn client_builder(server: &TestServer) -> ClientBuilder {
-    let admin = &server.certificates.admin;
+    let admin = &server.files.certificates.admin;
     Client::builder()
         .servers(&server.broker.client_address().to_string())
         .ca_file(&admin.ca_file)

@@ -3,12 +3,13 @@
 use std::future::IntoFuture;
 use std::time::Duration;
 
+use quorate_tests::now;
 use serde_json::json;
 
 use crate::live::client;
 use crate::live::events::Reader;
 use crate::live::socket::Socket;
-use crate::server::{TOKEN, TestServer, now, within};
+use crate::server::{TOKEN, TestServer, within};
 
 #[tokio::test]
 async fn streams_wait_for_the_rates_of_their_quota() {

@@ -25,7 +25,7 @@ pub(crate) struct Socket {
 impl Socket {
     /// Connects with the certificate of the first administrator.
     pub(crate) async fn admin(server: &TestServer) -> Self {
-        let identity = Some(&server.certificates.admin);
+        let identity = Some(&server.files.certificates.admin);
         Self::open(server, "/ws", identity, "").await.unwrap()
     }
 

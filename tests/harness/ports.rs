@@ -1,0 +1,73 @@
+//! Ports for programs that bind them later, or bind them again after a restart.
+
+use std::fmt;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// The kernel chooses ports from 32,768 and `quorate dev` from 12,000, so only a test can take these.
+const FIRST_PORT: u16 = 10_000;
+/// A broker that is given one port also uses the next for its peers, and the fourth for its gateway.
+const BLOCK_PORTS: u16 = 4;
+const BLOCKS: u16 = 500;
+
+/// Blocks are tried in turn, so that packets for the brokers of a finished test do not reach those of the next.
+static BLOCKS_TRIED: AtomicU32 = AtomicU32::new(0);
+
+/// Four consecutive ports that no other test gets while this exists, in whichever process it runs. Displayed as the first one.
+#[derive(Debug)]
+pub struct ReservedPorts {
+    first: u16,
+    /// An abstract socket as a lock: like a port it belongs to the network namespace, and is released when its process dies.
+    _lock: UnixDatagram,
+}
+
+impl ReservedPorts {
+    /// Reserves a block.
+    #[must_use]
+    pub fn take() -> Self {
+        let mut blocks = (0..BLOCKS).map(|_| {
+            let turn = std::process::id() + BLOCKS_TRIED.fetch_add(1, Ordering::Relaxed);
+            u16::try_from(turn % u32::from(BLOCKS)).unwrap()
+        });
+        let reserved = blocks.find_map(|block| Self::at(FIRST_PORT + block * BLOCK_PORTS));
+        reserved.expect("a block of ports is free")
+    }
+
+    fn at(first: u16) -> Option<Self> {
+        let name = SocketAddr::from_abstract_name(format!("quorate-test-ports-{first}")).unwrap();
+        let lock = UnixDatagram::bind_addr(&name).ok()?;
+        // A service of the machine may have one of them, or a process of a finished test that is still exiting.
+        let is_free = |port| {
+            let address = (Ipv4Addr::LOCALHOST, port);
+            UdpSocket::bind(address).is_ok() && TcpListener::bind(address).is_ok()
+        };
+        let all_free = (first..first + BLOCK_PORTS).all(is_free);
+        all_free.then_some(Self { first, _lock: lock })
+    }
+
+    /// The first port.
+    #[must_use]
+    pub const fn first(&self) -> u16 {
+        self.first
+    }
+}
+
+impl fmt::Display for ReservedPorts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.first.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reserved_ports_can_be_bound_but_not_reserved_again() {
+        let ports = ReservedPorts::take();
+        assert!(ReservedPorts::at(ports.first()).is_none());
+        UdpSocket::bind((Ipv4Addr::LOCALHOST, ports.first())).unwrap();
+    }
+}
