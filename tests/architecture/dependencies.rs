@@ -27,7 +27,7 @@ const DIRECTIONS: [(&str, &[&str]); 15] = [
     ("internal/json", &["quorate"]),
     ("certs", &["quorate-pem"]),
     ("internal/checker", &["quorate", "quorate-protocol"]),
-    ("bench", &["quorate", "quorate-net"]),
+    ("bench", &["quorate", "quorate-checker", "quorate-net"]),
     (
         "gateway",
         &[
@@ -78,7 +78,7 @@ const FLOORS: [(&str, [u64; 3]); 12] = [
     ("raft", [0, 7, 0]),
 ];
 /// Ratchet: raised only with a reason in the commit. Many of them are only built with the features `rivals` and `s3`.
-const LOCKED_MAX: usize = 362;
+const LOCKED_MAX: usize = 363;
 
 fn read(path: &str) -> Table {
     let text = std::fs::read_to_string(source::workspace().join(path)).expect("a manifest");

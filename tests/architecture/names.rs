@@ -44,7 +44,8 @@ fn tests(text: &str) -> Vec<String> {
     let after = text
         .split("#[test]")
         .skip(1)
-        .chain(text.split("#[tokio::test").skip(1));
+        .chain(text.split("#[tokio::test").skip(1))
+        .chain(text.split("#[quorate_tests::test").skip(1));
     let names = after.filter_map(|rest| rest.split_once("fn ")?.1.split('(').next());
     names.map(str::to_owned).collect()
 }

@@ -19,7 +19,7 @@ async fn assert_whole(client: &Client, partition: u32, records: usize) {
 /// One partition with messages 0 to 99, another with 100 to 199.
 async fn two_partitions(broker: &Brokers, filler: usize) -> Client {
     let client = broker
-        .client_with(&[("client.request_timeout_ms", "2000")])
+        .client_with(&[("client.request_timeout_ms", "1h")])
         .await;
     topic::create(&client, 2).await;
     topic::publish(&client, 0, 0..100, filler).await;
@@ -78,7 +78,7 @@ async fn damage_in_a_sealed_segment_is_reported_to_readers() {
     assert_ne!(segment, dir.newest());
     flip(&segment, at + 20_000);
     broker.restart(1).await;
-    let error = read_all(&client, "orders", 0)
+    let error = read_all(&broker.client().await, "orders", 0)
         .await
         .expect_err("damaged records are not served");
     assert_eq!(error.kind(), ErrorKind::DataUnavailable, "{error:?}");
@@ -109,7 +109,7 @@ async fn damage_below_the_durable_mark_closes_only_its_partition() {
     flip(&segment, at);
     let damaged = std::fs::read(&segment).unwrap();
     broker.restart(1).await;
-    let error = read_all(&client, "orders", 0)
+    let error = read_all(&broker.client().await, "orders", 0)
         .await
         .expect_err("damaged records are not served");
     let log = broker.stderr(1);

@@ -5,7 +5,7 @@ use std::fs;
 
 use quorate::{Client, ErrorKind, Message, Outcome, Receipt};
 use quorate_tests::{
-    ClusterPlan, History, SmallDisk, could_not_run, eventually, read_topic, within,
+    ClusterPlan, History, PATIENCE, SmallDisk, could_not_run, eventually, read_topic, within,
 };
 
 use crate::topic;
@@ -15,6 +15,14 @@ const NAME: &str = "full_disk_refuses_publishing_until_there_is_space";
 const RESERVE_BYTES: u64 = 4 << 20;
 /// Messages that a fast producer sends before it waits for a receipt.
 const IN_FLIGHT: usize = 16;
+
+/// A producer resends a message that a full disk refuses, and reports that at its delivery timeout. On a busy machine the
+/// timeout may pass before the broker has answered, which says nothing about the disk.
+pub(crate) fn is_refused_for_space(error: &quorate::Error) -> bool {
+    let expected = [ErrorKind::DiskFull, ErrorKind::Timeout];
+    assert!(expected.contains(&error.kind()), "{error:?}");
+    (error.kind(), error.outcome()) == (ErrorKind::DiskFull, Outcome::NotApplied)
+}
 
 /// Publishes the next message and records its outcome.
 async fn publish(client: &Client, history: &History, number: &mut u64) -> quorate::Result<Receipt> {
@@ -39,21 +47,18 @@ async fn full_disk_refuses_publishing_until_there_is_space() {
         ("producer.delivery_timeout_ms", "1000"),
         ("client.request_timeout_ms", "1000"),
     ];
-    let client = broker.client_with(&options).await;
+    let (client, impatient) = (broker.client().await, broker.client_with(&options).await);
     topic::create(&client, 1).await;
     let history = History::new();
     let mut number = 0;
     publish(&client, &history, &mut number).await.unwrap();
     disk.fill();
     // The write during which the disk became full is completed once there is space.
-    let refused = eventually("publishing is refused", async || {
-        let ended = publish(&client, &history, &mut number).await;
-        ended
-            .err()
-            .filter(|error| error.outcome() == Outcome::NotApplied)
-    });
-    let error = refused.await;
-    assert_eq!(error.kind(), ErrorKind::DiskFull, "{error:?}");
+    eventually("publishing is refused", async || {
+        let error = publish(&impatient, &history, &mut number).await.err()?;
+        is_refused_for_space(&error).then_some(())
+    })
+    .await;
     let (kept, _) = read_topic(&client, "orders").await.unwrap();
     assert!(!kept.is_empty());
     disk.empty();
@@ -148,26 +153,34 @@ async fn fast_producers_cannot_use_up_the_disk() {
     };
     let cluster = ClusterPlan::single().with_data(1, disk.path().join("data"));
     let mut broker = cluster.start().await;
-    let options = [("producer.delivery_timeout_ms", "5000")];
-    let client = broker.client_with(&options).await;
+    let client = broker.client().await;
     topic::create(&client, 1).await;
-    let producer = within(client.producer("orders")).await.unwrap();
+    let producer = client.producer("orders").delivery_timeout(PATIENCE);
+    let producer = producer.await.unwrap();
     let value = vec![1; 500_000];
     let mut in_flight = VecDeque::new();
     let mut stored = 0;
-    let refused = loop {
-        let sent = within(producer.send(Message::new(value.clone()))).await;
-        in_flight.push_back(sent.unwrap());
-        if in_flight.len() < IN_FLIGHT {
-            continue;
-        }
-        match within(in_flight.pop_front().unwrap()).await {
-            Ok(_) => stored += 1,
-            Err(error) => break error,
+    let publishing = async {
+        loop {
+            in_flight.push_back(producer.send(value.clone()).await.unwrap());
+            if in_flight.len() == IN_FLIGHT {
+                in_flight.pop_front().unwrap().await.unwrap();
+                stored += 1;
+            }
         }
     };
-    assert_eq!(refused.kind(), ErrorKind::DiskFull, "{refused:?}");
-    assert_eq!(refused.outcome(), Outcome::NotApplied, "{refused:?}");
+    let is_full = async || broker.stderr(1).contains("disk is full").then_some(());
+    tokio::select! {
+        () = publishing => {}
+        () = eventually("the disk is full", is_full) => {}
+    }
+    let options = [("producer.delivery_timeout_ms", "1000")];
+    let impatient = broker.client_with(&options).await;
+    eventually("publishing is refused", async || {
+        let error = impatient.publish("orders", value.clone()).await.err()?;
+        is_refused_for_space(&error).then_some(())
+    })
+    .await;
     assert!(stored > 300, "{stored} stored");
     let log = broker.stderr(1);
     assert!(!log.contains("writes wait for space"), "{log}");

@@ -1,8 +1,8 @@
 //! A work queue that has filled the disk with its open segments frees it once its jobs are done.
 
-use quorate::ErrorKind;
 use quorate_tests::{ClusterPlan, SmallDisk, could_not_run, eventually, kept_offsets, within};
 
+use crate::full_disk::is_refused_for_space;
 use crate::topic;
 
 #[tokio::test]
@@ -20,12 +20,10 @@ async fn publishing_continues_when_a_full_queue_is_done() {
     let client = broker.client_with(&options).await;
     topic::create(&client, 1).await;
     let publish = async || within(client.publish("orders", vec![7; 250_000])).await;
-    let refused = loop {
-        if let Err(error) = publish().await {
-            break error;
-        }
-    };
-    assert_eq!(refused.kind(), ErrorKind::DiskFull, "{refused:?}");
+    while !publish()
+        .await
+        .is_err_and(|error| is_refused_for_space(&error))
+    {}
     let (_, jobs) = kept_offsets(&client, "orders").await.unwrap()[&0];
     let joining = client
         .group("workers")

@@ -4,13 +4,15 @@ use std::pin::pin;
 use std::time::Duration;
 
 use quorate::{Client, Group, GroupRecord, Message};
-use quorate_tests::{Brokers, ClusterPlan, Network, SmallDisk, could_not_run, eventually, within};
+use quorate_tests::{
+    Brokers, ClusterPlan, Network, PATIENCE, SmallDisk, could_not_run, eventually, within,
+};
 
 use crate::topic;
 
 const JOBS: usize = 20;
 /// A session that outlasts every restart of a test.
-const LONG_SESSION: Duration = Duration::from_secs(120);
+const LONG_SESSION: Duration = PATIENCE;
 
 async fn publish_jobs(brokers: &Brokers) -> Client {
     let client = brokers.client().await;

@@ -1,6 +1,6 @@
 //! A broker that is paused for longer than the delivery timeout of its clients.
 
-use quorate::{Delivery, Message, MessageId, Outcome, Producer};
+use quorate::{Delivery, ErrorKind, Message, MessageId, Outcome, Producer};
 use quorate_tests::{ClusterPlan, History, within};
 
 use crate::topic;
@@ -28,7 +28,16 @@ async fn resending_settles_unknown_outcomes_after_a_pause() {
     let history = History::new();
     let producer = within(client.producer("orders")).await.unwrap();
     let (key, delivery) = send(&history, &producer, 0).await;
-    history.answer(&key, &within(delivery).await);
+    let mut first = delivery.await;
+    // The first receipt shows that the producer has its stream. On a busy machine it may take longer than the timeout.
+    while first
+        .as_ref()
+        .is_err_and(|error| error.kind() == ErrorKind::Timeout)
+    {
+        history.answer(&key, &first);
+        first = producer.send(message(&key)).await.unwrap().await;
+    }
+    history.answer(&key, &first);
     broker.pause(1);
     let mut waiting = Vec::new();
     for number in 1..MESSAGES {

@@ -11,7 +11,7 @@ use crate::network::Network;
 use crate::plan::ClusterPlan;
 use crate::process::{FailedStart, Launch, Process, written};
 use crate::replicas::{Comparison, compare_replicas};
-use crate::timeouts::{eventually, within};
+use crate::waiting::{eventually, within};
 
 /// How many lines of each broker's log a failed test prints.
 const LOG_LINES_SHOWN: usize = 40;

@@ -7,7 +7,7 @@ use quorate_checker::History;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::timeouts::{eventually, within};
+use crate::waiting::{eventually, within};
 
 /// A running subscriber. Any error of its subscription fails the test.
 #[derive(Debug)]

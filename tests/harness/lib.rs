@@ -15,6 +15,8 @@ use std::io;
 use std::io::Write;
 
 mod brokers;
+#[doc(hidden)]
+pub mod deadline;
 mod files;
 mod follow;
 mod full_disk;
@@ -28,7 +30,7 @@ mod replicas;
 mod secrets;
 mod single;
 mod sync_fault;
-mod timeouts;
+mod waiting;
 
 pub use brokers::Brokers;
 pub use files::{LogDir, copy_dir, cut, end_of_frames, flip, overwrite};
@@ -44,7 +46,7 @@ pub use replicas::{Comparison, compare_replicas, compare_volumes};
 pub use secrets::revealed;
 pub use single::SingleBroker;
 pub use sync_fault::SyncFault;
-pub use timeouts::{eventually, within};
+pub use waiting::{PATIENCE, eventually, eventually_every};
 
 pub use quorate_checker::{
     Answer, Attempt, Content, History, NAME_HEADER, ObservedRecord, RecordPosition, Verdict, check,
@@ -53,6 +55,7 @@ pub use quorate_test::parts::{
     BrokerRun, BrokerSettings, BrokerSockets, ClusterFiles, broker_name, client_builder,
     client_options, client_variables, now,
 };
+pub use quorate_test_macros::test;
 
 /// Reports that a test could not run on this machine.
 ///

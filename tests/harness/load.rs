@@ -8,7 +8,7 @@ use quorate_checker::{Attempt, Content, History};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::timeouts::within;
+use crate::waiting::within;
 
 /// The maximum number of messages per producer without a receipt.
 const IN_FLIGHT_MAX: usize = 64;

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 
-use crate::timeouts::within;
+use crate::waiting::within;
 
 /// The environment variable with which a broker reports the same free space on every machine.
 pub const FIXED_SPACE: (&str, &str) = ("QRT_FIXED_SPACE", "1");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate::{Client, ErrorKind};
 use quorate_checker::ObservedRecord;
 
-use crate::timeouts::{eventually, within};
+use crate::waiting::{eventually, within};
 
 /// All records of one partition.
 ///

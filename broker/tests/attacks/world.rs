@@ -22,9 +22,6 @@ use tokio_util::task::TaskTracker;
 
 use crate::authority::{Authority, Identity, Leaf};
 
-/// The longest wait of a test. No step of a passing test takes that long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
-
 /// The machine's clock, shifted by a fixed number of microseconds.
 #[derive(Debug)]
 pub(crate) struct ShiftedClock(SystemClock, i64);
@@ -235,11 +232,4 @@ pub(crate) async fn dial_from(
         connection: connecting.await?,
         endpoint,
     })
-}
-
-/// Waits for a future, and fails after [`PATIENCE`].
-pub(crate) async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future)
-        .await
-        .expect("it happens in time")
 }

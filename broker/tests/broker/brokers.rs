@@ -12,7 +12,9 @@ use quorate_broker::config::Config;
 use quorate_broker::{Environment, InitMode, Monitor};
 use quorate_certs::{Issued, Role};
 use quorate_protocol::{ClusterStatus, ClusterStatusRequest, Op};
-use quorate_tests::{BrokerSettings, BrokerSockets, ClusterFiles, broker_name, client_builder};
+use quorate_tests::{
+    BrokerSettings, BrokerSockets, ClusterFiles, broker_name, client_builder, eventually_every,
+};
 use tempfile::TempDir;
 
 use crate::client::Client;
@@ -207,14 +209,8 @@ pub(crate) async fn status_when(
     client: &mut Client,
     wanted: impl Fn(&ClusterStatus) -> bool,
 ) -> ClusterStatus {
-    within(async {
-        loop {
-            let status = status(client).await;
-            if wanted(&status) {
-                return status;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+    eventually_every(POLL_INTERVAL, "the wanted status", async || {
+        Some(status(client).await).filter(&wanted)
     })
     .await
 }

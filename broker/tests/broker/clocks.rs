@@ -8,10 +8,11 @@ use quorate::{BrokerId, Client, MessageId, PartitionId, Receipt};
 use quorate_broker::clock::Clock;
 use quorate_broker::{Broker, Environment, InitMode};
 use quorate_protocol::{Alarm, ClusterStatus};
+use quorate_tests::eventually_every;
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::sdk::connect;
-use crate::world::{PATIENCE, Site, within};
+use crate::world::{Site, within};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -71,21 +72,19 @@ fn skewed(status: &ClusterStatus) -> Vec<u16> {
 /// Makes a broker the leader of the only partition of `orders`.
 async fn lead(client: &Client, broker: BrokerId) {
     let admin = client.admin();
-    // A transfer is refused while the previous one is in progress.
-    let mut refusal = None;
-    let led = async {
-        loop {
-            let partitions = admin.cluster_partitions().await.unwrap();
-            if partitions[0].leader == Some(broker) {
-                return;
-            }
-            let transfer = admin.transfer("orders", PartitionId::new(0), broker);
-            refusal = transfer.await.err();
-            tokio::time::sleep(Duration::from_millis(50)).await;
+    let what = format!("{broker} leads");
+    eventually_every(Duration::from_millis(50), &what, async || {
+        let partitions = admin.cluster_partitions().await.unwrap();
+        if partitions[0].leader == Some(broker) {
+            return Some(());
         }
-    };
-    let led = tokio::time::timeout(PATIENCE, led).await;
-    assert!(led.is_ok(), "{broker} does not lead: {refusal:?}");
+        // A transfer is refused while the previous one is in progress.
+        if let Err(refusal) = admin.transfer("orders", PartitionId::new(0), broker).await {
+            eprintln!("{refusal}");
+        }
+        None
+    })
+    .await;
 }
 
 #[tokio::test]

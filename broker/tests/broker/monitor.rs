@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_broker::Monitor;
 use quorate_protocol::{AckLevel, ErrorCode, Op, Start, Until};
+use quorate_tests::eventually;
 
 use crate::brokers::Brokers;
 use crate::client::create;
@@ -21,17 +22,8 @@ pub(crate) fn value(monitor: &Monitor, name: &str) -> f64 {
 
 /// Waits until a metric has a value. A metric may change only after the reply was received.
 pub(crate) async fn until(monitor: &Monitor, name: &str, wanted: f64) {
-    let found = async {
-        while (value(monitor, name) - wanted).abs() > f64::EPSILON {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(20), found).await;
-    assert!(
-        waited.is_ok(),
-        "{name} is not {wanted}:\n{}",
-        monitor.metrics()
-    );
+    let has_value = async || ((value(monitor, name) - wanted).abs() <= f64::EPSILON).then_some(());
+    eventually(&format!("{name} is {wanted}"), has_value).await;
 }
 
 /// The brokers whose metrics this one can export.

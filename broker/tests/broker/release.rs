@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use quorate::{Client, Group, Message, Start};
+use quorate_tests::eventually_every;
 
 use crate::brokers::Brokers;
 use crate::world::within;
@@ -13,18 +14,8 @@ use crate::world::within;
 const JOBS: usize = 1_000;
 
 /// Waits for something that takes several rounds of a periodic task.
-pub(crate) async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
-    let mut ticks = tokio::time::interval(Duration::from_millis(200));
-    let checking = async {
-        loop {
-            ticks.tick().await;
-            if let Some(found) = check().await {
-                return found;
-            }
-        }
-    };
-    let found = tokio::time::timeout(Duration::from_secs(150), checking).await;
-    found.unwrap_or_else(|_| panic!("never happened: {what}"))
+pub(crate) async fn eventually<T>(what: &str, check: impl AsyncFnMut() -> Option<T>) -> T {
+    eventually_every(Duration::from_millis(200), what, check).await
 }
 
 async fn publish(client: &Client, count: usize, message: &Message) {

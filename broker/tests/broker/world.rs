@@ -1,6 +1,5 @@
 //! A broker with certificates and a data directory, and its clients.
 
-use std::future::IntoFuture;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::PathBuf;
@@ -14,16 +13,6 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::client::Client;
-
-/// The longest wait of a test. No step of a passing test takes that long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
-
-/// Waits for a future, and fails after [`PATIENCE`].
-pub(crate) async fn within<F: IntoFuture>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future.into_future())
-        .await
-        .expect("it happens in time")
-}
 
 /// A runtime like that of `quorate serve`. Dropping it kills all of its tasks.
 pub(crate) fn runtime() -> tokio::runtime::Runtime {

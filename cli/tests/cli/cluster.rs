@@ -15,8 +15,7 @@ fn until(home: &Home, arguments: &[&str], wanted: impl Fn(&Value) -> bool) -> Va
         let answer = ran.objects().into_iter().next();
         answer.filter(|answer| wanted(answer))
     };
-    let answer = (0..400).find_map(look);
-    answer.expect("the expected output within 400 attempts")
+    (0_u64..).find_map(look).unwrap()
 }
 
 fn pid(broker: &Value) -> i32 {

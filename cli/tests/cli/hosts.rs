@@ -44,11 +44,11 @@ impl Host {
 
     /// Repeats a command until it succeeds and its result is as wanted.
     fn until(&self, arguments: &[&str], wanted: impl Fn(&Value) -> bool) {
-        let done = |_: &u32| {
+        let done = || {
             let ran = self.home.run(&[arguments, &["--json"]].concat());
             ran.code == 0 && ran.objects().first().is_some_and(&wanted)
         };
-        assert!((0..200).any(|attempt| done(&attempt)), "{arguments:?}");
+        while !done() {}
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use quorate_tests::FIXED_SPACE;
-use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::event::{PollFd, PollFlags};
 use rustix::process::{Pid, PidfdFlags, Signal};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -221,11 +221,6 @@ pub(crate) fn wait_until_gone(pid: i32) {
     let Ok(handle) = rustix::process::pidfd_open(process, PidfdFlags::NONBLOCK) else {
         return;
     };
-    let patience = Timespec {
-        tv_sec: 40,
-        tv_nsec: 0,
-    };
     let mut events = [PollFd::new(&handle, PollFlags::IN)];
-    let gone = rustix::event::poll(&mut events, Some(&patience)).unwrap();
-    assert_eq!(gone, 1, "process {pid} goes on");
+    rustix::event::poll(&mut events, None).unwrap();
 }

@@ -10,8 +10,6 @@ use serde_json::Value;
 
 use crate::process::{Home, JsonProcess};
 
-const PATIENCE: Duration = Duration::from_secs(40);
-
 /// A broker that reports to a socket like that of systemd.
 struct ServiceOfTest {
     home: Home,
@@ -23,7 +21,6 @@ impl ServiceOfTest {
     fn new() -> Self {
         let home = Home::new();
         let socket = UnixDatagram::bind(home.path("notify")).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
         let machine = ["--advertise", "127.0.0.1", "--dir", "etc", "--no-gateway"];
         let created = home.json(&[&["cluster", "create", "prod"], &machine[..]].concat());
         Self {

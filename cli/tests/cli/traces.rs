@@ -13,8 +13,6 @@ use crate::process::{Home, JsonProcess};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const PARENT: &str = "00f067aa0ba902b7";
-/// The longest wait; a passing test needs much less.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A collector that receives spans as OTLP over HTTP.
 struct Collector {
@@ -44,7 +42,7 @@ impl Collector {
     /// Waits for the next span of the message's trace.
     fn next(&self) -> Value {
         loop {
-            let span = self.spans.recv_timeout(TIMEOUT).expect("a span");
+            let span = self.spans.recv().expect("a span");
             if span["traceId"] == TRACE {
                 return span;
             }

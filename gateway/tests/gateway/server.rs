@@ -12,21 +12,11 @@ use quorate_gateway::{
     AccessChange, Caller, CountersFuture, Gateway, Health, Host, Limits, Operation, OverQuota,
     QuotaConnection, QuotaTurns,
 };
-use quorate_tests::{ClusterFiles, SingleBroker};
-
-/// The longest time that a test waits for anything; passing tests never reach it.
-const TIMEOUT: Duration = Duration::from_secs(40);
+use quorate_tests::{ClusterFiles, PATIENCE, SingleBroker};
 
 /// A token of `client/till`, and its SHA-256.
 pub(crate) const TOKEN: &str = "correct-horse";
 const TOKEN_HASH: &str = "9dca666eb54730714630d1519264a7bf1eeaad00b8f2edc90d3ecbfad928d163";
-
-/// Panics instead of waiting for ever.
-pub(crate) async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(TIMEOUT, future)
-        .await
-        .expect("timed out")
-}
 
 /// A running broker and its gateway.
 pub(crate) struct TestServer {
@@ -87,8 +77,8 @@ impl TestServer {
 impl TestServer {
     /// Stops the gateway, then the broker.
     pub(crate) async fn stop(self) {
-        within(self.gateway.close(TIMEOUT)).await;
-        within(self.broker.drain(TIMEOUT)).await;
+        within(self.gateway.close(PATIENCE)).await;
+        within(self.broker.drain(PATIENCE)).await;
     }
 }
 

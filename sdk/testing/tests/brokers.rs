@@ -12,14 +12,6 @@ use std::time::Duration;
 use quorate::Start;
 use quorate_test::{Cluster, Error};
 
-/// The longest wait of a test. No passing test takes that long.
-const WAIT_MAX: Duration = Duration::from_secs(40);
-
-async fn within<F: IntoFuture>(future: F) -> F::Output {
-    let completed = tokio::time::timeout(WAIT_MAX, future.into_future());
-    completed.await.expect("it happens in time")
-}
-
 /// The directory of the cluster: the client's certificate is below it.
 fn dir(cluster: &Cluster) -> PathBuf {
     let options = cluster.options();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate::{ErrorKind, Outcome};
+use quorate_tests::PATIENCE;
 
 use crate::setup::{BrokerFiles, broker_and_client, within};
 
@@ -21,7 +22,7 @@ async fn request_times_out_and_its_late_reply_is_ignored() {
         .unwrap();
     // Longer than a test waits: only the deadline of the request can end it.
     let asker = files.builder(test_broker.broker.client_address());
-    let asker = asker.request_timeout(Duration::from_secs(120));
+    let asker = asker.request_timeout(PATIENCE);
     let asker = within(asker.into_future()).await.unwrap();
     let prices = within(asker.requester("replies").into_future())
         .await

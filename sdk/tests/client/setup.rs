@@ -1,6 +1,5 @@
 //! A broker with real certificates and a real data directory, and clients for it.
 
-use std::future::Future;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::Path;
@@ -10,16 +9,6 @@ use quorate::Client;
 use quorate_broker::Broker;
 use quorate_certs::{Initialised, Issued, Role};
 use quorate_tests::SingleBroker;
-
-/// The longest wait of a test. No passing test takes that long.
-const WAIT_MAX: Duration = Duration::from_secs(40);
-
-/// Fails if `future` takes too long.
-pub(crate) async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(WAIT_MAX, future)
-        .await
-        .expect("the future completes in time")
-}
 
 /// Certificates, settings and a data directory, which several brokers can use one after the other.
 #[derive(Clone)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_broker::peers::{Channel, Lane, Reach, Timings};
 use quorate_protocol::{BrokerId, Message};
+use quorate_tests::PATIENCE;
 use tokio::sync::oneshot;
 
 use crate::peers::world::{Cluster, Setup, ack, number, numbered};
@@ -53,8 +54,8 @@ async fn killed_peer_is_down_and_reconnects_when_it_dials() {
         suspect: Duration::from_millis(500),
         down: Duration::from_secs(2),
         // Broker 1 does not dial again by itself during the test.
-        retry_min: Duration::from_secs(600),
-        retry_max: Duration::from_secs(600),
+        retry_min: 2 * PATIENCE,
+        retry_max: 2 * PATIENCE,
         ..Timings::default()
     };
     let one = cluster.start_as(
@@ -84,7 +85,7 @@ async fn killed_peer_is_down_and_reconnects_when_it_dials() {
 #[tokio::test]
 async fn restarted_peer_replaces_dead_connections_at_once() {
     let cluster = Arc::new(Cluster::of(2));
-    let never = Duration::from_secs(600);
+    let never = 2 * PATIENCE;
     // Only the PeerHello of the new process shows that the old one is dead.
     let timings = Timings {
         probe: never,

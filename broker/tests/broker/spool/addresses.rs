@@ -3,11 +3,12 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use quorate::Event;
+use quorate_tests::PATIENCE;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
 use crate::spool::{Station, TOPIC, all, message};
-use crate::world::{PATIENCE, within};
+use crate::world::within;
 
 /// Passes datagrams between a client and the broker, from the loopback address that `host` names. What the broker sends to an earlier
 /// address is lost. Counts the bytes for the broker.

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use quorate::{ErrorKind, Message, MessageId, Spool, Storage};
 use quorate_protocol::partition_of_key;
+use quorate_tests::PATIENCE;
 
 use crate::brokers::Brokers;
 use crate::spool::{
     DirectoryCopy, Station, TOPIC, accept, all, exceptions, forward, message, number, records,
     sorted,
 };
-use crate::world::{PATIENCE, Site, within};
+use crate::world::{Site, within};
 
 #[tokio::test]
 async fn messages_accepted_offline_are_stored_once() {

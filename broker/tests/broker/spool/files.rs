@@ -8,12 +8,13 @@ use std::time::Duration;
 use quorate::{ErrorKind, Flush, Message, MessageId, Outcome, Spool, WhenFull};
 use quorate_protocol::crc32c;
 use quorate_storage::Crash;
+use quorate_tests::PATIENCE;
 
 use crate::spool::simulated::SimulatedDirectory;
 use crate::spool::{
     DirectoryCopy, Station, TOPIC, accept, all, exceptions, forward, message, offline, sorted,
 };
-use crate::world::{PATIENCE, within};
+use crate::world::within;
 
 const SMALL: u64 = 64 << 10;
 

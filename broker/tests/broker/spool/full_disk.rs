@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use quorate::{ErrorKind, Message, Spool, SpoolDirectory, WhenFull};
 use quorate_storage::Crash;
+use quorate_tests::PATIENCE;
 
 use crate::spool::simulated::SimulatedDirectory;
-use crate::spool::{Station, accept, all, exceptions, forward, message, records};
-use crate::world::{PATIENCE, within};
+use crate::spool::{Station, accept, all, exceptions, forward, message};
+use crate::world::within;
 
 const RESERVE: &str = "spool.reserve";
 

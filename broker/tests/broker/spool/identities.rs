@@ -9,12 +9,13 @@ use quorate_protocol::{
     Body, ErrorCode, FindSpool, PartitionId, ProduceParams, ProducerEpoch, SpoolFound, StreamType,
     rpc,
 };
+use quorate_tests::PATIENCE;
 
 use crate::renewal::issue;
 use crate::spool::{
     DirectoryCopy, Station, TOPIC, accept, all, exceptions, forward, message, sorted,
 };
-use crate::world::{PATIENCE, Site, within};
+use crate::world::{Site, within};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 

@@ -17,9 +17,10 @@ use quorate::{
     Client, ClientBuilder, End, ErrorKind, Message, OpenSpool, Record, Spool, SpoolStatus, Start,
 };
 use quorate_broker::Broker;
+use quorate_tests::PATIENCE;
 
 use crate::sdk::connect;
-use crate::world::{PATIENCE, Site, within};
+use crate::world::{Site, within};
 
 const TOPIC: &str = "readings";
 

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use quorate::{ErrorKind, Message, Spool, SpoolDirectory};
 use quorate_storage::Crash;
+use quorate_tests::PATIENCE;
 
 use crate::spool::simulated::SimulatedDirectory;
 use crate::spool::{Station, TOPIC, accept, all, exceptions, message, sorted};
-use crate::world::PATIENCE;
 
 type Files = BTreeMap<String, Vec<u8>>;
 
