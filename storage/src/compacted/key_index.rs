@@ -102,7 +102,7 @@ impl IndexedKeys {
 
     /// Adds the keys of the records in `self.next..end`. They must be the next ones of the log.
     fn add(&mut self, dir: &Path, batch: &RecordBatch, end: Offset) -> Result<(), ReadError> {
-        each_key(dir, batch, (self.next, end), |key, entry| {
+        each_key(dir, batch, self.next..end, |key, entry| {
             self.new.insert(key, entry)
         })?;
         self.next = batch.next_offset().min(end).max(self.next);

@@ -50,7 +50,7 @@ impl LogReader {
         while from < end {
             let batches = self.read_step(from, end)?;
             for batch in &batches {
-                each_key(&self.shared().dir, batch, (from, end), |other, entry| {
+                each_key(&self.shared().dir, batch, from..end, |other, entry| {
                     if other == key {
                         newest = Some(entry);
                     }

@@ -20,7 +20,7 @@ use crate::identity::LogIdentity;
 use crate::ids::IdFiles;
 
 /// Maximum number of sealed segments whose handle and index are kept in memory. Each takes a file
-/// descriptor, and a broker has thousands of logs.
+/// descriptor, and a broker may have thousands of logs.
 const LOADED_MAX: usize = 2;
 
 /// The shared state of one log.
