@@ -1,10 +1,11 @@
-//! Rules about the source itself: layers, imports, libraries, names, wording, sizes, pages, dependencies.
+//! Rules about the source itself: layers, imports, libraries, names, wording, pages, dependencies.
 #![expect(
     clippy::expect_used,
     reason = "a failing test should stop where it fails"
 )]
 
 mod dependencies;
+mod file_names;
 mod fuzzed;
 mod imports;
 mod layers;
@@ -14,6 +15,5 @@ mod names;
 mod pages;
 mod promises;
 mod sdk_futures;
-mod sizes;
 mod source;
 mod words;

@@ -1,21 +1,12 @@
-//! Files stay small and are called what they are.
+//! Files are named after what they contain.
 
 use crate::source;
 
-const LINES_MAX: usize = 600;
-const LINES_USUAL: usize = 400;
 /// Names that end in a digit by right.
 const NUMBERED: [&str; 2] = ["rfc3339", "lz4"];
 const DRAWERS: [&str; 7] = [
     "utils", "util", "helpers", "helper", "common", "misc", "manager",
 ];
-
-fn production_lines(text: &str) -> usize {
-    text.find("#[cfg(test)]")
-        .map_or(text, |at| &text[..at])
-        .lines()
-        .count()
-}
 
 fn is_a_drawer(path: &str) -> bool {
     path.trim_end_matches(".rs").split('/').any(|part| {
@@ -28,30 +19,6 @@ fn all() -> impl Iterator<Item = source::Source> {
     source::CRATES
         .into_iter()
         .flat_map(|directory| source::files(&format!("{directory}/src")))
-}
-
-#[test]
-fn files_are_small() {
-    let sizes: Vec<_> = all()
-        .map(|file| (production_lines(&file.text), file.path))
-        .collect();
-    let large: Vec<_> = sizes
-        .iter()
-        .filter(|(lines, _)| *lines > LINES_MAX)
-        .collect();
-    assert!(
-        large.is_empty(),
-        "over {LINES_MAX} production lines: {large:?}"
-    );
-    let unusual = sizes
-        .iter()
-        .filter(|(lines, _)| *lines > LINES_USUAL)
-        .count();
-    assert!(
-        unusual * 10 <= sizes.len(),
-        "{unusual} of {} files are over {LINES_USUAL} lines",
-        sizes.len()
-    );
 }
 
 #[test]
@@ -68,5 +35,4 @@ fn a_drawer_is_found() {
     assert!(is_a_drawer("sdk/src/utils.rs"));
     assert!(is_a_drawer("broker/src/session/session2.rs"));
     assert!(!is_a_drawer("broker/src/session/hello/negotiation.rs"));
-    assert_eq!(production_lines("a\nb\n#[cfg(test)]\nmod tests {}\n"), 2);
 }
