@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use quorate_protocol::internal;
 use tokio::time::Instant;
 
 /// The wall clock, in microseconds since 1970.
@@ -14,8 +15,7 @@ pub fn now_us() -> u64 {
 /// `time` in microseconds since 1970.
 #[must_use]
 pub fn micros_of(time: SystemTime) -> u64 {
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+    internal::micros_of(time)
 }
 
 /// The time that is `micros` microseconds after 1970.

@@ -1,14 +1,14 @@
 //! Variable-length integers in records and on disk: 7 bits per byte, low bits first.
 
 /// Maximum length of an encoded `u64`.
-pub(crate) const VARINT_LEN_MAX: usize = 10;
+pub const VARINT_LEN_MAX: usize = 10;
 
 /// Capacity of a [`Scratch`]. [`Scratch::append_to`] temporarily adds this many bytes.
 pub(crate) const SCRATCH_LEN: usize = 32;
 
 /// Length of the encoded `value`.
 #[inline]
-pub(crate) const fn varint_len(value: u64) -> usize {
+pub const fn varint_len(value: u64) -> usize {
     let bits = 64 - (value | 1).leading_zeros();
     bits.div_ceil(7) as usize
 }

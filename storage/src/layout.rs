@@ -1,6 +1,8 @@
-//! Reading and writing little-endian fields, and the CRC32C that protects them.
+//! The fields of the log's files, and the CRC32C that protects them.
 
 use crc_fast::{CrcAlgorithm, Digest};
+use quorate_protocol::internal;
+pub(crate) use quorate_protocol::internal::FieldReader;
 
 /// CRC32C of one slice.
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
@@ -61,89 +63,52 @@ pub(crate) fn field_u32(value: impl TryInto<u32>) -> u32 {
         .expect("a stored number fits its field")
 }
 
-/// Appends fields to a growing buffer.
+/// Builds a structure of fixed-width fields in one expression, with its checksum and padding.
 #[derive(Debug, Default)]
-pub(crate) struct FieldWriter(Vec<u8>);
+pub(crate) struct FieldWriter(internal::FieldWriter);
 
 impl FieldWriter {
     pub(crate) fn new(capacity: usize) -> Self {
-        Self(Vec::with_capacity(capacity))
+        Self(internal::FieldWriter::with_capacity(capacity))
     }
 
+    /// Appends bytes without their length.
     pub(crate) fn bytes(mut self, value: &[u8]) -> Self {
-        self.0.extend_from_slice(value);
+        self.0.raw(value);
         self
     }
 
-    pub(crate) fn u16(self, value: u16) -> Self {
-        self.bytes(&value.to_le_bytes())
+    pub(crate) fn u16(mut self, value: u16) -> Self {
+        self.0.u16(value);
+        self
     }
 
-    pub(crate) fn u32(self, value: u32) -> Self {
-        self.bytes(&value.to_le_bytes())
+    pub(crate) fn u32(mut self, value: u32) -> Self {
+        self.0.u32(value);
+        self
     }
 
-    pub(crate) fn u64(self, value: u64) -> Self {
-        self.bytes(&value.to_le_bytes())
+    pub(crate) fn u64(mut self, value: u64) -> Self {
+        self.0.u64(value);
+        self
     }
 
     /// Appends the CRC32C of everything before it.
     pub(crate) fn crc(self) -> Self {
-        let crc = crc32c(&self.0);
+        let crc = crc32c(self.0.written());
         self.u32(crc)
     }
 
     /// Zeros up to `len`.
-    pub(crate) fn padded(mut self, len: usize) -> Vec<u8> {
-        assert!(self.0.len() <= len, "the fields fit their space");
-        self.0.resize(len, 0);
-        self.0
+    pub(crate) fn padded(self, len: usize) -> Vec<u8> {
+        let mut bytes = self.done();
+        assert!(bytes.len() <= len, "the fields fit their space");
+        bytes.resize(len, 0);
+        bytes
     }
 
     pub(crate) fn done(self) -> Vec<u8> {
-        self.0
-    }
-}
-
-/// Reads fields from the front of a slice; `None` if the slice is too short.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct FieldReader<'a>(&'a [u8]);
-
-impl<'a> FieldReader<'a> {
-    pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Self(bytes)
-    }
-
-    pub(crate) fn bytes(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(count)?;
-        self.0 = rest;
-        Some(taken)
-    }
-
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (taken, rest) = self.0.split_first_chunk::<N>()?;
-        self.0 = rest;
-        Some(*taken)
-    }
-
-    pub(crate) fn u8(&mut self) -> Option<u8> {
-        self.array::<1>().map(|[byte]| byte)
-    }
-
-    pub(crate) fn u16(&mut self) -> Option<u16> {
-        self.array().map(u16::from_le_bytes)
-    }
-
-    pub(crate) fn u32(&mut self) -> Option<u32> {
-        self.array().map(u32::from_le_bytes)
-    }
-
-    pub(crate) fn u64(&mut self) -> Option<u64> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.into_bytes()
     }
 }
 
@@ -167,15 +132,6 @@ mod tests {
         let joined = crc32c_joined(crc32c(b"1234"), crc32c(b"56789"), 5);
         assert_eq!(joined, 0xe306_9283);
         assert_eq!(crc32c_joined(crc32c(b"1"), crc32c(b""), 0), crc32c(b"1"));
-    }
-
-    #[test]
-    fn short_slice_gives_no_field() {
-        let mut fields = FieldReader::new(&[1, 0, 0, 0, 9]);
-        assert_eq!(fields.u32(), Some(1));
-        assert_eq!(fields.u16(), None);
-        assert_eq!(fields.u8(), Some(9));
-        assert!(fields.is_empty());
     }
 
     #[test]

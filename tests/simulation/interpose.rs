@@ -15,7 +15,8 @@ compile_error!("the interposed functions rely on the calling convention of x86-6
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use crate::random::split_mix;
+use quorate_protocol::internal::split_mix;
+
 use crate::{clock, turn};
 
 /// Selects the command of a `futex` call without its flags.

@@ -1,8 +1,10 @@
 //! Deterministic random numbers: an independent sequence per seed and purpose.
 
+use quorate_protocol::internal::{SplitMix, split_mix};
+
 /// A sequence of random numbers.
 #[derive(Clone, Debug)]
-pub(crate) struct Random(u64);
+pub(crate) struct Random(SplitMix);
 
 impl Random {
     /// The sequence for a seed and a purpose.
@@ -10,14 +12,12 @@ impl Random {
         let mixed = purpose.bytes().fold(split_mix(seed), |state, byte| {
             split_mix(state ^ u64::from(byte))
         });
-        Self(mixed)
+        Self(SplitMix::new(mixed))
     }
 
     /// The next 64 bits.
     pub(crate) fn next(&mut self) -> u64 {
-        let drawn = split_mix(self.0);
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        drawn
+        self.0.draw()
     }
 
     /// A number within a half-open range.
@@ -36,12 +36,4 @@ impl Random {
         let at = self.within(0..of.len() as u64);
         of[usize::try_from(at).unwrap()]
     }
-}
-
-/// The output function of SplitMix64, which is a bijection.
-pub(crate) fn split_mix(state: u64) -> u64 {
-    let state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }

@@ -12,12 +12,13 @@ use quorate::copy::{
     GroupDefinition, GroupPosition, RecordBatch, StoredPartition, TopicDefinition,
 };
 use quorate::{Client, ErrorKind, Message, MessageId, Offset};
+use quorate_protocol::internal::split_mix;
 use quorate_protocol::{
     BatchBuilder, BatchIdentity, GroupId, HybridTime, ProducerId, RecordDraft, Stamp, StorageMode,
     Term, TopicId, TopicSettings, records,
 };
 
-use crate::random::{Random, split_mix};
+use crate::random::Random;
 use crate::trace;
 use crate::workload::{PAUSE, Plan, Shared};
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::hex;
 use thiserror::Error;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
@@ -57,7 +58,7 @@ impl Certificate {
             uri_names,
             not_before,
             issued: not_before + quorate_certs::backdated_by(issuer.unwrap_or_default()),
-            serial: hexadecimal(certificate.raw_serial()),
+            serial: hex(certificate.raw_serial()),
             not_after: unix_time(validity.not_after.timestamp()),
             is_self_issued: certificate.issuer().as_raw() == certificate.subject().as_raw(),
         })
@@ -99,10 +100,6 @@ impl Certificate {
     pub const fn is_self_issued(&self) -> bool {
         self.is_self_issued
     }
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn unix_time(seconds: i64) -> Duration {

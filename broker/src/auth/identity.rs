@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use quorate_protocol::internal::mix_bits;
 use thiserror::Error;
 
 use crate::auth::certificate::Certificate;
@@ -237,9 +238,7 @@ impl Principal {
         for byte in self.to_string().bytes() {
             hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
-        hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        PrincipalKey(hash ^ (hash >> 31))
+        PrincipalKey(mix_bits(hash))
     }
 }
 

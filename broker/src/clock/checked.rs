@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::internal::micros;
 
-use crate::clock::selector::{Readings, TimeSelector, micros};
+use crate::clock::selector::{Readings, TimeSelector};
 use crate::clock::{Clock, signed_difference};
 
 /// Time between two checks whether the clock has settled.

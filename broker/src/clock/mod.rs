@@ -9,11 +9,12 @@ mod ticker;
 use std::fmt::Debug;
 use std::time::Duration;
 
+use quorate_protocol::internal::micros;
+
 pub use crate::clock::checked::CheckedClock;
 pub(crate) use crate::clock::checked::settled;
 pub use crate::clock::hybrid::HybridClock;
 pub(crate) use crate::clock::selector::AGREEMENT_MICROS;
-use crate::clock::selector::micros;
 pub use crate::clock::system::SystemClock;
 pub(crate) use crate::clock::ticker::ticker;
 

@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::micros;
+
 /// Clocks agree if they differ by no more than this.
 pub(crate) const AGREEMENT_MICROS: u64 = 1_000_000;
 /// How long a majority must show another time before it is accepted.
@@ -165,10 +167,6 @@ impl TimeSelector {
 
 fn near(one: u64, other: u64) -> bool {
     one.abs_diff(other) <= AGREEMENT_MICROS
-}
-
-pub(super) fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! Little-endian fields and varints of checkpoints. Each value has exactly one encoding: padded
-//! numbers, missing bytes and trailing bytes are errors.
+//! The rules for the fields of checkpoints and commands. Each value has exactly one encoding:
+//! padded numbers, missing bytes and trailing bytes are errors.
 
-use quorate_protocol::put_varint;
+pub(crate) use quorate_protocol::internal::FieldWriter as Writer;
+use quorate_protocol::internal::{FieldReader, VARINT_LEN_MAX, varint_len};
 
 /// Why the bytes of a checkpoint were refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -42,68 +43,17 @@ pub(crate) enum CodecError {
     Level(u16),
 }
 
-/// Appends fields to a buffer.
-#[derive(Debug, Default)]
-pub(crate) struct Writer {
-    bytes: Vec<u8>,
-}
-
-impl Writer {
-    pub(crate) fn u8(&mut self, value: u8) {
-        self.bytes.push(value);
-    }
-
-    pub(crate) fn u16(&mut self, value: u16) {
-        self.bytes.extend_from_slice(&value.to_le_bytes());
-    }
-
-    pub(crate) fn u32(&mut self, value: u32) {
-        self.bytes.extend_from_slice(&value.to_le_bytes());
-    }
-
-    pub(crate) fn u64(&mut self, value: u64) {
-        self.bytes.extend_from_slice(&value.to_le_bytes());
-    }
-
-    pub(crate) fn u128(&mut self, value: u128) {
-        self.bytes.extend_from_slice(&value.to_le_bytes());
-    }
-
-    pub(crate) fn varint(&mut self, value: u64) {
-        put_varint(&mut self.bytes, value);
-    }
-
-    pub(crate) fn count(&mut self, count: usize) {
-        self.varint(count as u64);
-    }
-
-    pub(crate) fn text(&mut self, text: &str) {
-        self.bytes(text.as_bytes());
-    }
-
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
-        self.count(bytes.len());
-        self.bytes.extend_from_slice(bytes);
-    }
-
-    pub(crate) fn into_bytes(self) -> Vec<u8> {
-        self.bytes
-    }
-}
-
 /// Reads fields from a buffer, in the order in which they were written.
 #[derive(Debug)]
-pub(crate) struct Reader<'a> {
-    rest: &'a [u8],
-}
+pub(crate) struct Reader<'a>(FieldReader<'a>);
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
+        Self(FieldReader::new(bytes))
     }
 
     pub(crate) fn u8(&mut self) -> Result<u8, CodecError> {
-        self.array::<1>().map(u8::from_le_bytes)
+        self.0.u8().ok_or(CodecError::Truncated)
     }
 
     pub(crate) fn flag(&mut self) -> Result<bool, CodecError> {
@@ -115,40 +65,28 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn u16(&mut self) -> Result<u16, CodecError> {
-        self.array().map(u16::from_le_bytes)
+        self.0.u16().ok_or(CodecError::Truncated)
     }
 
     pub(crate) fn u32(&mut self) -> Result<u32, CodecError> {
-        self.array().map(u32::from_le_bytes)
+        self.0.u32().ok_or(CodecError::Truncated)
     }
 
     pub(crate) fn u64(&mut self) -> Result<u64, CodecError> {
-        self.array().map(u64::from_le_bytes)
+        self.0.u64().ok_or(CodecError::Truncated)
     }
 
     pub(crate) fn u128(&mut self) -> Result<u128, CodecError> {
-        self.array().map(u128::from_le_bytes)
+        self.0.u128().ok_or(CodecError::Truncated)
     }
 
     pub(crate) fn varint(&mut self) -> Result<u64, CodecError> {
-        let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.u8()?;
-            let bits = u64::from(byte & 0x7f);
-            if shift == 63 && bits > 1 {
-                return Err(CodecError::Number);
-            }
-            value |= bits << shift;
-            if byte & 0x80 == 0 {
-                let padded = byte == 0 && shift > 0;
-                return if padded {
-                    Err(CodecError::Number)
-                } else {
-                    Ok(value)
-                };
-            }
+        let before = self.0.len();
+        match self.0.varint() {
+            Some(value) if before - self.0.len() == varint_len(value) => Ok(value),
+            None if before < VARINT_LEN_MAX => Err(CodecError::Truncated),
+            _ => Err(CodecError::Number),
         }
-        Err(CodecError::Number)
     }
 
     /// A count of items; checked against its limit, so that the caller may allocate space for them.
@@ -156,14 +94,11 @@ impl<'a> Reader<'a> {
         let actual = self.varint()?;
         match usize::try_from(actual) {
             Ok(count) if count <= limit => Ok(count),
-            _ => {
-                let limit = u64::try_from(limit).unwrap_or(u64::MAX);
-                Err(CodecError::TooMany {
-                    what,
-                    actual,
-                    limit,
-                })
-            }
+            _ => Err(CodecError::TooMany {
+                what,
+                actual,
+                limit: limit as u64,
+            }),
         }
     }
 
@@ -177,7 +112,7 @@ impl<'a> Reader<'a> {
         limit: usize,
     ) -> Result<&'a [u8], CodecError> {
         let length = self.count(what, limit)?;
-        self.take(length)
+        self.0.bytes(length).ok_or(CodecError::Truncated)
     }
 
     pub(crate) fn text(&mut self, what: &'static str, limit: usize) -> Result<&'a str, CodecError> {
@@ -187,29 +122,10 @@ impl<'a> Reader<'a> {
 
     /// Checks that no bytes are left.
     pub(crate) fn finish(self) -> Result<(), CodecError> {
-        if self.rest.is_empty() {
-            Ok(())
-        } else {
-            Err(CodecError::Trailing(self.rest.len()))
+        match self.0.len() {
+            0 => Ok(()),
+            left => Err(CodecError::Trailing(left)),
         }
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
-        let (head, rest) = self
-            .rest
-            .split_first_chunk::<N>()
-            .ok_or(CodecError::Truncated)?;
-        self.rest = rest;
-        Ok(*head)
-    }
-
-    fn take(&mut self, length: usize) -> Result<&'a [u8], CodecError> {
-        let (head, rest) = self
-            .rest
-            .split_at_checked(length)
-            .ok_or(CodecError::Truncated)?;
-        self.rest = rest;
-        Ok(head)
     }
 }
 
@@ -258,6 +174,7 @@ mod tests {
     #[test]
     fn missing_and_trailing_bytes_are_refused() {
         assert_eq!(Reader::new(&[1, 2]).u32(), Err(CodecError::Truncated));
+        assert_eq!(Reader::new(&[0x80; 9]).varint(), Err(CodecError::Truncated));
         assert_eq!(Reader::new(&[1]).finish(), Err(CodecError::Trailing(1)));
     }
 }

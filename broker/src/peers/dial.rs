@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::Backoff;
 use quorate_protocol::{
     ErrorCode, Flags, HelloReject, Kind, Message, PeerHelloAck, PeerPurpose, PeerStarts,
 };
@@ -12,7 +13,6 @@ use crate::peers::fault::Fault;
 use crate::peers::hub::Hub;
 use crate::peers::peer::Peer;
 use crate::peers::process_history::Rejection;
-use crate::peers::retry::Retry;
 use crate::peers::{addresses, control, greeting, lanes, starts};
 use crate::transport::{CertificateChanges, FrameReceiver, FrameSender, PeerConnection, Traffic};
 
@@ -32,19 +32,19 @@ pub(crate) async fn run(hub: Arc<Hub>, peer: Arc<Peer>) {
 
 async fn keep_connected(hub: &Arc<Hub>, peer: &Arc<Peer>) {
     let timings = &hub.config.timings;
-    let mut retry = Retry::new(timings.retry_min, timings.retry_max);
+    let mut backoff = Backoff::new(timings.retry_min, timings.retry_max);
     let mut certificate = hub.endpoint.certificate_changes();
     loop {
         certificate.mark_unchanged();
         let disconnect = match attempt(hub, peer).await {
             Ok(dialled) => {
-                retry.handle_success();
+                backoff.reset();
                 serve(hub, peer, dialled, &mut certificate).await
             }
             Err(disconnect) => disconnect,
         };
-        handle_disconnect(hub, peer, disconnect, &mut retry);
-        let wait = retry.next((hub.environment.entropy)());
+        handle_disconnect(hub, peer, disconnect, &mut backoff);
+        let wait = backoff.equal_jitter((hub.environment.entropy)());
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
             () = peer.redial.notified() => {}
@@ -211,7 +211,7 @@ async fn serve(
     end
 }
 
-fn handle_disconnect(hub: &Hub, peer: &Peer, disconnect: Disconnect, retry: &mut Retry) {
+fn handle_disconnect(hub: &Hub, peer: &Peer, disconnect: Disconnect, backoff: &mut Backoff) {
     let by_peer = matches!(disconnect, Disconnect::Refused(_));
     match disconnect {
         Disconnect::Lost(reason) => {
@@ -225,7 +225,8 @@ fn handle_disconnect(hub: &Hub, peer: &Peer, disconnect: Disconnect, retry: &mut
                 tracing::error!(broker = %peer.id, "connection to broker {} rejected: {text}", peer.id);
             }
             peer.health.lock().handle_rejection(&rejection, by_peer);
-            retry.handle_rejection();
+            // A peer that rejects this broker will do so again.
+            backoff.skip_to_max();
         }
     }
     hub.update_reach(peer);

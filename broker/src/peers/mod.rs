@@ -19,7 +19,6 @@ mod monitor;
 mod peer;
 mod process_history;
 mod queue;
-mod retry;
 mod samples;
 mod serve;
 mod settings;

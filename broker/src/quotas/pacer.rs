@@ -7,11 +7,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::metrics::Counter;
+use quorate_protocol::internal::{TokenBucket, TokenRate};
 
-/// Amounts are in billionths of a byte, which is what a rate of 1 byte per second accrues in a
-/// nanosecond.
-const UNITS_PER_BYTE: u128 = 1_000_000_000;
+use crate::metrics::Counter;
 
 /// A position in the queue of a pacer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,23 +18,23 @@ pub(super) struct QueueNumber(u64);
 #[derive(Debug)]
 struct QueuedBytes {
     number: QueueNumber,
-    amount: u128,
-    /// The bytes pass when `paid` reaches this amount.
-    due: u128,
+    bytes: i128,
+    /// The pacer's `asked` after these bytes. They pass once the bucket is overdrawn only by the
+    /// bytes that were asked for later.
+    end: i128,
 }
 
 /// The rate of one quota in one direction.
 #[derive(Debug)]
 pub(super) struct Pacer {
     /// Bytes per second; 0: no limit.
-    rate: u64,
+    rate: TokenRate,
     /// Burst size, as time at the full rate.
     burst: Duration,
-    /// The total that has passed or waits.
-    asked: u128,
-    /// The total that the rate has allowed until `updated`.
-    paid: u128,
-    updated: Duration,
+    /// Bytes are taken when they are asked for, so the queue overdraws the bucket.
+    bucket: TokenBucket,
+    /// The total of the bytes that have passed or wait.
+    asked: i128,
     /// At most one entry per stream.
     queue: VecDeque<QueuedBytes>,
     last_number: u64,
@@ -46,11 +44,10 @@ impl Pacer {
     /// A pacer without a limit.
     pub(super) const fn new(burst: Duration) -> Self {
         Self {
-            rate: 0,
+            rate: TokenRate::new(0, 0),
             burst,
+            bucket: TokenBucket::empty(Duration::ZERO),
             asked: 0,
-            paid: 0,
-            updated: Duration::ZERO,
             queue: VecDeque::new(),
             last_number: 0,
         }
@@ -58,18 +55,17 @@ impl Pacer {
 
     /// Bytes per second; 0: no limit.
     pub(super) const fn rate(&self) -> u64 {
-        self.rate
+        self.rate.per_second()
     }
 
     pub(super) fn set_rate(&mut self, now: Duration, rate: u64) {
         self.advance(now);
-        let was_unlimited = self.rate == 0;
-        self.rate = rate;
-        let full = self.asked.saturating_add(self.paid_in(self.burst));
-        self.paid = match was_unlimited {
-            true => full,
-            false => self.paid.min(full),
-        };
+        let was_unlimited = self.rate() == 0;
+        self.rate = TokenRate::with_burst_time(rate, self.burst);
+        match was_unlimited {
+            true => self.bucket = TokenBucket::full(now, self.rate),
+            false => self.bucket.limit_to(self.rate),
+        }
     }
 
     /// How long the bytes of a stream still wait; `None`: they may pass. The first call puts them into the queue and counts
@@ -92,34 +88,35 @@ impl Pacer {
 
     /// Asks for bytes. `None`: they may pass now. Otherwise they wait in the queue.
     fn ask(&mut self, now: Duration, bytes: u64) -> Option<QueueNumber> {
-        let amount = self.charge(now, bytes);
-        if self.rate == 0 || self.asked <= self.paid {
+        self.charge(now, bytes);
+        if self.rate() == 0 || self.bucket.holds(0) {
             return None;
         }
         self.last_number += 1;
         let number = QueueNumber(self.last_number);
-        let due = self.asked;
         self.queue.push_back(QueuedBytes {
             number,
-            amount,
-            due,
+            bytes: bytes.into(),
+            end: self.asked,
         });
         Some(number)
     }
 
-    /// Counts bytes that have passed without waiting. Later ones wait for them. Returns their amount.
-    pub(super) fn charge(&mut self, now: Duration, bytes: u64) -> u128 {
+    /// Counts bytes that have passed without waiting. Later ones wait for them.
+    pub(super) fn charge(&mut self, now: Duration, bytes: u64) {
         self.advance(now);
-        let amount = u128::from(bytes) * UNITS_PER_BYTE;
-        self.asked = self.asked.saturating_add(amount);
-        amount
+        self.bucket.take(bytes);
+        self.asked += i128::from(bytes);
     }
 
     /// How long bytes in the queue still wait at the present rate; `None`: they may pass.
     fn wait(&mut self, now: Duration, number: QueueNumber) -> Option<Duration> {
         self.advance(now);
         let queued = self.queue.get(self.index(number)?)?;
-        Some(self.time_to_pay(queued.due))
+        Some(
+            self.bucket
+                .time_until(now, self.rate, queued.end - self.asked),
+        )
     }
 
     /// Removes bytes from the queue. Their tokens go to the next ones.
@@ -127,17 +124,18 @@ impl Pacer {
         let Some(index) = self.index(number) else {
             return;
         };
-        let amount = self.queue.remove(index).map_or(0, |queued| queued.amount);
-        self.asked = self.asked.saturating_sub(amount);
+        let bytes = self.queue.remove(index).map_or(0, |queued| queued.bytes);
+        self.bucket.take(-bytes);
+        self.asked -= bytes;
         for later in self.queue.range_mut(index..) {
-            later.due = later.due.saturating_sub(amount);
+            later.end -= bytes;
         }
     }
 
     /// The time until all queued bytes have passed.
     pub(super) fn backlog(&mut self, now: Duration) -> Duration {
         self.advance(now);
-        self.time_to_pay(self.asked)
+        self.bucket.time_until(now, self.rate, 0)
     }
 
     /// How many streams wait.
@@ -147,31 +145,21 @@ impl Pacer {
     }
 
     fn advance(&mut self, now: Duration) {
-        let elapsed = now.saturating_sub(self.updated);
-        self.updated = self.updated.max(now);
-        let full = self.asked.saturating_add(self.paid_in(self.burst));
-        let paid = self.paid.saturating_add(self.paid_in(elapsed)).min(full);
-        self.paid = match self.rate {
-            0 => self.asked,
-            _ => self.paid.max(paid),
-        };
-        let passed = self.queue.partition_point(|queued| queued.due <= self.paid);
+        match self.rate() {
+            // Without a limit, no bytes are owed.
+            0 => self.bucket = TokenBucket::empty(now),
+            _ => self.bucket.refill(now, self.rate),
+        }
+        let passed = self
+            .queue
+            .partition_point(|queued| self.bucket.holds(queued.end - self.asked));
         self.queue.drain(..passed);
     }
 
     fn index(&self, number: QueueNumber) -> Option<usize> {
-        let found = self.queue.binary_search_by_key(&number, |one| one.number);
-        found.ok()
-    }
-
-    fn paid_in(&self, time: Duration) -> u128 {
-        time.as_nanos().saturating_mul(u128::from(self.rate))
-    }
-
-    fn time_to_pay(&self, total: u128) -> Duration {
-        let missing = total.saturating_sub(self.paid);
-        let nanos = missing.div_ceil(u128::from(self.rate.max(1)));
-        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+        self.queue
+            .binary_search_by_key(&number, |queued| queued.number)
+            .ok()
     }
 }
 

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::internal::{TokenBucket, TokenRate};
 use quorate_protocol::{BrokerId, GroupId, ReplicaId};
 
 use crate::replication::routes::Routes;
 
 /// The tokens of this many ticks can be saved up.
-const TICKS_SAVED_MAX: i64 = 2;
+const TICKS_SAVED_MAX: u32 = 2;
 /// A broker repeats its request for a pause every second. The pause ends after this time, in case its end is not reported.
 const PAUSE_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -27,8 +28,10 @@ pub(crate) struct CopyThrottle {
 #[derive(Debug, Default)]
 struct Tokens {
     /// Bytes per second; 0 = no limit.
-    rate: u64,
-    balance: i64,
+    rate: TokenRate,
+    bucket: TokenBucket,
+    /// The sum of all ticks, which is the time of the bucket.
+    now: Duration,
     copied: u64,
     copied_by_group: BTreeMap<GroupId, u64>,
 }
@@ -58,8 +61,10 @@ impl CopyThrottle {
     /// Sets the bytes per second; 0 = no limit.
     pub(crate) fn set_rate(&self, rate: u64) {
         let mut tokens = self.tokens.lock();
-        if std::mem::replace(&mut tokens.rate, rate) != rate {
-            tokens.balance = 0;
+        if tokens.rate.per_second() != rate {
+            // The next tick sets the burst, which depends on its length.
+            tokens.rate = TokenRate::with_burst_time(rate, Duration::ZERO);
+            tokens.bucket = TokenBucket::empty(tokens.now);
         }
     }
 
@@ -78,28 +83,32 @@ impl CopyThrottle {
             *left = left.saturating_sub(tick);
             !left.is_zero()
         });
-        let mut tokens = self.tokens.lock();
-        let added = u128::from(tokens.rate) * tick.as_micros() / 1_000_000;
-        let added = i64::try_from(added).unwrap_or(i64::MAX);
-        let most = added.saturating_mul(TICKS_SAVED_MAX);
-        tokens.balance = tokens.balance.saturating_add(added).min(most);
+        let Tokens {
+            rate, bucket, now, ..
+        } = &mut *self.tokens.lock();
+        *now += tick;
+        *rate = TokenRate::with_burst_time(rate.per_second(), tick * TICKS_SAVED_MAX);
+        bucket.refill(*now, *rate);
+        // Returned tokens are not saved for longer than others.
+        bucket.limit_to(*rate);
     }
 
     /// Whether a copy may start.
     pub(super) fn is_open(&self) -> bool {
         let tokens = self.tokens.lock();
-        tokens.rate == 0 || tokens.balance > 0
+        tokens.rate.per_second() == 0 || tokens.bucket.holds(1)
     }
 
     /// Takes tokens, or returns them if `bytes` is negative. Returns the time until the bucket is no longer overdrawn.
     pub(super) fn take(&self, bytes: i64) -> Duration {
-        let mut tokens = self.tokens.lock();
-        if tokens.rate == 0 {
+        let Tokens {
+            rate, bucket, now, ..
+        } = &mut *self.tokens.lock();
+        if rate.per_second() == 0 {
             return Duration::ZERO;
         }
-        tokens.balance = tokens.balance.saturating_sub(bytes);
-        let debt = tokens.balance.min(0).unsigned_abs();
-        Duration::from_micros(debt.saturating_mul(1_000_000) / tokens.rate)
+        bucket.take(bytes);
+        bucket.time_until(*now, *rate, 0)
     }
 
     pub(super) fn count(&self, group: GroupId, bytes: usize) {

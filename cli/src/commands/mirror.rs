@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate::{Client, ErrorCode};
 use quorate_copy::clock::{age_of, time_of};
 use quorate_copy::{CopyProgress, Mirror, MirrorRound, SourceCluster, TargetCluster};
+use quorate_protocol::internal::millis;
 use quorate_protocol::quantity::{counted, rounded_size};
 use serde::Serialize;
 
@@ -179,7 +180,7 @@ fn print(round: &MirrorRound, progress: &CopyProgress, output: &Output) -> Resul
         output.object(&RoundOutput {
             began: quorate_json::timestamp(time_of(round.began_us)),
             complete: round.lacks.is_empty(),
-            lag_ms: lag.map(clock::millis),
+            lag_ms: lag.map(millis),
             topics: round.topics,
             records: counters.records,
             bytes: counters.bytes,

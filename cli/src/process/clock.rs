@@ -34,8 +34,3 @@ pub(crate) fn since_boot() -> Duration {
 pub(crate) fn since(start: Instant) -> Duration {
     now().saturating_duration_since(start)
 }
-
-/// A duration in whole milliseconds.
-pub(crate) fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}

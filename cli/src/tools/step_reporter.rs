@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::millis;
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -51,7 +52,7 @@ impl<'a> StepReporter<'a> {
 
     /// Prints one step. `name` identifies it in the JSON form.
     pub(crate) fn step(&self, name: &str, text: &str) -> Result<(), Failure> {
-        let t_ms = clock::millis(self.elapsed());
+        let t_ms = millis(self.elapsed());
         let seconds = t_ms / 1000;
         let tenths = t_ms % 1000 / 100;
         if self.output.is_json() {

@@ -5,6 +5,7 @@ pub(crate) mod document;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use quorate_protocol::TopicId;
+use quorate_protocol::internal::hex;
 
 use crate::error::Error;
 
@@ -27,9 +28,7 @@ pub(crate) fn data_name(topic: TopicId, number: u64) -> String {
 
 /// The SHA-256 of `bytes`, in hexadecimal.
 fn sha256(bytes: &[u8]) -> String {
-    let hash = digest(&SHA256, bytes);
-    let digits = hash.as_ref().iter().map(|byte| format!("{byte:02x}"));
-    digits.collect()
+    hex(digest(&SHA256, bytes).as_ref())
 }
 
 fn newer_format(file: &str, version: u32) -> Error {

@@ -4,6 +4,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::internal::{TokenBucket, TokenRate};
 use tokio::time::Instant;
 
 use crate::clock;
@@ -11,8 +12,9 @@ use crate::clock;
 /// A limit of bytes per second that several readers share.
 #[derive(Debug)]
 pub(crate) struct RateLimit {
-    bytes_per_second: Option<NonZeroU64>,
-    due: Mutex<Instant>,
+    rate: Option<TokenRate>,
+    start: Instant,
+    bucket: Mutex<TokenBucket>,
 }
 
 impl RateLimit {
@@ -21,25 +23,26 @@ impl RateLimit {
 
     pub(crate) fn new(bytes_per_second: Option<NonZeroU64>) -> Self {
         Self {
-            bytes_per_second,
-            due: Mutex::new(clock::now()),
+            rate: bytes_per_second.map(|rate| TokenRate::with_burst_time(rate.get(), Self::BURST)),
+            start: clock::now(),
+            bucket: Mutex::default(),
         }
     }
 
     /// Waits until `bytes` more may pass.
     pub(crate) async fn pass(&self, bytes: usize) {
-        let Some(rate) = self.bytes_per_second else {
+        let Some(rate) = self.rate else {
             return;
         };
-        let now = clock::now();
-        let cost = Duration::from_nanos((bytes as u64).saturating_mul(1_000_000_000) / rate);
-        let due = {
-            let mut due = self.due.lock();
-            *due = now.checked_sub(Self::BURST).unwrap_or(now).max(*due) + cost;
-            *due
+        let now = clock::now().duration_since(self.start);
+        let wait = {
+            let mut bucket = self.bucket.lock();
+            bucket.refill(now, rate);
+            bucket.take(bytes as u64);
+            bucket.time_until(now, rate, 0)
         };
-        if due > now {
-            tokio::time::sleep_until(due).await;
+        if !wait.is_zero() {
+            tokio::time::sleep(wait).await;
         }
     }
 }

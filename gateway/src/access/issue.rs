@@ -9,9 +9,10 @@ use std::time::Duration;
 use aws_lc_rs::rand;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_protocol::internal::hex;
 
 use crate::access::files;
-use crate::access::tokens::{hash, hex};
+use crate::access::tokens::hash;
 use crate::clock::unix_time;
 
 /// Creates a token for a principal such as `client/alice` and appends it to a token file. Every

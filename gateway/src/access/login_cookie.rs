@@ -12,8 +12,9 @@ use aws_lc_rs::hmac;
 use axum::http::{HeaderMap, header};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_protocol::internal::hex;
 
-use crate::access::tokens::{hash, hex};
+use crate::access::tokens::hash;
 use crate::host::{Caller, Host};
 
 /// The cookie's name without the part that depends on the key; version 0.1.0 used it as it is. With
@@ -39,8 +40,7 @@ impl LoginCookies {
         let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), PURPOSE);
         let key = hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref());
         let tag = hmac::sign(&key, NAME_PURPOSE);
-        let tag = tag.as_ref().iter().take(NAME_BYTES);
-        let tag: String = tag.map(|byte| format!("{byte:02x}")).collect();
+        let tag = hex(tag.as_ref().iter().take(NAME_BYTES));
         Self {
             key,
             name: format!("{COOKIE}-{tag}"),

@@ -8,8 +8,10 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_protocol::internal::hex;
+
 use crate::access::files;
-use crate::access::tokens::{hash, hex};
+use crate::access::tokens::hash;
 
 /// The directory that holds the links.
 #[derive(Debug)]

@@ -15,7 +15,7 @@ pub(crate) use crate::access::login_links::LoginLinks;
 pub(crate) use crate::access::logouts::Logouts;
 pub(crate) use crate::access::origins::{AllowedOrigins, check_origin};
 pub(crate) use crate::access::rate_limiter::RateLimiter;
-pub(crate) use crate::access::tokens::{Tokens, hash, hex};
+pub(crate) use crate::access::tokens::{Tokens, hash};
 
 pub use crate::access::issue::{add_token, make_link, new_token};
 pub use crate::access::tokens::{TokensError, check_tokens};

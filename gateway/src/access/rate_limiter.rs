@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::internal::{TokenBucket, TokenRate};
 
 use crate::host::Caller;
 use crate::problem::Problem;
@@ -16,13 +17,7 @@ const PRINCIPALS_MAX: usize = 10_000;
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
     per_second: Option<u32>,
-    buckets: Mutex<BTreeMap<String, Bucket>>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Bucket {
-    /// When the bucket is full again; each request moves it later.
-    full_at: Duration,
+    buckets: Mutex<BTreeMap<String, TokenBucket>>,
 }
 
 impl RateLimiter {
@@ -39,24 +34,23 @@ impl RateLimiter {
         let Some(per_second) = self.per_second else {
             return Ok(());
         };
-        let each = Duration::from_secs(1) / per_second;
+        let rate = TokenRate::new(per_second, per_second);
         let buckets = &mut *self.buckets.lock();
         if buckets.len() >= PRINCIPALS_MAX && !buckets.contains_key(caller.principal()) {
-            buckets.retain(|_, bucket| bucket.full_at > now);
+            buckets.retain(|_, bucket| !bucket.is_full(now, rate));
         }
         let bucket = match buckets.get_mut(caller.principal()) {
             Some(bucket) => bucket,
             None => buckets
                 .entry(caller.principal().to_owned())
-                .or_insert(Bucket { full_at: now }),
+                .or_insert_with(|| TokenBucket::full(now, rate)),
         };
-        let full_at = bucket.full_at.max(now) + each;
-        let wait = full_at.saturating_sub(now + Duration::from_secs(1));
+        let wait = bucket.time_until(now, rate, 1);
         if wait > Duration::ZERO {
             let detail = format!("{caller} may send {per_second} requests per second");
             return Err(Problem::throttled(detail, wait));
         }
-        bucket.full_at = full_at;
+        bucket.take(1);
         Ok(())
     }
 }

@@ -196,11 +196,6 @@ fn unhex(text: &str) -> Option<Hash> {
     Some(hash)
 }
 
-/// The hash as lower-case hexadecimal digits.
-pub(crate) fn hex(hash: &Hash) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// When a token was issued, since the Unix epoch. It begins with the seconds, in hexadecimal, and a
 /// dot; those of version 0.1 do not.
 fn issue_time(token: &str) -> Option<Duration> {

@@ -6,9 +6,10 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::MethodFilter;
 use quorate::ErrorCode;
+use quorate_protocol::internal::hex;
 use serde::Deserialize;
 
-use crate::access::{hash, hex};
+use crate::access::hash;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;

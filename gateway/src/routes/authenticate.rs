@@ -3,8 +3,9 @@
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
+use quorate_protocol::internal::hex;
 
-use crate::access::{hash, hex};
+use crate::access::hash;
 use crate::app::App;
 use crate::host::Caller;
 use crate::listener::ConnectionInfo;

@@ -1,7 +1,8 @@
-//! Reads fields of fixed width from the front of shared bytes.
+//! Reads the fields of a message between brokers from shared bytes, so that its batches need no copy.
 
 use bytes::{Buf, Bytes};
 
+use crate::internal::FieldReader;
 use crate::message::DecodeError;
 
 /// The bytes that are not read yet. Reading past their end is an error.
@@ -28,22 +29,22 @@ impl Cursor {
 
     /// The next byte.
     pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
-        self.array().map(u8::from_le_bytes)
+        self.field(|fields| fields.u8())
     }
 
     /// The next two bytes.
     pub(crate) fn u16(&mut self) -> Result<u16, DecodeError> {
-        self.array().map(u16::from_le_bytes)
+        self.field(|fields| fields.u16())
     }
 
     /// The next four bytes.
     pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
-        self.array().map(u32::from_le_bytes)
+        self.field(|fields| fields.u32())
     }
 
     /// The next eight bytes.
     pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
-        self.array().map(u64::from_le_bytes)
+        self.field(|fields| fields.u64())
     }
 
     /// A number of items of at least `least` bytes each. An error if the remaining bytes cannot hold them.
@@ -69,13 +70,13 @@ impl Cursor {
         DecodeError::Malformed { what, why }
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let array = self
-            .left
-            .first_chunk()
-            .copied()
-            .ok_or_else(|| self.malformed("the bytes end inside a field"))?;
-        self.left.advance(N);
-        Ok(array)
+    fn field<T>(
+        &mut self,
+        read: impl FnOnce(&mut FieldReader<'_>) -> Option<T>,
+    ) -> Result<T, DecodeError> {
+        let value = read(&mut FieldReader::new(&self.left));
+        let value = value.ok_or_else(|| self.malformed("the bytes end inside a field"))?;
+        self.left.advance(size_of::<T>());
+        Ok(value)
     }
 }

@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::millis_u32;
+
 /// Shortest remainder that is persisted.
 const REMAINDER_MIN: Duration = Duration::from_secs(1);
 
@@ -31,7 +33,7 @@ pub(crate) fn remainder_to_persist(
 
 /// A session timeout in the log's unit.
 pub(crate) fn stored_ms(session: Duration) -> u32 {
-    u32::try_from(session.as_millis()).unwrap_or(u32::MAX)
+    millis_u32(session)
 }
 
 #[cfg(test)]

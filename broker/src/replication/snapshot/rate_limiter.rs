@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::internal::{TokenBucket, TokenRate};
 use quorate_protocol::{ByteSize, HybridTime};
 
-const SECOND: u64 = 1_000_000;
+/// The longest wait. It keeps transfers going after the clock is set back.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A limit of bytes per second that all transfers share.
 pub(super) struct RateLimiter {
     now: Arc<dyn Fn() -> HybridTime + Send + Sync>,
-    bytes_per_second: u64,
-    /// When the bytes that were allowed so far will have been sent, in microseconds.
-    busy_until: Mutex<u64>,
+    rate: TokenRate,
+    bucket: Mutex<TokenBucket>,
 }
 
 impl RateLimiter {
@@ -24,8 +25,8 @@ impl RateLimiter {
     ) -> Self {
         Self {
             now,
-            bytes_per_second: per_second.get().max(1),
-            busy_until: Mutex::new(0),
+            rate: TokenRate::with_burst_time(per_second.get().max(1), Duration::ZERO),
+            bucket: Mutex::default(),
         }
     }
 
@@ -38,21 +39,22 @@ impl RateLimiter {
     }
 
     fn reserve(&self, bytes: usize) -> Duration {
-        let now = (self.now)().micros();
-        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-        let duration = bytes.saturating_mul(SECOND) / self.bytes_per_second;
-        let mut busy_until = self.busy_until.lock();
-        // After the clock is set back, transfers wait for at most a second.
-        let begins = (*busy_until).clamp(now, now.saturating_add(SECOND));
-        *busy_until = begins.saturating_add(duration);
-        Duration::from_micros(begins - now)
+        let now = Duration::from_micros((self.now)().micros());
+        let mut bucket = self.bucket.lock();
+        // Bytes wait for the earlier ones only, so an idle limiter delays nothing.
+        let wait = bucket.time_until(now, self.rate, 0);
+        if wait > WAIT_MAX {
+            *bucket = TokenBucket::empty(now + WAIT_MAX);
+        }
+        bucket.take(bytes as u64);
+        wait.min(WAIT_MAX)
     }
 }
 
 impl fmt::Debug for RateLimiter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RateLimiter")
-            .field("bytes_per_second", &self.bytes_per_second)
+            .field("bytes_per_second", &self.rate.per_second())
             .finish_non_exhaustive()
     }
 }
@@ -62,6 +64,8 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
+
+    const SECOND: u64 = 1_000_000;
 
     #[test]
     fn idle_time_allows_no_burst_above_the_rate() {

@@ -55,7 +55,7 @@ fn a_conflict_across_rolls_survives_a_crash_at_any_point() {
                 .count();
             rolls += younger;
             let node = sim.nodes.get_mut(&old).unwrap();
-            let done = node.crash_after(budget, &mut Rng(seed ^ budget << 8));
+            let done = node.crash_after(budget, &mut Rng::new(seed ^ budget << 8));
             sim.hang_up(old);
             sim.converge();
             points += 1;

@@ -23,14 +23,19 @@ mod trio;
 mod twice;
 mod weak;
 
-/// A SplitMix64 generator.
+use quorate_protocol::internal::SplitMix;
+
+/// Seeded random choices.
 #[derive(Debug)]
-struct Rng(u64);
+struct Rng(SplitMix);
 
 impl Rng {
+    fn new(seed: u64) -> Self {
+        Self(SplitMix::new(seed))
+    }
+
     fn draw(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.0)
+        self.0.draw()
     }
 
     fn below(&mut self, n: usize) -> usize {
@@ -40,10 +45,4 @@ impl Rng {
     fn one_in(&mut self, n: usize) -> bool {
         self.below(n) == 0
     }
-}
-
-fn mix(mut z: u64) -> u64 {
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }

@@ -94,7 +94,7 @@ impl Sim {
 
     pub(super) fn with_tail(seed: u64, voters: &[u64], tail_bytes_max: u64) -> Self {
         let mut sim = Self {
-            rng: Rng(seed),
+            rng: Rng::new(seed),
             nodes: BTreeMap::new(),
             lanes: BTreeMap::new(),
             installs: Vec::new(),
@@ -353,7 +353,7 @@ impl Sim {
         if !self.is_up(id) {
             return;
         }
-        let mut rng = Rng(self.rng.draw());
+        let mut rng = Rng::new(self.rng.draw());
         self.nodes.get_mut(&id).unwrap().crash(&mut rng);
         self.stats.crashes += 1;
         self.settle();

@@ -1,6 +1,7 @@
 //! A state machine for tests. The number of a batch decides its content, and the state is a hash of all entries.
 
 use bytes::Bytes;
+use quorate_protocol::internal::mix_bits;
 use quorate_protocol::{
     BatchBuilder, BatchIdentity, ControlRecord, GroupId, HybridTime, LogIndex, Offset,
     ProducerEpoch, ProducerId, RecordBatch, RecordDraft, ReplicaId, Sequence, Term, control_batch,
@@ -12,7 +13,6 @@ use std::collections::BTreeMap;
 use crate::replication::machine::{
     Admission, Applied, EntrySlot, RaftRole, RestoreError, StateMachine,
 };
-use crate::replication::tests::mix;
 
 /// A proposal.
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ pub(super) struct TestMachine {
 
 fn value(number: u64, len: usize) -> Vec<u8> {
     let mut value = number.to_le_bytes().to_vec();
-    value.extend((0..len as u64).map(|at| mix(number ^ (at << 32)) as u8));
+    value.extend((0..len as u64).map(|at| mix_bits(number ^ (at << 32)) as u8));
     value
 }
 
@@ -189,10 +189,11 @@ impl StateMachine for TestMachine {
         let digest = u64::from(entry.batch.header_crc()) << 32 | u64::from(entry.batch.body_crc());
         self.digests.insert(
             entry.index.get(),
-            mix(digest ^ u64::from(entry.kind.to_byte())),
+            mix_bits(digest ^ u64::from(entry.kind.to_byte())),
         );
-        self.hash =
-            mix(self.hash ^ mix(entry.index.get()) ^ digest ^ u64::from(entry.kind.to_byte()));
+        self.hash = mix_bits(
+            self.hash ^ mix_bits(entry.index.get()) ^ digest ^ u64::from(entry.kind.to_byte()),
+        );
         self.overlay.remove(&entry.index);
         let mut trim = None;
         match entry.kind {

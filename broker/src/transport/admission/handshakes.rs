@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use quorate_protocol::internal::TokenRate;
+
 use crate::transport::admission::sources::{SourceKey, SourceRates};
 use crate::transport::settings::Limits;
 
@@ -79,13 +81,15 @@ impl HandshakeLimiter {
         if source.is_loopback() && !self.limits.cap_loopback {
             return true;
         }
-        let rate = self.limits.handshakes_per_second;
-        let burst = self.limits.handshakes_burst;
-        let bucket = self.sources.bucket(SourceKey::of(source), now, burst);
+        let rate = TokenRate::new(
+            self.limits.handshakes_per_second,
+            self.limits.handshakes_burst,
+        );
+        let bucket = self.sources.bucket(SourceKey::of(source), now, rate);
         if peek {
-            bucket.has_token(now, rate, burst)
+            bucket.has_token(now, rate)
         } else {
-            bucket.take(now, rate, burst)
+            bucket.try_take(now, rate)
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Limits on handshakes, connections and streams. No I/O, no clock: time is an argument.
 
-mod bucket;
 mod connections;
 mod handshakes;
 mod sources;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::transport::admission::bucket::TokenBucket;
+use quorate_protocol::internal::{TokenBucket, TokenRate};
 
 /// Maximum number of sources in each of the two generations.
 const GENERATION_MAX: usize = 32 * 1024;
@@ -41,7 +41,7 @@ impl SourceRates {
         &mut self,
         source: SourceKey,
         now: Duration,
-        burst: u32,
+        rate: TokenRate,
     ) -> &mut TokenBucket {
         if self.recent.len() >= GENERATION_MAX && !self.recent.contains_key(&source) {
             self.older = std::mem::take(&mut self.recent);
@@ -49,7 +49,7 @@ impl SourceRates {
         let remembered = self.older.remove(&source);
         self.recent
             .entry(source)
-            .or_insert_with(|| remembered.unwrap_or_else(|| TokenBucket::new(burst, now)))
+            .or_insert_with(|| remembered.unwrap_or_else(|| TokenBucket::full(now, rate)))
     }
 }
 
@@ -62,18 +62,19 @@ mod tests {
     #[test]
     fn memory_is_bounded_and_active_sources_are_kept() {
         let mut sources = SourceRates::default();
+        let rate = TokenRate::new(0, 1);
         let honest = SourceKey::of(Ipv4Addr::new(10, 0, 0, 1).into());
         assert!(
             sources
-                .bucket(honest, Duration::ZERO, 1)
-                .take(Duration::ZERO, 0, 1)
+                .bucket(honest, Duration::ZERO, rate)
+                .try_take(Duration::ZERO, rate)
         );
         for address in 0..200_000_u32 {
             let key = SourceKey::of(Ipv4Addr::from(0x0b00_0000 + address).into());
-            sources.bucket(key, Duration::ZERO, 1);
+            sources.bucket(key, Duration::ZERO, rate);
             if address % 10_000 == 0 {
-                let bucket = sources.bucket(honest, Duration::ZERO, 1);
-                assert!(!bucket.take(Duration::ZERO, 0, 1), "{address}");
+                let bucket = sources.bucket(honest, Duration::ZERO, rate);
+                assert!(!bucket.try_take(Duration::ZERO, rate), "{address}");
             }
             assert!(sources.recent.len() + sources.older.len() <= 2 * GENERATION_MAX);
         }

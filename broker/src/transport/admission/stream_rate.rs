@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use crate::transport::admission::bucket::TokenBucket;
+use quorate_protocol::internal::{TokenBucket, TokenRate};
 
 /// Streams a client may open per second.
 pub(crate) const STREAMS_PER_SECOND: u32 = 200;
 /// Streams a client may open at once.
 const BURST: u32 = 400;
+const RATE: TokenRate = TokenRate::new(STREAMS_PER_SECOND, BURST);
 /// The time in which the rate allows one more stream.
 const STEP: Duration = Duration::from_millis(1_000 / STREAMS_PER_SECOND as u64);
 
@@ -36,14 +37,14 @@ pub(crate) struct StreamRate {
 impl StreamRate {
     pub(crate) fn new(now: Duration) -> Self {
         Self {
-            bucket: TokenBucket::new(BURST, now),
+            bucket: TokenBucket::full(now, RATE),
             delayed_since: None,
         }
     }
 
     /// Whether a stream may be accepted now. A client may stay above the rate for `pressure_max`.
     pub(crate) fn check(&mut self, now: Duration, pressure_max: Duration) -> StreamAdmission {
-        if self.bucket.has_token(now, STREAMS_PER_SECOND, BURST) {
+        if self.bucket.has_token(now, RATE) {
             return StreamAdmission::Accept;
         }
         let since = *self.delayed_since.get_or_insert(now);
@@ -56,10 +57,10 @@ impl StreamRate {
 
     /// Counts an accepted stream.
     pub(crate) fn handle_stream(&mut self, now: Duration) {
-        if self.bucket.is_full(now, STREAMS_PER_SECOND, BURST) {
+        if self.bucket.is_full(now, RATE) {
             self.delayed_since = None;
         }
-        self.bucket.take(now, STREAMS_PER_SECOND, BURST);
+        self.bucket.try_take(now, RATE);
     }
 }
 

@@ -6,6 +6,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 use std::{env, fmt, fs};
 
+use quorate_protocol::internal::millis;
 use serde::Serialize;
 
 use crate::commands::dev::leaders::LeaderChange;
@@ -14,7 +15,6 @@ use crate::failure::Failure;
 use crate::local;
 use crate::local::{BrokerProcess, CLUSTER, Layout};
 use crate::output::Output;
-use crate::process::clock;
 
 /// The login link of the dashboard expires after this time.
 const LINK_TIME: Duration = Duration::from_secs(24 * 3600);
@@ -217,7 +217,7 @@ impl<'a> EventPrinter<'a> {
         brokers: &[BrokerProcess],
         took: Duration,
     ) -> Result<(), Failure> {
-        let ready_ms = clock::millis(took);
+        let ready_ms = millis(took);
         let access = GatewayAccess::open(layout)?;
         if self.output.is_json() {
             return self.emit(&ready(context, (layout, &access), brokers, ready_ms));

@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use aws_lc_rs::digest;
 use quorate_broker::audit::AuditEvent;
+use quorate_protocol::internal::hex;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -116,9 +117,7 @@ impl ChainEnd {
 }
 
 fn hash(line: &[u8]) -> String {
-    let digest = digest::digest(&digest::SHA256, line);
-    let bytes = digest.as_ref().iter();
-    bytes.map(|byte| format!("{byte:02x}")).collect()
+    hex(digest::digest(&digest::SHA256, line).as_ref())
 }
 
 /// What is wrong with a log.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::millis;
 use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::process::clock;
 
 /// Counts of one publisher's messages.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -95,7 +95,7 @@ impl DemoResult {
             reordered: sum(|summary| summary.reordered),
             resent,
             failover,
-            duration_ms: clock::millis(took),
+            duration_ms: millis(took),
             publishers,
         }
     }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_checker::{Rule, Verdict};
+use quorate_protocol::internal::millis;
 use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::output::{Output, encoding};
-use crate::process::clock;
 use crate::tools::torture::arguments::FileSystem;
 use crate::tools::torture::handlings::HandledCounts;
 
@@ -120,7 +120,7 @@ impl Summary {
     /// Adds the injected faults by kind, and how long the test took.
     pub(super) fn add_faults(&mut self, counts: &BTreeMap<&'static str, u64>, took: Duration) {
         self.faults.clone_from(counts);
-        self.duration_ms = clock::millis(took);
+        self.duration_ms = millis(took);
     }
 
     /// Adds the power cuts, after the injected faults. The test fails if none of them has tested the journal.

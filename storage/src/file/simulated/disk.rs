@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use quorate_protocol::internal::SplitMix;
+
 use crate::file::DirEntry;
 use crate::layout::in_memory;
 
@@ -163,7 +165,7 @@ fn put(bytes: &mut Vec<u8>, position: u64, new: &[u8]) {
 
 /// Pseudo-random coin flips from a seed.
 #[derive(Debug)]
-struct CoinFlips(u64);
+struct CoinFlips(SplitMix);
 
 impl CoinFlips {
     fn below(&mut self, bound: usize) -> usize {
@@ -171,10 +173,7 @@ impl CoinFlips {
     }
 
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.draw()
     }
 
     fn coin(&mut self) -> bool {
@@ -382,7 +381,7 @@ impl Disk {
         } else {
             0
         };
-        let mut draw = CoinFlips(seed);
+        let mut draw = CoinFlips(SplitMix::new(seed));
         for inode in self.inodes.values_mut() {
             inode.crash(crash, &mut draw);
             inode.opened = 0;

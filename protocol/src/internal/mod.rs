@@ -1,0 +1,19 @@
+//! Small mechanisms that several crates of the workspace share. Not for applications.
+//!
+//! Like the rest of this crate, they read no clock and draw no entropy: both are arguments.
+
+mod backoff;
+mod durations;
+mod fields;
+mod hex;
+mod split_mix;
+mod token_bucket;
+
+pub use backoff::Backoff;
+pub use durations::{micros, micros_of, millis, millis_u32};
+pub use fields::{FieldReader, FieldWriter};
+pub use hex::hex;
+pub use split_mix::{SplitMix, mix_bits, split_mix};
+pub use token_bucket::{TokenBucket, TokenRate};
+
+pub use crate::varint::{VARINT_LEN_MAX, varint_len};
