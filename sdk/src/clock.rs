@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use quorate_protocol::internal::micros_of;
+
 /// The longest sleep before the wall clock is read again.
 const WALL_CHECK: Duration = Duration::from_secs(60);
 
@@ -34,10 +36,7 @@ impl Clock {
         if let Some(wall) = self.wall {
             return wall();
         }
-        let since = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
-        u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+        micros_of(SystemTime::now())
     }
 
     /// The same, faster, and up to some milliseconds late.
@@ -79,10 +78,4 @@ impl Clock {
 /// The time `micros` microseconds after the Unix epoch.
 pub(crate) fn time_of(micros: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_micros(micros)
-}
-
-/// Microseconds from the Unix epoch to `time`. 0 for earlier times.
-pub(crate) fn micros_of(time: SystemTime) -> u64 {
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }

@@ -6,18 +6,18 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::BrokerId;
+use quorate_protocol::internal::{Backoff, millis_u32};
 use quorate_protocol::{
-    Body, Bounded, DescribeTopic, ErrorClass, ErrorCode, InitProducer, InstanceId, ListTopics,
-    MetadataReply, MetadataRequest, Outcome, ProducerGranted, Rpc, Text, Throttled, TopicId,
-    TopicInfo, TopicList, TopicName, rpc, similar_names,
+    Blob, Body, Bounded, BrokerId, DescribeTopic, ErrorClass, ErrorCode, InitProducer, InstanceId,
+    ListTopics, MetadataReply, MetadataRequest, Outcome, PartitionId, ProducerGranted, Rpc,
+    StreamOpen, StreamType, Text, Throttled, TopicId, TopicInfo, TopicList, TopicName, rpc,
+    similar_names,
 };
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::backoff::{Backoff, random};
 use crate::budget::MemoryBudget;
 use crate::clock::Clock;
 use crate::config::Options;
@@ -26,7 +26,7 @@ use crate::error::{Error, Result};
 use crate::event::{Event, EventBus, QuotaLimit};
 use crate::expiry::Expiry;
 use crate::pool::Pool;
-use crate::random::random_id;
+use crate::random::{random, random_id};
 use crate::stats::Counters;
 use crate::throttling::Throttling;
 use crate::timers::Timers;
@@ -73,6 +73,25 @@ impl Core {
     pub(crate) fn report_quota(&self, limit: QuotaLimit, notice: &Throttled) {
         let now = self.clock.monotonic();
         self.throttling.report(&self.events, now, limit, notice);
+    }
+
+    /// The first frame of a stream of this client.
+    pub(crate) fn stream_open(
+        &self,
+        stream: StreamType,
+        topic: TopicId,
+        partition: PartitionId,
+        params: Blob<1024>,
+    ) -> StreamOpen {
+        StreamOpen {
+            stream,
+            topic,
+            partition,
+            topology_epoch: self.topology.epoch(),
+            deadline_ms: millis_u32(self.options.client.request_timeout),
+            on_behalf_of: self.caller.as_deref().cloned(),
+            params,
+        }
     }
 
     /// How the expired records of a topic are handled.
@@ -404,7 +423,7 @@ impl Core {
                     return Err(error);
                 }
                 failed = Some(link.broker);
-                let wait = backoff.next(random());
+                let wait = backoff.full_jitter(random());
                 let wait = error.retry_after().unwrap_or(wait);
                 last = Some(error);
                 self.executor.sleep(wait).await;

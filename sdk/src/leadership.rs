@@ -1,60 +1,133 @@
 //! Follows a partition's leader: decides when to retry, and when to ask other brokers for the leader.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use quorate_protocol::{Bounded, BrokerId, MetadataRequest, Text, rpc};
+use quorate_protocol::{Bounded, BrokerId, ErrorCode, MetadataRequest, StreamOpen, Text, rpc};
 
-use crate::backoff::random;
-use crate::connection::Rejected;
+use crate::connection::{Rejected, Stream};
 use crate::core::{ANSWER_WAIT, Core, PROBE_LIMIT};
 use crate::error::{Error, Result};
+use crate::random::random;
 use crate::retry::Retry;
 use crate::timers::Timers;
 use crate::topology::{PartitionRef, Redirect, TriedLeader};
 
-impl Core {
+/// A series of attempts to reach the leader of a partition. Each attempt calls [`Self::leader`].
+/// The caller decides which errors are final, and calls [`Self::wait`] after the others.
+#[derive(Debug)]
+pub(crate) struct LeaderAttempts {
+    core: Arc<Core>,
+    retry: Retry,
+    /// What the current attempt is based on.
+    tried: TriedLeader,
+}
+
+impl TriedLeader {
+    /// The leader, or a retryable error if none is known.
+    pub(crate) fn broker(&self) -> Result<BrokerId> {
+        self.leader
+            .ok_or_else(|| Error::new(ErrorCode::LEADER_UNKNOWN, "the partition has no leader now"))
+    }
+}
+
+impl LeaderAttempts {
+    pub(crate) fn new(core: &Arc<Core>) -> Self {
+        Self {
+            core: Arc::clone(core),
+            retry: Retry::new(core.options.client.reconnect_max),
+            tried: TriedLeader::default(),
+        }
+    }
+
+    /// Begins an attempt that can fail before it asks for the leader.
+    pub(crate) fn begin(&mut self) {
+        self.tried = TriedLeader::default();
+    }
+
+    /// The leader for this attempt.
+    pub(crate) fn leader(&mut self, partition_ref: PartitionRef<'_>) -> Result<BrokerId> {
+        self.tried = self.core.topology.attempt(partition_ref);
+        self.tried.broker()
+    }
+
+    /// Whether this attempt has found a leader.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.tried.leader.is_some()
+    }
+
+    /// Notes which leader has failed, for an attempt that uses several partitions at once.
+    pub(crate) fn failed_at(&mut self, tried: TriedLeader) {
+        self.tried = tried;
+    }
+
+    /// Notes the end of a stream that was opened at `since`. `progressed`: it had an answer or a record.
+    pub(crate) fn stream_ended(&mut self, since: Duration, progressed: bool) {
+        let lasted = self.core.clock.monotonic().saturating_sub(since);
+        self.retry.ended(progressed, lasted);
+    }
+
+    /// Waits before the next attempt, after a failure that concerns no partition.
+    pub(crate) async fn back_off(&mut self) {
+        self.core.executor.sleep(self.retry.wait(random())).await;
+    }
+
     /// Waits before the next attempt to reach a partition: for a connection, if there is none because every
     /// broker refuses this client. Otherwise returns at once if a leader of a new term is
     /// known, or if a refusal named another broker and the limit of redirects is not reached. Otherwise it
     /// returns after the retry wait, or earlier when the leader changes.
-    pub(crate) async fn wait_before_retry(
-        &self,
+    pub(crate) async fn wait(
+        &mut self,
         partition_ref: PartitionRef<'_>,
-        tried: &TriedLeader,
         error: &Error,
         named: Option<BrokerId>,
-        retry: &mut Retry,
     ) {
-        if tried.leader.is_none() && self.pool.may_recover(error) {
+        let Self { core, retry, tried } = self;
+        if tried.leader.is_none() && core.pool.may_recover(error) {
             // No broker accepts this client, so knowing the leader does not help.
-            let connected = self
+            let connected = core
                 .executor
-                .timeout(retry.wait(random()), self.pool.connected());
+                .timeout(retry.wait(random()), core.pool.connected());
             let _in_time = connected.await.is_ok();
             return;
         }
-        let elsewhere = self.topology.redirect(partition_ref, tried, named);
+        let elsewhere = core.topology.redirect(partition_ref, tried, named);
         match elsewhere {
             Redirect::NewTerm => return,
-            Redirect::OtherLeader if retry.hop(self.clock.monotonic()) => return,
+            Redirect::OtherLeader if retry.hop(core.clock.monotonic()) => return,
             Redirect::OtherLeader => {}
-            Redirect::None => self.topology.mark_stale(partition_ref.name, tried.seen),
+            Redirect::None => core.topology.mark_stale(partition_ref.name, tried.seen),
         }
         let wait = retry.wait(random());
-        let time = self.executor.sleep(error.retry_after().unwrap_or(wait));
-        let renewed = self.topology.new_term(partition_ref, tried.term);
+        let time = core.executor.sleep(error.retry_after().unwrap_or(wait));
+        let renewed = core.topology.new_term(partition_ref, tried.term);
         tokio::pin!(time, renewed);
         tokio::select! {
             () = &mut time => return,
             () = &mut renewed => return,
-            _ = self.topology.other_leader(partition_ref, tried.leader), if elsewhere == Redirect::None => {}
+            _ = core.topology.other_leader(partition_ref, tried.leader), if elsewhere == Redirect::None => {}
         }
-        if !retry.hop(self.clock.monotonic()) {
+        if !retry.hop(core.clock.monotonic()) {
             tokio::select! {
                 () = time => {}
                 () = renewed => {}
             }
         }
+    }
+}
+
+impl Core {
+    /// Opens a stream to the leader of a partition. Fails as soon as another broker is known to lead.
+    pub(crate) async fn open_to_leader(
+        self: &Arc<Self>,
+        partition_ref: PartitionRef<'_>,
+        leader: BrokerId,
+        open: &StreamOpen,
+        priority: i32,
+    ) -> Result<Stream, Rejected> {
+        let opening = self.pool.open(Some(leader), open, priority);
+        let opened = self.while_leader_unchanged(partition_ref, leader, opening);
+        opened.await.map_err(Rejected::retry_if_topic_unknown)
     }
 
     /// Why a partition cannot be used: the failure of the last attempt or, during the first one, that the

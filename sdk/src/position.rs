@@ -5,9 +5,9 @@ use std::str::FromStr;
 use std::sync::Once;
 use std::time::{Duration, SystemTime};
 
+use quorate_protocol::internal::{micros, micros_of};
 use quorate_protocol::{EndPosition, HybridTime, Offset, Start as WireStart, StartPosition, Until};
 
-use crate::clock::micros_of;
 use crate::parse::MILLISECOND;
 use crate::{parse, rfc3339};
 
@@ -77,7 +77,7 @@ fn record_micros(time: SystemTime) -> u64 {
 }
 
 fn micros_before(wall_micros: u64, ago: Duration) -> u64 {
-    wall_micros.saturating_sub(u64::try_from(ago.as_micros()).unwrap_or(u64::MAX))
+    wall_micros.saturating_sub(micros(ago))
 }
 
 impl FromStr for Start {

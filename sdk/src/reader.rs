@@ -16,16 +16,16 @@ use quorate_protocol::{
 
 use crate::client_handle::ClientHandle;
 use crate::config::{Options, ReadOptions};
-use crate::connection::{Frame, Link, PRIORITY_READ, Rejected, milliseconds};
+use crate::connection::{Frame, Link, PRIORITY_READ, Rejected};
 use crate::consumer::{BatchReader, RecordOrigin};
 use crate::error::{Error, Result, in_topic};
 use crate::event::QuotaLimit;
+use crate::leadership::LeaderAttempts;
 use crate::nearest::Nearest;
 use crate::position::{End, Start};
 use crate::record::{Cursor, Page, Record};
-use crate::retry::Retry;
 use crate::throttling::{ThrottledTime, within_unthrottled};
-use crate::topology::{PartitionRef, TriedLeader, partition};
+use crate::topology::{PartitionRef, partition};
 
 /// The maximum number of bytes of batches that one page asks for.
 const PAGE_BYTES_MAX: u32 = 16 << 20;
@@ -223,21 +223,21 @@ impl Read {
         refused: &mut Option<Error>,
         throttled: &Mutex<ThrottledTime>,
     ) -> Result<Page> {
-        let core = &self.handle.core;
-        let mut retry = Retry::new(core.options.client.reconnect_max);
+        let mut attempts = LeaderAttempts::new(&self.handle.core);
         loop {
-            let mut attempt = ReadAttempt::default();
-            let Rejected { error, leader } = match self.attempt(&mut attempt, throttled).await {
-                Ok(page) => return Ok(page),
-                Err(rejected) => rejected,
-            };
+            let mut topic = TopicId::default();
+            let Rejected { error, leader } =
+                match self.attempt(&mut attempts, &mut topic, throttled).await {
+                    Ok(page) => return Ok(page),
+                    Err(rejected) => rejected,
+                };
             let error = error.at(format_args!("{}/{}", self.topic, self.options.partition));
             if !error.is_retryable() {
                 return Err(error);
             }
             *refused = Some(error.clone());
-            let partition_ref = self.partition_ref(attempt.topic);
-            core.wait_before_retry(partition_ref, &attempt.tried, &error, leader, &mut retry)
+            attempts
+                .wait(self.partition_ref(topic), &error, leader)
                 .await;
         }
     }
@@ -250,29 +250,28 @@ impl Read {
         }
     }
 
+    /// Reads the page once. `found` gets the id of the topic as soon as it is known.
     async fn attempt(
         &self,
-        attempt: &mut ReadAttempt,
+        attempts: &mut LeaderAttempts,
+        found: &mut TopicId,
         throttled: &Mutex<ThrottledTime>,
     ) -> Result<Page, Rejected> {
+        attempts.begin();
         let core = &self.handle.core;
         let topic = match self.topic_id {
             Some(id) => core.topic_with_id(&self.topic, id, "the cursor").await?,
             None => core.topic(&self.topic, false).await?,
         };
-        attempt.topic = topic.id;
+        *found = topic.id;
         let id = PartitionId::new(self.options.partition);
         if partition(&topic, id).is_none() {
             let message = format!("there is no partition {id} of `{}`", self.topic);
             return Err(Error::new(ErrorCode::UNKNOWN_PARTITION, message).into());
         }
-        attempt.tried = core.topology.attempt(self.partition_ref(topic.id));
-        let Some(leader) = attempt.tried.leader else {
-            return Err(
-                Error::new(ErrorCode::LEADER_UNKNOWN, "the partition has no leader now").into(),
-            );
-        };
-        let open = self.stream_open(topic.id, id, self.stream_params()?);
+        let leader = attempts.leader(self.partition_ref(topic.id))?;
+        let (stream, params) = self.stream_params()?;
+        let open = core.stream_open(stream, topic.id, id, params);
         if self.key.is_none()
             && let Nearest::Follower(near) =
                 core.nearest(self.partition_ref(topic.id), leader).await
@@ -340,24 +339,6 @@ impl Read {
         };
         Ok((StreamType::READ, params.to_blob().unwrap_or_default()))
     }
-
-    fn stream_open(
-        &self,
-        topic: TopicId,
-        partition: PartitionId,
-        (stream, params): (StreamType, Blob<1024>),
-    ) -> StreamOpen {
-        let core = &self.handle.core;
-        StreamOpen {
-            stream,
-            topic,
-            partition,
-            topology_epoch: core.topology.epoch(),
-            deadline_ms: milliseconds(core.options.client.request_timeout),
-            on_behalf_of: core.caller.as_deref().cloned(),
-            params,
-        }
-    }
 }
 
 impl IntoFuture for Read {
@@ -367,13 +348,6 @@ impl IntoFuture for Read {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(in_topic(self.topic.clone(), self.page()))
     }
-}
-
-/// The topic and the leader that one attempt used.
-#[derive(Debug, Default)]
-struct ReadAttempt {
-    topic: TopicId,
-    tried: TriedLeader,
 }
 
 /// Collects the records of one page.

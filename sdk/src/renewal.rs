@@ -6,14 +6,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use quorate_protocol::internal::{micros, micros_of};
 use quorate_protocol::{ErrorCode, rpc};
 use tokio::sync::Mutex;
 
-use crate::backoff::random;
-use crate::clock::{Clock, micros_of, time_of};
+use crate::clock::{Clock, time_of};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
 use crate::pool::Pool;
+use crate::random::random;
 
 /// The longest wait before the certificate is checked again: another process may have renewed it,
 /// or the clock may have been set.
@@ -106,10 +107,9 @@ impl CertificateRenewer {
         let renewed = link.request(rpc::RENEW_CERTIFICATE, &question, limit);
         let renewed = renewed.await?;
         let not_after = file.install(&renewed)?;
-        let micros = u64::try_from(not_after.as_micros()).unwrap_or(u64::MAX);
         Ok(RenewedCertificate {
             file: path,
-            not_after: time_of(micros),
+            not_after: time_of(micros(not_after)),
         })
     }
 

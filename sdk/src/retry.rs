@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::backoff::Backoff;
+use quorate_protocol::internal::Backoff;
 
 /// The first wait before a stream is opened again.
 pub(crate) const RETRY_MIN: Duration = Duration::from_millis(20);
@@ -44,7 +44,7 @@ impl Retry {
 
     /// The wait before the next attempt.
     pub(crate) fn wait(&mut self, random: u32) -> Duration {
-        self.backoff.next(random)
+        self.backoff.full_jitter(random)
     }
 
     /// Notes that a stream ended after `lasted`. `progressed`: it had an answer or a record.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::{micros, millis};
 use quorate_protocol::{AckLevel as WireLevel, StorageMode, TopicSettings as SettingsBody};
 
 use crate::level::AckLevel;
@@ -86,10 +87,9 @@ impl TopicSettings {
     pub const LEGACY_DEDUP_CAP: u32 = 131_072;
 
     pub(crate) fn to_wire(self) -> SettingsBody {
-        let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         SettingsBody {
             retention_bytes: self.retention_bytes,
-            retention_time_ms: milliseconds(self.retention_time),
+            retention_time_ms: millis(self.retention_time),
             storage: match self.storage {
                 Storage::File => StorageMode::FILE,
                 Storage::Memory => StorageMode::MEMORY,
@@ -97,14 +97,12 @@ impl TopicSettings {
             },
             flush_interval_us: match self.flush {
                 Flush::Batch => 0,
-                Flush::Interval(every) => {
-                    u64::try_from(every.as_micros()).unwrap_or(u64::MAX).max(1)
-                }
+                Flush::Interval(every) => micros(every).max(1),
             },
             ack: self.ack.to_wire(),
-            dedup_window_ms: milliseconds(self.dedup_window),
+            dedup_window_ms: millis(self.dedup_window),
             dedup_ids_max: self.dedup_ids_max,
-            segment_age_ms: milliseconds(self.segment_age),
+            segment_age_ms: millis(self.segment_age),
             record_bytes_max: self.record_bytes_max,
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::VarInt;
+use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_FAILING_JOBS,
     FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits,
@@ -294,7 +295,7 @@ impl Link {
         let call = Call {
             op,
             body,
-            deadline_ms: milliseconds(timeout),
+            deadline_ms: millis_u32(timeout),
             answer,
         };
         let exchange = async {
@@ -448,8 +449,4 @@ fn established(ack: &HelloAck) -> Limits {
         batch_bytes_max: ack.max_frame,
         established: true,
     }
-}
-
-pub(crate) fn milliseconds(duration: Duration) -> u32 {
-    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }

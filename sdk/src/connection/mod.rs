@@ -21,7 +21,7 @@ pub(crate) use dial::{Dialer, Dialled};
 pub use environment::Environment;
 pub(crate) use frames::{Frame, FrameReceiver, FrameSender};
 pub(crate) use identity::Identity;
-pub(crate) use link::{Link, Rejected, Stream, milliseconds};
+pub(crate) use link::{Link, Rejected, Stream};
 pub(crate) use renewal::CertificateFile;
 pub use validity::renewal_help;
 

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Audience, Body, BrokerId, Credit, CreditGrant, End as EndFrame, EndPosition, ErrorClass,
     ErrorCode, Gap as GapFrame, GapReason as WireReason, Kind, MarkTimes, Offset, Progress,
@@ -21,7 +22,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{OnTruncated, WhenSlow};
-use crate::connection::{Frame, PRIORITY_SUBSCRIBE, Rejected, Stream, milliseconds};
+use crate::connection::{Frame, PRIORITY_SUBSCRIBE, Rejected, Stream};
 use crate::consumer::feed::source::{FeedSource, open_follower};
 use crate::consumer::feed::stream_end::StreamEnd;
 use crate::consumer::feed_progress::{FeedProgress, NEVER};
@@ -30,9 +31,9 @@ use crate::consumer::queue::{PartitionQueue, QueueItem};
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::event::{Event, QuotaLimit};
+use crate::leadership::LeaderAttempts;
 use crate::record::{Gap, GapReason};
-use crate::retry::Retry;
-use crate::topology::{PartitionRef, TriedLeader};
+use crate::topology::PartitionRef;
 
 /// The shortest and the longest time between two time marks.
 const MARK_INTERVALS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(50));
@@ -79,23 +80,21 @@ impl Feed {
 
     async fn follow(&mut self, started: &mut Option<oneshot::Sender<Result<()>>>) -> QueueItem {
         let _user = self.core.pool.register_user();
-        let mut retry = Retry::new(self.core.options.client.reconnect_max);
+        let mut attempts = LeaderAttempts::new(&self.core);
         if let Ok(Until::Time(micros)) = Until::try_from(self.until) {
             self.progress.until_us = micros;
         }
         loop {
-            let ended = match self.open().await {
+            let ended = match self.open(&mut attempts).await {
                 Ok((stream, source)) => {
                     *self.queue.last_failure.lock() = None;
                     if let Some(started) = started.take() {
                         let _left = started.send(Ok(())).is_err();
                     }
-                    let clock = self.core.clock;
-                    let since = clock.monotonic();
+                    let since = self.core.clock.monotonic();
                     let broker = stream.broker;
                     let ended = self.run_stream(stream, source).await;
-                    let lasted = clock.monotonic().saturating_sub(since);
-                    retry.ended(self.progress.received > 0, lasted);
+                    attempts.stream_ended(since, self.progress.received > 0);
                     match ended {
                         StreamEnd::Interrupted(Rejected { error, .. })
                             if source == FeedSource::Follower
@@ -121,7 +120,14 @@ impl Feed {
             if let Err(error) = self.check_resumable(&rejected) {
                 return QueueItem::Failed(error.at(self.place()).in_topic(&self.topic));
             }
-            self.wait_before_retry(&rejected, &mut retry).await;
+            let Rejected { error, leader } = rejected;
+            match error.code() {
+                // The feed has a new start, which the same leader can serve at once.
+                ErrorCode::OFFSET_OUT_OF_RANGE => continue,
+                ErrorCode::DATA_UNAVAILABLE => self.publish_unavailable(&error),
+                _ => {}
+            }
+            attempts.wait(self.partition_ref(), &error, leader).await;
         }
     }
 
@@ -171,19 +177,6 @@ impl Feed {
         Ok(())
     }
 
-    /// Waits before the next attempt.
-    async fn wait_before_retry(&self, rejected: &Rejected, retry: &mut Retry) {
-        match rejected.error.code() {
-            ErrorCode::OFFSET_OUT_OF_RANGE => return,
-            ErrorCode::DATA_UNAVAILABLE => self.publish_unavailable(&rejected.error),
-            _ => {}
-        }
-        let Rejected { error, leader } = rejected;
-        let (core, tried) = (&self.core, &self.progress.tried);
-        core.wait_before_retry(self.partition_ref(), tried, error, *leader, retry)
-            .await;
-    }
-
     /// Publishes an event if there is no connection to the leader.
     fn report_unreachable(&self, error: &Error) {
         if error.code() == ErrorCode::CONNECT || self.core.pool.may_recover(error) {
@@ -207,19 +200,17 @@ impl Feed {
         }
     }
 
-    async fn open(&mut self) -> Result<(Stream, FeedSource), Rejected> {
-        self.progress.tried = TriedLeader::default();
+    async fn open(
+        &mut self,
+        attempts: &mut LeaderAttempts,
+    ) -> Result<(Stream, FeedSource), Rejected> {
+        attempts.begin();
         let topic = self.core.topic(&self.topic, false).await?;
         if topic.id != self.topic_id {
             let message = "the topic was deleted and created again; subscribe again";
             return Err(Error::new(ErrorCode::UNKNOWN_TOPIC, message).into());
         }
-        self.progress.tried = self.core.topology.attempt(self.partition_ref());
-        let Some(leader) = self.progress.tried.leader else {
-            return Err(
-                Error::new(ErrorCode::LEADER_UNKNOWN, "the partition has no leader now").into(),
-            );
-        };
+        let leader = attempts.leader(self.partition_ref())?;
         let time_has_come = self.progress.ends_at_a_time()
             && self.progress.until_us <= self.core.clock.wall_micros();
         if time_has_come || self.ends_at_unconfirmed_tail() {
@@ -282,12 +273,9 @@ impl Feed {
         credit: u64,
     ) -> Result<Stream, Rejected> {
         let open = self.stream_open(start, credit);
-        let opening = self.core.pool.open(Some(leader), &open, PRIORITY_SUBSCRIBE);
-        let opened = self
-            .core
-            .while_leader_unchanged(self.partition_ref(), leader, opening)
-            .await;
-        opened.map_err(Rejected::retry_if_topic_unknown)
+        self.core
+            .open_to_leader(self.partition_ref(), leader, &open, PRIORITY_SUBSCRIBE)
+            .await
     }
 
     fn stream_open(&self, start: StartPosition, credit: u64) -> StreamOpen {
@@ -300,15 +288,9 @@ impl Feed {
             },
             credit: Credit::new(credit),
         };
-        StreamOpen {
-            stream: StreamType::SUBSCRIBE,
-            topic: self.topic_id,
-            partition: self.queue.id,
-            topology_epoch: self.core.topology.epoch(),
-            deadline_ms: milliseconds(self.core.options.client.request_timeout),
-            on_behalf_of: self.core.caller.as_deref().cloned(),
-            params: params.to_blob().unwrap_or_default(),
-        }
+        let params = params.to_blob().unwrap_or_default();
+        self.core
+            .stream_open(StreamType::SUBSCRIBE, self.topic_id, self.queue.id, params)
     }
 
     fn accepted(&mut self, accept: &StreamAccept, credit: u64) {
@@ -396,7 +378,7 @@ impl Feed {
     async fn send_options(&mut self, stream: &mut Stream) -> Result<()> {
         if !self.marks_within.is_zero() {
             let every = (self.marks_within / 4).clamp(MARK_INTERVALS.0, MARK_INTERVALS.1);
-            let every_ms = milliseconds(every);
+            let every_ms = millis_u32(every);
             stream.sender.send_optional(&MarkTimes { every_ms }).await?;
         }
         let Some(filter) = &self.filter else {

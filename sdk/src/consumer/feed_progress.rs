@@ -2,8 +2,6 @@
 
 use quorate_protocol::Offset;
 
-use crate::topology::TriedLeader;
-
 /// No end by offset.
 pub(super) const NEVER: Offset = Offset::new(u64::MAX);
 
@@ -18,7 +16,6 @@ pub(super) struct FeedProgress {
     pub(super) until: Offset,
     /// The end by time, in microseconds since the Unix epoch, exclusive.
     pub(super) until_us: u64,
-    pub(super) tried: TriedLeader,
     /// Bytes received on the current stream.
     pub(super) received: u64,
     /// Credit granted on the current stream.
@@ -32,7 +29,6 @@ impl Default for FeedProgress {
             accepted: false,
             until: NEVER,
             until_us: u64::MAX,
-            tried: TriedLeader::default(),
             received: 0,
             granted: 0,
         }

@@ -8,28 +8,26 @@ use quorate_protocol::{BrokerId, ErrorCode};
 use crate::connection::Rejected;
 use crate::copy::partition::StoredPartition;
 use crate::error::{Error, Result};
-use crate::retry::Retry;
+use crate::leadership::LeaderAttempts;
 use crate::throttling::{ThrottledTime, within_unthrottled};
 use crate::timers::Timers;
-use crate::topology::{TriedLeader, partition};
+use crate::topology::partition;
 
-/// The attempts of one call.
-pub(super) struct LeaderAttempts<'a> {
+/// The attempts of one call, within `client.request_timeout_ms`.
+pub(super) struct TimedAttempts<'a> {
     of: &'a StoredPartition,
-    retry: Retry,
-    tried: TriedLeader,
+    attempts: LeaderAttempts,
     deadline: Duration,
     failure: Option<Error>,
 }
 
-impl<'a> LeaderAttempts<'a> {
+impl<'a> TimedAttempts<'a> {
     pub(super) fn new(of: &'a StoredPartition) -> Self {
         let core = of.core();
         let options = &core.options.client;
         Self {
             of,
-            retry: Retry::new(options.reconnect_max),
-            tried: TriedLeader::default(),
+            attempts: LeaderAttempts::new(core),
             deadline: core
                 .clock
                 .monotonic()
@@ -64,14 +62,10 @@ impl<'a> LeaderAttempts<'a> {
         if partition(&topic, place.partition).is_none() {
             topic = core.topic_now(place.name, false).await?;
         }
-        self.tried = core.topology.attempt(place);
-        match (partition(&topic, place.partition), self.tried.leader) {
-            (Some(_), Some(leader)) => Ok(leader),
-            (Some(_), None) => Err(Error::new(
-                ErrorCode::LEADER_UNKNOWN,
-                "the partition has no leader now",
-            )),
-            (None, _) => Err(Error::new(
+        let leader = self.attempts.leader(place);
+        match partition(&topic, place.partition) {
+            Some(_) => leader,
+            None => Err(Error::new(
                 ErrorCode::UNKNOWN_PARTITION,
                 "the topic has no such partition",
             )),
@@ -105,13 +99,7 @@ impl<'a> LeaderAttempts<'a> {
         if !error.is_retryable() || left.is_zero() {
             return Err(error);
         }
-        let wait = core.wait_before_retry(
-            self.of.place(),
-            &self.tried,
-            &error,
-            leader,
-            &mut self.retry,
-        );
+        let wait = self.attempts.wait(self.of.place(), &error, leader);
         if core.executor.timeout(left, Box::pin(wait)).await.is_err() {
             return Err(error);
         }

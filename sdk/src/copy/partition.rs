@@ -8,13 +8,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_protocol::{
     Blob, Body, BrokerId, CopyState, CopyStateParams, ErrorCode, GroupPosition, Kind, Offset,
-    PartitionId, PositionPieces, ReadEnd, ReadParams, RecordBatch, Start, StreamOpen, StreamType,
-    Term, TopicId, Until,
+    PartitionId, PositionPieces, ReadEnd, ReadParams, RecordBatch, Start, StreamType, Term,
+    TopicId, Until,
 };
 
 use crate::client_handle::ClientHandle;
-use crate::connection::{Frame, PRIORITY_READ, Rejected, Stream, milliseconds};
-use crate::copy::attempts::LeaderAttempts;
+use crate::connection::{Frame, PRIORITY_READ, Rejected, Stream};
+use crate::copy::attempts::TimedAttempts;
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::event::QuotaLimit;
@@ -117,7 +117,7 @@ impl StoredPartition {
     }
 
     async fn state_by(&self, positions: bool, promoted: bool) -> Result<PartitionState> {
-        let (mut attempts, throttled) = (LeaderAttempts::new(self), Mutex::default());
+        let (mut attempts, throttled) = (TimedAttempts::new(self), Mutex::default());
         let params = CopyStateParams {
             positions,
             promoted,
@@ -183,7 +183,7 @@ impl StoredPartition {
         until: Offset,
         bytes_max: u32,
     ) -> Result<StoredPage> {
-        let (mut attempts, throttled) = (LeaderAttempts::new(self), Mutex::default());
+        let (mut attempts, throttled) = (TimedAttempts::new(self), Mutex::default());
         let mut log_start = Offset::ZERO;
         while from < until {
             let leader = attempts.leader().await?;
@@ -267,15 +267,7 @@ impl StoredPartition {
         priority: i32,
     ) -> Result<Stream, Rejected> {
         let core = self.core();
-        let open = StreamOpen {
-            stream,
-            topic: self.topic,
-            partition: self.partition,
-            topology_epoch: core.topology.epoch(),
-            deadline_ms: milliseconds(core.options.client.request_timeout),
-            on_behalf_of: core.caller.as_deref().cloned(),
-            params,
-        };
+        let open = core.stream_open(stream, self.topic, self.partition, params);
         let opened = core.pool.open(Some(leader), &open, priority).await;
         opened.map_err(|rejected| {
             match rejected.error.to_string().contains("unknown stream type") {

@@ -12,7 +12,7 @@ use quorate_protocol::{
 };
 
 use crate::connection::{PRIORITY_PRODUCE, Rejected, Stream};
-use crate::copy::attempts::LeaderAttempts;
+use crate::copy::attempts::TimedAttempts;
 use crate::copy::partition::{StoredPage, StoredPartition, next_frame};
 use crate::error::{Error, Result};
 use crate::group::group_name;
@@ -207,7 +207,7 @@ impl CopyWriter {
     }
 
     async fn exchange(&mut self, awaits: bool) -> Result<()> {
-        let (mut attempts, throttled) = (LeaderAttempts::new(&self.partition), Mutex::default());
+        let (mut attempts, throttled) = (TimedAttempts::new(&self.partition), Mutex::default());
         loop {
             let leader = attempts.leader().await?;
             let work = Box::pin(self.window.exchange(&self.partition, leader, awaits));

@@ -135,7 +135,7 @@ impl CrashGuard {
         let is_alone = |candidate: GuardedRecord| candidate.suspicion == Suspicion::Alone;
         if is_careful
             && others > 0
-            && (is_alone(candidate) || running.is_some_and(|one| is_alone(one.candidate)))
+            && (is_alone(candidate) || running.is_some_and(|running| is_alone(running.candidate)))
         {
             return Some(now + left);
         }
@@ -210,10 +210,9 @@ impl CrashGuard {
 
     /// The member is aborted, perhaps only because a connection broke. That counts for a record only if it is a suspect already.
     pub(super) fn abort(&mut self, now: Duration) {
-        if self
-            .announced
-            .is_some_and(|one| !one.is_delivered || one.candidate.suspicion == Suspicion::None)
-        {
+        if self.announced.is_some_and(|running| {
+            !running.is_delivered || running.candidate.suspicion == Suspicion::None
+        }) {
             self.withdraw(now);
         }
     }
@@ -221,7 +220,7 @@ impl CrashGuard {
     /// The member has lost a partition, whose announcement then counts for nothing.
     pub(super) fn forget(&mut self, partition: PartitionKey) {
         self.announced
-            .take_if(|one| one.candidate.partition == partition);
+            .take_if(|running| running.candidate.partition == partition);
     }
 
     /// Withdraws the announcement of a record that the application has not polled for again.
@@ -262,8 +261,12 @@ impl CrashGuard {
     pub(super) fn disconnect(&mut self, broker: BrokerId) {
         self.unsent.remove(&broker);
         self.awaited.remove(&broker);
-        self.announced
-            .take_if(|one| one.candidate.assignment.is_some_and(|(of, _)| of == broker));
+        self.announced.take_if(|running| {
+            running
+                .candidate
+                .assignment
+                .is_some_and(|(of, _)| of == broker)
+        });
     }
 }
 

@@ -4,6 +4,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Assign, AssignDetails, AssignTerm, Body, Bounded, BrokerId, Capacity, Demand, End, ErrorClass,
     ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams, GroupSettings, Kind, Lend,
@@ -13,12 +14,12 @@ use quorate_protocol::{
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::backoff::random;
 use crate::config::Commit;
-use crate::connection::{Frame, PRIORITY_GROUP, Stream, milliseconds};
+use crate::connection::{Frame, PRIORITY_GROUP, Stream};
 use crate::error::{Error, Result};
 use crate::event::QuotaLimit;
 use crate::group::assigned::Assigned;
+use crate::random::random;
 use crate::retry::Retry;
 
 /// How long releasing the partitions may take when the member leaves.
@@ -173,18 +174,16 @@ impl MemberStream {
             group: Text::clipped(&self.assigned.name),
             member: self.identity.member,
             epoch: self.identity.epoch,
-            session_ms: milliseconds(self.assigned.options.session_timeout),
+            session_ms: millis_u32(self.assigned.options.session_timeout),
             stays: self.identity.stays,
         };
-        StreamOpen {
-            stream: StreamType::GROUP,
-            topic: TopicId::new(0),
-            partition: PartitionId::new(0),
-            topology_epoch: core.topology.epoch(),
-            deadline_ms: milliseconds(core.options.client.request_timeout),
-            on_behalf_of: core.caller.as_deref().cloned(),
-            params: params.to_blob().unwrap_or_default(),
-        }
+        let params = params.to_blob().unwrap_or_default();
+        core.stream_open(
+            StreamType::GROUP,
+            TopicId::new(0),
+            PartitionId::new(0),
+            params,
+        )
     }
 
     async fn serve(&self, stream: &mut Stream) -> Result<()> {

@@ -8,6 +8,7 @@ mod retry_rules;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use quorate_protocol::internal::millis;
 use quorate_protocol::{
     Assign, AssignDetails, FailedRecord, Generation, GroupOrder, Offset, RangeSet, Suspects, Text,
     offset_ranges,
@@ -438,7 +439,7 @@ impl PartitionProgress {
             offset,
             attempts: attempt - u32::from(matches!(answer, Answer::Early { .. })),
             aside: park,
-            delay_ms: u64::try_from(delay.as_millis()).unwrap_or(u64::MAX),
+            delay_ms: millis(delay),
             reason: Text::clipped(reason),
         });
         if self.leases.is_some() {

@@ -8,12 +8,12 @@ use std::time::Duration;
 use quorate_protocol::{BrokerId, ErrorCode};
 use tokio::task::JoinSet;
 
-use crate::backoff::random;
 use crate::connection::{Dialled, Identity, Link};
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::pool::refusals::is_refusal;
 use crate::pool::{Pool, PoolState, State};
+use crate::random::random;
 use crate::timers::Timers;
 
 /// How long the first server may take before the next one is tried too.
@@ -59,7 +59,7 @@ impl Pool {
                 Err(error) => error,
             };
             let refused = is_refusal(&error);
-            let wait = backoff.next(random());
+            let wait = backoff.full_jitter(random());
             if !(refused && was_refused) {
                 self.events.publish(Event::Reconnecting {
                     attempt: backoff.attempts(),

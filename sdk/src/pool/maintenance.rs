@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorate_protocol::internal::Backoff;
 use quorate_protocol::{Bounded, MetadataRequest, Text, rpc};
 
-use crate::backoff::{Backoff, random};
 use crate::connection::Link;
 use crate::pool::refusals::REFUSAL_KEPT;
 use crate::pool::{BROKERS_KEPT, Pool};
+use crate::random::random;
 use crate::topology::Topology;
 
 /// The wait before the second connection. A client that is closed earlier does not need it.
@@ -65,9 +66,9 @@ impl PoolMaintainer {
             } else if !self.seeking.swap(true, Ordering::Relaxed) {
                 let after = match backoff.attempts() {
                     0 => SETTLE,
-                    _ => backoff.next(random()),
+                    _ => backoff.full_jitter(random()),
                 };
-                let _counted = backoff.next(0);
+                backoff.next_wait();
                 let seeking = Arc::clone(&self.seeking);
                 self.pool
                     .tracker

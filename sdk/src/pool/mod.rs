@@ -17,13 +17,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::internal::Backoff;
 use quorate_protocol::{BrokerId, BrokerInfo, ClusterId, ErrorCode, StreamOpen};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::backoff::Backoff;
 use crate::clock::Clock;
 use crate::config::ClientOptions;
 use crate::connection::{CertificateFile, Dialer, Link, Rejected, Stream};

@@ -9,6 +9,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::micros;
 use quorate_protocol::{
     BatchBuilder, BatchError, ErrorCode, MessageId, RECORDS_PER_BATCH_MAX, RECORDS_WITH_IDS_MAX,
     RecordDraft,
@@ -236,7 +237,7 @@ impl BatchQueue {
     }
 
     fn open_us_max(&self) -> u64 {
-        let linger = u64::try_from(self.limits.linger.as_micros()).unwrap_or(u64::MAX);
+        let linger = micros(self.limits.linger);
         OPEN_US_MAX.max(linger)
     }
 

@@ -10,7 +10,6 @@ use quorate_protocol::{Codec, InitProducer, StorageMode, Text, TopicSettings};
 
 use tokio_util::sync::CancellationToken;
 
-use crate::backoff::random;
 use crate::budget::ProducerBudget;
 use crate::config::{Compression, Options, Partitioner, ProducerOptions};
 use crate::error::{Error, Result, in_topic};
@@ -23,6 +22,7 @@ use crate::producer::message_limit::MessageLimit;
 use crate::producer::partitioner::PartitionChooser;
 use crate::producer::registry::ProducerOwner;
 use crate::producer::shared::Shared;
+use crate::random::random;
 
 /// Opens a [`Producer`] when awaited. The methods are named like the `producer.*` options.
 ///

@@ -4,19 +4,18 @@
 use std::sync::Arc;
 
 use quorate_protocol::{
-    Body, BrokerId, ErrorClass, ErrorCode, InitProducer, ProduceParams, ProducerGranted,
-    StreamOpen, StreamType,
+    Body, ErrorClass, ErrorCode, InitProducer, ProduceParams, ProducerGranted, StreamOpen,
+    StreamType,
 };
 
-use crate::connection::{PRIORITY_PRODUCE, Rejected, Stream, milliseconds};
+use crate::connection::{PRIORITY_PRODUCE, Rejected, Stream};
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::event::Event;
+use crate::leadership::LeaderAttempts;
 use crate::level::AckLevel;
 use crate::producer::lane::{Lane, LaneContext};
 use crate::producer::stream::{StallDetector, run_stream, while_expiring};
-use crate::retry::Retry;
-use crate::topology::TriedLeader;
 
 /// Serves a lane until its producer is closed and every message has a result.
 pub(super) async fn run(served: SenderGuard) {
@@ -44,10 +43,9 @@ impl Drop for SenderGuard {
 }
 
 /// Whether a lane needs a new producer id, because under the old one a sequence would be missing.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum IdentityChange {
     /// The old id is used further.
-    #[default]
     None,
     /// Batches in flight are not sent again.
     DropInFlight,
@@ -55,27 +53,19 @@ enum IdentityChange {
     KeepInFlight,
 }
 
-/// The state of one attempt to serve a lane.
-#[derive(Debug, Default)]
-struct SendAttempt {
-    identity: IdentityChange,
-    tried: TriedLeader,
-}
-
 async fn serve(lane: &Arc<Lane>) {
     let core = &lane.context.core;
     let _user = core.pool.register_user();
-    let mut retry = Retry::new(core.options.client.reconnect_max);
-    let mut attempt = SendAttempt::default();
+    let mut attempts = LeaderAttempts::new(core);
+    let mut identity = IdentityChange::None;
     while wait_for_work(lane).await {
-        let ended = match open(lane, &mut attempt).await {
+        let ended = match open(lane, &mut attempts, &mut identity).await {
             Ok(stream) => {
                 *lane.last_failure.lock() = None;
                 let since = core.clock.monotonic();
                 let before = lane.answers();
                 let ended = run_stream(lane, stream).await;
-                let lasted = core.clock.monotonic().saturating_sub(since);
-                retry.ended(lane.answers() != before, lasted);
+                attempts.stream_ended(since, lane.answers() != before);
                 match ended {
                     Ok(()) => return,
                     Err(ended) => ended,
@@ -85,19 +75,17 @@ async fn serve(lane: &Arc<Lane>) {
         };
         *lane.last_failure.lock() = ended.failure();
         let error = ended.error.at(&lane.destination);
-        let reached_leader = attempt.tried.leader.is_some();
+        let reached_leader = attempts.has_leader();
         match error.code().class() {
             // Under a new id the partition would not recognise a batch that it has stored.
             ErrorClass::Fenced if reached_leader && error.code() == ErrorCode::UNKNOWN_PRODUCER => {
                 lane.fail_doubtful(&error);
-                attempt.identity = IdentityChange::KeepInFlight;
-                wait_before_retry(lane, &error, ended.leader, &attempt, &mut retry).await;
+                identity = IdentityChange::KeepInFlight;
             }
             // With level `leader`, records that a leader acknowledged and did not replicate are lost with
             // it. The later batches continue under a new producer id.
             ErrorClass::Fenced if reached_leader && lost_receipts(lane, &error) => {
-                attempt.identity = IdentityChange::KeepInFlight;
-                wait_before_retry(lane, &error, ended.leader, &attempt, &mut retry).await;
+                identity = IdentityChange::KeepInFlight;
             }
             ErrorClass::Fenced => {
                 lane.close(error.clone());
@@ -107,17 +95,21 @@ async fn serve(lane: &Arc<Lane>) {
             _ if is_final(&error) && !core.pool.may_recover(&error) => {
                 core.topology.forget(&lane.destination.topic);
                 lane.fail_all(&error);
-                attempt.identity = IdentityChange::DropInFlight;
+                identity = IdentityChange::DropInFlight;
+                continue;
             }
             _ => {
                 if lane.context.level == AckLevel::None {
                     // Level `none` sends nothing twice, so batches in flight have no second attempt.
                     lane.fail_in_flight(&error);
-                    attempt.identity = IdentityChange::DropInFlight;
+                    identity = IdentityChange::DropInFlight;
                 }
-                wait_before_retry(lane, &error, ended.leader, &attempt, &mut retry).await;
             }
         }
+        report_throttling(lane, &error);
+        // Messages whose delivery timeout passes during the wait fail.
+        let waiting = attempts.wait(lane.partition_ref(), &error, ended.leader);
+        while_expiring(lane, &mut StallDetector::default(), waiting).await;
     }
 }
 
@@ -150,50 +142,36 @@ async fn wait_for_work(lane: &Lane) -> bool {
     }
 }
 
-/// Waits before the next attempt. Messages whose delivery timeout passes meanwhile fail.
-async fn wait_before_retry(
-    lane: &Lane,
-    error: &Error,
-    named: Option<BrokerId>,
-    attempt: &SendAttempt,
-    retry: &mut Retry,
-) {
-    let core = &lane.context.core;
+fn report_throttling(lane: &Lane, error: &Error) {
     if error.code().class() == ErrorClass::Throttled {
-        core.events.publish(Event::Throttled {
+        lane.context.core.events.publish(Event::Throttled {
             topic: Arc::clone(&lane.destination.topic),
             partition: lane.destination.partition,
             error: error.clone(),
         });
     }
-    let waiting = core.wait_before_retry(lane.partition_ref(), &attempt.tried, error, named, retry);
-    while_expiring(lane, &mut StallDetector::default(), waiting).await;
 }
 
 /// Opens a stream to the leader of the partition.
-async fn open(lane: &Lane, attempt: &mut SendAttempt) -> Result<Stream, Rejected> {
+async fn open(
+    lane: &Lane,
+    attempts: &mut LeaderAttempts,
+    identity: &mut IdentityChange,
+) -> Result<Stream, Rejected> {
     let opening = async {
         let core = &lane.context.core;
-        attempt.tried = TriedLeader::default();
-        change_identity(lane, core, attempt.identity).await?;
-        attempt.identity = IdentityChange::None;
+        attempts.begin();
+        change_identity(lane, core, *identity).await?;
+        *identity = IdentityChange::None;
         let topic = core.topic(&lane.destination.topic, false).await?;
         if topic.id != lane.context.topic_id {
             let message = "the topic was deleted and created again; open a new producer";
             return Err(Error::new(ErrorCode::UNKNOWN_PRODUCER, message).into());
         }
-        attempt.tried = core.topology.attempt(lane.partition_ref());
-        let Some(leader) = attempt.tried.leader else {
-            return Err(
-                Error::new(ErrorCode::LEADER_UNKNOWN, "the partition has no leader now").into(),
-            );
-        };
+        let leader = attempts.leader(lane.partition_ref())?;
         let open = stream_open(lane, core);
-        let opening = core.pool.open(Some(leader), &open, PRIORITY_PRODUCE);
-        let opened = core
-            .while_leader_unchanged(lane.partition_ref(), leader, opening)
-            .await;
-        opened.map_err(Rejected::retry_if_topic_unknown)
+        core.open_to_leader(lane.partition_ref(), leader, &open, PRIORITY_PRODUCE)
+            .await
     };
     while_expiring(lane, &mut StallDetector::default(), opening).await
 }
@@ -247,13 +225,11 @@ fn stream_open(lane: &Lane, core: &Core) -> StreamOpen {
         producer: window.producer(),
         epoch: window.epoch(),
     };
-    StreamOpen {
-        stream: StreamType::PRODUCE,
-        topic: lane.context.topic_id,
-        partition: lane.destination.partition,
-        topology_epoch: core.topology.epoch(),
-        deadline_ms: milliseconds(core.options.client.request_timeout),
-        on_behalf_of: core.caller.as_deref().cloned(),
-        params: params.to_blob().unwrap_or_default(),
-    }
+    let params = params.to_blob().unwrap_or_default();
+    core.stream_open(
+        StreamType::PRODUCE,
+        lane.context.topic_id,
+        lane.destination.partition,
+        params,
+    )
 }

@@ -6,9 +6,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{Acks, BrokerId, ErrorCode, Kind, Nack, PublishHeader, Term};
 
-use crate::connection::{FrameReceiver, FrameSender, Rejected, Stream, milliseconds};
+use crate::connection::{FrameReceiver, FrameSender, Rejected, Stream};
 use crate::core::ANSWER_WAIT;
 use crate::error::{Error, Result};
 use crate::level::AckLevel;
@@ -60,7 +61,7 @@ async fn write(lane: &Lane, sender: &mut FrameSender, broker: BrokerId) -> Resul
     let common = PublishHeader {
         level: lane.context.level.to_wire(),
         flags: 0,
-        deadline_ms: milliseconds(core.options.client.request_timeout),
+        deadline_ms: millis_u32(core.options.client.request_timeout),
         expect_offset: None,
     };
     let mut stall = StallDetector::of(broker);

@@ -24,11 +24,13 @@ pub(super) struct MessageFile {
 
 impl MessageFile {
     pub(super) fn name(self) -> String {
+        // 20 digits hold every `u64`, so the names sort like the numbers.
         format!("{:020}.spool", self.first)
     }
 
     fn parse(name: &str, len: u64) -> Option<Self> {
         let first = name.strip_suffix(".spool")?.parse().ok()?;
+        // A number near the maximum would overflow as messages are added.
         Some(Self { first, len }).filter(|file| file.name() == name && first < u64::MAX / 2)
     }
 
@@ -51,11 +53,26 @@ impl MessageFile {
     }
 }
 
+/// The state in a directory.
+#[derive(Debug)]
+pub(super) struct FoundState {
+    pub(super) state: SpoolState,
+    /// The index of its file in [`STATE_FILES`].
+    pub(super) file: usize,
+}
+
+/// The front of a file, up to the end of a frame.
+#[derive(Debug, Clone, Copy)]
+struct WholePart {
+    len: u64,
+    /// The number of the message that follows.
+    end: u64,
+}
+
 /// What a directory holds.
 #[derive(Debug)]
 pub(super) struct SpoolContents {
-    /// The state, and the index of the file that it is from.
-    pub(super) state: Option<(SpoolState, usize)>,
+    pub(super) state: Option<FoundState>,
     /// Oldest first. The length of the newest is without its torn end.
     pub(super) files: Vec<MessageFile>,
     /// The number of the next message.
@@ -81,14 +98,15 @@ impl SpoolContents {
         files.sort_unstable();
         let known = state
             .as_ref()
-            .map_or(0, |(state, _)| state.flushed.max(state.from));
+            .map_or(0, |found| found.state.flushed.max(found.state.from));
         let (mut end, mut torn) = (known, 0);
         if let Some(newest) = files.last_mut() {
-            let (len, number) = whole_part(directory, *newest, known).map_err(|error| {
+            let whole = whole_part(directory, *newest, known).map_err(|error| {
                 directory.failed(format_args!("read {}", newest.name()), &error)
             })?;
-            (end, torn) = (end.max(number), newest.len - len);
-            newest.len = len;
+            end = end.max(whole.end);
+            torn = newest.len - whole.len;
+            newest.len = whole.len;
         }
         Ok(Self {
             state,
@@ -99,10 +117,7 @@ impl SpoolContents {
     }
 }
 
-fn read_state(
-    directory: &Directory,
-    listed: &[(String, u64)],
-) -> Result<Option<(SpoolState, usize)>> {
+fn read_state(directory: &Directory, listed: &[(String, u64)]) -> Result<Option<FoundState>> {
     let mut foreign = None;
     for (index, name) in STATE_FILES.into_iter().enumerate() {
         let Some((_, len)) = listed.iter().find(|(found, _)| found == name) else {
@@ -116,7 +131,7 @@ fn read_state(
         bytes
             .truncate(read.map_err(|error| directory.failed(format_args!("read {name}"), &error))?);
         match SpoolState::decode(&bytes) {
-            Ok(state) => return Ok(Some((state, index))),
+            Ok(state) => return Ok(Some(FoundState { state, file: index })),
             Err(StateError::Damaged) => {}
             Err(StateError::Foreign) => foreign = Some(name),
             Err(StateError::Version(version)) => {
@@ -143,27 +158,31 @@ fn read_state(
         .with_help("give the spool a directory of its own"))
 }
 
-/// The length of the newest file without its torn end, and the number of the message that follows. Missing messages are damage if
-/// they are known to have been flushed. Otherwise a power cut has torn a write, and everything after them is cut off.
-fn whole_part(
-    directory: &Directory,
-    file: MessageFile,
-    mut flushed: u64,
-) -> io::Result<(u64, u64)> {
-    let mut whole = (0, file.first);
+/// The newest file without its torn end. Missing messages are damage if they are known to have been flushed. Otherwise a
+/// power cut has torn a write, and everything after them is cut off.
+fn whole_part(directory: &Directory, file: MessageFile, mut flushed: u64) -> io::Result<WholePart> {
+    let mut whole = WholePart {
+        len: 0,
+        end: file.first,
+    };
     let Some(mut scanner) = file.scan(directory, 0)? else {
         return Ok(whole);
     };
     // For each gap: what is whole before it, and the number after it.
     let mut gaps = Vec::new();
     while let Some(frame) = scanner.next()? {
-        if frame.numbers.first != whole.1 {
+        if frame.numbers.first != whole.end {
             gaps.push((whole, frame.numbers.first));
         }
         flushed = flushed.max(frame.numbers.flushed);
-        whole = (scanner.at.position, frame.end());
+        whole = WholePart {
+            len: scanner.at.position,
+            end: frame.end(),
+        };
     }
     let torn = gaps.into_iter().find(|(_, after)| *after > flushed);
-    let (len, end) = torn.map_or(whole, |(before, _)| before);
-    Ok((len, end.max(flushed)))
+    let mut whole = torn.map_or(whole, |(before, _)| before);
+    // A flushed message may have been sent, so its number is not used again even if its bytes are lost.
+    whole.end = whole.end.max(flushed);
+    Ok(whole)
 }

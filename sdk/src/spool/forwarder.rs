@@ -5,31 +5,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate_protocol::internal::Backoff;
 use quorate_protocol::{
     Codec, ErrorCode, FindSpool, PartitionId, SpoolFound, TopicId, TopicInfo, rpc,
 };
 
-use crate::backoff::random;
 use crate::config::Compression;
-use crate::connection::Link;
+use crate::connection::{Link, Rejected};
 use crate::error::{Error, Result};
-use crate::retry::Retry;
+use crate::leadership::LeaderAttempts;
+use crate::random::random;
 use crate::spool::ledger::{PositionCheck, SpoolLedger, blocks};
 use crate::spool::reconcile::{ForwardPlan, PositionSurvey};
 use crate::spool::round;
 use crate::spool::router::{KnownRefusals, SpoolRouter};
 use crate::spool::shared::SpoolShared;
 use crate::spool::store::SpoolStore;
-use crate::spool::stream::{ForwardStop, with_leader};
+use crate::spool::stream::{ForwardStop, TriedPartition, with_leader};
 use crate::topology::PartitionRef;
 
-/// The first and the longest wait of a blocked spool between two attempts.
-const BLOCKED_WAIT: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
-/// The first and the longest wait before the spool notes why it has no connection.
-const OFFLINE_WAIT: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(10)];
+/// The first wait of a blocked spool between two attempts.
+const BLOCKED_WAIT_MIN: Duration = Duration::from_secs(1);
+/// The longest one. Only a person can remove the cause, and `drain` ends the wait at once.
+const BLOCKED_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The first wait before the spool notes why it has no connection. It is short, so that the status has the cause early.
+const OFFLINE_WAIT_MIN: Duration = Duration::from_millis(100);
+/// The longest one. A spool can be offline for days, and the cause seldom changes.
+const OFFLINE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a broker may be behind with the number of partitions. After that, the cluster counts as restored from a backup.
 const STALE_WAIT: Duration = Duration::from_secs(10);
-/// Requests for positions at a time.
+/// Requests for positions at a time, so that a topic with many partitions does not delay other requests of the client.
 const REQUESTS_MAX: usize = 16;
 
 pub(super) struct SpoolForwarder<'a> {
@@ -38,12 +43,11 @@ pub(super) struct SpoolForwarder<'a> {
     inherited: u64,
     /// The spool may move to another cluster.
     to_this_cluster: bool,
-    topic: Option<TopicId>,
     /// Since when the topic has fewer partitions than it had.
     shrunk_since: Option<Duration>,
     refusals: KnownRefusals,
-    retry: Retry,
-    blocked_wait: Duration,
+    attempts: LeaderAttempts,
+    blocked: Backoff,
 }
 
 impl<'a> SpoolForwarder<'a> {
@@ -52,11 +56,10 @@ impl<'a> SpoolForwarder<'a> {
             shared,
             inherited,
             to_this_cluster,
-            topic: None,
             shrunk_since: None,
             refusals: KnownRefusals::default(),
-            retry: Retry::new(shared.core.options.client.reconnect_max),
-            blocked_wait: BLOCKED_WAIT[0],
+            attempts: LeaderAttempts::new(&shared.core),
+            blocked: Backoff::new(BLOCKED_WAIT_MIN, BLOCKED_WAIT_MAX),
         }
     }
 
@@ -66,16 +69,13 @@ impl<'a> SpoolForwarder<'a> {
         let _user = shared.core.pool.register_user();
         loop {
             shared.until(SpoolLedger::needs_brokers).await;
-            let (before, since) = (
-                shared.ledger.borrow().state.from,
-                shared.core.clock.monotonic(),
-            );
+            let before = shared.ledger.borrow().state.from;
+            let since = shared.core.clock.monotonic();
             let ended = Box::pin(self.attempt()).await;
             let from = shared.ledger.borrow().state.from;
-            let lasted = shared.core.clock.monotonic().saturating_sub(since);
-            self.retry.ended(from > before, lasted);
+            self.attempts.stream_ended(since, from > before);
             if from > before {
-                self.blocked_wait = BLOCKED_WAIT[0];
+                self.blocked.reset();
             }
             self.refusals.suspects.retain(|number| *number >= from);
             self.refusals.refused.retain(|number, _| *number >= from);
@@ -91,8 +91,8 @@ impl<'a> SpoolForwarder<'a> {
         let link = self.connect().await?;
         let moves = self.check_cluster(&link)?;
         let is_new = moves || shared.ledger.borrow().state.binding.is_none();
+        // Only a new destination may be created: a topic that the spool has used and that is missing blocks it.
         let topic = core.topic_now(&shared.topic, is_new).await?;
-        self.topic = Some(topic.id);
         self.check_partitions(&topic)?;
         let partitions = 0..u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         let asked = stream::iter(partitions).map(|partition| self.find(topic.id, partition));
@@ -138,7 +138,8 @@ impl<'a> SpoolForwarder<'a> {
     async fn connect(&self) -> Result<Arc<Link>> {
         let pool = &self.shared.core.pool;
         let mut connecting = std::pin::pin!(pool.any());
-        let [mut wait, longest] = OFFLINE_WAIT;
+        let mut backoff = Backoff::new(OFFLINE_WAIT_MIN, OFFLINE_WAIT_MAX);
+        let mut wait = backoff.next_wait();
         loop {
             if let Ok(link) = tokio::time::timeout(wait, &mut connecting).await {
                 return link;
@@ -146,7 +147,7 @@ impl<'a> SpoolForwarder<'a> {
             // A refusal is noted when `any` returns it.
             if let Some(error) = pool.no_broker().filter(|error| !blocks(error)) {
                 self.note_failure(&error);
-                wait = longest.min(wait * 2);
+                wait = backoff.next_wait();
             }
         }
     }
@@ -251,50 +252,50 @@ impl<'a> SpoolForwarder<'a> {
         }
     }
 
-    /// Learns from a failure, and waits until the next attempt may succeed.
+    /// Learns why forwarding has stopped. After a refusal the next attempt sends other batches, so it begins at once.
     async fn recover(&mut self, stop: ForwardStop) {
-        let (shared, core) = (self.shared, &self.shared.core);
-        let error = match stop.tried {
-            Some((partition, _)) => stop
-                .rejected
-                .error
-                .at(format_args!("{}/{partition}", shared.topic)),
-            None => stop.rejected.error,
-        };
-        match (stop.refused.as_slice(), stop.duplicates.as_slice()) {
-            ([], []) => {}
-            ([], known) => {
-                return shared.ledger.send_modify(|ledger| {
-                    let from = ledger.state.from;
-                    ledger
-                        .state
-                        .skipped
-                        .extend(known.iter().filter(|number| **number >= from));
-                });
+        match stop {
+            ForwardStop::Duplicates { messages } => {
+                self.shared
+                    .ledger
+                    .send_modify(|ledger| ledger.state.skip(&messages));
             }
-            ([alone], _) => return drop(self.refusals.refused.insert(*alone, error.to_string())),
-            (several, _) => return self.refusals.suspects.extend(several),
+            ForwardStop::Refused { message, reason } => {
+                self.refusals.refused.insert(message, reason);
+            }
+            ForwardStop::Suspects { messages } => self.refusals.suspects.extend(messages),
+            ForwardStop::Failed { rejected, tried } => self.wait_after(rejected, tried).await,
         }
+    }
+
+    /// Notes a failure, and waits until the next attempt may succeed.
+    async fn wait_after(&mut self, rejected: Rejected, tried: Option<TriedPartition>) {
+        let shared = self.shared;
+        let error = match &tried {
+            Some(tried) => rejected
+                .error
+                .at(format_args!("{}/{}", shared.topic, tried.partition)),
+            None => rejected.error,
+        };
+        // A change of the leader is routine, and does not belong in the status.
         if error.code() != ErrorCode::NOT_LEADER {
             self.note_failure(&error);
         }
         if blocks(&error) {
-            let wait = self.blocked_wait;
-            self.blocked_wait = BLOCKED_WAIT[1].min(wait * 2);
-            let _woken = tokio::time::timeout(wait, shared.retry_now.notified())
+            let woken = shared.retry_now.notified();
+            let _woken = tokio::time::timeout(self.blocked.next_wait(), woken)
                 .await
                 .is_ok();
-        } else if let Some(((partition, tried), topic)) = stop.tried.zip(self.topic) {
-            let name = &shared.topic;
+        } else if let Some(tried) = tried {
             let place = PartitionRef {
-                name,
-                topic,
-                partition,
+                name: &shared.topic,
+                topic: tried.topic,
+                partition: tried.partition,
             };
-            core.wait_before_retry(place, &tried, &error, stop.rejected.leader, &mut self.retry)
-                .await;
+            self.attempts.failed_at(tried.leader);
+            self.attempts.wait(place, &error, rejected.leader).await;
         } else {
-            tokio::time::sleep(self.retry.wait(random())).await;
+            self.attempts.back_off().await;
         }
     }
 }

@@ -5,6 +5,7 @@
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate_protocol::internal::FieldReader;
 use quorate_protocol::{
     BATCH_BYTES_MAX, BATCH_HEADER_LEN, BatchBuilder, BatchError, BatchIdentity, Crc32c, DraftBatch,
     ErrorCode, RecordDraft, records,
@@ -19,9 +20,11 @@ const MAGIC: [u8; 4] = *b"QSP\x01";
 const HEADER_LEN: usize = 40;
 /// The bytes that the checksum of a header covers, without the checksum in their middle.
 pub(super) const PREFIX_LEN: usize = HEADER_LEN + BATCH_HEADER_LEN;
+/// In the header of messages that name no partition.
 const NO_PARTITION: u32 = u32::MAX;
 /// A frame ends at this size, which bounds what one damaged byte destroys.
 const FRAME_BYTES: usize = 32 << 10;
+/// The least that one read asks for: two full frames, or many small ones.
 const READ_BYTES: usize = 64 << 10;
 /// The largest message. The rest of a batch is left for its header and for the reason of a rejection.
 const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX - 4096;
@@ -54,11 +57,19 @@ impl FrameBody {
     }
 }
 
+/// A body while messages are added.
+#[derive(Debug)]
+struct OpenFrame {
+    batch: BatchBuilder,
+    partition: Option<u32>,
+    /// In a batch, all messages have an id or none has.
+    has_ids: bool,
+}
+
 /// Turns messages into bodies.
 #[derive(Debug, Default)]
 pub(super) struct FrameBuilder {
-    /// The batch that is being built, the partition of its messages, and whether they have ids.
-    open: Option<(BatchBuilder, Option<u32>, bool)>,
+    open: Option<OpenFrame>,
     done: Vec<FrameBody>,
     bytes: u64,
 }
@@ -92,25 +103,28 @@ impl FrameBuilder {
         partition: Option<u32>,
         cost: usize,
     ) -> Result<()> {
-        let has_id = record.id.is_some();
-        if let Some((batch, named, ids)) = &self.open
-            && ((*named, *ids) != (partition, has_id) || batch.len() + cost > FRAME_BYTES)
+        let has_ids = record.id.is_some();
+        if let Some(open) = &self.open
+            && (open.partition != partition
+                || open.has_ids != has_ids
+                || open.batch.len() + cost > FRAME_BYTES)
         {
             self.seal();
         }
-        let new = || {
-            (
-                BatchBuilder::new(BATCH_HEADER_LEN + cost),
-                partition,
-                has_id,
-            )
-        };
-        let (batch, ..) = self.open.get_or_insert_with(new);
-        batch.push(record).map_err(invalid_batch)
+        let open = self.open.get_or_insert_with(|| OpenFrame {
+            batch: BatchBuilder::new(BATCH_HEADER_LEN + cost),
+            partition,
+            has_ids,
+        });
+        open.batch.push(record).map_err(invalid_batch)
     }
 
     fn seal(&mut self) {
-        if let Some((batch, partition, _)) = self.open.take().filter(|open| !open.0.is_empty()) {
+        if let Some(OpenFrame {
+            batch, partition, ..
+        }) = self.open.take()
+            && !batch.is_empty()
+        {
             let body = FrameBody {
                 partition,
                 count: batch.record_count(),
@@ -123,7 +137,7 @@ impl FrameBuilder {
 
     /// The length of all frames so far.
     pub(super) fn len(&self) -> u64 {
-        let open = self.open.as_ref().map(|open| HEADER_LEN + open.0.len());
+        let open = self.open.as_ref().map(|open| HEADER_LEN + open.batch.len());
         self.bytes + open.unwrap_or(0) as u64
     }
 
@@ -163,6 +177,14 @@ fn checksum(at: FrameAddress, header: &[u8], batch: &[u8]) -> u32 {
     checksum.update(header);
     checksum.update(batch.get(..BATCH_HEADER_LEN).unwrap_or_default());
     checksum.value()
+}
+
+/// A header whose checksum is right.
+struct CheckedHeader {
+    /// The length of the whole frame.
+    len: usize,
+    numbers: FrameNumbers,
+    partition: Option<u32>,
 }
 
 /// A frame whose checksums are right.
@@ -234,7 +256,11 @@ impl FrameScanner {
 
     pub(super) fn next(&mut self) -> io::Result<Option<StoredFrame>> {
         while self.fill(PREFIX_LEN)? {
-            if let Some((len, numbers, partition)) = self.header()
+            if let Some(CheckedHeader {
+                len,
+                numbers,
+                partition,
+            }) = self.header()
                 && self.fill(len)?
             {
                 let batch = self.buffer.get(HEADER_LEN..len).unwrap_or_default();
@@ -247,6 +273,7 @@ impl FrameScanner {
                     }));
                 }
             }
+            // No frame begins here. The next one can begin only at the first byte of a magic number.
             let rest = self.buffer.iter().skip(1);
             let others = rest.take_while(|byte| Some(*byte) != MAGIC.first()).count();
             self.advance(1 + others);
@@ -254,20 +281,24 @@ impl FrameScanner {
         Ok(None)
     }
 
-    /// The length, the numbers and the partition of the frame that begins here, if one does.
-    fn header(&self) -> Option<(usize, FrameNumbers, Option<u32>)> {
+    /// The header of the frame that begins here, if one does.
+    fn header(&self) -> Option<CheckedHeader> {
         let (header, batch) = self.buffer.split_at_checked(HEADER_LEN)?;
         let (covered, stored) = header.split_last_chunk::<4>()?;
-        let mut fields = covered.strip_prefix(&MAGIC)?;
-        let len = usize::try_from(fields.get_u32_le()).ok()?;
+        let mut fields = FieldReader::new(covered.strip_prefix(&MAGIC)?);
+        let len = usize::try_from(fields.u32()?).ok()?;
         let numbers = FrameNumbers {
-            first: fields.get_u64_le(),
-            flushed: fields.get_u64_le(),
-            accepted_us: fields.get_u64_le(),
+            first: fields.u64()?,
+            flushed: fields.u64()?,
+            accepted_us: fields.u64()?,
         };
-        let partition = Some(fields.get_u32_le()).filter(|named| *named != NO_PARTITION);
+        let partition = Some(fields.u32()?).filter(|named| *named != NO_PARTITION);
         let is_right = checksum(self.at, covered, batch) == u32::from_le_bytes(*stored);
-        (is_right && len <= BATCH_BYTES_MAX).then_some((HEADER_LEN + len, numbers, partition))
+        (is_right && len <= BATCH_BYTES_MAX).then_some(CheckedHeader {
+            len: HEADER_LEN + len,
+            numbers,
+            partition,
+        })
     }
 
     fn advance(&mut self, bytes: usize) {

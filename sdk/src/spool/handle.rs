@@ -13,7 +13,7 @@ use crate::client_handle::ClientHandle;
 use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef};
 use crate::renewal::CertificateRenewer;
-use crate::spool::contents::SpoolContents;
+use crate::spool::contents::{FoundState, SpoolContents};
 use crate::spool::directory::Directory;
 use crate::spool::forwarder::SpoolForwarder;
 use crate::spool::frame::{FrameBody, FrameBuilder, PREFIX_LEN};
@@ -315,7 +315,7 @@ impl Spool {
     pub fn inspect(directory: impl AsRef<Path>) -> Result<SpoolStatus> {
         let directory = Directory::on_disk(directory.as_ref().to_owned());
         let contents = SpoolContents::read(&directory)?;
-        let Some((state, _)) = contents.state else {
+        let Some(FoundState { state, .. }) = contents.state else {
             let (problem, help) = match contents.files.is_empty() {
                 true => (
                     "the directory is not a spool",

@@ -6,7 +6,7 @@
 use quorate_protocol::{ClusterId, ErrorCode, ProducerEpoch, SpoolFound, SpoolPosition, TopicId};
 
 use crate::error::{Error, Result};
-use crate::spool::state::{SpoolBinding, SpoolState};
+use crate::spool::state::{SpoolBinding, SpoolEpoch, SpoolState};
 
 /// Epochs whose batches are recognised. Only a batch that arrives late is of an older epoch than the saved positions.
 const EPOCHS_MAX: usize = 16;
@@ -92,6 +92,7 @@ impl SpoolState {
                 self.exceptions.lost_by_cluster += self.forwarded();
                 self.rebind();
             }
+            // The producer id includes the principal, so the positions of the earlier one cannot be asked for.
             Some(known) if known.producer != producer => {
                 self.doubt(self.sent_below());
                 self.rebind();
@@ -101,6 +102,7 @@ impl SpoolState {
         self.count_missing(&survey.found);
         let mut found = survey.found.iter().enumerate();
         if !found.all(|(partition, found)| self.is_own(partition, found.position)) {
+            // A copy of the directory has sent under this id, and may have sent every inherited message.
             return self.take_new_id(self.sent_below().max(inherited), random);
         }
         let partitions = u32::try_from(survey.found.len()).unwrap_or(u32::MAX);
@@ -109,11 +111,15 @@ impl SpoolState {
         let in_doubt = self.from < self.sent_below();
         let spread = earlier.filter(|_| in_doubt).unwrap_or(partitions);
         if spread > partitions {
+            // Messages of the missing partitions move to others, whose positions would skip them.
             return self.take_new_id(self.sent_below(), random);
         }
+        // Each process has an epoch of its own, which tells its positions from those of a copied directory.
         if !self.sending || earlier != Some(spread) {
-            self.epochs
-                .push((ProducerEpoch::new(random), self.sent_below()));
+            self.epochs.push(SpoolEpoch {
+                id: ProducerEpoch::new(random),
+                sent_below: self.sent_below(),
+            });
             self.epochs
                 .drain(..self.epochs.len().saturating_sub(EPOCHS_MAX));
             self.sending = true;
@@ -129,7 +135,7 @@ impl SpoolState {
         });
         Some(ForwardPlan {
             spool: self.spool,
-            epoch: self.epochs.last()?.0,
+            epoch: self.epochs.last()?.id,
             binding: binding.clone(),
             until: match spread == partitions {
                 true => u64::MAX,
@@ -168,8 +174,8 @@ impl SpoolState {
     }
 
     fn is_own(&self, partition: usize, position: SpoolPosition) -> bool {
-        let has_sent = |(epoch, end): &(ProducerEpoch, u64)| {
-            *epoch == position.epoch && position.next.get() <= *end
+        let has_sent = |epoch: &SpoolEpoch| {
+            epoch.id == position.epoch && position.next.get() <= epoch.sent_below
         };
         let saved = self.saved_position(partition);
         // The position in a backup can be of a forgotten epoch. Trusting it skips no waiting message.
@@ -233,7 +239,7 @@ mod tests {
     fn interrupted() -> SpoolState {
         let mut state = SpoolState::default();
         state.reconcile(survey(SpoolPosition::default(), false), 0, 7);
-        state.epochs[0].1 = 30;
+        state.epochs[0].sent_below = 30;
         state.reconcile(survey(position(7, 10), false), 0, 8);
         state.advance(10);
         state
@@ -401,7 +407,11 @@ mod tests {
     fn shortened_state_fits_into_one_block() {
         let mut state = interrupted();
         state.topic = "t".repeat(255);
-        state.epochs = vec![(ProducerEpoch::new(u32::MAX), u64::MAX); EPOCHS_MAX];
+        let epoch = SpoolEpoch {
+            id: ProducerEpoch::new(u32::MAX),
+            sent_below: u64::MAX,
+        };
+        state.epochs = vec![epoch; EPOCHS_MAX];
         state.skipped.extend(10..10_000);
         state.binding.as_mut().unwrap().positions = vec![position(7, 10); 10_000];
         assert_eq!(state.shortened().encode().len(), 4096);

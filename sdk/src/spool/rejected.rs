@@ -41,11 +41,19 @@ pub struct RejectedMessage {
 }
 
 /// The copy of a message for the file.
+#[derive(Debug)]
+pub(super) struct RejectedCopy {
+    number: u64,
+    body: FrameBody,
+}
+
+/// Copies a message, with the reason in a last header.
 pub(super) fn rejected_copy(
+    number: u64,
     record: &RecordDraft<'_>,
     partition: Option<u32>,
     reason: &str,
-) -> Result<Option<FrameBody>> {
+) -> Result<Option<RejectedCopy>> {
     let headers = [record.headers, &[(REASON_HEADER, Some(reason.as_bytes()))]].concat();
     let mut copy = FrameBuilder::default();
     copy.push_record(
@@ -56,7 +64,10 @@ pub(super) fn rejected_copy(
         partition,
         0,
     )?;
-    Ok(copy.finish().pop())
+    Ok(copy
+        .finish()
+        .pop()
+        .map(|body| RejectedCopy { number, body }))
 }
 
 fn file_len(directory: &Directory) -> Result<Option<u64>> {
@@ -66,14 +77,15 @@ fn file_len(directory: &Directory) -> Result<Option<u64>> {
 
 impl SpoolStore {
     /// Keeps the copies, and saves that their messages are not sent. Fails if the file is full.
-    pub(super) fn reject(&mut self, copies: &[(u64, FrameBody)], accepted_us: u64) -> Result<()> {
+    pub(super) fn reject(&mut self, copies: &[RejectedCopy], accepted_us: u64) -> Result<()> {
         // The reserve holds the copies from one file, so earlier files have to return their space first.
         self.free_forwarded()?;
         let directory = &self.directory;
         let len = file_len(directory)?.unwrap_or(0);
+        // The spool never deletes this file, so it needs a limit of its own.
         let limit = self.options.bytes_max / 8;
         let (mut bytes, mut kept) = (Vec::new(), Vec::new());
-        for (number, copy) in copies {
+        for RejectedCopy { number, body } in copies {
             let position = len + bytes.len() as u64;
             if position >= limit {
                 break;
@@ -83,7 +95,7 @@ impl SpoolStore {
                 flushed: 0,
                 accepted_us,
             };
-            copy.encode(
+            body.encode(
                 numbers,
                 FrameAddress {
                     file: FILE,
@@ -108,11 +120,7 @@ impl SpoolStore {
             tracing::warn!(directory = %path, messages = kept.len(), "the topic does not accept messages of a spool; they are in its file `rejected`");
             self.ledger.send_modify(|ledger| {
                 ledger.state.exceptions.rejected += kept.len() as u64;
-                let from = ledger.state.from;
-                ledger
-                    .state
-                    .skipped
-                    .extend(kept.iter().filter(|number| **number >= from));
+                ledger.state.skip(&kept);
             });
             self.save_essentials()?;
         }

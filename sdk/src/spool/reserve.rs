@@ -13,6 +13,7 @@ const STEP_BYTES: u64 = 64 << 10;
 
 /// The full length of the reserve if the largest file with messages has this one. The copy of a message is longer than the message.
 pub(super) fn reserve_for(file_len: u64) -> u64 {
+    // A quarter more for the reasons in the copies, and one step for the state.
     (file_len + file_len / 4).next_multiple_of(STEP_BYTES) + STEP_BYTES
 }
 
@@ -89,6 +90,7 @@ fn noise(position: u64) -> Vec<u8> {
     let mut word = !position;
     let mut bytes = Vec::new();
     while (bytes.len() as u64) < STEP_BYTES - position % STEP_BYTES {
+        // The shifts of xorshift64.
         word ^= word << 13;
         word ^= word >> 7;
         word ^= word << 17;

@@ -10,16 +10,17 @@ use quorate_protocol::{PartitionId, ProduceParams, SpoolPosition, TopicInfo};
 use tokio::sync::{mpsc, watch};
 
 use crate::error::{Error, Result};
-use crate::spool::frame::{FrameAddress, FrameBody};
+use crate::spool::frame::FrameAddress;
 use crate::spool::reader::SpoolReader;
-use crate::spool::router::{RoutedChunk, SpoolBatch, SpoolRouter};
+use crate::spool::rejected::RejectedCopy;
+use crate::spool::router::{RoutedChunk, SpoolRouter};
 use crate::spool::shared::SpoolShared;
-use crate::spool::stream::{ForwardStop, SpoolStream};
+use crate::spool::stream::{ForwardStop, QueuedBatch, SpoolStream};
 use crate::topology::PartitionRef;
 
-/// Chunks in flight. They bound the memory of a spool.
+/// Chunks in flight. At about 1 MiB each, they bound the memory of a spool.
 const CHUNKS_MAX: usize = 8;
-/// Batches that wait for one stream.
+/// Batches that wait for one stream. A slow partition delays the others only once its queue is full.
 const QUEUED_MAX: usize = 16;
 
 /// A chunk that was read and is not known to be committed.
@@ -81,13 +82,13 @@ pub(super) async fn forward(shared: &SpoolShared, router: SpoolRouter) -> Result
 impl ForwardRound<'_> {
     async fn dispatch(
         &self,
-        router: SpoolRouter,
-        queues: &[mpsc::Sender<(u64, SpoolBatch)>],
+        mut router: SpoolRouter,
+        queues: &[mpsc::Sender<QueuedBatch>],
     ) -> Result<()> {
         let shared = self.shared;
         let until = router.plan.until;
         let resume = shared.ledger.borrow().resume;
-        let mut tools = (router, SpoolReader::new(shared.directory.clone(), resume));
+        let mut reader = SpoolReader::new(shared.directory.clone(), resume);
         let mut next = 0;
         loop {
             self.until_chunks_below(CHUNKS_MAX).await?;
@@ -111,9 +112,10 @@ impl ForwardRound<'_> {
             // A chunk ends with its file, which can then be deleted before messages of the next one are rejected.
             let later = files.iter().find(|file| file.first > from);
             let end = later.map_or(end, |file| file.first.min(end));
-            let read = move || Ok((tools.0.read(&mut tools.1, &files, from, end)?, tools));
+            // Reading blocks, so the router and the reader move to another thread and back.
+            let read = move || Ok((router.read(&mut reader, &files, from, end)?, router, reader));
             let mut chunk;
-            (chunk, tools) = shared.directory.run(&shared.core.executor, read).await?;
+            (chunk, router, reader) = shared.directory.run(&shared.core.executor, read).await?;
             if !chunk.rejected.is_empty()
                 && !self.reject(std::mem::take(&mut chunk.rejected)).await?
             {
@@ -124,7 +126,10 @@ impl ForwardRound<'_> {
             for batch in chunk.batches {
                 if let Some(queue) = queues.get(batch.partition) {
                     queue
-                        .send((next, batch))
+                        .send(QueuedBatch {
+                            chunk_end: next,
+                            batch,
+                        })
                         .await
                         .map_err(|_| Error::closed("spool"))?;
                 }
@@ -139,7 +144,7 @@ impl ForwardRound<'_> {
     }
 
     /// Sets messages aside, before a later one can move the position past them. False: the topic has changed, and may accept them.
-    async fn reject(&self, copies: Vec<(u64, FrameBody)>) -> Result<bool> {
+    async fn reject(&self, copies: Vec<RejectedCopy>) -> Result<bool> {
         let shared = self.shared;
         // On a full disk, the copies need the space of the files before them.
         self.until_chunks_below(1).await?;
@@ -157,8 +162,9 @@ impl ForwardRound<'_> {
 
     fn begin(&self, chunk: &RoutedChunk) {
         self.shared.ledger.send_modify(|ledger| {
-            if let Some((_, sent_below)) = ledger.state.epochs.last_mut() {
-                *sent_below = chunk.end.max(*sent_below);
+            // Before a batch is sent, so that its position is recognised even if its ack is lost.
+            if let Some(epoch) = ledger.state.epochs.last_mut() {
+                epoch.sent_below = chunk.end.max(epoch.sent_below);
             }
         });
         let batches = chunk.batches.iter();
@@ -186,6 +192,7 @@ impl ForwardRound<'_> {
     fn change_chunks(&self, change: impl FnOnce(&mut VecDeque<OpenChunk>)) {
         self.chunks.send_modify(|chunks| {
             change(chunks);
+            // Chunks finish in order, because `from` may pass only committed messages.
             while let Some(done) = chunks.pop_front_if(|chunk| chunk.unanswered == 0) {
                 self.finish(done);
             }

@@ -16,17 +16,19 @@ use quorate_protocol::{
 use crate::error::Result;
 use crate::message::MessageRef;
 use crate::spool::contents::MessageFile;
-use crate::spool::frame::{FrameAddress, FrameBody, invalid_batch};
+use crate::spool::frame::{FrameAddress, invalid_batch};
 use crate::spool::reader::SpoolReader;
 use crate::spool::reconcile::ForwardPlan;
-use crate::spool::rejected::rejected_copy;
+use crate::spool::rejected::{RejectedCopy, rejected_copy};
 
-/// Consecutive messages without key and id that go to the same partition.
+/// Consecutive messages without key and id that go to the same partition, so that their batches are large. Another value
+/// would move waiting messages to partitions whose positions say nothing about them.
 const RUN_MESSAGES: u64 = 1024;
-/// A chunk ends with the frame that reaches one of these.
+/// A chunk ends with the frame that reaches this size. With the number of chunks in flight, it bounds the memory of a spool.
 const CHUNK_BYTES: usize = 1 << 20;
+/// The same for tiny messages, whose numbers and ids take more memory than their bytes.
 const CHUNK_MESSAGES: u64 = 16_384;
-/// What headers and lengths may add to a message of the allowed size.
+/// What headers and lengths may add to a message of the allowed size. Within this margin the broker decides.
 const FRAMING_BYTES: usize = 1024;
 
 /// The batches of consecutive messages.
@@ -39,8 +41,8 @@ pub(super) struct RoutedChunk {
     /// Its messages are damaged or missing.
     pub(super) damaged: bool,
     pub(super) batches: Vec<SpoolBatch>,
-    /// The messages that the topic cannot accept, by number.
-    pub(super) rejected: Vec<(u64, FrameBody)>,
+    /// The messages that the topic cannot accept.
+    pub(super) rejected: Vec<RejectedCopy>,
 }
 
 /// A batch that is ready to be sent.
@@ -109,6 +111,7 @@ impl SpoolRouter {
             let found = reader.peek(files, next)?;
             let first = found.map_or(until, |frame| frame.numbers.first.min(until));
             if first > next {
+                // Missing messages get a chunk of their own, so that they are counted exactly.
                 if next == from {
                     (draft.chunk.damaged, next) = (true, first);
                 }
@@ -136,8 +139,10 @@ impl SpoolRouter {
         match (record.key, record.id) {
             _ if spread == 1 => 0,
             (Some(key), _) => partition_of_key(key, spread),
+            // Each partition knows only its own ids, so a repeated id has to reach the same one.
             (None, Some(id)) => partition_of_key(&id.get().to_be_bytes(), spread),
             (None, None) => {
+                // The spool's random id keeps many spools from beginning at the same partition.
                 let run = u64::from(self.plan.spool) + number / RUN_MESSAGES;
                 u32::try_from(run % u64::from(spread)).unwrap_or(0)
             }
@@ -166,11 +171,12 @@ impl SpoolRouter {
         }
         .cost();
         if let Some(reason) = self.refusal(number, record, partition, cost) {
-            let copy = rejected_copy(record, named, &reason)?;
-            draft.chunk.rejected.extend(copy.map(|copy| (number, copy)));
+            let copy = rejected_copy(number, record, named, &reason)?;
+            draft.chunk.rejected.extend(copy);
             return Ok(());
         }
         let is_suspect = |number: &u64| self.refusals.suspects.contains(number);
+        // In a batch, all messages have distinct ids or none has one, and a suspect is alone.
         let is_full = draft.open.get(&partition).is_some_and(|batch| {
             batch.builder.len() + cost > self.batch_bytes
                 || batch.ids.is_empty() == record.id.is_some()
@@ -243,6 +249,7 @@ impl SpoolRouter {
         let identity = BatchIdentity {
             producer_id: binding.producer,
             epoch: self.plan.epoch,
+            // The numbers have gaps. Counted back from the last, the position after the batch is right.
             base_sequence: Sequence::new(numbers.last()? + 1 - u64::from(count)),
             topic_hash: binding.topic.hash32(),
         };

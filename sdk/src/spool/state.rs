@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use quorate_protocol::internal::{FieldReader, FieldWriter};
 use quorate_protocol::{
     ClusterId, ErrorCode, ProducerEpoch, ProducerId, Sequence, SpoolPosition, TopicId, crc32c,
-    put_varint, take_varint,
 };
 
 const MAGIC: [u8; 4] = *b"QSPS";
@@ -26,8 +26,8 @@ pub(super) struct SpoolState {
     pub(super) exceptions: Exceptions,
     /// The messages below this number are counted in `maybe_repeated` already, if they may be.
     pub(super) doubted: u64,
-    /// The latest epochs, oldest first, each with the number below which it has sent its messages.
-    pub(super) epochs: Vec<(ProducerEpoch, u64)>,
+    /// The latest epochs, oldest first.
+    pub(super) epochs: Vec<SpoolEpoch>,
     /// A process is sending in the last epoch, so the saved number of that epoch may be too low.
     pub(super) sending: bool,
     /// Messages from `from` on that are not sent: they were rejected, or the topic has their id.
@@ -35,6 +35,14 @@ pub(super) struct SpoolState {
     /// Set when a broker has answered for the first time.
     pub(super) binding: Option<SpoolBinding>,
     pub(super) obstacle: Option<SavedError>,
+}
+
+/// An epoch in which the spool has sent batches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct SpoolEpoch {
+    pub(super) id: ProducerEpoch,
+    /// It has sent no message from this number on.
+    pub(super) sent_below: u64,
 }
 
 /// The messages that were not stored exactly once, or may not be.
@@ -80,7 +88,7 @@ pub(super) enum StateError {
 impl SpoolState {
     /// No message from this number on has been sent.
     pub(super) fn sent_below(&self) -> u64 {
-        self.epochs.last().map_or(0, |(_, end)| *end)
+        self.epochs.last().map_or(0, |epoch| epoch.sent_below)
     }
 
     /// Notes that no message below this number waits any more. Returns how many did.
@@ -89,6 +97,12 @@ impl SpoolState {
         self.from += passed;
         self.skipped = self.skipped.split_off(&self.from);
         passed
+    }
+
+    /// Notes that these messages are not to be sent. A full spool may have dropped some of them meanwhile.
+    pub(super) fn skip(&mut self, messages: &[u64]) {
+        let waiting = messages.iter().filter(|number| **number >= self.from);
+        self.skipped.extend(waiting);
     }
 
     /// The state without the parts that can grow, which fits into one block. A process that finds it asks the partitions for the
@@ -105,53 +119,52 @@ impl SpoolState {
         let mut out = FieldWriter::default();
         let lost = self.exceptions;
         out.text(&self.topic);
-        out.numbers([self.spool.into(), self.bytes_max, self.flushed, self.from]);
-        out.numbers([lost.dropped, lost.rejected, lost.damaged]);
-        out.numbers([lost.maybe_repeated, lost.lost_by_cluster, self.doubted]);
-        out.numbers([self.sending.into(), self.epochs.len() as u64]);
-        for (epoch, end) in &self.epochs {
-            out.numbers([epoch.get().into(), *end]);
+        out.varints([self.spool.into(), self.bytes_max, self.flushed, self.from]);
+        out.varints([lost.dropped, lost.rejected, lost.damaged]);
+        out.varints([lost.maybe_repeated, lost.lost_by_cluster, self.doubted]);
+        out.varints([self.sending.into(), self.epochs.len() as u64]);
+        for epoch in &self.epochs {
+            out.varints([epoch.id.get().into(), epoch.sent_below]);
         }
-        out.numbers([self.skipped.len() as u64]);
-        out.numbers(
+        out.count(self.skipped.len());
+        out.varints(
             self.skipped
                 .iter()
                 .map(|number| number.saturating_sub(self.from)),
         );
-        out.numbers([self.binding.is_some().into()]);
+        out.varint(self.binding.is_some().into());
         if let Some(binding) = &self.binding {
             out.text(&binding.cluster);
-            out.id(binding.cluster_id.map_or(0, ClusterId::get));
-            out.id(binding.topic.get());
-            out.numbers([binding.producer.get(), binding.spread.into()]);
-            out.numbers([binding.positions.len() as u64]);
+            out.u128(binding.cluster_id.map_or(0, ClusterId::get));
+            out.u128(binding.topic.get());
+            out.varints([binding.producer.get(), binding.spread.into()]);
+            out.count(binding.positions.len());
             for at in &binding.positions {
-                out.numbers([at.epoch.get().into(), at.next.get(), at.messages]);
+                out.varints([at.epoch.get().into(), at.next.get(), at.messages]);
             }
         }
-        out.numbers([self.obstacle.is_some().into()]);
+        out.varint(self.obstacle.is_some().into());
         if let Some(error) = &self.obstacle {
-            out.numbers([error.code.get().into()]);
+            out.varint(error.code.get().into());
             out.text(&error.message);
             out.text(&error.help);
         }
-        let len = u32::try_from(out.0.len()).unwrap_or(u32::MAX);
-        let mut file = [
-            &MAGIC[..],
-            &VERSION.to_le_bytes(),
-            &len.to_le_bytes(),
-            &out.0,
-        ]
-        .concat();
-        file.extend(crc32c(&file).to_le_bytes());
+        let mut file = FieldWriter::default();
+        file.raw(&MAGIC);
+        file.u16(VERSION);
+        file.u32(u32::try_from(out.written().len()).unwrap_or(u32::MAX));
+        file.raw(out.written());
+        file.u32(crc32c(file.written()));
+        let mut file = file.into_bytes();
         file.resize(file.len().next_multiple_of(BLOCK_BYTES), 0);
         file
     }
 
     pub(super) fn decode(file: &[u8]) -> Result<Self, StateError> {
         match checked_body(file) {
-            Some((VERSION, body)) => FieldReader(body).state().ok_or(StateError::Damaged),
+            Some((VERSION, body)) => read_state(FieldReader::new(body)).ok_or(StateError::Damaged),
             Some((version, _)) => Err(StateError::Version(version)),
+            // A torn first write leaves zeros where the magic number is missing.
             None if file
                 .iter()
                 .zip(MAGIC)
@@ -166,104 +179,84 @@ impl SpoolState {
 
 /// The version and the body of a file whose checksum is right.
 fn checked_body(file: &[u8]) -> Option<(u16, &[u8])> {
-    let (version, rest) = file.strip_prefix(&MAGIC)?.split_first_chunk()?;
-    let (len, rest) = rest.split_first_chunk()?;
-    let (body, rest) = rest.split_at_checked(usize::try_from(u32::from_le_bytes(*len)).ok()?)?;
-    let covered = file.get(..file.len() - rest.len())?;
-    let is_right = crc32c(covered) == u32::from_le_bytes(*rest.first_chunk()?);
-    is_right.then_some((u16::from_le_bytes(*version), body))
+    let mut fields = FieldReader::new(file.strip_prefix(&MAGIC)?);
+    let (version, len) = (fields.u16()?, fields.u32()?);
+    let body = fields.bytes(usize::try_from(len).ok()?)?;
+    let covered = file.get(..file.len() - fields.len())?;
+    (crc32c(covered) == fields.u32()?).then_some((version, body))
 }
 
-#[derive(Default)]
-struct FieldWriter(Vec<u8>);
-
-impl FieldWriter {
-    fn numbers(&mut self, numbers: impl IntoIterator<Item = u64>) {
-        for number in numbers {
-            put_varint(&mut self.0, number);
-        }
-    }
-
-    fn text(&mut self, text: &str) {
-        self.numbers([text.len() as u64]);
-        self.0.extend(text.bytes());
-    }
-
-    fn id(&mut self, id: u128) {
-        self.0.extend(id.to_le_bytes());
-    }
+fn read_text(fields: &mut FieldReader<'_>) -> Option<String> {
+    let len = fields.varint()?;
+    String::from_utf8(fields.bytes(len)?.to_vec()).ok()
 }
 
-struct FieldReader<'a>(&'a [u8]);
+fn read_list<T>(
+    fields: &mut FieldReader<'_>,
+    item: impl Fn(&mut FieldReader<'_>) -> Option<T>,
+) -> Option<Vec<T>> {
+    (0..fields.varint::<u32>()?).map(|_| item(fields)).collect()
+}
 
-impl FieldReader<'_> {
-    fn number<N: TryFrom<u64>>(&mut self) -> Option<N> {
-        N::try_from(take_varint(&mut self.0)?).ok()
-    }
+fn read_state(mut fields: FieldReader<'_>) -> Option<SpoolState> {
+    let (topic, spool, bytes_max) = (read_text(&mut fields)?, fields.varint()?, fields.varint()?);
+    let (flushed, from): (u64, u64) = (fields.varint()?, fields.varint()?);
+    let state = SpoolState {
+        topic,
+        spool,
+        bytes_max,
+        flushed,
+        from,
+        exceptions: Exceptions {
+            dropped: fields.varint()?,
+            rejected: fields.varint()?,
+            damaged: fields.varint()?,
+            maybe_repeated: fields.varint()?,
+            lost_by_cluster: fields.varint()?,
+        },
+        doubted: fields.varint()?,
+        sending: fields.varint::<u8>()? == 1,
+        epochs: read_list(&mut fields, read_epoch)?,
+        skipped: BTreeSet::from_iter(read_list(&mut fields, |item| {
+            from.checked_add(item.varint()?)
+        })?),
+        // An optional value is stored as a list with at most one item.
+        binding: read_list(&mut fields, read_binding)?.pop(),
+        obstacle: read_list(&mut fields, read_error)?.pop(),
+    };
+    fields.is_empty().then_some(state)
+}
 
-    fn text(&mut self) -> Option<String> {
-        let len = self.number()?;
-        String::from_utf8(self.0.split_off(..len)?.to_vec()).ok()
-    }
+fn read_epoch(fields: &mut FieldReader<'_>) -> Option<SpoolEpoch> {
+    Some(SpoolEpoch {
+        id: ProducerEpoch::new(fields.varint()?),
+        sent_below: fields.varint()?,
+    })
+}
 
-    fn id(&mut self) -> Option<u128> {
-        Some(u128::from_le_bytes(
-            self.0.split_off(..16)?.try_into().ok()?,
-        ))
-    }
+fn read_binding(fields: &mut FieldReader<'_>) -> Option<SpoolBinding> {
+    Some(SpoolBinding {
+        cluster: read_text(fields)?,
+        cluster_id: Some(fields.u128()?)
+            .filter(|id| *id != 0)
+            .map(ClusterId::new),
+        topic: TopicId::new(fields.u128()?),
+        producer: ProducerId::new(fields.varint()?),
+        spread: fields.varint()?,
+        positions: read_list(fields, |item| {
+            Some(SpoolPosition {
+                epoch: ProducerEpoch::new(item.varint()?),
+                next: Sequence::new(item.varint()?),
+                messages: item.varint()?,
+            })
+        })?,
+    })
+}
 
-    fn list<T>(&mut self, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        (0..self.number::<u32>()?).map(|_| item(self)).collect()
-    }
-
-    fn state(mut self) -> Option<SpoolState> {
-        let (topic, spool, bytes_max) = (self.text()?, self.number()?, self.number()?);
-        let (flushed, from): (u64, u64) = (self.number()?, self.number()?);
-        let state = SpoolState {
-            topic,
-            spool,
-            bytes_max,
-            flushed,
-            from,
-            exceptions: Exceptions {
-                dropped: self.number()?,
-                rejected: self.number()?,
-                damaged: self.number()?,
-                maybe_repeated: self.number()?,
-                lost_by_cluster: self.number()?,
-            },
-            doubted: self.number()?,
-            sending: self.number::<u8>()? == 1,
-            epochs: self.list(|at| Some((ProducerEpoch::new(at.number()?), at.number()?)))?,
-            skipped: BTreeSet::from_iter(self.list(|at| from.checked_add(at.number()?))?),
-            binding: self.list(Self::binding)?.pop(),
-            obstacle: self.list(Self::error)?.pop(),
-        };
-        self.0.is_empty().then_some(state)
-    }
-
-    fn binding(&mut self) -> Option<SpoolBinding> {
-        Some(SpoolBinding {
-            cluster: self.text()?,
-            cluster_id: Some(self.id()?).filter(|id| *id != 0).map(ClusterId::new),
-            topic: TopicId::new(self.id()?),
-            producer: ProducerId::new(self.number()?),
-            spread: self.number()?,
-            positions: self.list(|at| {
-                Some(SpoolPosition {
-                    epoch: ProducerEpoch::new(at.number()?),
-                    next: Sequence::new(at.number()?),
-                    messages: at.number()?,
-                })
-            })?,
-        })
-    }
-
-    fn error(&mut self) -> Option<SavedError> {
-        Some(SavedError {
-            code: ErrorCode::new(self.number()?),
-            message: self.text()?,
-            help: self.text()?,
-        })
-    }
+fn read_error(fields: &mut FieldReader<'_>) -> Option<SavedError> {
+    Some(SavedError {
+        code: ErrorCode::new(fields.varint()?),
+        message: read_text(fields)?,
+        help: read_text(fields)?,
+    })
 }

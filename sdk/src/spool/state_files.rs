@@ -4,8 +4,8 @@
 
 use std::io;
 
-use crate::backoff::random;
 use crate::error::{Error, Result};
+use crate::random::random;
 use crate::spool::contents::{STATE_FILES, SpoolContents};
 use crate::spool::directory::{Directory, is_full};
 use crate::spool::reserve::SpoolReserve;
@@ -23,7 +23,7 @@ pub(super) struct StateFiles {
 
 impl StateFiles {
     pub(super) fn open(directory: Directory, contents: &SpoolContents) -> Result<Self> {
-        let whole = contents.state.as_ref().map(|(_, index)| *index);
+        let whole = contents.state.as_ref().map(|found| found.file);
         // A killed process may have written the file without flushing it. A power cut could then tear both.
         if let Some(name) = whole.and_then(|index| STATE_FILES.get(index)) {
             let flushed = directory
@@ -36,7 +36,7 @@ impl StateFiles {
             directory,
             saved: None,
             spare: whole.map_or(0, |index| 1 - index),
-            from: contents.state.as_ref().map_or(0, |(state, _)| state.from),
+            from: contents.state.as_ref().map_or(0, |found| found.state.from),
         })
     }
 
@@ -53,6 +53,7 @@ impl StateFiles {
         if self.saved.as_ref() == Some(&state) {
             return Ok(());
         }
+        // After a failed write the files may differ, so the next call writes both again.
         self.saved = None;
         let bytes = state.encode();
         for _ in STATE_FILES {
@@ -89,8 +90,8 @@ pub(super) fn resumed_state(
     contents: &SpoolContents,
     topic: &str,
 ) -> Result<SpoolState> {
-    let mut state = match &contents.state {
-        Some((state, _)) if state.topic != topic => {
+    let mut state = match contents.state.as_ref().map(|found| &found.state) {
+        Some(state) if state.topic != topic => {
             let message = format!(
                 "the spool belongs to the topic {}, not {topic}",
                 state.topic
@@ -98,7 +99,7 @@ pub(super) fn resumed_state(
             let error = Error::invalid(message).at(directory.path.display());
             return Err(error.with_help("use one directory for each topic"));
         }
-        Some((state, _)) => state.clone(),
+        Some(state) => state.clone(),
         None => {
             let mut state = SpoolState {
                 topic: topic.to_owned(),
@@ -115,8 +116,9 @@ pub(super) fn resumed_state(
         }
     };
     state.flushed = contents.end;
-    if let Some((_, end)) = state.epochs.last_mut().filter(|_| state.sending) {
-        *end = contents.end;
+    // A process that did not close the spool may have sent every message after it last saved.
+    if let Some(epoch) = state.epochs.last_mut().filter(|_| state.sending) {
+        epoch.sent_below = contents.end;
     }
     (state.sending, state.obstacle) = (false, None);
     Ok(state)

@@ -193,6 +193,7 @@ impl SpoolStore {
         }
         let opened = self.newest.as_ref().ok_or_else(|| Error::closed("spool"))?;
         if let Err(cause) = opened.write(&bytes, file.len) {
+            // Whole frames of a failed call would count as accepted when the spool is opened again.
             let undo = || opened.truncate(file.len).and_then(|()| opened.sync());
             let undone = self.reserve.spend(0, undo);
             return Err(match undone {
@@ -225,6 +226,7 @@ impl SpoolStore {
         if let Some(newest) = newest.filter(|file| file.len < limit) {
             return Ok(newest);
         }
+        // Opening looks for a torn write only in the newest file, so the one before has to be whole.
         self.flush()?;
         let file = MessageFile { first, len: 0 };
         let created = self.directory.files.open(&file.name(), true);
@@ -328,7 +330,9 @@ impl SpoolStore {
     fn save_and_free(&mut self) -> Result<()> {
         let from = self.ledger.borrow().state.from;
         match self.save_state() {
+            // The newest file is kept for the next messages.
             Ok(()) => self.remove_forwarded(1),
+            // On a full disk, deleting the forwarded files, the newest too, frees the space for the whole state.
             Err(error)
                 if error.code() == ErrorCode::SPOOL_FULL
                     && self.forwarded_file(from, 0).is_some() =>

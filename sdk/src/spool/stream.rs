@@ -6,39 +6,50 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     AckLevel, Acks, Body, BrokerId, ErrorCode, Kind, Nack, PUBLISH_HEADER_LEN, PartitionId,
-    ProduceParams, PublishHeader, StreamOpen, StreamType, Throttled,
+    ProduceParams, PublishHeader, StreamType, Throttled, TopicId,
 };
 use tokio::sync::{mpsc, watch};
 
-use crate::connection::{
-    FrameReceiver, FrameSender, PRIORITY_PRODUCE, Rejected, Stream, milliseconds,
-};
+use crate::connection::{FrameReceiver, FrameSender, PRIORITY_PRODUCE, Rejected, Stream};
 use crate::core::Core;
 use crate::error::Error;
 use crate::event::QuotaLimit;
 use crate::spool::router::SpoolBatch;
 use crate::topology::{PartitionRef, TriedLeader};
 
-/// Why forwarding has stopped.
+/// Why forwarding has stopped. Messages are named by their numbers.
 #[derive(Debug)]
-pub(super) struct ForwardStop {
-    pub(super) rejected: Rejected,
-    /// The partition whose leader was tried.
-    pub(super) tried: Option<(PartitionId, TriedLeader)>,
-    /// The messages of the batch that the broker has refused, and those of them whose ids the topic has.
-    pub(super) refused: Vec<u64>,
-    pub(super) duplicates: Vec<u64>,
+pub(super) enum ForwardStop {
+    /// The topic has the ids of these messages, so the broker has refused their batch.
+    Duplicates { messages: Vec<u64> },
+    /// The broker has refused a batch with only this message.
+    Refused { message: u64, reason: String },
+    /// The broker has refused a batch with these messages, and has not named the cause.
+    Suspects { messages: Vec<u64> },
+    /// A failure that says nothing about the messages.
+    Failed {
+        rejected: Rejected,
+        /// `None` if the failure concerns no partition.
+        tried: Option<TriedPartition>,
+    },
+}
+
+/// The partition whose leader was tried.
+#[derive(Debug)]
+pub(super) struct TriedPartition {
+    pub(super) topic: TopicId,
+    pub(super) partition: PartitionId,
+    pub(super) leader: TriedLeader,
 }
 
 impl<E: Into<Rejected>> From<E> for ForwardStop {
     fn from(error: E) -> Self {
-        Self {
+        Self::Failed {
             rejected: error.into(),
             tried: None,
-            refused: Vec::new(),
-            duplicates: Vec::new(),
         }
     }
 }
@@ -50,21 +61,40 @@ pub(super) async fn with_leader<T>(
     work: impl AsyncFnOnce(BrokerId) -> Result<T, ForwardStop>,
 ) -> Result<T, ForwardStop> {
     let tried = core.topology.attempt(partition);
-    let done = match tried.leader {
-        Some(leader) => work(leader).await,
-        None => {
-            Err(Error::new(ErrorCode::LEADER_UNKNOWN, "the partition has no leader now").into())
-        }
+    let done = match tried.broker() {
+        Ok(leader) => work(leader).await,
+        Err(error) => Err(error.into()),
     };
-    done.map_err(|mut stop| {
-        stop.rejected = stop.rejected.retry_if_topic_unknown();
-        stop.tried = Some((partition.partition, tried));
-        stop
+    done.map_err(|stop| match stop {
+        ForwardStop::Failed { rejected, .. } => ForwardStop::Failed {
+            rejected: rejected.retry_if_topic_unknown(),
+            tried: Some(TriedPartition {
+                topic: partition.topic,
+                partition: partition.partition,
+                leader: tried,
+            }),
+        },
+        refusal => refusal,
     })
 }
 
-/// The batches without an answer, each with the end of its chunk; and the credit that the broker has granted.
-type StreamWindow = watch::Sender<(VecDeque<(u64, SpoolBatch)>, u64)>;
+/// A batch on its way to a partition.
+#[derive(Debug)]
+pub(super) struct QueuedBatch {
+    /// The end of its chunk, which identifies the chunk.
+    pub(super) chunk_end: u64,
+    pub(super) batch: SpoolBatch,
+}
+
+/// What the reading and the writing half of a stream share.
+struct SentBatches {
+    /// Oldest first, and without their bytes.
+    unanswered: VecDeque<QueuedBatch>,
+    /// The bytes that the broker has granted since the stream was opened.
+    credit: u64,
+}
+
+type StreamWindow = watch::Sender<SentBatches>;
 
 /// The stream of one partition.
 pub(super) struct SpoolStream<'a> {
@@ -77,15 +107,20 @@ pub(super) struct SpoolStream<'a> {
 
 impl SpoolStream<'_> {
     /// Opens the stream with the first batch, and returns when it fails.
-    pub(super) async fn run(self, mut batches: mpsc::Receiver<(u64, SpoolBatch)>) -> ForwardStop {
+    pub(super) async fn run(self, mut batches: mpsc::Receiver<QueuedBatch>) -> ForwardStop {
         let Some(first) = batches.recv().await else {
+            // The round has ended for another reason, and drops this future.
             return std::future::pending().await;
         };
         let core = self.core;
         let Err(stop) = with_leader::<Infallible>(core, self.partition, async |leader| {
             let mut stream = self.open(leader).await?;
             let Stream { sender, receiver, accept, .. } = &mut stream;
-            let window = StreamWindow::new((VecDeque::new(), accept.credit.get()));
+            let window = StreamWindow::new(SentBatches {
+                unanswered: VecDeque::new(),
+                credit: accept.credit.get(),
+            });
+            // Reading comes first: a refusal says more than the write that fails after it.
             let stop = tokio::select! {
                 biased;
                 Err(stop) = self.read(receiver, leader, &window) => stop,
@@ -102,43 +137,40 @@ impl SpoolStream<'_> {
 
     async fn open(&self, leader: BrokerId) -> Result<Stream, Rejected> {
         let core = self.core;
-        let open = StreamOpen {
-            stream: StreamType::PRODUCE,
-            topic: self.partition.topic,
-            partition: self.partition.partition,
-            topology_epoch: core.topology.epoch(),
-            deadline_ms: milliseconds(core.options.client.request_timeout),
-            on_behalf_of: core.caller.as_deref().cloned(),
-            params: self.params.to_blob().unwrap_or_default(),
-        };
-        let opening = core.pool.open(Some(leader), &open, PRIORITY_PRODUCE);
-        core.while_leader_unchanged(self.partition, leader, opening)
+        let PartitionRef {
+            topic, partition, ..
+        } = self.partition;
+        let params = self.params.to_blob().unwrap_or_default();
+        let open = core.stream_open(StreamType::PRODUCE, topic, partition, params);
+        core.open_to_leader(self.partition, leader, &open, PRIORITY_PRODUCE)
             .await
     }
 
     async fn write(
         &self,
         sender: &mut FrameSender,
-        first: (u64, SpoolBatch),
-        batches: &mut mpsc::Receiver<(u64, SpoolBatch)>,
+        first: QueuedBatch,
+        batches: &mut mpsc::Receiver<QueuedBatch>,
         window: &StreamWindow,
     ) -> Result<Infallible, Error> {
         let closed = || Error::closed("spool");
         let (mut next, mut used, mut changes) = (first, 0, window.subscribe());
         loop {
+            // Any credit allows a whole batch, so that one larger than the credit is sent too.
             changes
-                .wait_for(|(_, granted)| used < *granted)
+                .wait_for(|window| used < window.credit)
                 .await
                 .map_err(|_| closed())?;
-            let bytes = std::mem::take(&mut next.1.bytes);
+            let bytes = std::mem::take(&mut next.batch.bytes);
             let header = PublishHeader {
                 level: AckLevel::QUORUM,
                 flags: 0,
-                deadline_ms: milliseconds(self.core.options.client.request_timeout),
-                expect_offset: Some(next.1.follows),
+                deadline_ms: millis_u32(self.core.options.client.request_timeout),
+                expect_offset: Some(next.batch.follows),
             };
             used += (PUBLISH_HEADER_LEN + bytes.len()) as u64;
-            window.send_modify(|(sent, _)| sent.push_back(next));
+            // Noted first, because the answer can be read before the write returns.
+            window.send_modify(|window| window.unanswered.push_back(next));
             let prefix = header.frame_prefix(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
             sender
                 .send_pieces(&mut [Bytes::copy_from_slice(&prefix), bytes])
@@ -156,7 +188,7 @@ impl SpoolStream<'_> {
         let mut changes = window.subscribe();
         loop {
             // Only a leader that owes an answer can be late.
-            let is_idle = changes.borrow_and_update().0.is_empty();
+            let is_idle = changes.borrow_and_update().unanswered.is_empty();
             let frame = match is_idle {
                 true => tokio::select! {
                     frame = receiver.next() => frame?,
@@ -174,7 +206,7 @@ impl SpoolStream<'_> {
             })?;
             match frame.header.kind {
                 Kind::ACKS => self.take_acks(&frame.decode()?, window)?,
-                Kind::NACK => return Err(stop_of_nack(&frame.decode()?, window)),
+                Kind::NACK => return Err(self.stop_of_nack(&frame.decode()?, window)),
                 Kind::THROTTLED => {
                     let notice: Throttled = frame.decode()?;
                     self.core.report_quota(QuotaLimit::Publish, &notice);
@@ -190,47 +222,59 @@ impl SpoolStream<'_> {
     }
 
     fn take_acks(&self, acks: &Acks, window: &StreamWindow) -> Result<(), Error> {
-        window.send_modify(|(_, granted)| *granted = acks.credit.get().max(*granted));
+        window.send_modify(|window| window.credit = acks.credit.get().max(window.credit));
         for ack in acks.acks.iter() {
             let mut oldest = None;
-            window.send_modify(|(sent, _)| oldest = sent.pop_front());
-            match oldest.filter(|(_, batch)| batch.base == ack.base_sequence) {
-                Some((chunk, _)) => (self.committed)(chunk),
+            window.send_modify(|window| oldest = window.unanswered.pop_front());
+            match oldest.filter(|sent| sent.batch.base == ack.base_sequence) {
+                Some(sent) => (self.committed)(sent.chunk_end),
                 None => return Err(violation("an ack matches no batch in flight")),
             }
         }
         Ok(())
     }
+
+    fn stop_of_nack(&self, nack: &Nack, window: &StreamWindow) -> ForwardStop {
+        let error =
+            Error::new(nack.code, nack.detail.as_str()).with_retry_after_ms(nack.retry_after_ms);
+        let window = window.borrow();
+        // Batches are answered in order, so only the oldest can be the refused one.
+        let oldest = window.unanswered.front().map(|sent| &sent.batch);
+        let refused = oldest.filter(|batch| batch.base == nack.from_sequence);
+        let numbers = refused.map_or(&[][..], |batch| &batch.numbers);
+        match nack.code {
+            ErrorCode::PARTIAL_DUPLICATE => {
+                let number = |(index, _): &(u32, _)| numbers.get(*index as usize).copied();
+                let messages: Vec<_> = nack.duplicates.iter().filter_map(number).collect();
+                if !messages.is_empty() {
+                    return ForwardStop::Duplicates { messages };
+                }
+            }
+            ErrorCode::BATCH_TOO_LARGE | ErrorCode::INVALID_ARGUMENT => match *numbers {
+                [] => {}
+                [message] => {
+                    let PartitionRef {
+                        name, partition, ..
+                    } = self.partition;
+                    let reason = error.at(format_args!("{name}/{partition}")).to_string();
+                    return ForwardStop::Refused { message, reason };
+                }
+                _ => {
+                    return ForwardStop::Suspects {
+                        messages: numbers.to_vec(),
+                    };
+                }
+            },
+            _ => {}
+        }
+        Rejected {
+            error,
+            leader: nack.leader,
+        }
+        .into()
+    }
 }
 
 fn violation(message: &str) -> Error {
     Error::new(ErrorCode::PROTOCOL_VIOLATION, message)
-}
-
-fn stop_of_nack(nack: &Nack, window: &StreamWindow) -> ForwardStop {
-    let error =
-        Error::new(nack.code, nack.detail.as_str()).with_retry_after_ms(nack.retry_after_ms);
-    let mut stop = ForwardStop::from(Rejected {
-        error,
-        leader: nack.leader,
-    });
-    let window = window.borrow();
-    let Some((_, batch)) = window
-        .0
-        .front()
-        .filter(|(_, batch)| batch.base == nack.from_sequence)
-    else {
-        return stop;
-    };
-    let number = |(index, _): &(u32, _)| batch.numbers.get(usize::try_from(*index).ok()?).copied();
-    match nack.code {
-        ErrorCode::PARTIAL_DUPLICATE => {
-            stop.duplicates = nack.duplicates.iter().filter_map(number).collect()
-        }
-        ErrorCode::BATCH_TOO_LARGE | ErrorCode::INVALID_ARGUMENT => {
-            stop.refused.clone_from(&batch.numbers)
-        }
-        _ => {}
-    }
-    stop
 }

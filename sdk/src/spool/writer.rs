@@ -15,13 +15,13 @@ use crate::spool::frame::FrameBody;
 use crate::spool::shared::SpoolShared;
 use crate::spool::store::SpoolStore;
 
-/// Calls that the writer takes at once.
+/// Calls that the writer takes at once, and that share one flush.
 pub(super) const CALLS_MAX: usize = 1024;
-/// How often a full disk is tried again.
+/// How often a full disk is tried again. No event says that another program has freed space.
 const DISK_WAIT: Duration = Duration::from_secs(1);
-/// How soon progress is saved.
+/// How soon progress is saved. A save takes two flushes, and a late one only keeps forwarded files longer.
 const SAVE_WAIT: Duration = Duration::from_secs(1);
-/// How often the state is saved while messages are only accepted.
+/// How often the state is saved while messages are only accepted. That is seldom, because their files show them too.
 const OFFLINE_SAVE_WAIT: Duration = Duration::from_secs(30);
 
 /// The messages of one call.
@@ -40,6 +40,12 @@ impl SendCall {
     }
 }
 
+/// The calls for which a spool has no space.
+struct UnwrittenCalls {
+    calls: VecDeque<SendCall>,
+    full: Error,
+}
+
 /// Accepts calls in their order until the spool is closed, and answers every call that it was given.
 pub(super) async fn accept(
     shared: &SpoolShared,
@@ -53,6 +59,7 @@ pub(super) async fn accept(
         }
         let room = CALLS_MAX.saturating_sub(waiting.len());
         waiting.extend(std::iter::from_fn(|| calls.try_recv().ok()).take(room));
+        // Read before the write, so that progress during it ends the wait below.
         let from = shared.ledger.borrow().state.from;
         let (now_us, taken) = (
             shared.core.clock.wall_micros(),
@@ -61,7 +68,7 @@ pub(super) async fn accept(
         let written = shared
             .with_store(move |store| Ok(write(store, taken, now_us)))
             .await;
-        let Ok(Some((left, full))) = written else {
+        let Ok(Some(UnwrittenCalls { calls: left, full })) = written else {
             continue;
         };
         let now = shared.core.clock.monotonic();
@@ -90,12 +97,12 @@ pub(super) async fn accept(
     }
 }
 
-/// Writes calls until the spool is full, and answers them. Returns the others, and why they have no room.
+/// Writes calls until the spool is full, and answers them.
 fn write(
     store: &mut SpoolStore,
     mut calls: VecDeque<SendCall>,
     now_us: u64,
-) -> Option<(VecDeque<SendCall>, Error)> {
+) -> Option<UnwrittenCalls> {
     let (mut written, mut full) = (Vec::new(), None);
     calls.retain(|call| !call.answer.is_closed());
     while let Some(call) = calls.pop_front() {
@@ -119,7 +126,7 @@ fn write(
         let result = flushed.clone().map(|()| numbers);
         call.finish(result.map_err(|error| error.with_outcome(Outcome::Unknown)));
     }
-    full.map(|error| (calls, error))
+    full.map(|full| UnwrittenCalls { calls, full })
 }
 
 /// Flushes new messages after `spool.flush`, if that is an interval. Never returns.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use quorate_protocol::internal::millis;
 use quorate_protocol::{
     AnswerLeases, Bounded, BrokerId, ErrorCode, FailedLoan, Generation, LeasesAnswered,
     LoansSettled, Offset, SettleLoans, Text, rpc,
@@ -277,7 +278,6 @@ impl IntoFuture for SettleRecords {
 /// The request for records of one partition that are leased to one member. `park`: their dead
 /// letters were tried.
 fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool) -> AnswerLeases {
-    let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let (mut held, mut hold_ms) = (Vec::new(), 0);
     let (mut done, mut failed, mut extended) = (Vec::new(), Vec::new(), Vec::new());
     let mut first = None;
@@ -289,7 +289,7 @@ fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool
             LeaseAnswer::Extend => extended.push(record),
             LeaseAnswer::Hold(time) => {
                 held.push(record);
-                hold_ms = milliseconds(*time);
+                hold_ms = millis(*time);
             }
             LeaseAnswer::Failed {
                 reject,
@@ -298,7 +298,7 @@ fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool
             } => failed.push(FailedLoan {
                 record,
                 reject: *reject,
-                delay_ms: delay.map(milliseconds),
+                delay_ms: delay.map(millis),
                 reason: Text::clipped(reason),
             }),
         }
