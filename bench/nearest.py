@@ -7,39 +7,35 @@ shorter way saves. The exit status is 1 if less than 95 % of the delivered bytes
 """
 
 import io
-import json
 import sys
 import tarfile
-import tempfile
 
-from partitions import Cluster
+from runner import Cluster, Runner, temporary_runner
 
 LOAD = "bench e2e --topic data --rate 5000 --warmup 1s --duration 10s"
 
 
-def delivered_bytes(cluster: Cluster, home: str) -> list[int]:
+def delivered_bytes(cluster: Cluster) -> list[int]:
     """Of each broker, in the order of their names."""
-    bundle = f"{home}/bundle.tar.gz"
-    cluster.run(f"debug bundle --out {bundle}").check_returncode()
+    cluster.json("debug bundle --out bundle.tar.gz")
+    bundle = cluster.runner.directory / "bundle.tar.gz"
     totals = []
     with tarfile.open(bundle) as files:
         for name in sorted(name for name in files.getnames() if "metrics" in name):
             lines = (files.extractfile(name) or io.BytesIO()).read().splitlines()
             counters = [line for line in lines if line.startswith(b"quorate_deliver_bytes_total")]
             totals.append(sum(int(line.split()[-1]) for line in counters))
+    bundle.unlink()
     return totals
 
 
-def measure(program: str, setting: str) -> float:
+def measure(runner: Runner, setting: str) -> float:
     """Returns the share of the delivered bytes that came from zone a, which is the first broker."""
-    options = "--nodes 3 --zones 3 --rtt 20ms"
-    with tempfile.TemporaryDirectory() as home, Cluster(program, options, home) as cluster:
-        cluster.run("topic create data --partitions 12").check_returncode()
-        cluster.wait(lambda now: now["health"] == "ok")
-        load = cluster.run(f"{LOAD} {setting}")
-        load.check_returncode()
-        delivered = delivered_bytes(cluster, home)
-    latency = json.loads(load.stdout.splitlines()[-1])["results"]["e2e_latency_us"]
+    with runner.cluster("--nodes 3 --zones 3 --rtt 20ms --respawn 0") as cluster:
+        cluster.json("topic create data --partitions 12")
+        cluster.wait_until_ok()
+        latency = cluster.json(f"{LOAD} {setting}")["results"]["e2e_latency_us"]
+        delivered = delivered_bytes(cluster)
     share = delivered[0] / sum(delivered)
     p50, p99 = latency["p50"] / 1000, latency["p99"] / 1000
     print(f"{setting or 'no zone'}: {share:.1%} from zone a; p50 {p50:.1f} ms, p99 {p99:.1f} ms")
@@ -49,8 +45,10 @@ def measure(program: str, setting: str) -> float:
 def main() -> None:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
-    measure(sys.argv[1], "")
-    sys.exit(0 if measure(sys.argv[1], "--set client.zone=a") >= 0.95 else 1)
+    with temporary_runner(sys.argv[1]) as runner:
+        measure(runner, "")
+        share = measure(runner, "--set client.zone=a")
+    sys.exit(0 if share >= 0.95 else 1)
 
 
 if __name__ == "__main__":

@@ -6,14 +6,13 @@ QUORATE is an optimized build with the feature `rivals`. `nats-server` and `redi
 on the PATH, and the machine must be idle.
 """
 
-import json
 import math
 import re
-import subprocess
 import sys
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+
+from runner import Json, Runner, temporary_runner
 
 PAGE = Path(__file__).parent.parent / "docs/reference/performance.md"
 PLOT = PAGE.with_suffix(".svg")
@@ -26,7 +25,6 @@ NAMES = {
     "redis": "Redis",
     "redis:fsync": "Redis with fsync",
 }
-Json = dict[str, Any]
 
 
 @dataclass(frozen=True)
@@ -98,15 +96,9 @@ def factor(value: float) -> str:
     return f"{value:.0f}" if value >= 10 else f"{value:.2g}"
 
 
-def measure(program: str, workload: Workload) -> Json:
+def measure(runner: Runner, workload: Workload) -> Json:
     against = f"--against {workload.against}" if workload.against else ""
-    arguments = f"bench {workload.arguments} {COMMON} {against} --json".split()
-    print("quorate", *arguments, file=sys.stderr, flush=True)
-    ran = subprocess.run([program, *arguments], stdout=subprocess.PIPE, check=True)
-    report: Json = json.loads(ran.stdout)
-    if report["tool"]["opt_level"] != "3":
-        sys.exit(f"{program} is not an optimized build")
-    return report
+    return runner.bench(f"{workload.arguments} {COMMON} {against}")
 
 
 def find(entries: list[Json], metric: Metric) -> Json:
@@ -163,15 +155,15 @@ def plot(compared: list[Comparison]) -> str:
     for tick in (0.3, 1, 3, 10, 30, 100):
         parts.append(f'<path d="M{x(tick)} 5V{bottom}" stroke="#bbb"/>')
         parts.append(f'<text x="{x(tick)}" y="{bottom + 15}" text-anchor="middle">{tick}</text>')
-    for index, one in enumerate(compared):
+    for index, bar in enumerate(compared):
         y = 20 + 24 * index
-        colour = "#0072b2" if one.median >= 1 else "#d55e00"
-        low, high = x(one.advantages[0]), x(one.advantages[-1])
+        colour = "#0072b2" if bar.median >= 1 else "#d55e00"
+        low, high = x(bar.advantages[0]), x(bar.advantages[-1])
         parts += [
-            f'<text x="10" y="{y + 4}">{one.workload.title}, against {one.rival}</text>',
-            f'<path d="M{x(1)} {y}H{x(one.median)}" stroke="{colour}" stroke-width="16"/>',
+            f'<text x="10" y="{y + 4}">{bar.workload.title}, against {bar.rival}</text>',
+            f'<path d="M{x(1)} {y}H{x(bar.median)}" stroke="{colour}" stroke-width="16"/>',
             f'<path d="M{low} {y}H{high}" stroke="black"/>',
-            f'<text x="{max(high, x(1)) + 6}" y="{y + 4}">{factor(one.median)}</text>',
+            f'<text x="{max(high, x(1)) + 6}" y="{y + 4}">{factor(bar.median)}</text>',
         ]
     caption = "Quorate's speed; the other broker = 1"
     parts.append(f'<text x="{x(5)}" y="{bottom + 35}" text-anchor="middle">{caption}</text>')
@@ -186,14 +178,15 @@ def main() -> None:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
     before, _, after = re.split(f"(?s)({BEGIN}.*{END})", PAGE.read_text())
-    measured = [(workload, measure(sys.argv[1], workload)) for workload in WORKLOADS]
+    with temporary_runner(sys.argv[1], echo=True) as runner:
+        measured = [(workload, measure(runner, workload)) for workload in WORKLOADS]
     table = [
         "| workload | arguments | Quorate | other broker | Quorate's speed, other = 1 |",
         "|---|---|---|---|---|",
         *(row for pair in measured for row in rows(*pair)),
     ]
     generated = setup([report for _, report in measured]) + "\n" + "\n".join(table) + "\n"
-    PLOT.write_text(plot([one for pair in measured for one in comparisons(*pair)]))
+    PLOT.write_text(plot([bar for pair in measured for bar in comparisons(*pair)]))
     PAGE.write_text(before + BEGIN + generated + END + after)
 
 
