@@ -1,8 +1,8 @@
-//! Finds lost, duplicate and reordered messages per consumer.
+//! The deliveries to one consumer from all producers of a run, and the form in which worker processes report them.
 
+use quorate_checker::{DeliveryCounter, NumberSet};
 use serde::{Deserialize, Serialize};
 
-use crate::number_ranges::{NumberRanges, NumberSet};
 use crate::payload::Stamp;
 
 /// The acknowledged messages of one producer, as its process reports them.
@@ -10,14 +10,14 @@ use crate::payload::Stamp;
 pub(crate) struct Published {
     pub(crate) producer: u32,
     /// Numbers of the messages that have a receipt.
-    pub(crate) acked: NumberRanges,
+    pub(crate) acked: NumberSet,
 }
 
 /// The messages that one consumer received, as its process reports them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Received {
     /// The received message numbers; the index is the producer.
-    pub(crate) numbers: Vec<NumberRanges>,
+    pub(crate) numbers: Vec<NumberSet>,
     pub(crate) duplicates: u64,
     pub(crate) reordered: u64,
     /// Messages that no producer of this run sent.
@@ -31,7 +31,9 @@ impl Received {
     pub(crate) fn missing(all: &[Self], published: &[Published]) -> u64 {
         let missing = published.iter().map(|published| {
             let index = usize::try_from(published.producer).unwrap_or(usize::MAX);
-            let numbers = all.iter().filter_map(|one| one.numbers.get(index));
+            let numbers = all
+                .iter()
+                .filter_map(|consumer| consumer.numbers.get(index));
             numbers
                 .fold(published.acked.clone(), |left, numbers| {
                     left.without(numbers)
@@ -43,21 +45,15 @@ impl Received {
 
     /// The number of received messages.
     pub(crate) fn count(&self) -> u64 {
-        self.numbers.iter().map(NumberRanges::count).sum()
+        self.numbers.iter().map(NumberSet::count).sum()
     }
 
     /// The number of acknowledged messages that were not received.
     pub(crate) fn lost(&self, published: &[Published]) -> u64 {
-        if self.partial {
-            return 0;
+        match self.partial {
+            true => 0,
+            false => Self::missing(std::slice::from_ref(self), published),
         }
-        let none = NumberRanges::default();
-        let lost = published.iter().map(|published| {
-            let index = usize::try_from(published.producer).unwrap_or(usize::MAX);
-            let numbers = self.numbers.get(index).unwrap_or(&none);
-            published.acked.without(numbers).count()
-        });
-        lost.sum()
     }
 }
 
@@ -73,17 +69,8 @@ pub(crate) enum Arrival {
 #[derive(Debug)]
 pub(crate) struct Ledger {
     run: u64,
-    producers: Vec<Arrivals>,
-    duplicates: u64,
-    reordered: u64,
+    producers: Vec<DeliveryCounter>,
     foreign: u64,
-}
-
-#[derive(Debug, Default)]
-struct Arrivals {
-    seen: NumberSet,
-    /// By partition: the highest received number plus 1.
-    next: Vec<u64>,
 }
 
 impl Ledger {
@@ -91,14 +78,13 @@ impl Ledger {
         Self {
             run,
             producers: Vec::new(),
-            duplicates: 0,
-            reordered: 0,
             foreign: 0,
         }
     }
 
     /// Records one message.
     #[inline]
+    #[expect(clippy::indexing_slicing, reason = "the list is extended first")]
     pub(crate) fn record(&mut self, stamp: Option<Stamp>, partition: u32) -> Arrival {
         let known = stamp.and_then(|stamp| Some((stamp, stamp.producer.producer_of(self.run)?)));
         let Some((stamp, producer)) = known else {
@@ -106,55 +92,40 @@ impl Ledger {
             return Arrival::Foreign;
         };
         if producer >= self.producers.len() {
-            self.producers.resize_with(producer + 1, Arrivals::default);
+            self.producers
+                .resize_with(producer + 1, DeliveryCounter::default);
         }
-        let Some(arrivals) = self.producers.get_mut(producer) else {
-            return Arrival::Foreign;
-        };
-        if !arrivals.seen.insert(stamp.number) {
-            self.duplicates += 1;
-            return Arrival::Duplicate;
+        match self.producers[producer].record(stamp.number, partition) {
+            true => Arrival::New,
+            false => Arrival::Duplicate,
         }
-        self.reordered += u64::from(arrivals.is_behind(stamp.number, partition));
-        Arrival::New
     }
 
     /// The number of different messages of this run.
     pub(crate) fn count(&self) -> u64 {
-        self.producers.iter().map(|one| one.seen.count()).sum()
+        self.numbers().map(NumberSet::count).sum()
     }
 
     /// Whether every acknowledged message was received.
     pub(crate) fn is_complete(&self, published: &[Published]) -> bool {
-        self.close().lost(published) == 0
+        // A consumer asks after each batch, so the sets are compared only if the counts allow it.
+        let acked = published.iter().map(|producer| producer.acked.count());
+        self.count() >= acked.sum() && self.close().lost(published) == 0
     }
 
     /// Everything that was received so far.
     pub(crate) fn close(&self) -> Received {
         Received {
-            numbers: self.producers.iter().map(|one| one.seen.runs()).collect(),
-            duplicates: self.duplicates,
-            reordered: self.reordered,
+            numbers: self.numbers().cloned().collect(),
+            duplicates: self.producers.iter().map(DeliveryCounter::duplicates).sum(),
+            reordered: self.producers.iter().map(DeliveryCounter::reordered).sum(),
             foreign: self.foreign,
             partial: false,
         }
     }
-}
 
-impl Arrivals {
-    /// Whether a later message of the producer was received from this partition before.
-    #[inline]
-    fn is_behind(&mut self, number: u64, partition: u32) -> bool {
-        let place = usize::try_from(partition).unwrap_or(usize::MAX);
-        if place >= self.next.len() {
-            self.next.resize(place + 1, 0);
-        }
-        let Some(next) = self.next.get_mut(place) else {
-            return false;
-        };
-        let behind = number < *next;
-        *next = (*next).max(number + 1);
-        behind
+    fn numbers(&self) -> impl Iterator<Item = &NumberSet> {
+        self.producers.iter().map(DeliveryCounter::delivered)
     }
 }
 
@@ -185,25 +156,16 @@ mod tests {
         assert_eq!((ledger.count(), found), (4, (1, 1, 2)));
         let published = |producer, count| Published {
             producer,
-            acked: NumberRanges::below(count),
+            acked: NumberSet::below(count),
         };
         assert_eq!(received.lost(&[published(1, 4)]), 0);
         assert_eq!(received.lost(&[published(1, 6), published(0, 3)]), 5);
         assert!(ledger.is_complete(&[published(1, 2)]));
         assert_eq!(received.count(), 4);
         let other = Received {
-            numbers: vec![NumberRanges::default(), NumberRanges::below(5)],
+            numbers: vec![NumberSet::default(), NumberSet::below(5)],
             ..Received::default()
         };
         assert_eq!(Received::missing(&[received, other], &[published(1, 7)]), 2);
-    }
-
-    #[test]
-    fn order_is_checked_per_partition() {
-        let mut ledger = Ledger::new(1);
-        for (number, partition) in [(4, 0), (1, 1), (5, 0), (2, 1)] {
-            assert_eq!(ledger.record(stamp(1, 0, number), partition), Arrival::New);
-        }
-        assert_eq!((ledger.count(), ledger.close().reordered), (4, 0));
     }
 }

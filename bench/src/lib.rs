@@ -1,3 +1,5 @@
+//! A part of Quorate that is not meant for applications, which use the crate `quorate`.
+//!
 //! Load generator with fixed schedules; latency is measured from the intended send time into HDR histograms.
 //!
 //! It uses the public client only. Messages of the warm-up are not counted; a run that did not reach its rate is marked
@@ -13,7 +15,6 @@ mod ledger;
 mod load;
 mod machine;
 mod meter;
-mod number_ranges;
 mod params;
 mod payload;
 mod report;

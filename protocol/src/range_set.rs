@@ -35,8 +35,12 @@ impl RangeSet {
             }
             self.ranges.remove(&from);
             self.len -= to.distance_from(from);
-            start = start.min(from);
             end = end.max(to);
+            if from <= start {
+                // Earlier ranges do not touch this one, so another lookup would find nothing to merge.
+                start = from;
+                break;
+            }
         }
         self.ranges.insert(start, end);
         self.len += end.distance_from(start);

@@ -53,7 +53,7 @@ pub(crate) async fn check(client: Client, shared: Shared, kept: BTreeMap<u32, (u
     for (partition, (_, end)) in kept {
         let copied = (0..end)
             .filter(|offset| offset.is_multiple_of(EVERY))
-            .filter(|offset| shared.handled.lock().is_done((partition, *offset)));
+            .filter(|offset| shared.handled.lock().checker.is_done((partition, *offset)));
         let missing = copied.map(|offset| format!("{partition} {offset}"));
         for place in missing.filter(|place| !seen.contains(place)) {
             shared.violated(format!("G8 there is no copy of the record {place}"));

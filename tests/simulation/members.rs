@@ -7,9 +7,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use quorate::{Client, Group, GroupDescription, GroupRecord};
+use quorate_checker::Acknowledged;
 use tokio::task::JoinSet;
 
-use crate::handled::{Acknowledged, id_of};
+use crate::handled::id_of;
 use crate::random::Random;
 use crate::workload::{PAUSE, Shared, TOPIC};
 use crate::world::Connecting;
@@ -69,7 +70,7 @@ enum Crash {
 }
 
 /// Whether the member that handles a record fails with it every time.
-pub(crate) const fn always_fails(offset: u64) -> bool {
+const fn always_fails(offset: u64) -> bool {
     offset % FAILING == FAILING - 1
 }
 
@@ -215,7 +216,11 @@ impl Member<'_> {
         });
         let mut handling = self.handle(first, true).await;
         if let (Handling::Confirmed, Some((id, attempts))) = (handling, failed) {
-            self.shared.handled.lock().store_attempts(id, attempts);
+            self.shared
+                .handled
+                .lock()
+                .checker
+                .store_attempts(id, attempts);
         }
         for record in others {
             match handling {
@@ -252,7 +257,7 @@ impl Member<'_> {
             return Handling::Failed;
         }
         if is_burst || id.1 % REJECTED == REJECTED - 1 {
-            shared.handled.lock().reject(id);
+            shared.handled.lock().checker.reject(id);
             take(record).reject("it is invalid");
             return Handling::Passed;
         }
@@ -305,7 +310,7 @@ fn take(record: Arc<GroupRecord>) -> GroupRecord {
 }
 
 fn confirm(shared: &Shared, acked: Acknowledged) {
-    let broken = shared.handled.lock().confirm(acked);
+    let broken = shared.handled.lock().checker.confirm(acked);
     shared.violated_if(broken);
 }
 
@@ -322,11 +327,13 @@ pub(crate) async fn check(client: Client, shared: Shared) -> bool {
             Some(_) => first_kept(&client, partition).await.unwrap_or(end),
             None => 0,
         };
-        let broken = shared
-            .handled
-            .lock()
-            .check_end(partition, (first, end), at.aside);
-        shared.violated_if(broken);
+        let broken =
+            shared
+                .handled
+                .lock()
+                .checker
+                .check_end(partition, first..end, at.aside, always_fails);
+        shared.violated_if(broken.into_iter().next());
     }
     true
 }

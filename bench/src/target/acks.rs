@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use quorate_checker::NumberSet;
 use tokio::sync::Notify;
 
 use crate::clock::MonotonicTime;
 use crate::meter::Meter;
-use crate::number_ranges::{NumberRanges, NumberSet};
 use crate::schedule::Schedule;
 use crate::target::send_times::SendTimes;
 
@@ -95,8 +95,8 @@ impl Acks {
     }
 
     /// The messages with a receipt, once all of the first `sent` messages have an outcome.
-    pub(crate) fn with_receipt(&self, sent: u64) -> NumberRanges {
-        NumberRanges::below(sent).without(&self.state.lock().failed.runs())
+    pub(crate) fn with_receipt(&self, sent: u64) -> NumberSet {
+        NumberSet::below(sent).without(&self.state.lock().failed)
     }
 
     fn note_answers(&self, count: u64) {

@@ -1,14 +1,28 @@
+//! A part of Quorate that is not meant for applications, which use the crate `quorate`.
+//!
 //! Checks that the answers and records which clients received satisfy the guarantees of the log.
 //!
 //! Clients record a [`History`] while they work; [`check`] compares it with all records that can be read at the end.
-//! It has no access to brokers, processes or clocks, so every test with clients can use it.
+//! `DeliveryCounter` counts losses, duplicates and reorderings without a history, for high rates. `GroupChecker` checks the
+//! guarantees of consumer groups.
+//!
+//! This crate has no access to brokers, processes or clocks, so every test with clients can use it.
 
 #![forbid(unsafe_code)]
 
 mod check;
+mod deliveries;
+mod group;
 mod history;
+mod number_set;
 mod verdict;
 
 pub use check::{KeptOffsets, check};
+#[doc(hidden)]
+pub use deliveries::DeliveryCounter;
+#[doc(hidden)]
+pub use group::{Acknowledged, GroupChecker, GroupPromises, MemberRecord, RecordId, RecordLease};
 pub use history::{Answer, Attempt, Content, History, NAME_HEADER, ObservedRecord, RecordPosition};
+#[doc(hidden)]
+pub use number_set::NumberSet;
 pub use verdict::{Rule, Verdict};

@@ -1,7 +1,6 @@
 //! `quorate demo`: kills a partition leader under load, and verifies that no message is lost.
 
 mod arguments;
-mod delivery_counts;
 pub(crate) mod processing_step;
 mod publisher;
 mod scenario;

@@ -8,6 +8,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use quorate::{Client, PartitionDescription};
+use quorate_checker::NumberSet;
+use quorate_protocol::internal::millis;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
@@ -96,8 +98,10 @@ impl<'a> Scenario<'a> {
             client.admin().create_topic(PROCESSED).partitions(1).await?;
             wait_for_partition(client, PROCESSED, |_| true).await?;
         }
-        let partition =
-            wait_for_partition(client, ORDERS, |one| one.leader == one.preferred).await?;
+        let partition = wait_for_partition(client, ORDERS, |partition| {
+            partition.leader == partition.preferred
+        })
+        .await?;
         let leader = leader(&partition);
         let term = partition.term;
         let text = format!(
@@ -195,11 +199,13 @@ impl<'a> Scenario<'a> {
         let killed_broker = leader(&before);
         let killed = self.kill(killed_broker, clients).await?;
         let gap = clients.gap(before.term.get(), killed).await?;
-        let after =
-            wait_for_partition(&clients.client, ORDERS, |one| leader(one) != killed_broker).await?;
+        let after = wait_for_partition(&clients.client, ORDERS, |partition| {
+            leader(partition) != killed_broker
+        })
+        .await?;
         let new_leader = leader(&after);
         let term = after.term;
-        let gap_ms = clock::millis(gap);
+        let gap_ms = millis(gap);
         self.steps.step(
             "failover",
             &format!(
@@ -212,17 +218,19 @@ impl<'a> Scenario<'a> {
         self.broker(killed_broker)?.start().await?;
         let text = format!("broker-{killed_broker} is restarted");
         self.steps.step("restart", &text)?;
-        let whole = |one: &PartitionDescription| {
-            one.in_sync.len() == one.replicas.len() && one.replicas.len() == 3
+        let whole = |partition: &PartitionDescription| {
+            partition.in_sync.len() == partition.replicas.len() && partition.replicas.len() == 3
         };
         wait_for_partition(&clients.client, ORDERS, whole).await?;
-        let rejoin_ms = clock::millis(clock::since(began));
+        let rejoin_ms = millis(clock::since(began));
         let text =
             format!("broker-{killed_broker} is in sync again, {rejoin_ms} ms after its start");
         self.steps.step("rejoin", &text)?;
-        let back =
-            wait_for_partition(&clients.client, ORDERS, |one| leader(one) == killed_broker).await?;
-        let return_ms = clock::millis(clock::since(began));
+        let back = wait_for_partition(&clients.client, ORDERS, |partition| {
+            leader(partition) == killed_broker
+        })
+        .await?;
+        let return_ms = millis(clock::since(began));
         let text = format!("broker-{killed_broker} leads again, in term {}", back.term);
         self.steps.step("return", &text)?;
         Ok(Failover {
@@ -283,7 +291,9 @@ impl<'a> Scenario<'a> {
         let acked = clients.acks();
         let all = |counts: &CountsByPublisher| {
             acked.iter().all(|(name, acked)| {
-                let delivered = counts.get(*name).map_or(0, |counts| counts.delivered());
+                let delivered = counts
+                    .get(*name)
+                    .map_or(0, |counts| counts.delivered().count());
                 delivered >= *acked
             })
         };
@@ -330,8 +340,8 @@ impl DemoClients {
                 name: publisher.name,
                 sent: progress.sent,
                 acked: progress.acked,
-                delivered: counts.delivered(),
-                lost: counts.lost(progress.acked),
+                delivered: counts.delivered().count(),
+                lost: counts.lost(&NumberSet::below(progress.acked)),
                 duplicates: counts.duplicates(),
                 reordered: counts.reordered(),
             }
@@ -359,9 +369,11 @@ async fn wait_for_partition(
             let Ok(described) = client.admin().topic(topic).await else {
                 continue;
             };
-            let one = described.partitions.into_iter().next();
-            if let Some(one) = one.filter(|one| one.leader.is_some() && wanted(one)) {
-                return one;
+            let first = described.partitions.into_iter().next();
+            if let Some(partition) =
+                first.filter(|partition| partition.leader.is_some() && wanted(partition))
+            {
+                return partition;
             }
         }
     };

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use quorate::{Client, Start, Subscription};
+use quorate_checker::DeliveryCounter;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::failure::{Exit, Failure};
-use crate::tools::demo::delivery_counts::DeliveryCounts;
 
 /// The most records per call.
 const BATCH_RECORDS_MAX: usize = 4096;
 
 /// Deliveries by publisher. The first word of a message names its publisher.
-pub(super) type CountsByPublisher = BTreeMap<String, DeliveryCounts>;
+pub(super) type CountsByPublisher = BTreeMap<String, DeliveryCounter>;
 
 /// A running subscriber.
 #[derive(Debug)]
@@ -76,10 +76,11 @@ fn count(counts: &mut CountsByPublisher, value: &[u8]) {
     let text = String::from_utf8_lossy(value);
     let (name, number) = text.split_once(' ').unwrap_or((&text, ""));
     let number = number.parse().unwrap_or(0);
+    // The order must hold for the whole topic, so all records count as one partition.
     match counts.get_mut(name) {
-        Some(counts) => counts.record(number),
-        None => counts.entry(name.to_owned()).or_default().record(number),
-    }
+        Some(counts) => counts.record(number, 0),
+        None => counts.entry(name.to_owned()).or_default().record(number, 0),
+    };
 }
 
 #[cfg(test)]
@@ -92,7 +93,10 @@ mod tests {
         for value in ["a 0", "b 0", "a 1", "b 0"] {
             count(&mut counts, value.as_bytes());
         }
-        assert_eq!(counts["a"].delivered(), 2);
-        assert_eq!((counts["b"].delivered(), counts["b"].duplicates()), (1, 1));
+        assert_eq!(counts["a"].delivered().count(), 2);
+        assert_eq!(
+            (counts["b"].delivered().count(), counts["b"].duplicates()),
+            (1, 1)
+        );
     }
 }

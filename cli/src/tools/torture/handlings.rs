@@ -1,11 +1,14 @@
-//! Records how the members of a consumer group handled each record, and finds violated guarantees.
-//! No I/O, no clock.
+//! Records how the members of a consumer group handled each record, replays that to the checker, and counts repeats by their
+//! cause. No I/O, no clock.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_checker::KeptOffsets;
+use quorate_checker::{
+    GroupChecker, GroupPromises, KeptOffsets, MemberRecord, RecordId, RecordLease,
+};
 use serde::{Deserialize, Serialize};
 
 /// The session timeout of the members.
@@ -60,10 +63,24 @@ struct Handling {
     answer: Option<(Duration, bool)>,
 }
 
+impl RecordLease for Handling {
+    fn is_valid(&self, time: Duration) -> bool {
+        // A member whose session has expired releases its records as soon as it reaches a broker.
+        let is_lost = self
+            .answer
+            .is_some_and(|(answered, stored)| !stored && answered <= time);
+        !is_lost && time.saturating_sub(self.time) < REPEAT_DISTANCE_MIN
+    }
+
+    fn has_ended(&self) -> bool {
+        false
+    }
+}
+
 /// What happened in one round. Members are numbered.
 #[derive(Debug, Default)]
 pub(super) struct Handlings {
-    records: BTreeMap<(u32, u64), Vec<Handling>>,
+    records: BTreeMap<RecordId, Vec<Handling>>,
     killed: Vec<u32>,
     /// When members were resumed after a pause.
     continued: Vec<(u32, Duration)>,
@@ -83,7 +100,8 @@ impl Handlings {
                 answer,
             });
         }
-        let is_open = |one: &&mut Handling| one.member == member && one.answer.is_none();
+        let is_open =
+            |handling: &&mut Handling| handling.member == member && handling.answer.is_none();
         if let Some(handling) = all.iter_mut().find(is_open) {
             handling.answer = Some((time, line.event == MemberEvent::Confirmed));
         }
@@ -104,49 +122,42 @@ impl Handlings {
 
     /// Adds to the counts, and returns the violations. `kept` has the records that the group must have handled.
     pub(super) fn check(&self, kept: &KeptOffsets, counts: &mut HandledCounts) -> Vec<String> {
+        // Members print neither keys nor attempts, so each record is checked by itself, as in a work queue.
+        let mut checker = GroupChecker::new(GroupPromises::default());
         let mut violations = Vec::new();
-        for (partition, (start, end)) in kept {
-            let missing = |offset: &u64| !self.records.contains_key(&(*partition, *offset));
-            let missing = (*start..*end).filter(missing);
-            violations
-                .extend(missing.map(|offset| format!("{partition}@{offset} was not handled")));
-        }
-        for ((partition, offset), all) in &self.records {
+        for (id, all) in &self.records {
             counts.handled += 1;
             let mut all = all.clone();
             all.sort_by_key(|handling| handling.time);
-            for (first, next) in all.iter().zip(all.iter().skip(1)) {
-                if let Err(when) = self.count_repeat(first, next.time, counts) {
-                    let (member, answer) = (first.member, first.answer);
-                    violations.push(format!(
-                        "{partition}@{offset} was handled again {when}: by member {member} at {:?} (answer: {answer:?}), by member {} at {:?}",
-                        first.time, next.member, next.time
-                    ));
+            let mut stored_acks = Vec::new();
+            let mut previous = None;
+            for handling in all {
+                for (_, acked) in stored_acks.extract_if(.., |(time, _)| *time < handling.time) {
+                    violations.extend(checker.confirm(acked));
+                }
+                let member = Arc::from(format!("member {}", handling.member));
+                let record = MemberRecord::new(&member, *id);
+                let violation = checker.deliver(record, handling.time, handling);
+                match (violation, previous.replace(handling)) {
+                    (Some(text), first) => violations
+                        .push(format!("{text}, at {:?}; before: {first:?}", handling.time)),
+                    (None, Some(first)) => self.count_repeat(&first, counts),
+                    (None, None) => {}
+                }
+                // The member's process may have been paused since it handled the record.
+                let acked = checker.acknowledge(record, false);
+                if let Some((time, true)) = handling.answer {
+                    stored_acks.push((time, acked));
                 }
             }
+        }
+        for (partition, (start, end)) in kept {
+            violations.extend(checker.check_end(*partition, *start..*end, 0, |_| false));
         }
         violations
     }
 
-    fn count_repeat(
-        &self,
-        first: &Handling,
-        again: Duration,
-        counts: &mut HandledCounts,
-    ) -> Result<(), &'static str> {
-        if first
-            .answer
-            .is_some_and(|(time, stored)| stored && time < again)
-        {
-            return Err("after its acknowledgement was confirmed");
-        }
-        // A member whose session has expired releases its records as soon as it reaches a broker.
-        let is_lost = first
-            .answer
-            .is_some_and(|(time, stored)| !stored && time <= again);
-        if !is_lost && again.saturating_sub(first.time) < REPEAT_DISTANCE_MIN {
-            return Err("while the session of its first member lasted");
-        }
+    fn count_repeat(&self, first: &Handling, counts: &mut HandledCounts) {
         // A session may expire shortly after its member resumes, and the member handles records
         // until then.
         let since = first.time.saturating_sub(REPEAT_DISTANCE_MIN);
@@ -157,7 +168,6 @@ impl Handlings {
             _ if self.had_outage(&waited) => &mut counts.again_after_outage,
             _ => &mut counts.again_without_leader,
         } += 1;
-        Ok(())
     }
 
     fn had_outage(&self, during: &Range<Duration>) -> bool {
@@ -221,12 +231,12 @@ mod tests {
 
     #[test]
     fn missing_early_and_confirmed_records_are_violations() {
-        assert_eq!(check(&[]).1, ["0@0 was not handled"]);
+        assert_eq!(check(&[]).1, ["G1 no member got 0@0"]);
         let (_, early) = check(&[(1, Handled, 0), (3, Handled, 1)]);
-        assert!(early[0].contains("while the session"), "{early:?}");
+        assert!(early[0].starts_with("G2"), "{early:?}");
         let (_, both) = check(&[(2, Handled, 13), (3, Handled, 14), (2, Lost, 15)]);
-        assert!(both[0].contains("while the session"), "{both:?}");
+        assert!(both[0].starts_with("G2"), "{both:?}");
         let (_, confirmed) = check(&[(1, Handled, 0), (1, Confirmed, 1), (3, Handled, 20)]);
-        assert!(confirmed[0].contains("was confirmed"), "{confirmed:?}");
+        assert!(confirmed[0].starts_with("G3"), "{confirmed:?}");
     }
 }

@@ -212,7 +212,7 @@ impl TestGroup {
     /// Adds to the counts, and returns the group's violations.
     pub(super) fn check(&self, kept: &KeptOffsets, counts: &mut HandledCounts) -> Vec<String> {
         let violations = self.history.lock().handlings.check(kept, counts);
-        let in_group = |text| format!("group with the order {}: record {text}", self.order);
+        let in_group = |text| format!("group with the order {}: {text}", self.order);
         violations.into_iter().map(in_group).collect()
     }
 }
