@@ -1,6 +1,6 @@
 //! The balancer's report and settings.
 
-use quorate::{BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, BrokerId, MoveProgress};
+use quorate::{BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, MoveProgress};
 use serde::Serialize;
 
 /// The settings of the balancer. `null` means never, or no limit.
@@ -20,10 +20,10 @@ pub struct BalanceSettingsView {
 pub struct BalanceView {
     settings: BalanceSettingsView,
     balanced: bool,
-    brokers: Vec<BrokerBalanceView>,
+    brokers: Vec<BrokerBalance>,
     moves: Vec<MoveView>,
     moves_total: u32,
-    steps: Vec<StepView>,
+    steps: Vec<BalanceStep>,
     steps_total: u32,
     steps_bytes: u64,
     pinned: Vec<PinView>,
@@ -32,36 +32,9 @@ pub struct BalanceView {
 }
 
 #[derive(Debug, Serialize)]
-struct BrokerBalanceView {
-    id: u16,
-    name: String,
-    zone: String,
-    up: bool,
-    lost: bool,
-    cordoned: bool,
-    replicas: u32,
-    leaders: u32,
-    bytes: u64,
-    written: u64,
-    led: u64,
-    copying: u64,
-    disk_percent: Option<u8>,
-}
-
-#[derive(Debug, Serialize)]
-struct StepView {
-    topic: String,
-    partition: u32,
-    reason: String,
-    from: Vec<u16>,
-    to: Vec<u16>,
-    bytes: u64,
-}
-
-#[derive(Debug, Serialize)]
 struct MoveView {
     #[serde(flatten)]
-    step: StepView,
+    step: BalanceStep,
     bytes_left: u64,
     seconds_left: Option<u64>,
     queued: bool,
@@ -97,10 +70,10 @@ impl From<&BalanceReport> for BalanceView {
         Self {
             settings: BalanceSettingsView::from(&report.settings),
             balanced: report.balanced,
-            brokers: report.brokers.iter().map(broker).collect(),
+            brokers: report.brokers.clone(),
             moves: report.moves.iter().map(progress).collect(),
             moves_total: report.moves_total,
-            steps: report.steps.iter().map(step).collect(),
+            steps: report.steps.clone(),
             steps_total: report.steps_total,
             steps_bytes: report.steps_bytes,
             pinned: pinned.collect(),
@@ -110,39 +83,9 @@ impl From<&BalanceReport> for BalanceView {
     }
 }
 
-fn broker(broker: &BrokerBalance) -> BrokerBalanceView {
-    BrokerBalanceView {
-        id: broker.id.get(),
-        name: broker.name.clone(),
-        zone: broker.zone.clone(),
-        up: broker.up,
-        lost: broker.lost,
-        cordoned: broker.cordoned,
-        replicas: broker.replicas,
-        leaders: broker.leaders,
-        bytes: broker.bytes,
-        written: broker.written,
-        led: broker.led,
-        copying: broker.copying,
-        disk_percent: broker.disk_percent,
-    }
-}
-
-fn step(step: &BalanceStep) -> StepView {
-    let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.get()).collect();
-    StepView {
-        topic: step.topic.clone(),
-        partition: step.partition.get(),
-        reason: step.reason.to_string(),
-        from: ids(&step.from),
-        to: ids(&step.to),
-        bytes: step.bytes,
-    }
-}
-
 fn progress(progress: &MoveProgress) -> MoveView {
     MoveView {
-        step: step(&progress.step),
+        step: progress.step.clone(),
         bytes_left: progress.bytes_left,
         seconds_left: progress.time_left.map(|time| time.as_secs()),
         queued: progress.queued,

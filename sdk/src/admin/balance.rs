@@ -61,6 +61,7 @@ pub struct BalanceReport {
 
 /// The load of one broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct BrokerBalance {
     /// The id.
@@ -93,6 +94,11 @@ pub struct BrokerBalance {
 
 /// Why a partition moves, or gets another preferred leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[cfg_attr(
+    feature = "json",
+    derive(serde::Serialize),
+    serde(rename_all = "lowercase")
+)]
 #[non_exhaustive]
 pub enum MoveReason {
     /// An administrator has asked for it, or a damaged replica is rebuilt.
@@ -119,6 +125,7 @@ impl fmt::Display for MoveReason {
 
 /// A change of a partition's replicas, or of its preferred leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct BalanceStep {
     /// The topic.
@@ -313,27 +320,27 @@ impl From<&wire::BalanceSettings> for BalanceSettings {
 
 impl From<&wire::BalanceReport> for BalanceReport {
     fn from(report: &wire::BalanceReport) -> Self {
-        let moves = report.moves.iter().map(|one| MoveProgress {
-            step: BalanceStep::from(&one.step),
-            bytes_left: one.bytes_left,
-            time_left: one.seconds_left.map(Duration::from_secs),
-            queued: one.queued,
-            stalled: one.stalled,
+        let moves = report.moves.iter().map(|progress| MoveProgress {
+            step: BalanceStep::from(&progress.step),
+            bytes_left: progress.bytes_left,
+            time_left: progress.seconds_left.map(Duration::from_secs),
+            queued: progress.queued,
+            stalled: progress.stalled,
         });
-        let brokers = report.brokers.iter().map(|one| BrokerBalance {
-            id: one.id,
-            name: one.name.to_string(),
-            zone: one.zone.to_string(),
-            up: one.up,
-            lost: one.lost,
-            cordoned: one.cordoned,
-            replicas: one.replicas,
-            leaders: one.leaders,
-            bytes: one.bytes,
-            written: one.written,
-            led: one.led,
-            copying: one.copying,
-            disk_percent: one.disk_percent,
+        let brokers = report.brokers.iter().map(|broker| BrokerBalance {
+            id: broker.id,
+            name: broker.name.to_string(),
+            zone: broker.zone.to_string(),
+            up: broker.up,
+            lost: broker.lost,
+            cordoned: broker.cordoned,
+            replicas: broker.replicas,
+            leaders: broker.leaders,
+            bytes: broker.bytes,
+            written: broker.written,
+            led: broker.led,
+            copying: broker.copying,
+            disk_percent: broker.disk_percent,
         });
         Self {
             settings: BalanceSettings::from(&report.settings),
@@ -347,7 +354,7 @@ impl From<&wire::BalanceReport> for BalanceReport {
             pinned: report
                 .pinned
                 .iter()
-                .map(|one| (one.topic.to_string(), one.partition))
+                .map(|pin| (pin.topic.to_string(), pin.partition))
                 .collect(),
             pinned_total: report.pinned_total,
             blocked: report.blocked.iter().map(ToString::to_string).collect(),

@@ -12,6 +12,7 @@ use crate::error::{Error, Result};
 
 /// The limits that the principals of a pattern share on each broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Quota {
     /// A principal, a prefix such as `client/team-a/*`, or `*`. It is the name of the quota.
@@ -28,6 +29,7 @@ pub struct Quota {
 
 /// What the principals of a quota use of one broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct QuotaUse {
     /// The broker.
@@ -44,6 +46,7 @@ pub struct QuotaUse {
 
 /// The quotas of a cluster with their use.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct QuotaReport {
     /// Ordered by name.
@@ -108,7 +111,7 @@ impl Admin {
             principals: Text::clipped(""),
         };
         let list: QuotaList = self.ask(rpc::LIST_QUOTAS, &request).await?;
-        let quotas = list.quotas.iter().map(|one| Quota::from(&one.quota));
+        let quotas = list.quotas.iter().map(|info| Quota::from(&info.quota));
         let mut report = QuotaReport {
             quotas: quotas.collect(),
             unanswered: Vec::new(),
@@ -131,7 +134,11 @@ impl QuotaReport {
     fn add_use(&mut self, broker: BrokerId, list: &QuotaList) {
         for info in list.quotas.iter() {
             let name = info.quota.principals.as_str();
-            if let Some(quota) = self.quotas.iter_mut().find(|one| one.principals == name) {
+            if let Some(quota) = self
+                .quotas
+                .iter_mut()
+                .find(|quota| quota.principals == name)
+            {
                 quota.used.push(QuotaUse {
                     broker,
                     publish: info.publish,
