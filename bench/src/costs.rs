@@ -52,7 +52,7 @@ impl Activity {
             flushes_per_s: self.flushes_per_s,
             flushes_per_message: each(self.flushes_per_s),
             datagrams_per_message: each(self.datagrams_per_s),
-            cpu_us_per_message: each(micros().reduce(|sum, one| sum + one)),
+            cpu_us_per_message: each(micros().reduce(|sum, time| sum + time)),
             busiest_thread_us_per_message: each(micros().next()),
             threads: self.threads,
         }

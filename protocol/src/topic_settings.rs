@@ -309,7 +309,10 @@ creates. A number without a unit is in bytes, or in milliseconds if the name end
 
     #[test]
     fn defaults_in_the_table_are_those_of_the_wire_type() {
-        for setting in TopicSetting::ALL.iter().filter(|one| one.tag().is_some()) {
+        for setting in TopicSetting::ALL
+            .iter()
+            .filter(|setting| setting.tag().is_some())
+        {
             let mut settings = TopicSettings::default();
             let value = setting.number(setting.default).unwrap();
             setting.apply(&mut settings, value).unwrap();

@@ -27,7 +27,10 @@ impl SlowestConsumer {
         if let Some(place) = self.received.get(consumer) {
             place.store(received, Ordering::Relaxed);
         }
-        let received = self.received.iter().map(|one| one.load(Ordering::Relaxed));
+        let received = self
+            .received
+            .iter()
+            .map(|count| count.load(Ordering::Relaxed));
         let lowest = received.min().unwrap_or(u64::MAX);
         self.lowest
             .send_if_modified(|known| std::mem::replace(known, lowest) != lowest);

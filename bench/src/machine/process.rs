@@ -55,7 +55,7 @@ impl ProcessMonitor {
         let readings = self
             .watched
             .iter()
-            .filter_map(|one| ticks_and_memory(one.pid));
+            .filter_map(|process| ticks_and_memory(process.pid));
         readings.map(|(_, rss_bytes)| rss_bytes).sum()
     }
 
@@ -63,7 +63,7 @@ impl ProcessMonitor {
     pub(crate) fn usage(&self, start: MonotonicTime) -> Vec<Usage> {
         self.watched
             .iter()
-            .filter_map(|one| one.usage(start))
+            .filter_map(|process| process.usage(start))
             .collect()
     }
 }

@@ -56,7 +56,10 @@ fn differing(old: &Report, new: &Report) -> Vec<String> {
 }
 
 fn spread(report: &Report, metric: &Metric) -> Option<Spread> {
-    let repeated = report.repeats.iter().find(|one| one.metric == metric.name);
+    let repeated = report
+        .repeats
+        .iter()
+        .find(|spread| spread.metric == metric.name);
     match repeated {
         Some(spread) => Some(spread.clone()),
         None => within(
@@ -74,7 +77,7 @@ fn within(metric: &Metric, value: f64, series: &[Second]) -> Option<Spread> {
         Noise::Steady => return Spread::of(metric.name, vec![value]),
         Noise::Rare => return None,
     };
-    let mut seconds: Vec<_> = series.iter().map(|one| second(one) as f64).collect();
+    let mut seconds: Vec<_> = series.iter().map(|row| second(row) as f64).collect();
     seconds.sort_unstable_by(f64::total_cmp);
     let quarter = seconds.len() / 4;
     let middle = seconds.get(quarter..seconds.len() - quarter)?;
@@ -148,7 +151,7 @@ mod tests {
             acked,
             ..Second::default()
         });
-        let rate = RATE.with(Noise::Seconds(|one| one.acked));
+        let rate = RATE.with(Noise::Seconds(|second| second.acked));
         let found = within(&rate, 105.0, &series).unwrap();
         assert_eq!((found.min, found.median, found.max), (90.0, 105.0, 120.0));
         let short = within(&rate, 105.0, &series[..3]).unwrap();

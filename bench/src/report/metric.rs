@@ -65,28 +65,38 @@ pub(crate) const METRICS: [Metric; 13] = [
         Some(results.connections.as_ref()?.handshakes_per_s)
     }),
     more("msgs_per_s", |results| positive(results.msgs_per_s))
-        .with(Noise::Seconds(|one| one.acked.max(one.read_back))),
+        .with(Noise::Seconds(|second| second.acked.max(second.read_back))),
     more("deliveries_per_s", |results| {
         positive(results.deliveries_per_s)
     })
-    .with(Noise::Seconds(|one| one.received.max(one.read_back))),
+    .with(Noise::Seconds(|second| {
+        second.received.max(second.read_back)
+    })),
     less("broker_cpu_s_per_million", |results| {
         results.broker_cpu_s_per_million
     }),
-    less("ack_latency_us.p50", |results| acks(results, |one| one.p50))
-        .with(Noise::Seconds(|one| one.ack_p50_us)),
-    less("ack_latency_us.p99", |results| acks(results, |one| one.p99))
-        .with(Noise::Seconds(|one| one.ack_p99_us)),
+    less("ack_latency_us.p50", |results| {
+        acks(results, |latency| latency.p50)
+    })
+    .with(Noise::Seconds(|second| second.ack_p50_us)),
+    less("ack_latency_us.p99", |results| {
+        acks(results, |latency| latency.p99)
+    })
+    .with(Noise::Seconds(|second| second.ack_p99_us)),
     less("ack_latency_us.p99_9", |results| {
-        acks(results, |one| one.p99_9)
+        acks(results, |latency| latency.p99_9)
     })
     .with(Noise::Rare),
-    less("e2e_latency_us.p50", |results| e2e(results, |one| one.p50))
-        .with(Noise::Seconds(|one| one.e2e_p50_us)),
-    less("e2e_latency_us.p99", |results| e2e(results, |one| one.p99))
-        .with(Noise::Seconds(|one| one.e2e_p99_us)),
+    less("e2e_latency_us.p50", |results| {
+        e2e(results, |latency| latency.p50)
+    })
+    .with(Noise::Seconds(|second| second.e2e_p50_us)),
+    less("e2e_latency_us.p99", |results| {
+        e2e(results, |latency| latency.p99)
+    })
+    .with(Noise::Seconds(|second| second.e2e_p99_us)),
     less("e2e_latency_us.p99_9", |results| {
-        e2e(results, |one| one.p99_9)
+        e2e(results, |latency| latency.p99_9)
     })
     .with(Noise::Rare),
 ];

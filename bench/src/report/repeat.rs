@@ -60,7 +60,7 @@ fn skeletons(runs: &[Run]) -> Option<SkeletonComparison> {
 
 fn spreads(results: &[&Results]) -> Vec<Spread> {
     let spread = |metric: &crate::report::metric::Metric| {
-        let values: Option<Vec<_>> = results.iter().map(|one| (metric.value)(one)).collect();
+        let values: Option<Vec<_>> = results.iter().map(|run| (metric.value)(run)).collect();
         Spread::of(metric.name, values?)
     };
     METRICS.iter().filter_map(spread).collect()

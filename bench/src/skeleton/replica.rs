@@ -147,7 +147,9 @@ impl LeaderState {
             moved
         });
         while let Some(subscriber) = &self.subscriber
-            && let Some(frame) = self.waiting.pop_front_if(|one| one.sequence <= committed)
+            && let Some(frame) = self
+                .waiting
+                .pop_front_if(|frame| frame.sequence <= committed)
         {
             subscriber
                 .send(frame.bytes)

@@ -67,7 +67,7 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
         context.has_local_servers().then_some(bytes)
     };
     let usage = held.usage(started);
-    let cpu: f64 = usage.iter().map(|one| one.cpu_s).sum();
+    let cpu: f64 = usage.iter().map(|process| process.cpu_s).sum();
     drop((idle, slow));
     let results = Results {
         connections: Some(Connections {

@@ -45,8 +45,8 @@ pub(super) async fn run(
             .max();
         longest.unwrap_or_default().as_secs_f64() * 1e3
     };
-    let ack_gap_ms = gap(|one| one.ack_gap);
-    let delivery_gap_ms = gap(|one| one.delivery_gap);
+    let ack_gap_ms = gap(|totals| totals.ack_gap);
+    let delivery_gap_ms = gap(|totals| totals.delivery_gap);
     let mut result = results::compute(context.params, measured)?;
     let new_leader = topic.leader().await?;
     result.results.failover = Some(Failover {

@@ -43,7 +43,11 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
         let published = &filled.outcome.published;
         results.lost = Received::missing(&members, published);
         // Each message belongs to one member.
-        let handled = published.iter().map(|one| one.acked.count()).sum::<u64>() - results.lost;
+        let handled = published
+            .iter()
+            .map(|producer| producer.acked.count())
+            .sum::<u64>()
+            - results.lost;
         let all: u64 = members.iter().map(Received::count).sum();
         results.duplicates += all.saturating_sub(handled);
     }

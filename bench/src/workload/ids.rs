@@ -112,7 +112,11 @@ async fn singles(
     context: &RunContext<'_>,
     (run, phase): (u64, &Measurement),
 ) -> Result<(Latencies, Latencies), BenchError> {
-    let first = phase.outcome.published.iter().find(|one| one.producer == 0);
+    let first = phase
+        .outcome
+        .published
+        .iter()
+        .find(|published| published.producer == 0);
     let acked = first.map_or(0, |first| first.acked.count());
     let producer = context.environment.client.producer(&context.topic).await?;
     let payload = vec![0; context.params.size_bytes];

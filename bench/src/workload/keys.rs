@@ -36,7 +36,7 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let measured = phase::run(context, &LoadPlan::for_workload(context)).await?;
     let published: u64 = {
         let published = measured.outcome.published.iter();
-        published.map(|one| one.acked.count()).sum()
+        published.map(|producer| producer.acked.count()).sum()
     };
     let mut found = results::compute(context.params, measured)?;
     let client = context.environment.client;

@@ -67,7 +67,7 @@ impl Measurement {
     /// The time of the last receipt.
     pub(super) fn last_ack(&self) -> MonotonicTime {
         let workers = self.outcome.worker_totals.iter();
-        let last = workers.map(|one| one.ack_gap.last()).max();
+        let last = workers.map(|totals| totals.ack_gap.last()).max();
         last.unwrap_or_default()
     }
 }
@@ -167,7 +167,9 @@ pub(super) async fn run_during(
     for (number, pid) in (1..).zip(workers.pids()) {
         processes.watch(format!("load-{number}"), pid);
     }
-    let catching_up = assignments.iter().filter(|one| one.consumers.catch_up > 0);
+    let catching_up = assignments
+        .iter()
+        .filter(|assignment| assignment.consumers.catch_up > 0);
     let running = workers.begin(catching_up.count()).await?;
     let start = running.start;
     let from = running.start.after(plan.warmup);

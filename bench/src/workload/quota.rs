@@ -17,7 +17,10 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let params = context.params;
     let admin = context.environment.client.admin();
     let partitions = admin.topic(&context.topic).await?.partitions;
-    let leaders: BTreeSet<_> = partitions.iter().filter_map(|one| one.leader).collect();
+    let leaders: BTreeSet<_> = partitions
+        .iter()
+        .filter_map(|partition| partition.leader)
+        .collect();
     let leaders = u32::try_from(leaders.len()).unwrap_or(u32::MAX);
     let bytes_per_s = in_time(
         params.rate * params.size_bytes as f64,
@@ -67,7 +70,7 @@ async fn fill_and_read(context: &RunContext<'_>) -> Result<(f64, WorkloadResult)
     results.errors += counts.errors;
     let mut totals = filled.outcome.worker_totals.into_iter();
     results.first_error = totals
-        .find_map(|one| one.first_error)
+        .find_map(|totals| totals.first_error)
         .or_else(|| results.first_error.take());
     Ok((counts.acked as f64 / seconds.max(1e-9), result))
 }

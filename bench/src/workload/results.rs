@@ -56,6 +56,16 @@ impl Answers {
     }
 }
 
+/// The CPU time of all brokers; `None` if none of them was sampled.
+fn broker_cpu_s(processes: &[Usage]) -> Option<f64> {
+    let brokers = processes
+        .iter()
+        .filter(|usage| !usage.name.starts_with("load-"));
+    brokers
+        .map(|usage| usage.cpu_s)
+        .reduce(|sum, cpu_s| sum + cpu_s)
+}
+
 /// Computes the results of a phase.
 pub(super) fn compute(
     params: &Params,
@@ -68,11 +78,17 @@ pub(super) fn compute(
     let window_s = seconds_until(measured.until).max(1e-9);
     let ack_latency_us = measured.total.acks.summary()?;
     let e2e_latency_us = measured.total.deliveries.summary()?;
-    let shortest_s = |latency: Option<&Latency>| latency.map_or(0.0, |one| one.min as f64 / 1e6);
-    let last_delivery = worker_totals.iter().map(|one| one.delivery_gap.last());
+    let shortest_s =
+        |latency: Option<&Latency>| latency.map_or(0.0, |latency| latency.min as f64 / 1e6);
+    let last_delivery = worker_totals
+        .iter()
+        .map(|totals| totals.delivery_gap.last());
     let acks = Answers {
         counted: counts.acked,
-        arrived: worker_totals.iter().map(|one| one.arrivals.acks).sum(),
+        arrived: worker_totals
+            .iter()
+            .map(|totals| totals.arrivals.acks)
+            .sum(),
         window_s,
         last_s: seconds_until(measured.last_ack()),
         shortest_s: shortest_s(ack_latency_us.as_ref()),
@@ -81,7 +97,7 @@ pub(super) fn compute(
         counted: counts.received,
         arrived: worker_totals
             .iter()
-            .map(|one| one.arrivals.deliveries)
+            .map(|totals| totals.arrivals.deliveries)
             .sum(),
         window_s,
         last_s: seconds_until(last_delivery.max().unwrap_or_default()),
@@ -93,10 +109,8 @@ pub(super) fn compute(
     // The brokers are sampled until the last receipt.
     let sampled_messages = msgs_per_s * acks.last_s.max(window_s);
     let received = || worker_totals.iter().flat_map(|totals| &totals.received);
-    let lost = received().map(|one| one.lost(&measured.outcome.published));
-    let is_broker = |one: &&Usage| !one.name.starts_with("load-");
-    let brokers = Vec::from_iter(processes.iter().filter(is_broker).map(|one| one.cpu_s));
-    let measurable = !brokers.is_empty() && msgs_per_s > 0.0;
+    let lost = received().map(|consumer| consumer.lost(&measured.outcome.published));
+    let broker_cpu_s = broker_cpu_s(&processes).filter(|_| msgs_per_s > 0.0);
     let results = Results {
         open_loop: params.rate > 0.0,
         saturated: msgs_per_s < ACHIEVED_MIN * params.rate,
@@ -104,16 +118,17 @@ pub(super) fn compute(
         acked: counts.acked,
         received: counts.received,
         errors: counts.errors,
-        duplicates: received().map(|one| one.duplicates).sum(),
+        duplicates: received().map(|consumer| consumer.duplicates).sum(),
         lost: lost.sum(),
-        reordered: received().map(|one| one.reordered).sum(),
+        reordered: received().map(|consumer| consumer.reordered).sum(),
         duration_s,
         msgs_per_s,
         mb_per_s: msgs_per_s * params.size_bytes as f64 / 1e6,
         deliveries_per_s: deliveries.rate(on_schedule).0,
-        broker_cpu_s_per_million: measurable
-            .then(|| brokers.iter().sum::<f64>() * 1e6 / sampled_messages),
-        first_error: worker_totals.iter().find_map(|one| one.first_error.clone()),
+        broker_cpu_s_per_million: broker_cpu_s.map(|cpu_s| cpu_s * 1e6 / sampled_messages),
+        first_error: worker_totals
+            .iter()
+            .find_map(|totals| totals.first_error.clone()),
         ack_latency_us,
         e2e_latency_us,
         series: measured.total.series,

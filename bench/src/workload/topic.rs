@@ -160,19 +160,26 @@ impl<'a> Topic<'a> {
         let follows = |broker: &&BrokerProcess| {
             first.replicas.contains(&broker.id) && first.leader != Some(broker.id)
         };
-        let pid = self.brokers.iter().rfind(follows).and_then(|one| one.pid);
+        let pid = self
+            .brokers
+            .iter()
+            .rfind(follows)
+            .and_then(|broker| broker.pid);
         Ok(pid.filter(|_| first.replicas.len() >= 3))
     }
 
     /// Waits until the leaders report that all replicas are in sync, or that not all are.
     pub(super) async fn wait_for_sync(&self, wanted: bool) -> Result<(), BenchError> {
-        let found = self.wait_for(|one| (one.in_sync.len() == one.replicas.len()) == wanted);
+        let found = self
+            .wait_for(|partition| (partition.in_sync.len() == partition.replicas.len()) == wanted);
         found.await.map(drop)
     }
 
     /// Waits until the first partition has a leader, and returns it.
     pub(super) async fn leader(&self) -> Result<PartitionLeader, BenchError> {
-        let first = self.wait_for(|one| one.leader.is_some()).await?;
+        let first = self
+            .wait_for(|partition| partition.leader.is_some())
+            .await?;
         let known = |broker: &&BrokerProcess| Some(broker.id) == first.leader;
         let broker = self.brokers.iter().find(known);
         Ok(PartitionLeader {

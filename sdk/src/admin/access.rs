@@ -172,10 +172,10 @@ impl Admin {
             let list: UsedAccessList = self
                 .ask_broker(broker, rpc::LIST_USED_ACCESS, &request)
                 .await?;
-            used.extend(list.used.iter().map(|one| UsedAccess {
-                principal: one.principal.to_string(),
-                on: one.on.to_string(),
-                action: one.action.to_string(),
+            used.extend(list.used.iter().map(|access| UsedAccess {
+                principal: access.principal.to_string(),
+                on: access.on.to_string(),
+                action: access.action.to_string(),
             }));
             after = list.used.last().cloned();
             if !list.more || after.is_none() {

@@ -11,12 +11,13 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use quorate_protocol::internal::micros_of;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{ErrorCode, Offset, TopicInfo, TopicName};
 
 use crate::admin::group_changes::partly;
 use crate::admin::{Admin, RecordAddress};
-use crate::clock::{micros_of, time_of};
+use crate::clock::time_of;
 use crate::config::{Partitioner, Storage};
 use crate::error::{Error, Result};
 use crate::get::Get;
@@ -192,7 +193,7 @@ impl RedriveDeadLetters {
             if self.dry_run {
                 let letters = page.records.iter();
                 done.letters += letters
-                    .filter_map(|one| dead_letter::origin::<RecordAddress>(one, &self.name))
+                    .filter_map(|letter| dead_letter::origin::<RecordAddress>(letter, &self.name))
                     .count();
             } else if let Some(last) = page.records.last() {
                 let positions = self.open_positions(&positions_topic(topic), done).await?;
@@ -203,7 +204,7 @@ impl RedriveDeadLetters {
                     Some(first) => page
                         .records
                         .iter()
-                        .take_while(|one| one.offset < first)
+                        .take_while(|letter| letter.offset < first)
                         .last(),
                     None => Some(last),
                 };

@@ -119,7 +119,7 @@ fn warnings(report: &Report) -> String {
             "The rate was not reached: latencies include the time in a growing queue.".to_owned(),
         );
     }
-    for rival in report.rivals.iter().filter(|one| one.results.saturated) {
+    for rival in report.rivals.iter().filter(|rival| rival.results.saturated) {
         found.push(format!("{} did not reach the rate.", rival.name));
     }
     let found = found.iter();

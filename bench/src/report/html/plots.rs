@@ -24,8 +24,12 @@ pub(super) fn all(report: &Report, old: Option<&Report>) -> Result<Vec<Chart>, B
         rivals::percentiles(report)?,
         rivals::rates(report),
         processes(&report.processes),
-        by_bytes("Resident memory", &report.processes, |one| one.rss_bytes),
-        by_bytes("Data on the disk", &report.processes, |one| one.disk_bytes),
+        by_bytes("Resident memory", &report.processes, |sample| {
+            sample.rss_bytes
+        }),
+        by_bytes("Data on the disk", &report.processes, |sample| {
+            sample.disk_bytes
+        }),
     ];
     let drawn = |chart: &Chart| chart.lines.iter().any(|line| !line.points.is_empty());
     Ok(charts.into_iter().filter(drawn).collect())
@@ -146,7 +150,7 @@ fn processes(processes: &[Usage]) -> Chart {
 
 fn by_bytes(title: &'static str, processes: &[Usage], bytes: fn(&Sample) -> u64) -> Chart {
     let points = |process: &Usage| {
-        let samples = process.series.iter().filter(|one| bytes(one) > 0);
+        let samples = process.series.iter().filter(|sample| bytes(sample) > 0);
         let points = samples.map(|sample| (sample.t_s, bytes(sample) as f64));
         points.collect()
     };

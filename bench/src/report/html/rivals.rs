@@ -12,11 +12,11 @@ use crate::schema::{Latency, Report, Results, Second};
 pub(super) fn percentiles(report: &Report) -> Result<Chart, BenchError> {
     let delivered = report.results.e2e_latency_us.is_some();
     let (title, latency): (_, fn(&Results) -> Option<&Latency>) = match delivered {
-        true => ("Publish to delivery, all brokers", |one| {
-            one.e2e_latency_us.as_ref()
+        true => ("Publish to delivery, all brokers", |results| {
+            results.e2e_latency_us.as_ref()
         }),
-        false => ("Publish to ack, all brokers", |one| {
-            one.ack_latency_us.as_ref()
+        false => ("Publish to ack, all brokers", |results| {
+            results.ack_latency_us.as_ref()
         }),
     };
     let mut lines = Vec::new();

@@ -93,11 +93,14 @@ pub(super) fn list_used(session: &Session, wanted: &ListUsedAccess) -> UsedAcces
     });
     let used = session.service().authorizer().used();
     let used = used.behind(after.as_ref(), USES_PER_REPLY + 1);
-    let texts = used.iter().take(USES_PER_REPLY).map(|one| UsedAccessText {
-        principal: Text::clipped(&one.principal),
-        on: Text::clipped(&one.on),
-        action: Text::clipped(&one.action),
-    });
+    let texts = used
+        .iter()
+        .take(USES_PER_REPLY)
+        .map(|access| UsedAccessText {
+            principal: Text::clipped(&access.principal),
+            on: Text::clipped(&access.on),
+            action: Text::clipped(&access.action),
+        });
     UsedAccessList {
         used: Bounded::clipped(texts),
         more: used.len() > USES_PER_REPLY,

@@ -63,7 +63,7 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
             let settings = wanted
                 .settings
                 .iter()
-                .map(|one| format!("{}={}", one.name, one.value));
+                .map(|setting| format!("{}={}", setting.name, setting.value));
             *detail = settings.collect::<Vec<_>>().join(" ");
         }
         ClientRequest::DropParked(wanted, _) => {

@@ -454,7 +454,7 @@ impl Arguments {
 
 /// The command line of this process; bytes that are not Unicode are replaced.
 fn command_line() -> String {
-    let arguments = std::env::args_os().map(|one| one.to_string_lossy().into_owned());
+    let arguments = std::env::args_os().map(|argument| argument.to_string_lossy().into_owned());
     arguments.collect::<Vec<_>>().join(" ")
 }
 

@@ -134,7 +134,12 @@ impl ConfigureGroup {
 }
 
 pub(super) fn by_name(settings: &[GroupSetting]) -> BTreeMap<String, String> {
-    let texts = |one: &GroupSetting| (one.name.as_str().to_owned(), one.value.as_str().to_owned());
+    let texts = |setting: &GroupSetting| {
+        (
+            setting.name.as_str().to_owned(),
+            setting.value.as_str().to_owned(),
+        )
+    };
     settings.iter().map(texts).collect()
 }
 

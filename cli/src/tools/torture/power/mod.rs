@@ -281,7 +281,8 @@ impl PowerSupply {
         let mut result = Ok(());
         while let Some(ended) = self.work.join_next().await {
             let panicked = |error| Err(Failure::local(format!("work on a disk failed: {error}")));
-            result = result.and(ended.unwrap_or_else(panicked));
+            let ended = ended.unwrap_or_else(panicked);
+            result = result.and(ended);
         }
         result
     }
