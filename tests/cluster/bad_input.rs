@@ -1,11 +1,11 @@
 //! A second process with a broker's identity, topics deleted while in use, and followers that
 //! retention has overtaken.
 
-use quorate_tests::{ClusterPlan, eventually, within};
+use quorate_tests::{ClusterPlan, eventually};
 
 use crate::topic;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn second_process_of_a_member_is_rejected_with_another_disk() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client().await;
@@ -22,15 +22,15 @@ async fn second_process_of_a_member_is_rejected_with_another_disk() {
     comparison.assert_same();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn deleted_topic_fails_its_clients_and_leaves_no_files() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client().await;
     topic::create(&client, 3).await;
-    let producer = within(client.producer("orders")).await.unwrap();
-    let mut subscription = within(client.subscribe("orders")).await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
+    let mut subscription = client.subscribe("orders").await.unwrap();
     topic::publish(&client, 0, 0..50, 0).await;
-    within(client.admin().delete_topic("orders")).await.unwrap();
+    client.admin().delete_topic("orders").await.unwrap();
     let failed = async {
         loop {
             let delivery = match producer.send("too late").await {
@@ -42,7 +42,7 @@ async fn deleted_topic_fails_its_clients_and_leaves_no_files() {
             }
         }
     };
-    let error = within(failed).await;
+    let error = failed.await;
     assert_eq!(error.kind(), quorate::ErrorKind::UnknownTopic, "{error}");
     let ended = async {
         loop {
@@ -53,7 +53,7 @@ async fn deleted_topic_fails_its_clients_and_leaves_no_files() {
             }
         }
     };
-    if let Some(error) = within(ended).await {
+    if let Some(error) = ended.await {
         assert_eq!(error.kind(), quorate::ErrorKind::UnknownTopic, "{error}");
     }
     for id in brokers.ids() {
@@ -72,7 +72,7 @@ async fn deleted_topic_fails_its_clients_and_leaves_no_files() {
     brokers.terminate_all().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn follower_catches_up_when_retention_removed_its_records() {
     let plan = ClusterPlan::of(3).with("storage.segment_bytes", "1MiB");
     let mut brokers = plan.start().await;

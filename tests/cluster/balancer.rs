@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::{BalanceReport, BrokerId, Client, MoveReason, PartitionId};
-use quorate_tests::{Brokers, ClusterPlan, eventually, within};
+use quorate_tests::{Brokers, ClusterPlan, eventually};
 
 use crate::failover::Traffic;
 
@@ -17,13 +17,11 @@ async fn start() -> Brokers {
 async fn add_broker(brokers: &mut Brokers, client: &Client) {
     let id = brokers.create_broker();
     let (name, address) = (format!("broker-{id}"), brokers.peer_address(id));
-    within(
-        client
-            .admin()
-            .add_broker(BrokerId::new(id), &name, &address),
-    )
-    .await
-    .unwrap();
+    client
+        .admin()
+        .add_broker(BrokerId::new(id), &name, &address)
+        .await
+        .unwrap();
     brokers.start_with(&[id], &["--init"]).await;
 }
 
@@ -48,23 +46,24 @@ fn replicas(report: &BalanceReport) -> Vec<u32> {
 
 /// The balancer's lines in the history.
 async fn actions(client: &Client) -> Vec<String> {
-    let history = within(client.admin().history("balancer")).await.unwrap();
+    let history = client.admin().history("balancer").await.unwrap();
     history.into_iter().map(|entry| entry.action).collect()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn new_broker_is_filled_and_restarts_then_move_nothing() {
     let mut brokers = start().await;
     let client = &brokers.client().await;
     let admin = client.admin();
-    within(admin.create_topic("orders").partitions(8))
-        .await
-        .unwrap();
+    admin.create_topic("orders").partitions(8).await.unwrap();
     for partition in 0..8 {
         let message = quorate::Message::new("kept").partition(partition);
-        within(client.publish("orders", message)).await.unwrap();
+        client.publish("orders", message).await.unwrap();
     }
-    within(admin.set_balancing().paused(true).settle(SETTLE))
+    admin
+        .set_balancing()
+        .paused(true)
+        .settle(SETTLE)
         .await
         .unwrap();
     add_broker(&mut brokers, client).await;
@@ -81,7 +80,7 @@ async fn new_broker_is_filled_and_restarts_then_move_nothing() {
     .await;
     assert_eq!(actions(client).await, [""; 0]);
 
-    within(admin.set_balancing().paused(false)).await.unwrap();
+    admin.set_balancing().paused(false).await.unwrap();
     let is_even = |report: &BalanceReport| report.balanced && replicas(report) == [6; 4];
     let report = report_when(client, "even brokers", is_even).await;
     let leaders = || report.brokers.iter().map(|broker| broker.leaders);
@@ -100,26 +99,24 @@ async fn new_broker_is_filled_and_restarts_then_move_nothing() {
         report_when(client, "no step is due", is_even).await;
     }
     assert_eq!(actions(client).await, taken);
-    let read = within(client.read("orders").partition(7)).await.unwrap();
+    let read = client.read("orders").partition(7).await.unwrap();
     assert_eq!(read.records.len(), 1);
     brokers.compare().await.assert_same();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn lost_brokers_replicas_are_replaced_and_it_is_filled_again() {
     let mut brokers = start().await;
     let client = brokers.client().await;
     add_broker(&mut brokers, &client).await;
     let traffic = Traffic::start(&brokers).await;
     let admin = client.admin();
-    within(
-        admin
-            .set_balancing()
-            .settle(SETTLE)
-            .replace_after(2 * SETTLE),
-    )
-    .await
-    .unwrap();
+    admin
+        .set_balancing()
+        .settle(SETTLE)
+        .replace_after(2 * SETTLE)
+        .await
+        .unwrap();
     traffic.progress(100).await;
     brokers.kill(3).await;
     let repaired = |report: &BalanceReport| report.balanced && replicas(report) == [3, 3, 0, 3];
@@ -137,27 +134,23 @@ async fn lost_brokers_replicas_are_replaced_and_it_is_filled_again() {
     traffic.check(&mut brokers, "a lost broker").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn throttled_move_is_cancelled_when_its_target_is_killed() {
     let mut brokers = start().await;
     let client = brokers.client().await;
     let admin = client.admin();
-    within(admin.create_topic("orders").partitions(2))
-        .await
-        .unwrap();
+    admin.create_topic("orders").partitions(2).await.unwrap();
     for number in 0..40 {
         let message = quorate::Message::new(vec![7; 1_000_000]).partition(number % 2);
-        within(client.publish("orders", message)).await.unwrap();
+        client.publish("orders", message).await.unwrap();
     }
-    within(
-        admin
-            .set_balancing()
-            .settle(SETTLE)
-            .rate(MIB)
-            .replace_after(None),
-    )
-    .await
-    .unwrap();
+    admin
+        .set_balancing()
+        .settle(SETTLE)
+        .rate(MIB)
+        .replace_after(None)
+        .await
+        .unwrap();
     add_broker(&mut brokers, &client).await;
     let copies = |report: &BalanceReport| report.moves.iter().any(|one| one.time_left.is_some());
     let report = report_when(&client, "a move copies", copies).await;
@@ -176,7 +169,7 @@ async fn throttled_move_is_cancelled_when_its_target_is_killed() {
     brokers.wait_in_sync(&client, "orders").await;
 
     // An administrator's move is not cancelled, but reported.
-    within(admin.set_balancing().paused(true)).await.unwrap();
+    admin.set_balancing().paused(true).await.unwrap();
     brokers.restart(4).await;
     let (partition, to) = (PartitionId::new(0), [1, 2, 4].map(BrokerId::new));
     eventually("a move by hand", async || {
@@ -193,7 +186,8 @@ async fn throttled_move_is_cancelled_when_its_target_is_killed() {
     })
     .await;
     assert!(
-        within(admin.cancel_move("orders", partition))
+        admin
+            .cancel_move("orders", partition)
             .await
             .unwrap()
             .changed

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::process::Stdio;
 
-use quorate_tests::{ReservedPorts, copy_dir, eventually, within};
+use quorate_tests::{ReservedPorts, copy_dir, eventually};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
@@ -73,13 +73,7 @@ impl Site {
                 .spawn()
                 .unwrap();
             let mut lines = BufReader::new(broker.stdout.as_mut().unwrap()).lines();
-            assert!(
-                within(lines.next_line())
-                    .await
-                    .unwrap()
-                    .unwrap()
-                    .contains("ready")
-            );
+            assert!(lines.next_line().await.unwrap().unwrap().contains("ready"));
             drop(lines);
             self.brokers.insert(host.to_owned(), broker);
         }
@@ -173,17 +167,17 @@ async fn type_page_without(section: &str) {
     assert_eq!(last, "second\n");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn page_leads_from_a_backup_to_the_next_record() {
     type_page_without("From a surviving disk").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn page_leads_from_one_disk_to_the_next_record() {
     type_page_without("From a backup").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn old_authority_needs_the_old_name_and_its_keys() {
     let operator = Operator::new();
     operator

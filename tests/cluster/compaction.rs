@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use quorate::{Client, End, Message, Start};
-use quorate_tests::{Brokers, ClusterPlan, SmallDisk, could_not_run, eventually, within};
+use quorate_tests::{Brokers, ClusterPlan, SmallDisk, could_not_run, eventually};
 
 const KEYS: u64 = 150;
 
@@ -14,13 +14,13 @@ type Values = BTreeMap<String, String>;
 
 async fn create(client: &Client, replicas: u32) {
     let topic = client.admin().create_topic("users").replicas(replicas);
-    let created = within(topic.set("topic.storage", "compacted")).await;
+    let created = topic.set("topic.storage", "compacted").await;
     created.unwrap();
 }
 
 /// Sets every key several times, and deletes some at the end.
 async fn publish(client: &Client, values: &mut Values, rounds: std::ops::Range<u64>) {
-    let producer = within(client.producer("users")).await.unwrap();
+    let producer = client.producer("users").await.unwrap();
     let mut deliveries = Vec::new();
     for round in rounds {
         for number in 0..KEYS {
@@ -37,7 +37,7 @@ async fn publish(client: &Client, values: &mut Values, rounds: std::ops::Range<u
         }
     }
     for delivery in deliveries {
-        within(delivery).await.unwrap();
+        delivery.await.unwrap();
     }
 }
 
@@ -53,10 +53,10 @@ async fn compacted(brokers: &Brokers, id: u16, times: usize) {
 /// Checks what a new reader and single requests find.
 async fn check(client: &Client, expected: &Values) {
     let subscribe = client.subscribe("users").from(Start::Earliest);
-    let mut subscription = within(subscribe.until(End::Tail)).await.unwrap();
+    let mut subscription = subscribe.until(End::Tail).await.unwrap();
     let mut found = Values::new();
     let mut records = 0;
-    while let Some(record) = within(subscription.next()).await {
+    while let Some(record) = subscription.next().await {
         let record = record.unwrap();
         let key = String::from_utf8(record.key.clone().unwrap().to_vec()).unwrap();
         match record.text().filter(|_| record.value.is_some()) {
@@ -69,7 +69,8 @@ async fn check(client: &Client, expected: &Values) {
     assert!(records < 6_000, "{records} records are left");
     for number in 0..KEYS {
         let key = format!("user-{number}");
-        let newest = within(client.get("users", key.clone()))
+        let newest = client
+            .get("users", key.clone())
             .await
             .unwrap()
             .map(|record| record.text().unwrap().to_owned());
@@ -79,20 +80,18 @@ async fn check(client: &Client, expected: &Values) {
 
 /// A consumer group handles what is left, and has no lag afterwards.
 async fn consume_all(client: &Client) {
-    let page = within(client.read("users").last(1)).await.unwrap();
+    let page = client.read("users").last(1).await.unwrap();
     let last = page.records[0].offset;
-    let mut group = within(client.group("audit").topics(["users"]))
-        .await
-        .unwrap();
+    let mut group = client.group("audit").topics(["users"]).await.unwrap();
     loop {
-        let record = within(group.next()).await.unwrap().unwrap();
+        let record = group.next().await.unwrap().unwrap();
         let is_last = record.offset == last;
         record.ack();
         if is_last {
             break;
         }
     }
-    within(group.close()).await;
+    group.close().await;
     eventually("the group has no lag", async || {
         let group = client.admin().group("audit").await.ok()?;
         group.partitions.iter().all(|at| at.lag == 0).then_some(())
@@ -113,7 +112,7 @@ fn parts(data: &Path) -> BTreeMap<String, Vec<u8>> {
         .collect()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn newest_values_stay_on_every_broker() {
     let plan = ClusterPlan::of(3).with("storage.segment_bytes", "1MiB");
     let mut brokers = plan.start().await;
@@ -148,7 +147,7 @@ async fn newest_values_stay_on_every_broker() {
     assert!(all[0] == all[1] && all[1] == all[2], "the parts differ");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn table_follows_the_topic_through_kills() {
     let plan = ClusterPlan::of(3).with("storage.segment_bytes", "1MiB");
     let mut brokers = plan.start().await;
@@ -156,7 +155,7 @@ async fn table_follows_the_topic_through_kills() {
     create(&client, 3).await;
     let mut values = Values::new();
     publish(&client, &mut values, 0..10).await;
-    let mut table = within(client.table("users")).await.unwrap();
+    let mut table = client.table("users").await.unwrap();
     let content = |table: &quorate::Table| -> Values {
         let records = table.records().into_iter();
         let texts = records.map(|record| {
@@ -170,28 +169,23 @@ async fn table_follows_the_topic_through_kills() {
     brokers.kill(leader).await;
     publish(&client, &mut values, 10..40).await;
     while content(&table) != values {
-        within(table.changed()).await.unwrap();
+        table.changed().await.unwrap();
     }
     let soon = std::time::SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(1);
     let expired = Message::new("late").key("user-1").expires_at(soon);
-    within(client.publish("users", expired)).await.unwrap();
+    client.publish("users", expired).await.unwrap();
     values.remove("user-1");
     while content(&table) != values {
-        within(table.changed()).await.unwrap();
+        table.changed().await.unwrap();
     }
-    assert!(
-        within(client.get("users", "user-1"))
-            .await
-            .unwrap()
-            .is_none()
-    );
-    within(client.admin().delete_topic("users")).await.unwrap();
+    assert!(client.get("users", "user-1").await.unwrap().is_none());
+    client.admin().delete_topic("users").await.unwrap();
     let gone = async { while table.changed().await.is_ok() {} };
-    within(gone).await;
+    gone.await;
     assert_eq!(content(&table), values);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn work_queues_and_more_partitions_are_refused() {
     let brokers = ClusterPlan::of(1).start().await;
     let client = brokers.client().await;
@@ -200,14 +194,12 @@ async fn work_queues_and_more_partitions_are_refused() {
         .group("billing")
         .topics(["users"])
         .set("group.order", "none");
-    let refused = within(group).await.expect_err("a work queue");
+    let refused = group.await.expect_err("a work queue");
     assert!(refused.to_string().contains("is compacted"), "{refused}");
     let alter = client.admin().alter_topic("users").partitions(2);
-    let refused = within(alter)
-        .await
-        .expect_err("keys would change partitions");
+    let refused = alter.await.expect_err("keys would change partitions");
     assert!(refused.to_string().contains("is compacted"), "{refused}");
-    let group = within(client.group("audit").topics(["users"])).await;
+    let group = client.group("audit").topics(["users"]).await;
     group.expect("a group that keeps the order of partitions");
 }
 
@@ -225,7 +217,7 @@ fn remove(data: &Path, is_removed: impl Fn(&str) -> bool) -> usize {
     removed.map(|path| fs::remove_file(path).unwrap()).count()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn replica_without_its_compacted_files_is_rebuilt() {
     let plan = ClusterPlan::of(3).with("storage.segment_bytes", "1MiB");
     let mut brokers = plan.start().await;
@@ -251,7 +243,7 @@ async fn replica_without_its_compacted_files_is_rebuilt() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn messages_need_a_key_and_are_sent_without_compression() {
     let brokers = ClusterPlan::of(1).start().await;
     let client = brokers
@@ -261,31 +253,27 @@ async fn messages_need_a_key_and_are_sent_without_compression() {
     let message = || Message::new("x".repeat(10_000));
     let long = message().key("k".repeat(1_001));
     for (unfit, why) in [(message(), "has no key"), (long, "key of 1001 bytes")] {
-        let refused = within(client.publish("users", unfit)).await.unwrap_err();
+        let refused = client.publish("users", unfit).await.unwrap_err();
         assert!(refused.to_string().contains(why), "{refused}");
     }
-    within(client.publish("users", message().key("ann")))
-        .await
-        .unwrap();
-    let found = within(client.get("users", "ann")).await.unwrap().unwrap();
+    client.publish("users", message().key("ann")).await.unwrap();
+    let found = client.get("users", "ann").await.unwrap().unwrap();
     assert_eq!(found.value_bytes().len(), 10_000);
 }
 
 /// Its producers may send messages without a key, or compressed ones.
-#[tokio::test]
+#[quorate_tests::test]
 async fn existing_topic_does_not_become_compacted() {
     let brokers = ClusterPlan::of(1).start().await;
     let client = brokers.client().await;
-    within(client.admin().create_topic("orders")).await.unwrap();
+    client.admin().create_topic("orders").await.unwrap();
     let alter = client.admin().alter_topic("orders");
-    let refused = within(alter.set("topic.storage", "compacted"))
-        .await
-        .unwrap_err();
+    let refused = alter.set("topic.storage", "compacted").await.unwrap_err();
     assert!(refused.to_string().contains("cannot change"), "{refused}");
-    within(client.publish("orders", "no key")).await.unwrap();
+    client.publish("orders", "no key").await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn full_disk_delays_a_pass_and_keeps_every_value() {
     let disk = match SmallDisk::mount(256) {
         Ok(disk) => disk,
@@ -303,7 +291,7 @@ async fn full_disk_delays_a_pass_and_keeps_every_value() {
         let before = passes();
         for key in keys.clone() {
             let message = Message::new(value.clone()).key(key.to_string());
-            within(client.publish("users", message)).await.unwrap();
+            client.publish("users", message).await.unwrap();
         }
         disk.fill();
         let failed = eventually("a pass ends", async || {
@@ -318,7 +306,7 @@ async fn full_disk_delays_a_pass_and_keeps_every_value() {
     };
     let check = async || {
         for key in keys.clone() {
-            let newest = within(client.get("users", key.to_string())).await.unwrap();
+            let newest = client.get("users", key.to_string()).await.unwrap();
             assert_eq!(newest.unwrap().text(), Some(value.as_str()), "{key}");
         }
     };

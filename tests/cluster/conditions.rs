@@ -2,14 +2,14 @@
 //! killed.
 
 use quorate::{Client, ErrorKind, Message};
-use quorate_tests::{ClusterPlan, within};
+use quorate_tests::ClusterPlan;
 use tokio::task::JoinSet;
 
 const WRITERS: u64 = 8;
 const CHANGES: u64 = 40;
 
 async fn count(client: &Client) -> (u64, Option<u64>) {
-    let found = within(client.get("stock", "apples")).await.unwrap();
+    let found = client.get("stock", "apples").await.unwrap();
     let count = found
         .as_ref()
         .map(|record| record.text().unwrap().parse().unwrap());
@@ -24,7 +24,7 @@ async fn add(client: Client) -> u64 {
         let (count, offset) = count(&client).await;
         let message = Message::new((count + 1).to_string()).key("apples");
         let published = client.publish("stock", message.expect_newest(offset));
-        match within(published).await {
+        match published.await {
             Ok(_) => changes += 1,
             Err(error) => {
                 assert_eq!(error.kind(), ErrorKind::PreconditionFailed, "{error}");
@@ -35,14 +35,12 @@ async fn add(client: Client) -> u64 {
     conflicts
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn conditional_writers_lose_no_change() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client().await;
     let create = client.admin().create_topic("stock").replicas(3);
-    within(create.set("topic.storage", "compacted"))
-        .await
-        .unwrap();
+    create.set("topic.storage", "compacted").await.unwrap();
     let mut writers = JoinSet::new();
     for _ in 0..WRITERS {
         writers.spawn(add(client.clone()));

@@ -1,7 +1,7 @@
 //! The lists that backups and mirrors read are complete beyond one page.
 
 use quorate::copy::GroupDefinition;
-use quorate_tests::{ClusterPlan, within};
+use quorate_tests::ClusterPlan;
 
 use crate::topic;
 
@@ -10,17 +10,17 @@ fn names(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("n{number:04}")).collect()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn copies_and_groups_are_listed_beyond_one_page() {
     let brokers = ClusterPlan::of(1).start().await;
     let client = brokers.client().await;
     topic::create(&client, 1).await;
     let copies = client.copies();
-    let source = within(copies.topics()).await.unwrap().remove(0);
+    let source = copies.topics().await.unwrap().remove(0);
     for name in names(1_001) {
-        within(copies.create(&name, &source)).await.unwrap();
+        copies.create(&name, &source).await.unwrap();
     }
-    let listed = within(copies.list()).await.unwrap().into_iter();
+    let listed = copies.list().await.unwrap().into_iter();
     let listed: Vec<_> = listed.map(|copy| copy.name).collect();
     assert_eq!(listed, names(1_001));
 
@@ -29,9 +29,9 @@ async fn copies_and_groups_are_listed_beyond_one_page() {
             name,
             ..GroupDefinition::default()
         };
-        within(copies.restore_group(&group, false)).await.unwrap();
+        copies.restore_group(&group, false).await.unwrap();
     }
-    let listed = within(copies.groups()).await.unwrap().into_iter();
+    let listed = copies.groups().await.unwrap().into_iter();
     let listed: Vec<_> = listed.map(|group| group.name).collect();
     assert_eq!(listed, names(201));
 }

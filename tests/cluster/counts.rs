@@ -1,10 +1,10 @@
 //! Record counts and offsets are current immediately after a publish.
 
-use quorate_tests::{ClusterPlan, within};
+use quorate_tests::ClusterPlan;
 
 use crate::topic;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn every_broker_counts_acknowledged_records_at_once() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client_at(1, &[]).await;
@@ -14,10 +14,10 @@ async fn every_broker_counts_acknowledged_records_at_once() {
         topic::publish(&client, 0, round * 10 - 10..round * 10, 0).await;
         for other in others {
             let client = brokers.client_at(other, &[]).await;
-            let described = within(client.admin().topic("orders")).await.unwrap();
+            let described = client.admin().topic("orders").await.unwrap();
             let tail = described.partitions[0].high_watermark.get();
             assert_eq!(tail, 10 * round as u64, "broker {other}");
-            let listed = within(client.admin().topics()).await.unwrap();
+            let listed = client.admin().topics().await.unwrap();
             assert_eq!(listed[0].records, tail, "broker {other}");
         }
     }

@@ -27,7 +27,7 @@ async fn two_partitions(broker: &Brokers, filler: usize) -> Client {
     client
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn torn_tail_is_truncated_and_logged_without_loss() {
     let mut broker = ClusterPlan::single().start().await;
     let client = two_partitions(&broker, 100).await;
@@ -66,7 +66,7 @@ fn cut_garbage(segment: &std::path::Path, end: usize) {
     cut(segment, end + 11);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn damage_in_a_sealed_segment_is_reported_to_readers() {
     let cluster = ClusterPlan::single().with("storage.segment_bytes", "1MiB");
     let mut broker = cluster.start().await;
@@ -97,7 +97,7 @@ async fn damage_in_a_sealed_segment_is_reported_to_readers() {
     assert_eq!(ahead.records.len(), 10);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn damage_below_the_durable_mark_closes_only_its_partition() {
     let mut broker = ClusterPlan::single().start().await;
     let client = two_partitions(&broker, 100).await;

@@ -13,7 +13,7 @@ fn assert_refused(refused: &FailedStart, names: &[&str]) {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn second_process_on_a_data_directory_is_refused() {
     let broker = ClusterPlan::single().start().await;
     let data = broker.data_dir(1).display().to_string();
@@ -25,7 +25,7 @@ async fn second_process_on_a_data_directory_is_refused() {
     broker.client().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn data_directory_of_another_broker_or_cluster_is_refused() {
     let mut broker = ClusterPlan::single().start().await;
     assert_eq!(broker.terminate(1).await, Some(0));
@@ -44,7 +44,7 @@ async fn data_directory_of_another_broker_or_cluster_is_refused() {
     broker.restart(1).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn empty_data_directory_is_refused_without_init() {
     let cluster = ClusterPlan::single();
     let refused = cluster.expect_failed_start(1, &[]).await;

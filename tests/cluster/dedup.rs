@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate::{BrokerId, Client, PartitionId, Receipt, TopicSettings};
-use quorate_tests::{ClusterPlan, LogDir, eventually, read_all, within};
+use quorate_tests::{ClusterPlan, LogDir, eventually, read_all};
 
 use crate::topic;
 
@@ -21,7 +21,7 @@ async fn records(client: &Client) -> usize {
     read_all(client, "orders", 0).await.unwrap().len()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn resent_ids_are_duplicates_after_a_kill() {
     let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
@@ -34,7 +34,7 @@ async fn resent_ids_are_duplicates_after_a_kill() {
     assert_eq!(records(&client).await, MESSAGES);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn known_and_new_ids_are_distinguished_after_a_kill() {
     let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
@@ -51,7 +51,7 @@ async fn known_and_new_ids_are_distinguished_after_a_kill() {
 }
 
 /// Retention removes the segments with the records; the ids remain in a checkpoint.
-#[tokio::test]
+#[quorate_tests::test]
 async fn ids_are_known_after_retention_removed_their_records() {
     let mut broker = ClusterPlan::single()
         .with("storage.segment_bytes", "1MiB")
@@ -62,7 +62,7 @@ async fn ids_are_known_after_retention_removed_their_records() {
         .admin()
         .create_topic("orders")
         .set("topic.retention_bytes", "2MiB");
-    within(create).await.unwrap();
+    create.await.unwrap();
     let first = topic::publish(&client, 0, 0..200, 100).await;
     topic::publish(&client, 0, 1000..1040, 200_000).await;
     let gone = eventually("retention removes the first segment", async || {
@@ -104,7 +104,7 @@ async fn publish_slowly(client: &Client, filler: usize) -> Vec<Receipt> {
     receipts
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn ids_in_files_reach_a_replica_that_lost_them() {
     let plan = ClusterPlan::of(3)
         .with("storage.segment_bytes", "1MiB")
@@ -145,7 +145,7 @@ async fn ids_in_files_reach_a_replica_that_lost_them() {
     assert_same(&first, &topic::publish(&client, 0, 0..MESSAGES, 100).await);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn ids_of_compacted_records_are_known_after_a_kill() {
     let cluster = ClusterPlan::single().with("storage.segment_bytes", "1MiB");
     let mut broker = cluster.with("storage.dedup_table_ids", "16").start().await;
@@ -165,7 +165,7 @@ async fn ids_of_compacted_records_are_known_after_a_kill() {
     assert_same(&first, &topic::publish(&client, 0, 0..MESSAGES, 0).await);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn cap_that_cuts_the_window_short_is_reported() {
     let broker = ClusterPlan::single()
         .with("storage.dedup_table_ids", "16")
@@ -182,7 +182,9 @@ async fn cap_that_cuts_the_window_short_is_reported() {
         TopicSettings::NO_DEDUP_CAP
     );
     assert_eq!(admin.actual_dedup_window(&described).await, Some(hour));
-    within(admin.alter_topic("orders").dedup_ids_max(100))
+    admin
+        .alter_topic("orders")
+        .dedup_ids_max(100)
         .await
         .unwrap();
     let alarm = eventually("the alarm", async || {
@@ -199,7 +201,9 @@ async fn cap_that_cuts_the_window_short_is_reported() {
         alarm.text
     );
     assert!(admin.actual_dedup_window(&described).await.unwrap() < hour);
-    within(admin.alter_topic("orders").set("dedup_ids_max", "none"))
+    admin
+        .alter_topic("orders")
+        .set("dedup_ids_max", "none")
         .await
         .unwrap();
     assert_same(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate::Client;
-use quorate_tests::{Brokers, ClusterPlan, Follower, History, Load, Plan, within};
+use quorate_tests::{Brokers, ClusterPlan, Follower, History, Load, Plan};
 
 use crate::topic;
 
@@ -34,7 +34,7 @@ impl Traffic {
     pub(crate) async fn start_replicated(brokers: &Brokers, replicas: u32) -> Self {
         let client = brokers.client().await;
         let create = client.admin().create_topic("orders").partitions(3);
-        within(create.replicas(replicas)).await.unwrap();
+        create.replicas(replicas).await.unwrap();
         Self::publish(client).await
     }
 
@@ -81,7 +81,7 @@ fn kills() -> usize {
     asked.map_or(6, |asked| asked.parse().expect("KILLS is a number"))
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn acked_records_survive_kills_of_leaders_and_followers() {
     let plan = ClusterPlan::of(3).with("storage.segment_bytes", "4MiB");
     let mut brokers = plan.start().await;
@@ -105,7 +105,7 @@ async fn acked_records_survive_kills_of_leaders_and_followers() {
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn acked_records_survive_the_kill_of_all_brokers_at_once() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;

@@ -6,7 +6,7 @@ use crate::failover::Traffic;
 
 const RECEIPTS: usize = 100;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn nothing_is_lost_when_two_of_five_brokers_fail() {
     let mut brokers = ClusterPlan::of(5).start().await;
     let traffic = Traffic::start_replicated(&brokers, 5).await;

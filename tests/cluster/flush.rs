@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_tests::{ClusterPlan, History, Load, Plan, SyncFault, could_not_run, within};
+use quorate_tests::{ClusterPlan, History, Load, Plan, SyncFault, could_not_run};
 
 use crate::topic;
 
@@ -19,7 +19,7 @@ fn fault(cluster: &ClusterPlan, test: &str) -> Option<SyncFault> {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn no_batch_is_acked_after_a_failed_flush() {
     let cluster = ClusterPlan::single();
     let Some(fault) = fault(&cluster, "no_batch_is_acked_after_a_failed_flush") else {
@@ -29,9 +29,9 @@ async fn no_batch_is_acked_after_a_failed_flush() {
     let client = broker.client().await;
     topic::create(&client, 1).await;
     let first = topic::publish(&client, 0, 0..100, 0).await;
-    let producer = within(client.producer("orders")).await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
     fault.activate();
-    let delivery = within(producer.send("never flushed")).await.unwrap();
+    let delivery = producer.send("never flushed").await.unwrap();
     assert_eq!(broker.wait_for_exit(1).await, STORAGE_FAILED);
     assert!(delivery.try_receipt().is_none(), "{delivery:?}");
     assert!(broker.stderr(1).contains(".seg"), "{}", broker.stderr(1));
@@ -42,10 +42,10 @@ async fn no_batch_is_acked_after_a_failed_flush() {
     let again = topic::publish(&client, 0, 0..100, 0).await;
     assert_eq!(topic::offsets(&first), topic::offsets(&again));
     assert!(again.iter().all(|receipt| receipt.duplicate));
-    within(delivery).await.unwrap();
+    delivery.await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn acked_records_survive_failed_flushes_under_load() {
     let cluster = ClusterPlan::single();
     let Some(fault) = fault(&cluster, "acked_records_survive_failed_flushes_under_load") else {
@@ -74,7 +74,7 @@ async fn acked_records_survive_failed_flushes_under_load() {
     topic::check_history(&client, &history, "failed flushes").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn failed_flush_during_a_stop_is_no_clean_exit() {
     let cluster = ClusterPlan::single();
     let Some(fault) = fault(&cluster, "failed_flush_during_a_stop_is_no_clean_exit") else {

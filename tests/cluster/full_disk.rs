@@ -5,7 +5,7 @@ use std::fs;
 
 use quorate::{Client, ErrorKind, Message, Outcome, Receipt};
 use quorate_tests::{
-    ClusterPlan, History, PATIENCE, SmallDisk, could_not_run, eventually, read_topic, within,
+    ClusterPlan, History, PATIENCE, SmallDisk, could_not_run, eventually, read_topic,
 };
 
 use crate::topic;
@@ -30,12 +30,12 @@ async fn publish(client: &Client, history: &History, number: &mut u64) -> quorat
     history.invoke_text(0, *number, &key);
     *number += 1;
     let message = Message::new(key.clone()).key(key.clone());
-    let ended = within(client.publish("orders", message)).await;
+    let ended = client.publish("orders", message).await;
     history.answer(&key, &ended);
     ended
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn full_disk_refuses_publishing_until_there_is_space() {
     let disk = match SmallDisk::mount(64) {
         Ok(disk) => disk,
@@ -73,7 +73,7 @@ async fn full_disk_refuses_publishing_until_there_is_space() {
     drop(broker);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_restarts_on_a_full_disk_to_read_and_delete() {
     match SmallDisk::mount(64) {
         Ok(disk) => restart_read_and_delete(&disk).await,
@@ -81,7 +81,7 @@ async fn broker_restarts_on_a_full_disk_to_read_and_delete() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_restarts_on_a_full_btrfs() {
     match SmallDisk::mount_btrfs(256) {
         Ok(disk) => restart_read_and_delete(&disk).await,
@@ -89,7 +89,7 @@ async fn broker_restarts_on_a_full_btrfs() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn spool_drains_on_a_full_btrfs() {
     let disk = match SmallDisk::mount_btrfs(128) {
         Ok(disk) => disk,
@@ -109,8 +109,8 @@ async fn spool_drains_on_a_full_btrfs() {
     let client = broker.client().await;
     topic::create(&client, 1).await;
     let spool = client.spool(&dir, "orders").await.unwrap();
-    within(spool.send(vec![1; 100_000])).await.unwrap();
-    within(spool.drain(std::time::Duration::MAX)).await.unwrap();
+    spool.send(vec![1; 100_000]).await.unwrap();
+    spool.drain(std::time::Duration::MAX).await.unwrap();
     spool.close().await.unwrap();
     assert_eq!(spool.status().await.unwrap().rejected, 1);
     assert_eq!(topic::records(&client).await, 21);
@@ -136,16 +136,16 @@ async fn restart_read_and_delete(disk: &SmallDisk) {
         assert_eq!(topic::records(&client).await, 20);
     }
     let client = broker.client().await;
-    within(client.admin().delete_topic("orders")).await.unwrap();
+    client.admin().delete_topic("orders").await.unwrap();
     topic::create(&client, 1).await;
     disk.empty();
     eventually("publishing works again", async || {
-        within(client.publish("orders", "after")).await.ok()
+        client.publish("orders", "after").await.ok()
     })
     .await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn fast_producers_cannot_use_up_the_disk() {
     let disk = match SmallDisk::mount(256) {
         Ok(disk) => disk,
@@ -187,8 +187,6 @@ async fn fast_producers_cannot_use_up_the_disk() {
     broker.kill(1).await;
     broker.restart(1).await;
     let client = broker.client().await;
-    let last = within(client.read("orders").partition(0).limit(1))
-        .await
-        .unwrap();
+    let last = client.read("orders").partition(0).limit(1).await.unwrap();
     assert_eq!(last.records.len(), 1);
 }

@@ -1,11 +1,11 @@
 //! A work queue that has filled the disk with its open segments frees it once its jobs are done.
 
-use quorate_tests::{ClusterPlan, SmallDisk, could_not_run, eventually, kept_offsets, within};
+use quorate_tests::{ClusterPlan, SmallDisk, could_not_run, eventually, kept_offsets};
 
 use crate::full_disk::is_refused_for_space;
 use crate::topic;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn publishing_continues_when_a_full_queue_is_done() {
     let disk = match SmallDisk::mount(64) {
         Ok(disk) => disk,
@@ -19,7 +19,7 @@ async fn publishing_continues_when_a_full_queue_is_done() {
     let options = [("producer.delivery_timeout_ms", "3s")];
     let client = broker.client_with(&options).await;
     topic::create(&client, 1).await;
-    let publish = async || within(client.publish("orders", vec![7; 250_000])).await;
+    let publish = async || client.publish("orders", vec![7; 250_000]).await;
     while !publish()
         .await
         .is_err_and(|error| is_refused_for_space(&error))
@@ -29,10 +29,10 @@ async fn publishing_continues_when_a_full_queue_is_done() {
         .group("workers")
         .topics(["orders"])
         .set("group.order", "none");
-    let mut group = within(joining.set("group.release", "true")).await.unwrap();
+    let mut group = joining.set("group.release", "true").await.unwrap();
     for _ in 0..jobs {
-        within(group.next()).await.unwrap().unwrap().ack();
+        group.next().await.unwrap().unwrap().ack();
     }
-    within(group.close()).await;
+    group.close().await;
     eventually("publishing works again", async || publish().await.ok()).await;
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::{Client, Group, GroupRecord, Message};
 use quorate_tests::{
-    Brokers, ClusterPlan, Network, PATIENCE, SmallDisk, could_not_run, eventually, within,
+    Brokers, ClusterPlan, Network, PATIENCE, SmallDisk, could_not_run, eventually,
 };
 
 use crate::topic;
@@ -28,19 +28,19 @@ async fn join(client: &Client, session: Duration) -> Group {
         .topics(["orders"])
         .set("group.order", "none")
         .session_timeout(session);
-    within(joining).await.unwrap()
+    joining.await.unwrap()
 }
 
 async fn take(group: &mut Group, count: usize) -> Vec<GroupRecord> {
     let mut jobs = Vec::new();
     for _ in 0..count {
-        jobs.push(within(group.next()).await.unwrap().unwrap());
+        jobs.push(group.next().await.unwrap().unwrap());
     }
     jobs
 }
 
 /// Otherwise the records that it has acknowledged last would be delivered again.
-#[tokio::test]
+#[quorate_tests::test]
 async fn leaving_member_waits_for_the_next_leader() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = publish_jobs(&brokers).await;
@@ -49,31 +49,31 @@ async fn leaving_member_waits_for_the_next_leader() {
     let leader = brokers.leader(&client, "orders", 0).await;
     brokers.kill(leader).await;
     jobs.into_iter().for_each(GroupRecord::ack);
-    within(group.close()).await;
-    let described = within(client.admin().group("workers")).await.unwrap();
+    group.close().await;
+    let described = client.admin().group("workers").await.unwrap();
     assert_eq!(described.partitions[0].lag, 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn member_keeps_its_jobs_when_all_brokers_restart() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = publish_jobs(&brokers).await;
     let mut group = join(&client, LONG_SESSION).await;
     let mut jobs = take(&mut group, JOBS).await;
     jobs.drain(..JOBS / 2).for_each(GroupRecord::ack);
-    within(group.commit()).await.unwrap();
+    group.commit().await.unwrap();
     brokers.kill_all().await;
     brokers.restart_all().await;
 
     let other = brokers.client().await;
-    let receipt = within(other.publish("orders", "later")).await.unwrap();
+    let receipt = other.publish("orders", "later").await.unwrap();
     assert_eq!(Some(take(&mut group, 1).await[0].offset), receipt.offset);
     for job in jobs {
-        within(job.ack_wait()).await.unwrap();
+        job.ack_wait().await.unwrap();
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn ack_is_confirmed_only_when_a_majority_is_back() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = publish_jobs(&brokers).await;
@@ -88,12 +88,12 @@ async fn ack_is_confirmed_only_when_a_majority_is_back() {
     let early = tokio::time::timeout(Duration::from_millis(500), &mut confirmed).await;
     assert!(early.is_err(), "{early:?}");
     brokers.restart_all().await;
-    within(confirmed).await.unwrap();
+    confirmed.await.unwrap();
 }
 
 /// An earlier leader that is only cut off may confirm the member's session for two more election
 /// timeouts.
-#[tokio::test]
+#[quorate_tests::test]
 async fn jobs_wait_when_leader_and_member_end_together() {
     let session = Duration::from_secs(2);
     let election = Duration::from_secs(1);
@@ -104,7 +104,7 @@ async fn jobs_wait_when_leader_and_member_end_together() {
     let _jobs = take(&mut lost, JOBS).await;
     let safe_time = tokio::time::sleep(session + election * 2);
     brokers.kill(leader).await;
-    within(client.close(Duration::ZERO)).await.unwrap();
+    client.close(Duration::ZERO).await.unwrap();
 
     let client = brokers.client_at(leader % 3 + 1, &[]).await;
     let mut group = join(&client, LONG_SESSION).await;
@@ -122,7 +122,7 @@ async fn assert_no_job_is_repeated(
     mut members: [Group; 2],
     jobs: Vec<GroupRecord>,
 ) {
-    let receipt = within(client.publish("orders", "later")).await.unwrap();
+    let receipt = client.publish("orders", "later").await.unwrap();
     let [first, second] = &mut members;
     let next = tokio::select! {
         next = take(first, 1) => next,
@@ -130,15 +130,15 @@ async fn assert_no_job_is_repeated(
     };
     assert_eq!(Some(next[0].offset), receipt.offset);
     for job in jobs.into_iter().chain(next) {
-        within(job.ack_wait()).await.unwrap();
+        job.ack_wait().await.unwrap();
     }
     for member in members {
-        within(member.close()).await;
+        member.close().await;
     }
 }
 
 /// Each broker is killed in turn, so the leaders of the partition and of the metadata are among them.
-#[tokio::test]
+#[quorate_tests::test]
 async fn no_job_is_repeated_and_members_join_after_any_kill() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = publish_jobs(&brokers).await;
@@ -156,7 +156,7 @@ async fn no_job_is_repeated_and_members_join_after_any_kill() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn member_takes_its_jobs_along_when_the_leader_is_cut_off() {
     let name = "member_takes_its_jobs_along_when_the_leader_is_cut_off";
     let network = match Network::build(3) {
@@ -176,7 +176,7 @@ async fn member_takes_its_jobs_along_when_the_leader_is_cut_off() {
     assert_no_job_is_repeated(&witness, [group, other], jobs).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn acks_are_stored_while_a_full_disk_refuses_publishing() {
     let disk = match SmallDisk::mount(256) {
         Ok(disk) => disk,
@@ -194,12 +194,12 @@ async fn acks_are_stored_while_a_full_disk_refuses_publishing() {
     })
     .await;
     for job in take(&mut group, JOBS).await {
-        within(job.ack_wait()).await.unwrap();
+        job.ack_wait().await.unwrap();
     }
     drop(brokers);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn member_begins_anew_with_a_topic_in_memory() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client().await;
@@ -210,17 +210,17 @@ async fn member_begins_anew_with_a_topic_in_memory() {
     topic::create_with(&client, 1, &in_memory).await;
     topic::publish(&client, 0, 0..JOBS, 0).await;
     let joining = client.group("workers").topics(["orders"]);
-    let mut group = within(joining.session_timeout(LONG_SESSION)).await.unwrap();
+    let mut group = joining.session_timeout(LONG_SESSION).await.unwrap();
     take(&mut group, JOBS)
         .await
         .into_iter()
         .for_each(GroupRecord::ack);
-    within(group.commit()).await.unwrap();
+    group.commit().await.unwrap();
     brokers.kill_all().await;
     brokers.restart_all().await;
 
     let other = brokers.client().await;
-    let receipt = within(other.publish("orders", "later")).await.unwrap();
+    let receipt = other.publish("orders", "later").await.unwrap();
     let job = take(&mut group, 1).await.remove(0);
     assert_eq!(
         (Some(job.offset), job.text()),
@@ -228,37 +228,32 @@ async fn member_begins_anew_with_a_topic_in_memory() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn next_leader_keeps_leases_and_delays() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let day = Duration::from_secs(86_400);
     let client = brokers.client().await;
     topic::create(&client, 1).await;
     brokers.wait_in_sync(&client, "orders").await;
-    let producer = within(client.producer("orders")).await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
     // In the year 2100.
     let later = Message::new("later").deliver_at(std::time::UNIX_EPOCH + day * 47_500);
     for message in std::iter::repeat_n(later, 10_000).chain([Message::new("now")]) {
-        drop(within(producer.send(message)).await.unwrap());
+        drop(producer.send(message).await.unwrap());
     }
-    within(producer.flush()).await.unwrap();
+    producer.flush().await.unwrap();
     let mut group = join(&client, LONG_SESSION).await;
     let receipt = take(&mut group, 1).await.remove(0).into_receipt().unwrap();
-    within(client.settle("workers").hold(receipt, day))
-        .await
-        .unwrap();
-    within(group.close()).await;
+    client.settle("workers").hold(receipt, day).await.unwrap();
+    group.close().await;
     let leader = brokers.leader(&client, "orders", 0).await;
     brokers.kill(leader).await;
 
-    within(client.publish("orders", "next")).await.unwrap();
+    client.publish("orders", "next").await.unwrap();
     let mut group = join(&client, LONG_SESSION).await;
     assert_eq!(take(&mut group, 1).await[0].text(), Some("next"));
     assert_eq!(
-        within(client.settle("workers").ack(receipt))
-            .await
-            .unwrap()
-            .settled,
+        client.settle("workers").ack(receipt).await.unwrap().settled,
         1
     );
 }

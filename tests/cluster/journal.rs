@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate::Client;
-use quorate_tests::{Brokers, ClusterPlan, History, Load, Plan, eventually, within};
+use quorate_tests::{Brokers, ClusterPlan, History, Load, Plan, eventually};
 
 use crate::topic;
 
@@ -42,7 +42,7 @@ async fn loaded(cluster: ClusterPlan) -> (Brokers, Client, Arc<History>) {
     (broker, client, history)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_does_not_start_without_the_journal_of_a_crash() {
     let (mut broker, client, history) = loaded(ClusterPlan::single()).await;
     broker.kill(1).await;
@@ -57,7 +57,7 @@ async fn broker_does_not_start_without_the_journal_of_a_crash() {
 }
 
 /// With several threads, so that a clean stop is checked for those too.
-#[tokio::test]
+#[quorate_tests::test]
 async fn clean_stop_leaves_complete_logs_and_no_journal() {
     let cluster = ClusterPlan::single().with("node.threads", "3");
     let (mut broker, client, history) = loaded(cluster).await;
@@ -68,21 +68,21 @@ async fn clean_stop_leaves_complete_logs_and_no_journal() {
     topic::check_history(&client, &history, "clean stop").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn records_of_a_deleted_topic_leave_the_journal() {
     let (mut broker, client, _) = loaded(ClusterPlan::single()).await;
-    within(client.admin().delete_topic("orders")).await.unwrap();
+    client.admin().delete_topic("orders").await.unwrap();
     let logs = broker.data_dir(1).join("g");
     let is_removed = async || (fs::read_dir(&logs).ok()?.count() == 1).then_some(());
     eventually("the removal of the replicas", is_removed).await;
     // The broker reports the removal before it opens the next topic, so no later start learns of it.
-    within(client.admin().create_topic("next")).await.unwrap();
+    client.admin().create_topic("next").await.unwrap();
     broker.kill(1).await;
     assert_ne!(generations(&broker), 0);
     broker.restart(1).await;
-    let producer = within(client.producer("next")).await.unwrap();
-    let delivery = within(producer.send("caught up")).await.unwrap();
-    within(delivery).await.unwrap();
+    let producer = client.producer("next").await.unwrap();
+    let delivery = producer.send("caught up").await.unwrap();
+    delivery.await.unwrap();
     assert_eq!(broker.terminate(1).await, Some(0));
     assert_eq!(generations(&broker), 0);
 }

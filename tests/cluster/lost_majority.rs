@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate::Client;
-use quorate_tests::{Brokers, ClusterPlan, LogDir, eventually, flip, overwrite, program, within};
+use quorate_tests::{Brokers, ClusterPlan, LogDir, eventually, flip, overwrite, program};
 use serde_json::Value;
 
 use crate::operator::{Operator, Publishers, assert_stored_once, contents, rounds, stored};
@@ -108,14 +108,14 @@ async fn lose_disks_under_load(count: u16, survivors: &[u16]) {
     assert_stored_once(&client, &receipts).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn one_disk_of_three_has_every_receipt_before_its_end() {
     for survivor in [1, 2, 3].into_iter().cycle().take(rounds()) {
         lose_disks_under_load(3, &[survivor]).await;
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn two_disks_of_five_are_restored_together() {
     for first in [1, 2, 3, 4].into_iter().cycle().take(rounds()) {
         lose_disks_under_load(5, &[first, 5]).await;
@@ -123,7 +123,7 @@ async fn two_disks_of_five_are_restored_together() {
 }
 
 /// The metadata has at most five voters.
-#[tokio::test]
+#[quorate_tests::test]
 async fn survivor_needs_no_vote_in_the_metadata() {
     lose_disks_under_load(6, &[6]).await;
 }
@@ -153,7 +153,7 @@ async fn fill(old: &Brokers, operator: &Operator, client: &Client) {
     operator.ok("pub users newest --key same").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn recovered_cluster_has_groups_rules_and_compacted_topics() {
     let mut old = ClusterPlan::of(1).start().await;
     let (operator, client) = (Operator::new(), old.client().await);
@@ -220,9 +220,7 @@ async fn stopped_broker() -> Brokers {
         .admin()
         .create_topic("cache")
         .set("topic.storage", "memory");
-    within(cache.set("topic.retention_bytes", "16MiB"))
-        .await
-        .unwrap();
+    cache.set("topic.retention_bytes", "16MiB").await.unwrap();
     for number in 0..60 {
         topic::publish(&client, u32::from(number >= 30), number..number + 1, 0).await;
     }
@@ -236,7 +234,7 @@ fn log_with(brokers: &Brokers, number: usize) -> (PathBuf, usize) {
     log.place_of(text.as_bytes()).unwrap()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn damage_is_named_and_costs_only_its_records() {
     let (old, operator) = (stopped_broker().await, Operator::new());
     let (segment, at) = log_with(&old, 10);
@@ -302,7 +300,7 @@ async fn interrupt_recovery(operator: &Operator, line: &str, topic: &Path, file:
             "ulimit -c 0; ulimit -f 1; exec {} {line}",
             program().display()
         ));
-        assert!(!within(limited.output()).await.unwrap().status.success());
+        assert!(!limited.output().await.unwrap().status.success());
     }
     let stored = fs::read_dir(into.join(topic)).into_iter().flatten();
     let next = stored
@@ -328,7 +326,7 @@ async fn interrupt_recovery(operator: &Operator, line: &str, topic: &Path, file:
     into.join("points/000000000001.json").exists()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn recovery_into_a_backup_survives_two_interruptions() {
     let mut old = ClusterPlan::of(1).start().await;
     let client = old.client().await;
@@ -387,7 +385,7 @@ async fn recovery_into_a_backup_survives_two_interruptions() {
     assert!(contents(&client, "orders").await == published);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn logs_without_metadata_become_topics_of_their_own() {
     let (old, operator) = (stopped_broker().await, Operator::new());
     let logs = fs::read_dir(old.data_dir(1).join("g"))
@@ -415,7 +413,7 @@ async fn logs_without_metadata_become_topics_of_their_own() {
     assert_eq!(stored(&client, "unnamed.1").await.len(), 30);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn single_broker_with_a_damaged_journal_is_recovered() {
     let mut old = ClusterPlan::of(1).start().await;
     let client = old.client().await;
@@ -441,5 +439,5 @@ async fn single_broker_with_a_damaged_journal_is_recovered() {
     let (_new, client) = new_cluster(&operator).await;
     operator.expect("backup restore rescue --yes", 3, &[]).await;
     // Only the process was killed, so the logs have everything that was written to them.
-    within(assert_stored_once(&client, &receipts)).await;
+    assert_stored_once(&client, &receipts).await;
 }

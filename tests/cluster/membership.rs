@@ -1,7 +1,7 @@
 //! Adding, removing and replacing brokers, and moving partitions, under load.
 
 use quorate::{BrokerId, BrokerState, Client, PartitionId};
-use quorate_tests::{ClusterPlan, eventually, within};
+use quorate_tests::{ClusterPlan, eventually};
 
 use crate::failover::Traffic;
 
@@ -10,7 +10,7 @@ const RECEIPTS: usize = 100;
 /// Waits until every partition has exactly these brokers as replicas, all in sync.
 async fn wait_for_replicas(client: &Client, brokers: &[u16]) {
     eventually("the partitions have the expected replicas", async || {
-        let described = within(client.admin().topic("orders")).await.ok()?;
+        let described = client.admin().topic("orders").await.ok()?;
         let settled = described.partitions.iter().all(|partition| {
             let sorted = |ids: &[BrokerId]| {
                 let mut ids: Vec<_> = ids.iter().map(|id| id.get()).collect();
@@ -27,7 +27,7 @@ async fn wait_for_replicas(client: &Client, brokers: &[u16]) {
 /// Waits until the broker that answers this client is connected to another one.
 async fn wait_until_up(client: &Client, id: u16) {
     eventually("the broker is up", async || {
-        let status = within(client.admin().cluster_status()).await.ok()?;
+        let status = client.admin().cluster_status().await.ok()?;
         let mut known = status.brokers.iter();
         known
             .any(|broker| broker.id == BrokerId::new(id) && broker.state == BrokerState::Up)
@@ -39,7 +39,7 @@ async fn wait_until_up(client: &Client, id: u16) {
 /// Waits until every partition is led by its preferred leader.
 async fn wait_for_preferred_leaders(client: &Client) {
     eventually("the preferred brokers lead", async || {
-        let described = within(client.admin().topic("orders")).await.ok()?;
+        let described = client.admin().topic("orders").await.ok()?;
         let mut partitions = described.partitions.iter();
         let home = partitions.all(|one| one.leader.is_some() && one.leader == one.preferred);
         home.then_some(())
@@ -47,7 +47,7 @@ async fn wait_for_preferred_leaders(client: &Client) {
     .await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn added_broker_takes_over_partitions_of_a_removed_one() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;
@@ -55,21 +55,21 @@ async fn added_broker_takes_over_partitions_of_a_removed_one() {
     let id = brokers.create_broker();
     let admin = traffic.client.admin();
     let address = brokers.peer_address(id);
-    let added = within(admin.add_broker(BrokerId::new(id), &format!("broker-{id}"), &address));
+    let added = admin.add_broker(BrokerId::new(id), &format!("broker-{id}"), &address);
     assert!(added.await.unwrap().changed);
     brokers.start_with(&[id], &["--init"]).await;
     wait_until_up(&traffic.client, id).await;
     for partition in 0..3 {
         let target = [2, 3, id].map(BrokerId::new);
         let moved = admin.move_partition("orders", PartitionId::new(partition), target);
-        assert!(within(moved).await.unwrap().changed);
+        assert!(moved.await.unwrap().changed);
     }
     traffic.progress(RECEIPTS).await;
     wait_for_replicas(&traffic.client, &[2, 3, id]).await;
-    let removed = within(admin.remove_broker(BrokerId::new(1))).await;
+    let removed = admin.remove_broker(BrokerId::new(1)).await;
     assert!(removed.unwrap().changed);
     let gone = async || {
-        let status = within(admin.cluster_status()).await.ok()?;
+        let status = admin.cluster_status().await.ok()?;
         let mut known = status.brokers.iter();
         known
             .all(|broker| broker.id != BrokerId::new(1))
@@ -84,7 +84,7 @@ async fn added_broker_takes_over_partitions_of_a_removed_one() {
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_without_its_disk_is_refused_until_replaced() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;
@@ -101,7 +101,7 @@ async fn broker_without_its_disk_is_refused_until_replaced() {
     traffic.progress(RECEIPTS).await;
     let admin = traffic.client.admin();
     // A broker that the others consider up cannot be replaced.
-    let replaced = async || within(admin.replace_broker(BrokerId::new(lost))).await.ok();
+    let replaced = async || admin.replace_broker(BrokerId::new(lost)).await.ok();
     let replaced = eventually("the others consider the broker down", replaced).await;
     assert!(replaced.changed);
     brokers.start_with(&[lost], &["--replace"]).await;
@@ -115,7 +115,7 @@ async fn broker_without_its_disk_is_refused_until_replaced() {
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn leadership_is_transferred_and_leaves_a_drained_broker() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;
@@ -125,27 +125,27 @@ async fn leadership_is_transferred_and_leaves_a_drained_broker() {
     let leader = brokers.leader(&traffic.client, "orders", 0).await;
     let next = leader % 3 + 1;
     let transferred = admin.transfer("orders", PartitionId::new(0), BrokerId::new(next));
-    assert!(within(transferred).await.unwrap().changed);
+    assert!(transferred.await.unwrap().changed);
     let other = brokers.leader_other_than(&traffic.client, "orders", 0, leader);
     assert_eq!(other.await, next);
-    let drained = within(admin.drain_broker(BrokerId::new(2))).await;
+    let drained = admin.drain_broker(BrokerId::new(2)).await;
     assert!(drained.unwrap().changed);
     let leads_nothing = async || {
-        let described = within(admin.topic("orders")).await.ok()?;
+        let described = admin.topic("orders").await.ok()?;
         let mut leaders = described.partitions.iter().map(|one| one.leader);
         let away = leaders.all(|leader| leader.is_some_and(|id| id != BrokerId::new(2)));
         away.then_some(())
     };
     eventually("the drained broker leads no partition", leads_nothing).await;
     traffic.progress(RECEIPTS).await;
-    let undrained = within(admin.undrain_broker(BrokerId::new(2))).await;
+    let undrained = admin.undrain_broker(BrokerId::new(2)).await;
     assert!(undrained.unwrap().changed);
     wait_for_preferred_leaders(&traffic.client).await;
     let verdict = traffic.check(&mut brokers, "transfer and drain").await;
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unsafe_changes_are_refused_with_the_reason() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client().await;
@@ -154,25 +154,27 @@ async fn unsafe_changes_are_refused_with_the_reason() {
     let admin = client.admin();
     let partition = PartitionId::new(0);
     let unknown = BrokerId::new(9);
-    let gone = within(admin.remove_broker(unknown)).await.unwrap();
+    let gone = admin.remove_broker(unknown).await.unwrap();
     assert!(!gone.changed, "{}", gone.detail);
     let refusals = [
-        within(admin.transfer("orders", partition, unknown)).await,
-        within(admin.move_partition("orders", partition, [unknown])).await,
-        within(admin.replace_broker(unknown)).await,
-        within(admin.add_broker(BrokerId::new(3), "broker-3", "127.0.0.1:1")).await,
+        admin.transfer("orders", partition, unknown).await,
+        admin.move_partition("orders", partition, [unknown]).await,
+        admin.replace_broker(unknown).await,
+        admin
+            .add_broker(BrokerId::new(3), "broker-3", "127.0.0.1:1")
+            .await,
     ];
     for refused in refusals {
         let error = refused.expect_err("the change is unsafe");
         assert!(error.to_string().len() > 20, "{error}");
     }
     let create = client.admin().create_topic("too-wide").replicas(5);
-    let error = within(create).await.expect_err("there are three brokers");
+    let error = create.await.expect_err("there are three brokers");
     assert!(error.to_string().contains('3'), "{error}");
     brokers.terminate_all().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn restarted_broker_rejoins_without_knowing_the_leader() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client_at(2, &[]).await;
@@ -180,15 +182,15 @@ async fn restarted_broker_rejoins_without_knowing_the_leader() {
     brokers.kill(3).await;
     let new = brokers.create_broker();
     let address = brokers.peer_address(new);
-    let added = within(admin.add_broker(BrokerId::new(new), &format!("broker-{new}"), &address));
+    let added = admin.add_broker(BrokerId::new(new), &format!("broker-{new}"), &address);
     assert!(added.await.unwrap().changed);
     brokers.start_with(&[new], &["--init"]).await;
-    let removed = async || within(admin.remove_broker(BrokerId::new(1))).await.ok();
+    let removed = async || admin.remove_broker(BrokerId::new(1)).await.ok();
     eventually("broker 1 can be removed", removed).await;
-    let drained = async || within(admin.drain_broker(BrokerId::new(2))).await.ok();
+    let drained = async || admin.drain_broker(BrokerId::new(2)).await.ok();
     eventually("broker 2 can be drained", drained).await;
     let led = async || {
-        let status = within(admin.cluster_status()).await.ok()?;
+        let status = admin.cluster_status().await.ok()?;
         (status.metadata.leader == Some(BrokerId::new(new))).then_some(())
     };
     eventually("the new broker leads the metadata", led).await;

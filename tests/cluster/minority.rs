@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate::{BrokerId, PartitionId, Start};
 use quorate_tests::{
-    ClusterPlan, LogDir, SmallDisk, SyncFault, could_not_run, eventually, flip, read_all, within,
+    ClusterPlan, LogDir, SmallDisk, SyncFault, could_not_run, eventually, flip, read_all,
 };
 
 use crate::failover::Traffic;
@@ -29,9 +29,7 @@ async fn fail_flush(name: &str, leads: bool) {
     let target = BrokerId::new(if leads { 1 } else { 2 });
     let partition = PartitionId::new(0);
     let admin = traffic.client.admin();
-    within(admin.transfer("orders", partition, target))
-        .await
-        .unwrap();
+    admin.transfer("orders", partition, target).await.unwrap();
     eventually("the broker has its role", async || {
         let leader = brokers.leader(&traffic.client, "orders", 0).await;
         (leader == target.get()).then_some(())
@@ -48,12 +46,12 @@ async fn fail_flush(name: &str, leads: bool) {
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn leader_exits_and_is_replaced_when_a_flush_fails() {
     fail_flush("leader_exits_and_is_replaced_when_a_flush_fails", true).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn follower_exits_without_delaying_others_when_a_flush_fails() {
     fail_flush(
         "follower_exits_without_delaying_others_when_a_flush_fails",
@@ -63,7 +61,7 @@ async fn follower_exits_without_delaying_others_when_a_flush_fails() {
 }
 
 /// The followers' disks suffice for an ack, and readers are served from the leader's.
-#[tokio::test]
+#[quorate_tests::test]
 async fn new_subscription_waits_for_what_the_leader_has_not_flushed() {
     let name = "new_subscription_waits_for_what_the_leader_has_not_flushed";
     let plan = ClusterPlan::of(3);
@@ -77,16 +75,17 @@ async fn new_subscription_waits_for_what_the_leader_has_not_flushed() {
     brokers.wait_in_sync(&client, "orders").await;
     let admin = client.admin();
     let partition = PartitionId::new(0);
-    within(admin.transfer("orders", partition, BrokerId::new(1)))
+    admin
+        .transfer("orders", partition, BrokerId::new(1))
         .await
         .unwrap();
     eventually("broker 1 leads", async || {
         (brokers.leader(&client, "orders", 0).await == 1).then_some(())
     })
     .await;
-    within(client.publish("orders", "first")).await.unwrap();
+    client.publish("orders", "first").await.unwrap();
     fault.hold();
-    within(client.publish("orders", "second")).await.unwrap();
+    client.publish("orders", "second").await.unwrap();
     let read = async {
         let subscribe = client.subscribe("orders").from(Start::Earliest);
         let mut subscription = subscribe.await.unwrap();
@@ -110,12 +109,12 @@ async fn new_subscription_waits_for_what_the_leader_has_not_flushed() {
     fault.deactivate();
     let texts = match early {
         Ok(texts) => texts,
-        Err(_) => within(read).await,
+        Err(_) => read.await,
     };
     assert_eq!(texts, ["first", "second"]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn publishing_continues_when_the_disk_of_one_broker_is_full() {
     let name = "publishing_continues_when_the_disk_of_one_broker_is_full";
     let disk = match SmallDisk::mount(256) {
@@ -191,7 +190,7 @@ async fn damage(damage: Damage) {
     let partition = PartitionId::new(0);
     let target = BrokerId::new(victim);
     let transfer = client.admin().transfer("orders", partition, target);
-    let _refused_or_not = within(transfer).await;
+    let _refused_or_not = transfer.await;
     let log = eventually("all records can be read", async || {
         let log = read_all(&client, "orders", 0).await.ok()?;
         (log.len() == 100).then_some(log)
@@ -218,22 +217,22 @@ async fn damage(damage: Damage) {
     comparison.assert_same();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn replica_is_rebuilt_when_a_sealed_segment_is_damaged() {
     damage(Damage::Sealed).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn replica_is_rebuilt_when_the_newest_segment_is_damaged() {
     damage(Damage::Newest).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn replica_is_rebuilt_when_its_oldest_segment_is_missing() {
     damage(Damage::WithoutOldest).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn replica_is_rebuilt_when_its_newest_segment_is_missing() {
     damage(Damage::WithoutNewest).await;
 }

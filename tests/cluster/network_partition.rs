@@ -32,7 +32,7 @@ async fn heal_and_check(mut brokers: Brokers, traffic: Traffic, what: &str) {
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn isolated_leader_is_replaced_and_acknowledges_nothing() {
     let name = "isolated_leader_is_replaced_and_acknowledges_nothing";
     let Some((brokers, traffic)) = start(name).await else {
@@ -49,7 +49,7 @@ async fn isolated_leader_is_replaced_and_acknowledges_nothing() {
     heal_and_check(brokers, traffic, "isolated leader").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn leader_is_replaced_when_it_receives_nothing() {
     let name = "leader_is_replaced_when_it_receives_nothing";
     let Some((brokers, traffic)) = start(name).await else {
@@ -64,7 +64,7 @@ async fn leader_is_replaced_when_it_receives_nothing() {
     heal_and_check(brokers, traffic, "leader that receives nothing").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn leader_is_replaced_when_its_messages_are_lost() {
     let name = "leader_is_replaced_when_its_messages_are_lost";
     let Some((brokers, traffic)) = start(name).await else {
@@ -79,7 +79,7 @@ async fn leader_is_replaced_when_its_messages_are_lost() {
     heal_and_check(brokers, traffic, "leader whose messages are lost").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn publishing_continues_when_one_link_is_cut() {
     let name = "publishing_continues_when_one_link_is_cut";
     let Some((brokers, traffic)) = start(name).await else {

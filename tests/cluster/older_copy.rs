@@ -9,7 +9,7 @@ use crate::topic;
 
 const REFUSED: &str = "was started on an older copy of its data directory";
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn older_copy_of_a_data_directory_is_rejected_at_every_start() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client_at(1, &[]).await;
@@ -43,7 +43,7 @@ async fn older_copy_of_a_data_directory_is_rejected_at_every_start() {
     brokers.terminate_all().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn copy_of_a_running_broker_is_refused() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client_at(1, &[]).await;
@@ -69,7 +69,7 @@ async fn copy_of_a_running_broker_is_refused() {
     brokers.terminate_all().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn older_storage_file_continues_at_the_newest_start() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client_at(1, &[]).await;

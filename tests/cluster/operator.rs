@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use quorate::{Client, Message, MessageId, Receipt, Record};
-use quorate_tests::{Brokers, FIXED_SPACE, eventually, program, within};
+use quorate_tests::{Brokers, FIXED_SPACE, eventually, program};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
@@ -65,7 +65,7 @@ impl Operator {
     }
 
     pub(crate) async fn run(&self, line: &str) -> Finished {
-        let output = within(self.command(line).output()).await.unwrap();
+        let output = self.command(line).output().await.unwrap();
         Finished {
             code: output.status.code(),
             stdout: String::from_utf8(output.stdout).unwrap(),
@@ -97,11 +97,11 @@ impl Operator {
 
 /// All records of a topic, by partition and offset.
 pub(crate) async fn stored(client: &Client, topic: &str) -> BTreeMap<(u32, u64), Record> {
-    let described = within(client.admin().topic(topic)).await.unwrap();
+    let described = client.admin().topic(topic).await.unwrap();
     let mut stored = BTreeMap::new();
     for partition in described.partitions.iter().map(|one| one.partition.get()) {
         let mut records = client.read(topic).partition(partition).limit(1000).stream();
-        while let Some(record) = within(records.next()).await {
+        while let Some(record) = records.next().await {
             let record = record.unwrap();
             stored.insert((partition, record.offset.get()), record);
         }
@@ -137,7 +137,7 @@ impl Publishers {
         let receipts = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
         for number in 0..partitions * 2 {
-            let producer = within(client.producer("orders")).await.unwrap();
+            let producer = client.producer("orders").await.unwrap();
             let receipts = Arc::clone(&receipts);
             tasks.spawn(async move {
                 for count in 0_u64.. {

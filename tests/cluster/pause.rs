@@ -1,7 +1,7 @@
 //! A broker that is paused for longer than the delivery timeout of its clients.
 
 use quorate::{Delivery, ErrorKind, Message, MessageId, Outcome, Producer};
-use quorate_tests::{ClusterPlan, History, within};
+use quorate_tests::{ClusterPlan, History};
 
 use crate::topic;
 
@@ -15,18 +15,18 @@ fn message(key: &str) -> Message {
 async fn send(history: &History, producer: &Producer, number: u64) -> (String, Delivery) {
     let key = format!("number {number}");
     history.invoke_text(0, number, &key);
-    let delivery = within(producer.send(message(&key))).await.unwrap();
+    let delivery = producer.send(message(&key)).await.unwrap();
     (key, delivery)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn resending_settles_unknown_outcomes_after_a_pause() {
     let broker = ClusterPlan::single().start().await;
     let options = [("producer.delivery_timeout_ms", "1000")];
     let client = broker.client_with(&options).await;
     topic::create(&client, 1).await;
     let history = History::new();
-    let producer = within(client.producer("orders")).await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
     let (key, delivery) = send(&history, &producer, 0).await;
     let mut first = delivery.await;
     // The first receipt shows that the producer has its stream. On a busy machine it may take longer than the timeout.
@@ -45,7 +45,7 @@ async fn resending_settles_unknown_outcomes_after_a_pause() {
     }
     let mut unknown = Vec::new();
     for (key, delivery) in waiting {
-        let ended = within(delivery).await;
+        let ended = delivery.await;
         history.answer(&key, &ended);
         let error = ended.expect_err("a paused broker gives no receipt");
         if error.outcome() == Outcome::Unknown {
@@ -59,7 +59,7 @@ async fn resending_settles_unknown_outcomes_after_a_pause() {
     broker.resume(1);
     let again = broker.client().await;
     for key in unknown {
-        let settled = within(again.publish("orders", message(&key))).await;
+        let settled = again.publish("orders", message(&key)).await;
         history.answer(&key, &settled);
     }
     let verdict = topic::check_history(&client, &history, "pause").await;

@@ -3,15 +3,10 @@
 use std::time::Duration;
 
 use quorate::{BrokerId, BrokerState, Client, ClusterStatus};
-use quorate_tests::{ClusterPlan, eventually, within};
+use quorate_tests::{ClusterPlan, eventually};
 
 async fn wait_for_status(client: &Client, what: &str, wanted: impl Fn(&ClusterStatus) -> bool) {
-    let look = async || {
-        within(client.admin().cluster_status())
-            .await
-            .ok()
-            .filter(&wanted)
-    };
+    let look = async || client.admin().cluster_status().await.ok().filter(&wanted);
     eventually(what, look).await;
 }
 
@@ -28,10 +23,13 @@ async fn wait_until_up(client: &Client, brokers: &[u16]) {
 
 /// The replicas of a new topic with one partition.
 async fn create(client: &Client, name: &str, replicas: u32) -> Vec<u16> {
-    within(client.admin().create_topic(name).replicas(replicas))
+    client
+        .admin()
+        .create_topic(name)
+        .replicas(replicas)
         .await
         .unwrap();
-    let topic = within(client.admin().topic(name)).await.unwrap();
+    let topic = client.admin().topic(name).await.unwrap();
     topic.partitions[0]
         .replicas
         .iter()
@@ -40,12 +38,12 @@ async fn create(client: &Client, name: &str, replicas: u32) -> Vec<u16> {
 }
 
 async fn publish(client: &Client, topic: &str) {
-    let producer = within(client.producer(topic)).await.unwrap();
-    let delivery = within(producer.send("one")).await.unwrap();
-    within(delivery).await.unwrap();
+    let producer = client.producer(topic).await.unwrap();
+    let delivery = producer.send("one").await.unwrap();
+    delivery.await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn small_topics_are_spread_over_the_brokers_that_are_up() {
     let mut brokers = ClusterPlan::of(4).start().await;
     let client = brokers.client_at(1, &[]).await;
@@ -68,23 +66,27 @@ async fn small_topics_are_spread_over_the_brokers_that_are_up() {
     publish(&client, "wide").await;
     brokers.kill(3).await;
     wait_until_up(&client, &[1, 2]).await;
-    let refused = within(client.admin().create_topic("wider").replicas(4))
+    let refused = client
+        .admin()
+        .create_topic("wider")
+        .replicas(4)
         .await
         .unwrap_err()
         .to_string();
     assert!(refused.contains("start broker 3, broker 4"), "{refused}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn early_topic_works_and_is_reported_once_others_start() {
     let mut brokers = ClusterPlan::of(1).start().await;
     let client = brokers.client().await;
     let admin = client.admin();
     let id = brokers.create_broker();
-    within(admin.add_broker(BrokerId::new(id), "broker-2", &brokers.peer_address(id)))
+    admin
+        .add_broker(BrokerId::new(id), "broker-2", &brokers.peer_address(id))
         .await
         .unwrap();
-    within(admin.create_topic("orders")).await.unwrap();
+    admin.create_topic("orders").await.unwrap();
     publish(&client, "orders").await;
     brokers.terminate(1).await;
     brokers.restart(1).await;
@@ -98,31 +100,25 @@ async fn early_topic_works_and_is_reported_once_others_start() {
         alarm(status).is_some_and(|text| text.contains("topic set orders --replicas 2"))
     };
     wait_for_status(&client, "the alarm", has_repair).await;
-    within(admin.alter_topic("orders").replicas(2))
-        .await
-        .unwrap();
+    admin.alter_topic("orders").replicas(2).await.unwrap();
     wait_for_status(&client, "no alarm", |status| alarm(status).is_none()).await;
-    let topic = within(admin.topic("orders")).await.unwrap();
+    let topic = admin.topic("orders").await.unwrap();
     assert_eq!(topic.partitions[0].replicas.len(), 2);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn many_empty_partitions_are_refilled_within_seconds() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client_at(1, &[]).await;
     let admin = client.admin();
-    within(admin.create_topic("orders").partitions(120))
-        .await
-        .unwrap();
+    admin.create_topic("orders").partitions(120).await.unwrap();
     brokers.wait_in_sync(&client, "orders").await;
     brokers.terminate(3).await;
     brokers.wipe(3);
     let missing = |status: &ClusterStatus| status.partitions.under_replicated == 120;
     wait_for_status(&client, "the replicas are missing", missing).await;
     wait_until_up(&client, &[1, 2]).await;
-    within(admin.replace_broker(BrokerId::new(3)))
-        .await
-        .unwrap();
+    admin.replace_broker(BrokerId::new(3)).await.unwrap();
     brokers.start_with(&[3], &["--replace"]).await;
     let refilled = brokers.wait_in_sync(&client, "orders");
     tokio::time::timeout(Duration::from_secs(30), refilled)
@@ -130,26 +126,29 @@ async fn many_empty_partitions_are_refilled_within_seconds() {
         .expect("the refill takes seconds");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_with_a_last_copy_is_neither_replaced_nor_removed() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client_at(1, &[]).await;
     let admin = client.admin();
     wait_until_up(&client, &[1, 2, 3]).await;
-    within(admin.create_topic("single").partitions(3).replicas(1))
+    admin
+        .create_topic("single")
+        .partitions(3)
+        .replicas(1)
         .await
         .unwrap();
     brokers.kill(3).await;
     wait_until_up(&client, &[1, 2]).await;
     let lost = BrokerId::new(3);
     for change in [admin.replace_broker(lost), admin.remove_broker(lost)] {
-        let refused = within(change).await.unwrap_err().to_string();
+        let refused = change.await.unwrap_err().to_string();
         assert!(
             refused.contains("only replica of partitions in topic single"),
             "{refused}"
         );
         assert!(refused.contains("quorate topic delete"), "{refused}");
     }
-    within(admin.delete_topic("single")).await.unwrap();
-    assert!(within(admin.replace_broker(lost)).await.unwrap().changed);
+    admin.delete_topic("single").await.unwrap();
+    assert!(admin.replace_broker(lost).await.unwrap().changed);
 }

@@ -5,9 +5,7 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use quorate::{Admin, BrokerId, Client, PartitionId};
-use quorate_tests::{
-    Brokers, ClusterPlan, SmallDisk, could_not_run, eventually, kept_offsets, within,
-};
+use quorate_tests::{Brokers, ClusterPlan, SmallDisk, could_not_run, eventually, kept_offsets};
 
 const MIB: u64 = 1 << 20;
 const DISK_MIB: u32 = 128;
@@ -24,23 +22,17 @@ async fn start(mut plan: ClusterPlan, settings: &[(&str, &str)]) -> (Brokers, Cl
     let client = brokers.client().await;
     let admin = client.admin();
     let balancing = admin.set_balancing().paused(true).rate(MIB);
-    within(balancing.settle(Duration::from_secs(1)))
+    balancing.settle(Duration::from_secs(1)).await.unwrap();
+    admin.cordon_broker(TARGET).await.unwrap();
+    let create = admin.create_topic("orders").partitions(1).replicas(3);
+    settings
+        .iter()
+        .fold(create, |create, (name, value)| create.set(name, value))
         .await
         .unwrap();
-    within(admin.cordon_broker(TARGET)).await.unwrap();
-    let create = admin.create_topic("orders").partitions(1).replicas(3);
-    within(
-        settings
-            .iter()
-            .fold(create, |create, (name, value)| create.set(name, value)),
-    )
-    .await
-    .unwrap();
-    within(admin.uncordon_broker(TARGET)).await.unwrap();
+    admin.uncordon_broker(TARGET).await.unwrap();
     for _ in 0..36 {
-        within(client.publish("orders", vec![7; 1_000_000]))
-            .await
-            .unwrap();
+        client.publish("orders", vec![7; 1_000_000]).await.unwrap();
     }
     eventually("the size is reported", async || {
         let report = admin.balance().await.ok()?;
@@ -103,11 +95,14 @@ async fn wait_for_replicas(admin: &Admin, topic: &str, brokers: &[u16]) {
 /// Broker 4 runs short of space after a removal was accepted.
 async fn pause_and_continue(disk: &SmallDisk, client: &Client) {
     let admin = client.admin();
-    within(admin.create_topic("other").partitions(1).replicas(1))
+    admin
+        .create_topic("other")
+        .partitions(1)
+        .replicas(1)
         .await
         .unwrap();
     wait_for_replicas(&admin, "other", &[4]).await;
-    within(admin.remove_broker(LEAVING)).await.unwrap();
+    admin.remove_broker(LEAVING).await.unwrap();
     eventually("the copy has begun", async || {
         let report = admin.balance().await.ok()?;
         (report.moves.first()?.bytes_left < report.brokers[1].bytes).then_some(())
@@ -115,7 +110,7 @@ async fn pause_and_continue(disk: &SmallDisk, client: &Client) {
     .await;
     leave_free(disk, 12 * MIB);
     let paused = alarm(&admin, "copy_paused").await;
-    within(admin.set_balancing().rate(None)).await.unwrap();
+    admin.set_balancing().rate(None).await.unwrap();
     for advice in [paused, alarm(&admin, "move_stalled").await] {
         assert!(
             advice.contains("`quorate cluster remove 1 --cancel`"),
@@ -123,13 +118,13 @@ async fn pause_and_continue(disk: &SmallDisk, client: &Client) {
         );
     }
     for topic in ["other", "orders"] {
-        within(client.publish(topic, "accepted")).await.unwrap();
+        client.publish(topic, "accepted").await.unwrap();
     }
     leave_free(disk, 100 * MIB);
     wait_for_replicas(&admin, "orders", &[2, 3, 4]).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn copy_is_refused_or_paused_while_its_target_lacks_space() {
     let disk = match SmallDisk::mount(DISK_MIB) {
         Ok(disk) => disk,
@@ -149,19 +144,19 @@ async fn copy_is_refused_or_paused_while_its_target_lacks_space() {
     let moving = admin.move_partition("orders", PartitionId::new(0), [2, 3, 4].map(BrokerId::new));
     // The replica fits, but only into the reserve.
     leave_free(&disk, 56 * MIB);
-    within(moving.clone().dry_run()).await.unwrap_err();
-    within(moving.clone().force().dry_run()).await.unwrap();
+    moving.clone().dry_run().await.unwrap_err();
+    moving.clone().force().dry_run().await.unwrap();
     leave_free(&disk, 30 * MIB);
     let (removal, raise) = (
         admin.remove_broker(LEAVING),
         admin.alter_topic("orders").replicas(4),
     );
     for refused in [
-        within(removal.clone().dry_run()).await.unwrap_err(),
-        within(removal).await.unwrap_err(),
-        within(moving.force()).await.unwrap_err(),
-        within(raise.clone().dry_run()).await.unwrap_err(),
-        within(raise).await.unwrap_err(),
+        removal.clone().dry_run().await.unwrap_err(),
+        removal.await.unwrap_err(),
+        moving.force().await.unwrap_err(),
+        raise.clone().dry_run().await.unwrap_err(),
+        raise.await.unwrap_err(),
     ] {
         assert!(
             refused
@@ -174,7 +169,7 @@ async fn copy_is_refused_or_paused_while_its_target_lacks_space() {
     pause_and_continue(&disk, &client).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn snapshot_is_paused_while_its_target_lacks_space() {
     let disk = match SmallDisk::mount(DISK_MIB) {
         Ok(disk) => disk,
@@ -190,22 +185,24 @@ async fn snapshot_is_paused_while_its_target_lacks_space() {
     assert!(brokers.stderr(4).contains("snapshot received"));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn removal_is_cancelled_under_a_new_metadata_leader() {
     let mut plan = ClusterPlan::of(4);
     ignore_free_space(&mut plan, 4);
     let (mut brokers, client) = start(plan, &[]).await;
     let admin = client.admin();
-    assert!(!within(admin.cancel_removal(LEAVING)).await.unwrap().changed);
-    within(admin.remove_broker(LEAVING)).await.unwrap();
+    assert!(!admin.cancel_removal(LEAVING).await.unwrap().changed);
+    admin.remove_broker(LEAVING).await.unwrap();
     let address = brokers.peer_address(1);
     for advice in [
-        within(admin.undrain_broker(LEAVING)).await.unwrap().detail,
-        within(admin.add_broker(LEAVING, "broker-1", &address))
+        admin.undrain_broker(LEAVING).await.unwrap().detail,
+        admin
+            .add_broker(LEAVING, "broker-1", &address)
             .await
             .unwrap_err()
             .to_string(),
-        within(admin.cancel_move("orders", PartitionId::new(0)))
+        admin
+            .cancel_move("orders", PartitionId::new(0))
             .await
             .unwrap_err()
             .to_string(),
@@ -226,20 +223,21 @@ async fn removal_is_cancelled_under_a_new_metadata_leader() {
     })
     .await;
     assert!(planned.changed);
-    let cancelled = within(admin.cancel_removal(LEAVING)).await.unwrap();
+    let cancelled = admin.cancel_removal(LEAVING).await.unwrap();
     assert!(
         cancelled.changed && cancelled.detail.contains("keeps 1 replica"),
         "{cancelled:?}"
     );
     wait_for_replicas(&admin, "orders", &[1, 2, 3]).await;
-    within(admin.transfer("orders", PartitionId::new(0), LEAVING))
+    admin
+        .transfer("orders", PartitionId::new(0), LEAVING)
         .await
         .unwrap();
     eventually("the broker leads again", async || {
         (brokers.leader(&client, "orders", 0).await == 1).then_some(())
     })
     .await;
-    let history = within(admin.history("broker/1")).await.unwrap();
+    let history = admin.history("broker/1").await.unwrap();
     assert_eq!(
         history
             .iter()
@@ -250,21 +248,20 @@ async fn removal_is_cancelled_under_a_new_metadata_leader() {
     brokers.compare().await.assert_same();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn drained_broker_gets_no_only_replica() {
     let brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client().await;
     let admin = client.admin();
-    within(admin.create_topic("shrunk").partitions(3))
+    admin.create_topic("shrunk").partitions(3).await.unwrap();
+    admin.drain_broker(BrokerId::new(3)).await.unwrap();
+    admin
+        .create_topic("single")
+        .partitions(3)
+        .replicas(1)
         .await
         .unwrap();
-    within(admin.drain_broker(BrokerId::new(3))).await.unwrap();
-    within(admin.create_topic("single").partitions(3).replicas(1))
-        .await
-        .unwrap();
-    within(admin.alter_topic("single").partitions(6))
-        .await
-        .unwrap();
+    admin.alter_topic("single").partitions(6).await.unwrap();
     eventually("the replicas are in sync", async || {
         admin.alter_topic("shrunk").replicas(1).await.ok()
     })
@@ -275,12 +272,14 @@ async fn drained_broker_gets_no_only_replica() {
     })
     .await;
     let moving = admin.move_partition("single", PartitionId::new(0), [BrokerId::new(3)]);
-    let refused = within(moving.force()).await.unwrap_err();
+    let refused = moving.force().await.unwrap_err();
     assert!(
         refused.to_string().contains("`quorate cluster undrain 3`"),
         "{refused}"
     );
-    let drained = within(admin.drain_broker(BrokerId::new(2)).dry_run())
+    let drained = admin
+        .drain_broker(BrokerId::new(2))
+        .dry_run()
         .await
         .unwrap();
     assert!(drained.detail.contains("the only replica"), "{drained:?}");

@@ -1,13 +1,13 @@
 //! Retention as clients see it: the log start moves, and readers get an error or a gap.
 
 use quorate::{Client, ErrorKind, GapReason, OnTruncated, Start};
-use quorate_tests::{ClusterPlan, eventually, kept_offsets, read_all, within};
+use quorate_tests::{ClusterPlan, eventually, kept_offsets, read_all};
 
 use crate::topic;
 
 async fn create(client: &Client, key: &str, value: &str) {
     let create = client.admin().create_topic("orders").set(key, value);
-    within(create).await.unwrap();
+    create.await.unwrap();
 }
 
 /// Start and end of the log.
@@ -17,37 +17,37 @@ async fn bounds(client: &Client) -> (u64, u64) {
 
 /// Checks that requests for removed records fail with the range of the stored ones.
 async fn assert_removed_are_reported(client: &Client, (start, end): (u64, u64)) {
-    let page = within(client.read("orders").offsets(0..5)).await;
+    let page = client.read("orders").offsets(0..5).await;
     let error = page.expect_err("the first records were removed");
     assert_eq!(error.kind(), ErrorKind::OffsetOutOfRange, "{error:?}");
     let offsets = error.offsets().map(|(start, end)| (start.get(), end.get()));
     assert_eq!(offsets, Some((start, end)));
-    let refused = within(client.subscribe("orders").from(Start::Offset(0))).await;
+    let refused = client.subscribe("orders").from(Start::Offset(0)).await;
     let error = refused.expect_err("the first records were removed");
     assert_eq!(error.kind(), ErrorKind::OffsetOutOfRange, "{error:?}");
     let subscribe = client
         .subscribe("orders")
         .from(Start::Offset(0))
         .on_truncated(OnTruncated::Earliest);
-    let mut subscription = within(subscribe).await.unwrap();
-    let first = within(subscription.next()).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
+    let first = subscription.next().await.unwrap();
     let error = first.expect_err("the gap is reported first");
     let gap = error.gap().expect("a gap");
     assert_eq!((gap.from.get(), gap.to.get()), (0, start));
     assert_eq!(gap.reason, GapReason::Retention);
     if start < end {
-        let first = within(subscription.next()).await.unwrap().unwrap();
+        let first = subscription.next().await.unwrap().unwrap();
         assert_eq!(first.offset.get(), start);
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn readers_get_a_gap_when_retention_by_bytes_removes_records() {
     let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
     create(&client, "topic.retention_bytes", "4MiB").await;
     let slow = client.subscribe("orders").from(Start::Earliest);
-    let mut slow = within(slow.prefetch_bytes(1 << 16)).await.unwrap();
+    let mut slow = slow.prefetch_bytes(1 << 16).await.unwrap();
     topic::publish(&client, 0, 0..60, 200_000).await;
     eventually("the log start moves", async || {
         let (start, end) = bounds(&client).await;
@@ -62,7 +62,7 @@ async fn readers_get_a_gap_when_retention_by_bytes_removes_records() {
     assert_removed_are_reported(&client, kept).await;
     let mut next = 0;
     while next < kept.1 {
-        match within(slow.next()).await.unwrap() {
+        match slow.next().await.unwrap() {
             Ok(record) => {
                 assert_eq!(record.offset.get(), next);
                 next += 1;
@@ -85,7 +85,7 @@ async fn readers_get_a_gap_when_retention_by_bytes_removes_records() {
     assert_eq!(records[0].position.offset, after.0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn offsets_continue_after_retention_by_time() {
     let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
@@ -104,11 +104,11 @@ async fn offsets_continue_after_retention_by_time() {
 
 /// Bytes that the topic has on the disks.
 async fn stored(client: &Client) -> u64 {
-    let topic = within(client.admin().topic("orders")).await.unwrap();
+    let topic = client.admin().topic("orders").await.unwrap();
     topic.summary.bytes
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn deleted_records_stay_deleted_on_every_leader() {
     let plan = ClusterPlan::of(3).with("storage.segment_bytes", "1MiB");
     let mut brokers = plan.start().await;
@@ -118,19 +118,21 @@ async fn deleted_records_stay_deleted_on_every_leader() {
     let before = stored(&client).await;
     let admin = client.admin();
     let planned = admin.delete_records("orders", Start::Last(10)).dry_run();
-    let planned = within(planned).await.unwrap();
+    let planned = planned.await.unwrap();
     assert_eq!(bounds(&client).await, (0, 40));
-    let deleted = within(admin.delete_records("orders", Start::Last(10)))
+    let deleted = admin
+        .delete_records("orders", Start::Last(10))
         .await
         .unwrap();
     assert_eq!((deleted[0].from.get(), deleted[0].to.get()), (0, 30));
     assert_eq!(planned, deleted);
     assert_removed_are_reported(&client, (30, 40)).await;
-    let again = within(admin.delete_records("orders", Start::Offset(7)))
+    let again = admin
+        .delete_records("orders", Start::Offset(7))
         .await
         .unwrap();
     assert_eq!((again[0].from.get(), again[0].to.get()), (30, 30));
-    let late = within(admin.delete_records("orders", Start::Offset(41))).await;
+    let late = admin.delete_records("orders", Start::Offset(41)).await;
     assert_eq!(late.unwrap_err().kind(), ErrorKind::OffsetOutOfRange);
     eventually("the segments are removed", async || {
         (stored(&client).await < before / 2).then_some(())
@@ -144,7 +146,7 @@ async fn deleted_records_stay_deleted_on_every_leader() {
     assert_removed_are_reported(&client, (30, 40)).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn messages_that_all_groups_have_handled_are_released() {
     let brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client().await;
@@ -156,50 +158,50 @@ async fn messages_that_all_groups_have_handled_are_released() {
             .topics(["orders"])
             .set("group.order", "none")
     };
-    let mut slow = within(join("slow")).await.unwrap();
-    let mut fast = within(join("fast").set("group.release", "true"))
-        .await
-        .unwrap();
+    let mut slow = join("slow").await.unwrap();
+    let mut fast = join("fast").set("group.release", "true").await.unwrap();
     for _ in 0..10 {
-        let record = within(slow.next()).await.unwrap().unwrap();
-        within(record.ack_wait()).await.unwrap();
+        let record = slow.next().await.unwrap().unwrap();
+        record.ack_wait().await.unwrap();
     }
     for _ in 0..30 {
-        let record = within(fast.next()).await.unwrap().unwrap();
-        within(record.ack_wait()).await.unwrap();
+        let record = fast.next().await.unwrap().unwrap();
+        record.ack_wait().await.unwrap();
     }
     eventually("what both have handled is deleted", async || {
         (bounds(&client).await == (10, 30)).then_some(())
     })
     .await;
-    within(slow.close()).await;
-    within(client.admin().delete_group("slow")).await.unwrap();
+    slow.close().await;
+    client.admin().delete_group("slow").await.unwrap();
     eventually("the other group decides", async || {
         (bounds(&client).await == (30, 30)).then_some(())
     })
     .await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn reader_gets_a_gap_when_all_records_are_deleted() {
     let brokers = ClusterPlan::of(1).start().await;
     let client = brokers.client().await;
     topic::create(&client, 1).await;
     topic::publish(&client, 0, 0..60, 100_000).await;
     let subscribe = client.subscribe("orders").from(Start::Earliest);
-    let mut reader = within(subscribe.prefetch_bytes(1 << 16)).await.unwrap();
-    let mut last = within(reader.next()).await.unwrap().unwrap().offset;
-    within(client.admin().delete_records("orders", Start::Latest))
+    let mut reader = subscribe.prefetch_bytes(1 << 16).await.unwrap();
+    let mut last = reader.next().await.unwrap().unwrap().offset;
+    client
+        .admin()
+        .delete_records("orders", Start::Latest)
         .await
         .unwrap();
     topic::publish(&client, 0, 60..61, 0).await;
     let error = loop {
-        match within(reader.next()).await.unwrap() {
+        match reader.next().await.unwrap() {
             Ok(record) => last = record.offset,
             Err(error) => break error,
         }
     };
     let gap = error.gap().unwrap();
     assert_eq!((gap.from, gap.to.get()), (last.next(), 60));
-    assert_eq!(within(reader.next()).await.unwrap().unwrap().offset, gap.to);
+    assert_eq!(reader.next().await.unwrap().unwrap().offset, gap.to);
 }

@@ -6,7 +6,7 @@ use crate::failover::Traffic;
 
 const RECEIPTS: usize = 200;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn rolling_restart_causes_no_client_errors() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;

@@ -1,7 +1,7 @@
 //! Snapshot transfer to a follower that lacks removed records.
 
 use quorate::Client;
-use quorate_tests::{Brokers, ClusterPlan, compare_replicas, eventually, kept_offsets, within};
+use quorate_tests::{Brokers, ClusterPlan, compare_replicas, eventually, kept_offsets};
 
 use crate::topic;
 
@@ -13,7 +13,9 @@ async fn log_start(client: &Client) -> u64 {
 /// Stops a follower and removes records that it lacks; returns its id.
 async fn leave_behind(brokers: &mut Brokers, client: &Client) -> u16 {
     let create = client.admin().create_topic("orders").partitions(1);
-    within(create.replicas(3).set("topic.retention_bytes", "4MiB"))
+    create
+        .replicas(3)
+        .set("topic.retention_bytes", "4MiB")
         .await
         .unwrap();
     topic::publish(client, 0, 0..3, 1000).await;
@@ -28,7 +30,7 @@ async fn leave_behind(brokers: &mut Brokers, client: &Client) -> u16 {
     behind
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn follower_gets_a_snapshot_when_it_lacks_removed_records() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client().await;

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use quorate::{Message, MessageId};
-use quorate_tests::{ClusterPlan, within};
+use quorate_tests::ClusterPlan;
 
 use crate::failover::Traffic;
 
 /// Longer than an election takes.
 const PAUSE: Duration = Duration::from_secs(3);
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn resumed_leader_acks_nothing_that_its_successor_lacks() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;
@@ -19,17 +19,17 @@ async fn resumed_leader_acks_nothing_that_its_successor_lacks() {
     // A client that knows no other broker can learn only from the stale leader.
     let options = [("producer.delivery_timeout_ms", "20000")];
     let confined = brokers.client_at(stale, &options).await;
-    let producer = within(confined.producer("orders")).await.unwrap();
+    let producer = confined.producer("orders").await.unwrap();
     traffic.history.invoke_text(100, 0, "before");
     let text = |key: &str| {
         let message = Message::new(key.to_owned()).key(key.to_owned());
         message.id(MessageId::hash(key)).partition(0)
     };
-    let before = within(producer.send(text("before"))).await.unwrap();
-    traffic.history.answer("before", &within(before).await);
+    let before = producer.send(text("before")).await.unwrap();
+    traffic.history.answer("before", &before.await);
     brokers.pause(stale);
     traffic.history.invoke_text(100, 1, "while paused");
-    let waiting = within(producer.send(text("while paused"))).await.unwrap();
+    let waiting = producer.send(text("while paused")).await.unwrap();
     let paused = tokio::time::sleep(PAUSE);
     let successor = brokers
         .leader_other_than(&traffic.client, "orders", 0, stale)
@@ -38,7 +38,7 @@ async fn resumed_leader_acks_nothing_that_its_successor_lacks() {
     traffic.progress(200).await;
     paused.await;
     brokers.resume(stale);
-    let ended = within(waiting).await;
+    let ended = waiting.await;
     traffic.history.answer("while paused", &ended);
     traffic.progress(200).await;
     drop((producer, confined));

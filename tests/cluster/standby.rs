@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use quorate::{Client, Message};
-use quorate_tests::{Brokers, ClusterPlan, ReservedPorts, eventually, within};
+use quorate_tests::{Brokers, ClusterPlan, ReservedPorts, eventually};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
@@ -82,21 +82,18 @@ impl RunningMirror {
     /// The first round that begins from now on and is as wanted.
     async fn round(&mut self, wanted: impl Fn(&Value) -> bool) -> Value {
         let now = quorate_tests::now();
-        within(async {
-            loop {
-                let line = self
-                    .rounds
-                    .next_line()
-                    .await
-                    .unwrap()
-                    .expect("the mirror runs");
-                let round: Value = serde_json::from_str(&line).unwrap();
-                if began(&round) >= now && wanted(&round) {
-                    return round;
-                }
+        loop {
+            let line = self
+                .rounds
+                .next_line()
+                .await
+                .unwrap()
+                .expect("the mirror runs");
+            let round: Value = serde_json::from_str(&line).unwrap();
+            if began(&round) >= now && wanted(&round) {
+                break round;
             }
-        })
-        .await
+        }
     }
 
     async fn complete_round(&mut self) -> Value {
@@ -114,7 +111,7 @@ async fn work(client: &Client, handled: &Arc<Mutex<BTreeSet<String>>>) -> JoinSe
         .group("workers")
         .topics(["orders"])
         .set("group.order", "none");
-    let (mut group, handled) = (within(joining).await.unwrap(), Arc::clone(handled));
+    let (mut group, handled) = (joining.await.unwrap(), Arc::clone(handled));
     let mut task = JoinSet::new();
     task.spawn(async move {
         while let Some(Ok(record)) = group.next().await {
@@ -159,7 +156,7 @@ async fn fail_over_under_load() {
             .then_some(())
     })
     .await;
-    let described = within(pair.target.admin().group("workers")).await.unwrap();
+    let described = pair.target.admin().group("workers").await.unwrap();
     assert_eq!(described.partitions.len(), 4);
     assert!(
         after.lock().len() < records.len(),
@@ -168,7 +165,7 @@ async fn fail_over_under_load() {
 }
 
 /// The mirror is killed once too, and so is a leader.
-#[tokio::test]
+#[quorate_tests::test]
 async fn failover_loses_only_what_follows_the_last_round() {
     for _ in 0..rounds() {
         fail_over_under_load().await;
@@ -211,7 +208,7 @@ async fn copy_with_rules(pair: &Pair) {
 }
 
 /// `QUORATE_RELEASED_BIN` names an earlier release, whose client is then used on the standby.
-#[tokio::test]
+#[quorate_tests::test]
 async fn planned_switch_and_failback_lose_nothing() {
     let pair = Pair::start(1).await;
     let operator = &pair.operator;
@@ -220,7 +217,7 @@ async fn planned_switch_and_failback_lose_nothing() {
     let client = async |line: &str| {
         let mut command =
             operator.command_of(program.clone(), &format!("{line} --context standby"));
-        let output = within(command.output()).await.unwrap();
+        let output = command.output().await.unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     copy_with_rules(&pair).await;
@@ -284,7 +281,7 @@ async fn fail_back(pair: &Pair) {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn mirror_follows_changes_and_stops_at_promotion() {
     let pair = Pair::start(1).await;
     let operator = &pair.operator;
@@ -313,10 +310,7 @@ async fn mirror_follows_changes_and_stops_at_promotion() {
         "Ada\n"
     );
     let (source, copy) = (pair.source.admin(), pair.target.admin());
-    let (source, copy) = (
-        within(source.topic("orders")).await,
-        within(copy.topic("orders")).await,
-    );
+    let (source, copy) = (source.topic("orders").await, copy.topic("orders").await);
     assert_eq!(
         copy.unwrap().summary.settings,
         source.unwrap().summary.settings
@@ -334,7 +328,7 @@ async fn mirror_follows_changes_and_stops_at_promotion() {
         .await
         .unwrap();
     let mut metrics = String::new();
-    within(stream.read_to_string(&mut metrics)).await.unwrap();
+    stream.read_to_string(&mut metrics).await.unwrap();
     assert!(
         metrics.contains("quorate_copy_records_total{kind=\"mirror\"} 12\n"),
         "{metrics}"
@@ -349,14 +343,14 @@ async fn mirror_follows_changes_and_stops_at_promotion() {
             .contains("users was promoted")
     );
     operator.ok("topic promote orders --context standby").await;
-    let ended = within(mirror.process.wait_with_output()).await.unwrap();
+    let ended = mirror.process.wait_with_output().await.unwrap();
     assert_eq!(ended.status.code(), Some(3));
     assert!(String::from_utf8_lossy(&ended.stderr).contains("QRT-040E"));
     operator.expect(ONCE, 3, &["QRT-040E"]).await;
     operator.ok("pub orders unfenced").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn mirror_names_what_it_cannot_copy_and_deletes_no_topic() {
     let pair = Pair::start(1).await;
     let operator = &pair.operator;
@@ -416,7 +410,7 @@ async fn mirror_names_what_it_cannot_copy_and_deletes_no_topic() {
     operator.expect(ONCE, 3, &["more partitions than"]).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn weak_topic_stops_when_its_history_differs() {
     let mut pair = Pair::start(1).await;
     topic::create_with(
@@ -457,7 +451,7 @@ async fn weak_topic_stops_when_its_history_differs() {
     pair.assert_equal("orders").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn compacted_copy_stops_if_it_may_have_missed_deletions() {
     let pair = Pair::start(1).await;
     pair.all_ok(&[
@@ -467,7 +461,8 @@ async fn compacted_copy_stops_if_it_may_have_missed_deletions() {
     ])
     .await;
     let copied = tokio::time::sleep(Duration::from_secs(1));
-    within(pair.source.publish("users", Message::empty().key("gone")))
+    pair.source
+        .publish("users", Message::empty().key("gone"))
         .await
         .unwrap();
     pair.operator
@@ -502,7 +497,7 @@ async fn compacted_copy_stops_if_it_may_have_missed_deletions() {
     pair.operator.ok("get users same --context standby").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn positions_wait_for_a_partition_without_a_leader() {
     let mut pair = Pair::start(3).await;
     topic::create(&pair.source, 1).await;
@@ -534,13 +529,7 @@ async fn positions_wait_for_a_partition_without_a_leader() {
         .await;
     pair.assert_equal("orders").await;
     let target = pair.target.clone();
-    let lag = async || {
-        within(target.admin().group("billing"))
-            .await
-            .unwrap()
-            .partitions[0]
-            .lag
-    };
+    let lag = async || target.admin().group("billing").await.unwrap().partitions[0].lag;
     assert_eq!(lag().await, 9);
     pair.prod.restart(holder).await;
     pair.operator.ok(ONCE).await;

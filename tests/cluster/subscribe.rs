@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate::{Start, Subscription};
-use quorate_tests::{ClusterPlan, History, Load, Plan, eventually, read_topic, within};
+use quorate_tests::{ClusterPlan, History, Load, Plan, eventually, read_topic};
 use tokio::task::JoinSet;
 
 use crate::topic;
@@ -17,7 +17,7 @@ async fn follow(mut subscription: Subscription, history: Arc<History>) {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscriber_gets_each_record_once_despite_restarts() {
     let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
@@ -25,7 +25,7 @@ async fn subscriber_gets_each_record_once_despite_restarts() {
     let history = Arc::new(History::new());
     let subscription = client.subscribe("orders").from(Start::Earliest);
     let mut follower = JoinSet::new();
-    let subscription = within(subscription).await.unwrap();
+    let subscription = subscription.await.unwrap();
     follower.spawn(follow(subscription, Arc::clone(&history)));
     let plan = Plan {
         topic: "orders".to_owned(),

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate::{Client, Message, MessageId, Receipt, Record};
-use quorate_tests::{History, ObservedRecord, check, eventually, read_topic, within};
+use quorate_tests::{History, ObservedRecord, check, eventually, read_topic};
 
 /// Creates the topic `orders`.
 pub(crate) async fn create(client: &Client, partitions: u32) {
     let create = client.admin().create_topic("orders");
-    within(create.partitions(partitions)).await.unwrap();
+    create.partitions(partitions).await.unwrap();
 }
 
 /// Creates the topic `orders` with these settings.
@@ -18,7 +18,7 @@ pub(crate) async fn create_with(client: &Client, partitions: u32, settings: &[(&
     for (key, value) in settings {
         create = create.set(key, value);
     }
-    within(create).await.unwrap();
+    create.await.unwrap();
 }
 
 /// The number of stored records.
@@ -39,7 +39,7 @@ pub(crate) async fn publish(
     numbers: std::ops::Range<usize>,
     filler: usize,
 ) -> Vec<Receipt> {
-    let producer = within(client.producer("orders")).await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
     let mut deliveries = Vec::new();
     for number in numbers {
         let text = text(number);
@@ -47,11 +47,11 @@ pub(crate) async fn publish(
         value.extend((1..=250).cycle().take(filler));
         let id = MessageId::hash(&text);
         let message = Message::new(value).key(text).partition(partition).id(id);
-        deliveries.push(within(producer.send(message)).await.unwrap());
+        deliveries.push(producer.send(message).await.unwrap());
     }
     let mut receipts = Vec::new();
     for delivery in deliveries {
-        receipts.push(within(delivery).await.unwrap());
+        receipts.push(delivery.await.unwrap());
     }
     receipts
 }
@@ -99,14 +99,12 @@ async fn assert_ranges_are_exact(client: &Client, partition: u32, log: &[Observe
     let to = mine.len() / 3 * 2;
     let at = |index: usize| first.position.offset + u64::try_from(index).unwrap();
     let read = client.read("orders").partition(partition).limit(100_000);
-    let page = within(read.clone().offsets(at(from)..at(to)))
-        .await
-        .unwrap();
+    let page = read.clone().offsets(at(from)..at(to)).await.unwrap();
     assert_same(&page.records, &mine[from..to]);
     let begin = mine[from].time;
     let end = mine[to].time;
     let time = |micros| SystemTime::UNIX_EPOCH + Duration::from_micros(micros);
-    let page = within(read.times(time(begin)..time(end))).await.unwrap();
+    let page = read.times(time(begin)..time(end)).await.unwrap();
     let held = mine.iter().filter(|seen| (begin..end).contains(&seen.time));
     assert_same(&page.records, &held.cloned().collect::<Vec<_>>());
 }

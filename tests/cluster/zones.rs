@@ -8,7 +8,7 @@ use quorate::{
 };
 use quorate_tests::{
     Brokers, ClusterPlan, Follower, History, Load, Plan, SyncFault, could_not_run, eventually,
-    read_all, within,
+    read_all,
 };
 use tokio::task::JoinSet;
 
@@ -33,7 +33,7 @@ async fn wait_until_safe(client: &Client) -> ClusterStatus {
     eventually(
         "a healthy cluster that survives the loss of any zone",
         async || {
-            let status = within(client.admin().cluster_status()).await.ok()?;
+            let status = client.admin().cluster_status().await.ok()?;
             let is_safe = status.health == ClusterHealth::Ok && status.survives_zone_loss()?;
             (is_safe && status.zones.len() == ZONES.len()).then_some(status)
         },
@@ -42,7 +42,7 @@ async fn wait_until_safe(client: &Client) -> ClusterStatus {
 }
 
 /// `QUORATE_FULL_SIZE=1` runs it with 9 brokers and 200 topics.
-#[tokio::test]
+#[quorate_tests::test]
 async fn every_topic_takes_messages_after_the_loss_of_any_zone() {
     let (per_zone, topics, shares) = match std::env::var_os("QUORATE_FULL_SIZE") {
         Some(_) => (3, 200, 20..=25),
@@ -53,7 +53,13 @@ async fn every_topic_takes_messages_after_the_loss_of_any_zone() {
     wait_until_safe(&client).await;
     let names: Vec<_> = (0..topics).map(|number| format!("t{number}")).collect();
     for some in names.chunks(10) {
-        let create = |name: &String| within(client.admin().create_topic(name).partitions(1));
+        let create = |name: &String| {
+            client
+                .admin()
+                .create_topic(name)
+                .partitions(1)
+                .into_future()
+        };
         let created = some
             .iter()
             .map(create)
@@ -81,9 +87,7 @@ async fn every_topic_takes_messages_after_the_loss_of_any_zone() {
         }
         let producer = brokers.client().await;
         for name in &names {
-            within(producer.publish(name, Message::new("after")))
-                .await
-                .unwrap();
+            producer.publish(name, Message::new("after")).await.unwrap();
         }
         brokers.restart_all().await;
         wait_until_safe(&producer).await;
@@ -96,7 +100,7 @@ async fn every_topic_takes_messages_after_the_loss_of_any_zone() {
             [1, 2, 3 * per_zone].map(BrokerId::new),
         )
     };
-    let refused = within(crowded()).await.unwrap_err();
+    let refused = crowded().await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::PRECONDITION_FAILED);
     assert!(
         refused
@@ -104,9 +108,9 @@ async fn every_topic_takes_messages_after_the_loss_of_any_zone() {
             .contains("2 of its 3 replicas in zone a"),
         "{refused}"
     );
-    within(crowded().force()).await.unwrap();
+    crowded().force().await.unwrap();
     eventually("the status shows the majority in zone a", async || {
-        let status = within(client.admin().cluster_status()).await.ok()?;
+        let status = client.admin().cluster_status().await.ok()?;
         (status.zones[0].partition_majorities == 1 && !status.survives_zone_loss()?).then_some(())
     })
     .await;
@@ -115,7 +119,8 @@ async fn every_topic_takes_messages_after_the_loss_of_any_zone() {
 /// The sum of a counter over its labels, on one broker.
 async fn counter(client: &Client, broker: u16, name: &str) -> u64 {
     let admin = client.admin();
-    let report = within(admin.debug_report(BrokerId::new(broker), DebugPart::METRICS))
+    let report = admin
+        .debug_report(BrokerId::new(broker), DebugPart::METRICS)
         .await
         .unwrap();
     let lines = report.text.lines().filter(|line| line.starts_with(name));
@@ -133,7 +138,7 @@ async fn client_in_zone_of(brokers: &Brokers, id: u16) -> Client {
         .await
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn follower_serves_its_zone_and_its_loss_costs_no_record() {
     let mut brokers = start(1).await;
     let client = brokers.client().await;
@@ -177,23 +182,19 @@ async fn follower_serves_its_zone_and_its_loss_costs_no_record() {
     topic::check_history(&client, &history, "a lost follower").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn follower_has_what_was_acknowledged_before_a_read() {
     let brokers = start(1).await;
     let client = brokers.client().await;
     topic::create(&client, 1).await;
     let weak = client.admin().create_topic("weak").partitions(1);
-    within(weak.set("topic.ack", "leader")).await.unwrap();
+    weak.set("topic.ack", "leader").await.unwrap();
     wait_until_safe(&client).await;
     let near = brokers.leader(&client, "weak", 0).await % 3 + 1;
-    within(client.publish("weak", Message::new("one")))
-        .await
-        .unwrap();
+    client.publish("weak", Message::new("one")).await.unwrap();
     let zoned = client_in_zone_of(&brokers, near).await;
-    let mut weak = within(zoned.subscribe("weak").from(Start::Earliest))
-        .await
-        .unwrap();
-    within(weak.next()).await.unwrap().unwrap();
+    let mut weak = zoned.subscribe("weak").from(Start::Earliest).await.unwrap();
+    weak.next().await.unwrap().unwrap();
     assert_eq!(
         counter(&client, near, BY_FOLLOWER).await,
         0,
@@ -203,29 +204,18 @@ async fn follower_has_what_was_acknowledged_before_a_read() {
     let near = brokers.leader(&client, "orders", 0).await % 3 + 1;
     let zoned = client_in_zone_of(&brokers, near).await;
     for count in 1..=20 {
-        within(client.publish("orders", Message::new("old")))
-            .await
-            .unwrap();
+        client.publish("orders", Message::new("old")).await.unwrap();
         assert_eq!(read_all(&zoned, "orders", 0).await.unwrap().len(), count);
     }
     assert!(counter(&client, near, BY_FOLLOWER).await > 0);
-    within(client.publish("orders", Message::new("old")))
-        .await
-        .unwrap();
-    let mut latest = within(zoned.subscribe("orders").from(Start::Latest))
-        .await
-        .unwrap();
-    within(client.publish("orders", Message::new("new")))
-        .await
-        .unwrap();
-    assert_eq!(
-        within(latest.next()).await.unwrap().unwrap().offset.get(),
-        21
-    );
+    client.publish("orders", Message::new("old")).await.unwrap();
+    let mut latest = zoned.subscribe("orders").from(Start::Latest).await.unwrap();
+    client.publish("orders", Message::new("new")).await.unwrap();
+    assert_eq!(latest.next().await.unwrap().unwrap().offset.get(), 21);
 }
 
 /// The followers' disks suffice for a commit, so a follower can deliver a record that the leader's disk lacks.
-#[tokio::test]
+#[quorate_tests::test]
 async fn leader_takes_an_ack_for_what_only_followers_have_flushed() {
     let name = "leader_takes_an_ack_for_what_only_followers_have_flushed";
     let plan = plan(1);
@@ -237,26 +227,22 @@ async fn leader_takes_an_ack_for_what_only_followers_have_flushed() {
     let client = client_in_zone_of(&brokers, 2).await;
     topic::create(&client, 1).await;
     wait_until_safe(&client).await;
-    within(
-        client
-            .admin()
-            .transfer("orders", PartitionId::new(0), BrokerId::new(1)),
-    )
-    .await
-    .unwrap();
+    client
+        .admin()
+        .transfer("orders", PartitionId::new(0), BrokerId::new(1))
+        .await
+        .unwrap();
     eventually("broker 1 leads", async || {
         (brokers.leader(&client, "orders", 0).await == 1).then_some(())
     })
     .await;
     wait_until_safe(&client).await;
-    let mut group = within(client.group("workers").topics(["orders"]))
-        .await
-        .unwrap();
+    let mut group = client.group("workers").topics(["orders"]).await.unwrap();
     let mut exchange = async || {
-        within(client.publish("orders", "job")).await.unwrap();
-        within(group.next()).await.unwrap().unwrap()
+        client.publish("orders", "job").await.unwrap();
+        group.next().await.unwrap().unwrap()
     };
-    within(exchange().await.ack_wait()).await.unwrap();
+    exchange().await.ack_wait().await.unwrap();
     fault.hold();
     let acked = exchange().await.ack_wait();
     // The ack reaches the leader while further records go round.
@@ -268,7 +254,7 @@ async fn leader_takes_an_ack_for_what_only_followers_have_flushed() {
         }
         fault.deactivate();
     };
-    let (acked, ()) = tokio::join!(within(acked), held);
+    let (acked, ()) = tokio::join!(acked, held);
     acked.unwrap();
     assert!(!brokers.stderr(1).contains("refused an answer"));
 }

@@ -11,7 +11,7 @@ use crate::network::Network;
 use crate::plan::ClusterPlan;
 use crate::process::{FailedStart, Launch, Process, written};
 use crate::replicas::{Comparison, compare_replicas};
-use crate::waiting::{eventually, within};
+use crate::waiting::eventually;
 
 /// How many lines of each broker's log a failed test prints.
 const LOG_LINES_SHOWN: usize = 40;
@@ -219,7 +219,7 @@ impl Brokers {
     /// Waits until a partition has a leader; returns its id.
     pub async fn leader(&self, client: &Client, topic: &str, partition: usize) -> u16 {
         eventually("a leader", async || {
-            let described = within(client.admin().topic(topic)).await.ok()?;
+            let described = client.admin().topic(topic).await.ok()?;
             let leader = described.partitions.get(partition)?.leader?;
             Some(leader.get())
         })
@@ -257,7 +257,7 @@ impl Brokers {
     async fn wait_for_new_reports(&self, client: &Client) {
         let mut uptimes: BTreeMap<u16, BTreeSet<_>> = BTreeMap::new();
         eventually("two more reports of each broker", async || {
-            let status = within(client.admin().cluster_status()).await.ok()?;
+            let status = client.admin().cluster_status().await.ok()?;
             let mut complete = true;
             for broker in status.brokers {
                 let id = broker.id.get();
@@ -272,7 +272,7 @@ impl Brokers {
 
     async fn wait_replicated(&self, client: &Client, topic: &str, lag_max: u64) {
         eventually("all replicas in sync", async || {
-            let all = within(client.admin().cluster_partitions()).await.ok()?;
+            let all = client.admin().cluster_partitions().await.ok()?;
             let mut partitions = all.iter().filter(|one| one.topic == topic).peekable();
             partitions.peek()?;
             let whole = partitions.all(|one| {

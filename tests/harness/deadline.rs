@@ -111,6 +111,10 @@ mod tests {
     #[test]
     #[should_panic(expected = "the reason of the test")]
     fn failure_of_a_test_is_passed_on() {
-        run_async(async || panic!("the reason of the test"), |runtime| runtime);
+        async fn failing() {
+            tokio::task::yield_now().await;
+            panic!("the reason of the test");
+        }
+        run_async(failing, |runtime| runtime);
     }
 }

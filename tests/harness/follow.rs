@@ -7,7 +7,7 @@ use quorate_checker::History;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::waiting::{eventually, within};
+use crate::waiting::eventually;
 
 /// A running subscriber. Any error of its subscription fails the test.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ impl Follower {
     /// Subscribes from the first stored record.
     pub async fn start(client: &Client, topic: &str, name: &str, history: &Arc<History>) -> Self {
         let subscription = client.subscribe(topic).from(Start::Earliest);
-        let mut subscription = within(subscription).await.unwrap();
+        let mut subscription = subscription.await.unwrap();
         let stop = watch::Sender::new(false);
         let mut stopped = stop.subscribe();
         let consumer = name.to_owned();
@@ -57,7 +57,7 @@ impl Follower {
         .await;
         self.history.wants_everything(&self.name);
         self.stop.send_replace(true);
-        while let Some(ended) = within(self.tasks.join_next()).await {
+        while let Some(ended) = self.tasks.join_next().await {
             ended.expect("the subscriber does not panic");
         }
     }

@@ -8,8 +8,6 @@ use quorate_checker::{Attempt, Content, History};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::waiting::within;
-
 /// The maximum number of messages per producer without a receipt.
 const IN_FLIGHT_MAX: usize = 64;
 /// One in this many messages has the largest allowed size.
@@ -43,7 +41,7 @@ impl Load {
         let mut tasks = JoinSet::new();
         for number in 0..plan.producers {
             let source = Source {
-                producer: within(client.producer(&plan.topic)).await.unwrap(),
+                producer: client.producer(&plan.topic).await.unwrap(),
                 number,
                 plan: plan.clone(),
                 history: Arc::clone(history),
@@ -56,7 +54,7 @@ impl Load {
     /// Stops publishing and waits for all outstanding receipts.
     pub async fn finish(mut self) {
         self.stop.send_replace(true);
-        while let Some(ended) = within(self.tasks.join_next()).await {
+        while let Some(ended) = self.tasks.join_next().await {
             ended.expect("the producer does not panic");
         }
     }

@@ -10,8 +10,6 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 
-use crate::waiting::within;
-
 /// The environment variable with which a broker reports the same free space on every machine.
 pub const FIXED_SPACE: (&str, &str) = ("QRT_FIXED_SPACE", "1");
 
@@ -63,7 +61,7 @@ impl Process {
     /// Waits for the `ready` event.
     pub(crate) async fn ready(&mut self) -> Value {
         let mut line = String::new();
-        within(self.stdout.read_line(&mut line)).await.unwrap();
+        self.stdout.read_line(&mut line).await.unwrap();
         let ready: Value = serde_json::from_str(&line).unwrap_or_default();
         let is_ready = ready.get("event").and_then(Value::as_str) == Some("ready");
         assert!(is_ready, "the broker is not ready:\n{}", written(&self.log));
@@ -74,7 +72,7 @@ impl Process {
     pub(crate) async fn expect_failed_start(launch: &Launch) -> FailedStart {
         let before = written(&launch.log).len();
         let mut child = spawn(launch);
-        let status = within(child.wait()).await.unwrap();
+        let status = child.wait().await.unwrap();
         FailedStart {
             code: status.code(),
             stderr: written(&launch.log).split_off(before),
@@ -86,7 +84,7 @@ impl Process {
     }
 
     pub(crate) async fn wait_for_exit(mut self) -> ExitStatus {
-        within(self.child.wait()).await.unwrap()
+        self.child.wait().await.unwrap()
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate::{Client, ErrorKind};
 use quorate_checker::ObservedRecord;
 
-use crate::waiting::{eventually, within};
+use crate::waiting::eventually;
 
 /// All records of one partition.
 ///
@@ -18,7 +18,7 @@ pub async fn read_all(
 ) -> quorate::Result<Vec<ObservedRecord>> {
     let mut records = client.read(topic).partition(partition).limit(1000).stream();
     let mut seen = Vec::new();
-    while let Some(record) = within(records.next()).await {
+    while let Some(record) = records.next().await {
         seen.push(ObservedRecord::from(&record?));
     }
     Ok(seen)
@@ -34,7 +34,7 @@ pub async fn kept_offsets(
 ) -> quorate::Result<BTreeMap<u32, (u64, u64)>> {
     // The client does not retry administrative requests, which may fail with a lost connection.
     let described = eventually("the topic is described", async || {
-        match within(client.admin().topic(topic)).await {
+        match client.admin().topic(topic).await {
             Err(error) if error.is_retryable() || error.kind() == ErrorKind::Connect => None,
             described => Some(described),
         }
@@ -44,7 +44,7 @@ pub async fn kept_offsets(
         let number = partition.partition.get();
         // The description may come from a follower, which learns of the end later. The page comes from
         // the leader.
-        let page = within(client.read(topic).partition(number).last(1)).await?;
+        let page = client.read(topic).partition(number).last(1).await?;
         kept.insert(number, (partition.start_offset.get(), page.tail.get()));
     }
     Ok(kept)

@@ -11,7 +11,7 @@ use quorate_protocol::ErrorCode;
 use tokio::net::UdpSocket;
 
 use crate::memory::{alone, resident};
-use crate::world::{Refusal, Setup, World, dial_from, within};
+use crate::world::{Refusal, Setup, World, dial_from};
 
 /// The first packets of handshakes that are then abandoned.
 fn initials(world: &World, count: usize) -> Vec<Vec<u8>> {
@@ -40,7 +40,7 @@ fn is_retry(packet: &[u8]) -> bool {
     packet[0] & 0xf0 == 0xf0
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn flood_of_initials_gets_retries_and_clients_still_connect() {
     let test = "flood_of_initials_gets_retries_and_clients_still_connect";
     if !alone(&format!("admission::{test}")) {
@@ -77,18 +77,18 @@ async fn flood_of_initials_gets_retries_and_clients_still_connect() {
         }
         others.len()
     };
-    let ((), begun) = within(async { tokio::join!(sending, counting) }).await;
+    let ((), begun) = tokio::join!(sending, counting);
     assert!(begun <= 64, "{begun} handshakes were begun");
     let grown = resident().saturating_sub(before);
     assert!(
         grown < 10 << 20,
         "{grown} bytes for handshakes never continued"
     );
-    let (_client, server) = within(world.connect()).await;
+    let (_client, server) = world.connect().await;
     assert_eq!(server.principal().name(), "alice");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn only_the_source_above_its_rate_is_ignored() {
     let world = World::with(Setup {
         limits: Limits {
@@ -108,10 +108,10 @@ async fn only_the_source_above_its_rate_is_ignored() {
     let silent = tokio::time::timeout(Duration::from_millis(500), dialling).await;
     assert!(silent.is_err(), "the fourth was answered");
     let other = dial_from("127.0.0.2:0", world.address(), world.tls(Some(&alice)));
-    assert!(within(other).await.is_ok());
+    assert!(other.await.is_ok());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn connection_above_a_limit_is_refused_until_one_closes() {
     for (limits, named) in [
         (
@@ -153,7 +153,7 @@ async fn connection_above_a_limit_is_refused_until_one_closes() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn abandoned_handshake_is_dropped() {
     let world = World::with(Setup {
         timings: Timings {
@@ -167,48 +167,45 @@ async fn abandoned_handshake_is_dropped() {
         silent.send_to(&packet, world.address()).await.unwrap();
     }
     // The 64 handshakes without a proved address are dropped, so the answer is not a Retry.
-    within(async {
-        loop {
-            let probe = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-            let packet = initials(&world, 1).remove(0);
-            probe.send_to(&packet, world.address()).await.unwrap();
-            let mut buffer = [0; 2_048];
-            let (len, _) = probe.recv_from(&mut buffer).await.unwrap();
-            if !is_retry(&buffer[..len]) {
-                break;
-            }
+    loop {
+        let probe = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let packet = initials(&world, 1).remove(0);
+        probe.send_to(&packet, world.address()).await.unwrap();
+        let mut buffer = [0; 2_048];
+        let (len, _) = probe.recv_from(&mut buffer).await.unwrap();
+        if !is_retry(&buffer[..len]) {
+            break;
         }
-    })
-    .await;
+    }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn closed_listener_notifies_clients_and_ends_its_tasks() {
     let world = World::start();
     let (client, server) = world.connect().await;
     let address: SocketAddr = world.address();
     world.listener.close(ErrorCode::DRAINING, "going down");
-    let told = Refusal::from(within(client.connection.closed()).await);
+    let told = Refusal::from(client.connection.closed().await);
     assert_eq!(
         told,
         Refusal::Code(ErrorCode::DRAINING, "going down".to_owned())
     );
-    assert!(within(world.listener.accept()).await.is_none());
+    assert!(world.listener.accept().await.is_none());
     drop((client, server));
-    within(world.listener.wait_idle()).await;
+    world.listener.wait_idle().await;
     let World {
         listener, tracker, ..
     } = world;
     drop(listener);
     tracker.close();
-    within(tracker.wait()).await;
+    tracker.wait().await;
     assert!(
         std::net::UdpSocket::bind(address).is_ok(),
         "the port is free again"
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn idle_connections_use_little_memory() {
     if !alone("admission::idle_connections_use_little_memory") {
         return;

@@ -29,7 +29,7 @@ async fn refusal_of_names(uris: &[&str]) -> String {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn valid_certificate_becomes_its_principal() {
     let world = World::start();
     let (_client, server) = world.connect().await;
@@ -39,20 +39,20 @@ async fn valid_certificate_becomes_its_principal() {
     assert_eq!(server.certificate_not_after().as_secs(), 4_102_444_800);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_without_a_certificate_is_refused() {
     let world = World::start();
     assert_eq!(world.refusal(None).await, CERTIFICATE_REQUIRED);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn certificate_of_another_authority_is_refused() {
     let world = World::start();
     let stranger = Authority::new().client("spiffe://prod/client/alice");
     assert_eq!(world.refusal(Some(&stranger)).await, UNKNOWN_CA);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_certificate_is_accepted_on_the_client_port() {
     let world = World::start();
     let broker = broker_certificate(&world.peer_authority);
@@ -61,7 +61,7 @@ async fn broker_certificate_is_accepted_on_the_client_port() {
     assert_eq!(server.principal().to_string(), "spiffe://prod/broker/one");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn peer_authority_cannot_issue_client_certificates() {
     let world = World::start();
     for uri in [
@@ -75,14 +75,14 @@ async fn peer_authority_cannot_issue_client_certificates() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_authority_cannot_issue_broker_certificates() {
     let world = World::start();
     let forged = world.client_authority.client("spiffe://prod/broker/one");
     assert_eq!(world.refusal(Some(&forged)).await, UNKNOWN_CA);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn certificate_outside_its_validity_is_refused() {
     let world = World::start();
     for validity in [[(2020, 1, 1), (2020, 2, 1)], [(2090, 1, 1), (2100, 1, 1)]] {
@@ -95,7 +95,7 @@ async fn certificate_outside_its_validity_is_refused() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn validity_is_checked_with_the_injected_clock() {
     let world = World::with(Setup {
         clock_shift_days: 60 * 365,
@@ -109,7 +109,7 @@ async fn validity_is_checked_with_the_injected_clock() {
     assert!(world.listener.accept().await.is_some());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn certificate_without_client_purpose_is_refused() {
     let world = World::start();
     for usages in [
@@ -126,7 +126,7 @@ async fn certificate_without_client_purpose_is_refused() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn refusal_says_that_one_uri_name_is_required() {
     let text = refusal_of_names(&[]).await;
     assert!(text.contains("exactly one URI name"), "{text}");
@@ -138,7 +138,7 @@ async fn refusal_says_that_one_uri_name_is_required() {
     assert!(text.contains("it carries 2"), "{text}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn ambiguous_names_are_refused() {
     for uri in [
         "spiffe://prod/client/..",
@@ -153,20 +153,20 @@ async fn ambiguous_names_are_refused() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn huge_name_is_refused() {
     let uri = format!("spiffe://prod/client/{}", "a".repeat(10_000));
     let text = refusal_of_names(&[&uri]).await;
     assert!(text.contains("longer than 256 bytes"), "{text}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn certificate_of_another_cluster_is_refused() {
     let text = refusal_of_names(&["spiffe://test/client/a"]).await;
     assert!(text.contains("belongs to cluster \"test\""), "{text}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn admins_and_gateways_can_connect() {
     let world = World::start();
     for (uri, role) in [
@@ -180,7 +180,7 @@ async fn admins_and_gateways_can_connect() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_with_an_unusable_certificate_does_not_start() {
     let (peer, client) = (Authority::new(), Authority::new());
     let good = broker_certificate(&peer);
@@ -227,7 +227,7 @@ async fn broker_with_an_unusable_certificate_does_not_start() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn certificates_of_quorate_certs_are_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let issued = quorate_certs::init(&quorate_certs::InitRequest {
@@ -272,7 +272,7 @@ async fn certificates_of_quorate_certs_are_accepted() {
     assert_eq!(server.principal().to_string(), issued.admin.identity);
 }
 
-#[test]
+#[quorate_tests::test]
 fn issued_names_are_accepted_names() {
     let domain = TrustDomain::parse("prod").unwrap();
     let long = "a".repeat(128);

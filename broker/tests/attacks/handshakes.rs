@@ -15,12 +15,12 @@ use rustls::client::{
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::ServerName;
 
-use crate::world::{Refusal, World, within};
+use crate::world::{Refusal, World};
 
 const NO_APPLICATION_PROTOCOL: Refusal = Refusal::Alert(120);
 const HANDSHAKE_FAILURE: Refusal = Refusal::Alert(40);
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn other_application_protocols_are_refused() {
     let world = World::start();
     let alice = world.alice();
@@ -35,7 +35,7 @@ async fn other_application_protocols_are_refused() {
     assert_eq!(world.refusal_of(tls).await, NO_APPLICATION_PROTOCOL);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn x25519_is_the_only_classical_key_exchange() {
     let world = World::start();
     let alice = world.alice();
@@ -87,7 +87,7 @@ impl ClientSessionStore for CountingStore {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_issues_no_session_tickets() {
     let world = World::start();
     let store = Arc::new(CountingStore(
@@ -105,16 +105,16 @@ async fn broker_issues_no_session_tickets() {
             .connect_with(config, world.address(), "localhost")
             .unwrap();
         let connecting = connecting.into_0rtt().map(drop).unwrap_err();
-        let client = within(connecting).await.unwrap();
-        let server = within(world.listener.accept()).await.unwrap();
+        let client = connecting.await.unwrap();
+        let server = world.listener.accept().await.unwrap();
         // A ticket would have arrived before this answer.
         server.close(quorate_protocol::ErrorCode::OK, "");
-        within(client.closed()).await;
+        client.closed().await;
         assert_eq!(store.1.load(Ordering::Relaxed), 0);
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn datagrams_and_one_way_streams_are_off() {
     let world = World::start();
     let (client, _server) = world.connect().await;
@@ -124,29 +124,26 @@ async fn datagrams_and_one_way_streams_are_off() {
     assert!(opened.is_err(), "a one-way stream was opened");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_with_a_new_address_keeps_its_connection() {
     let world = World::start();
     let (client, server) = world.connect().await;
     let before = server.remote();
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     client.endpoint.rebind(socket).unwrap();
-    within(async {
-        let (mut send, mut receive) = client.connection.open_bi().await.unwrap();
+    let (mut send, mut receive) = client.connection.open_bi().await.unwrap();
+    send.write_all(&[0]).await.unwrap();
+    let (mut frames, _receiver) = server.accept_stream().await.unwrap();
+    // The broker answers, and gets acknowledgements from the new address.
+    while server.remote() == before {
+        frames.send(Bytes::from_static(b"echo")).await.unwrap();
+        receive.read_exact(&mut [0; 4]).await.unwrap();
         send.write_all(&[0]).await.unwrap();
-        let (mut frames, _receiver) = server.accept_stream().await.unwrap();
-        // The broker answers, and gets acknowledgements from the new address.
-        while server.remote() == before {
-            frames.send(Bytes::from_static(b"echo")).await.unwrap();
-            receive.read_exact(&mut [0; 4]).await.unwrap();
-            send.write_all(&[0]).await.unwrap();
-        }
-    })
-    .await;
+    }
     assert_eq!(server.principal().name(), "alice");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn large_datagrams_are_found_on_loopback() {
     let world = World::start();
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -161,17 +158,14 @@ async fn large_datagrams_are_found_on_loopback() {
         .unwrap();
     let (client, server) = tokio::join!(connecting, world.listener.accept());
     let (client, server) = (client.unwrap(), server.unwrap());
-    within(async {
-        let (mut send, mut receive) = client.open_bi().await.unwrap();
-        send.write_all(&[0]).await.unwrap();
-        let (mut frames, _) = server.accept_stream().await.unwrap();
-        let mut sink = vec![0; 65_536];
-        while server.stats().mtu < 13_000 {
-            frames.send(Bytes::from(vec![0; 65_536])).await.unwrap();
-            receive.read_exact(&mut sink).await.unwrap();
-        }
-    })
-    .await;
+    let (mut send, mut receive) = client.open_bi().await.unwrap();
+    send.write_all(&[0]).await.unwrap();
+    let (mut frames, _) = server.accept_stream().await.unwrap();
+    let mut sink = vec![0; 65_536];
+    while server.stats().mtu < 13_000 {
+        frames.send(Bytes::from(vec![0; 65_536])).await.unwrap();
+        receive.read_exact(&mut sink).await.unwrap();
+    }
     assert!(server.stats().rtt < Duration::from_secs(1));
     assert!(server.stats().sent_bytes > 0 && server.stats().received_bytes > 0);
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_protocol::{Flags, FrameHeader, Kind, Limits};
 use tokio::net::UdpSocket;
 
-use crate::world::{World, dial_from, within};
+use crate::world::{World, dial_from};
 
 /// UDP payload of a path with an MTU of 1280.
 const PAYLOAD_MAX: usize = 1_280 - 48;
@@ -56,7 +56,7 @@ async fn bad_path(inner: Arc<UdpSocket>, outer: Arc<UdpSocket>, client_side: boo
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn frames_arrive_once_over_a_lossy_path() {
     let world = World::start();
     let client_side = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
@@ -99,14 +99,11 @@ async fn frames_arrive_once_over_a_lossy_path() {
         assert!(server.stats().lost_packets > 0, "the path was too good");
         assert!(usize::from(server.stats().mtu) <= PAYLOAD_MAX);
     };
-    within(async {
-        tokio::select! {
-            () = there => unreachable!("a path has no end"),
-            () = back => unreachable!("a path has no end"),
-            () = talk => {}
-        }
-    })
-    .await;
+    tokio::select! {
+        () = there => unreachable!("a path has no end"),
+        () = back => unreachable!("a path has no end"),
+        () = talk => {}
+    }
 }
 
 fn numbered(number: u32) -> Vec<u8> {

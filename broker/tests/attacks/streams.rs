@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_broker::transport::{Connection, ConnectionLost, Listener, SendError, Timings};
 use quorate_protocol::{ErrorCode, Flags, FrameHeader, Kind, Limits};
 
-use crate::world::{Refusal, Setup, World, dial_from, within};
+use crate::world::{Refusal, Setup, World, dial_from};
 
 fn impatient() -> Setup {
     Setup {
@@ -24,7 +24,7 @@ async fn opens(client: &quinn::Connection) -> Option<(quinn::SendStream, quinn::
     opening.await.ok().map(|opened| opened.unwrap())
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_has_one_stream_until_the_hello_ack() {
     let world = World::start();
     let (client, server) = world.connect().await;
@@ -32,12 +32,12 @@ async fn client_has_one_stream_until_the_hello_ack() {
     assert!(opens(&client.connection).await.is_none());
     server.raise_limits(33);
     for _ in 1..33 {
-        open.push(within(client.connection.open_bi()).await.unwrap());
+        open.push(client.connection.open_bi().await.unwrap());
     }
     assert!(opens(&client.connection).await.is_none());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn opening_streams_in_a_loop_ends_the_connection() {
     let world = World::with(Setup {
         timings: Timings {
@@ -66,7 +66,7 @@ async fn opening_streams_in_a_loop_ends_the_connection() {
         }
         accepted
     };
-    let (told, accepted) = within(async { tokio::join!(opening, accepting) }).await;
+    let (told, accepted) = tokio::join!(opening, accepting);
     // The burst, plus the rate for the duration of the loop.
     assert!((400..5_000).contains(&accepted), "{accepted}");
     let Refusal::Code(code, text) = Refusal::from(told) else {
@@ -77,7 +77,7 @@ async fn opening_streams_in_a_loop_ends_the_connection() {
     assert_eq!(server.closed().await, ConnectionLost::ClosedHere);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unread_streams_do_not_stall_the_control_stream() {
     let request = FrameHeader {
         body_len: 60_000,
@@ -90,7 +90,7 @@ async fn unread_streams_do_not_stall_the_control_stream() {
     let (client, server) = world.connect().await;
     let (mut control, _answers) = client.connection.open_bi().await.unwrap();
     control.write_all(&request[..1]).await.unwrap();
-    let (_, mut frames) = within(server.accept_stream()).await.unwrap();
+    let (_, mut frames) = server.accept_stream().await.unwrap();
     frames.set_limits(Limits {
         batch_bytes_max: 1 << 20,
         established: true,
@@ -98,9 +98,9 @@ async fn unread_streams_do_not_stall_the_control_stream() {
     server.raise_limits(33);
     let mut unread = Vec::new();
     for _ in 1..33 {
-        let (mut send, receive) = within(client.connection.open_bi()).await.unwrap();
-        within(send.write_all(&[0; 256 * 1024])).await.unwrap();
-        let ends = within(server.accept_stream()).await.unwrap();
+        let (mut send, receive) = client.connection.open_bi().await.unwrap();
+        send.write_all(&[0; 256 * 1024]).await.unwrap();
+        let ends = server.accept_stream().await.unwrap();
         unread.push((send, receive, ends));
     }
     let rest = [&request[1..], &request, &request, &request, &request].concat();
@@ -110,11 +110,11 @@ async fn unread_streams_do_not_stall_the_control_stream() {
             assert_eq!(frame.body.len(), 60_000);
         }
     };
-    let (written, ()) = within(async { tokio::join!(control.write_all(&rest), reading) }).await;
+    let (written, ()) = tokio::join!(control.write_all(&rest), reading);
     written.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_may_send_256_kib_until_the_hello_ack() {
     let world = World::start();
     let (client, _server) = world.connect().await;
@@ -123,32 +123,32 @@ async fn client_may_send_256_kib_until_the_hello_ack() {
     assert_eq!(send.write(&vec![0; 8 << 20]).await.unwrap(), 256 << 10);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_without_producers_has_a_small_window() {
     let world = World::start();
     let (client, server) = world.connect().await;
     server.raise_limits(33);
     let mut streams = Vec::new();
     for _ in 0..3 {
-        streams.push(within(client.connection.open_bi()).await.unwrap());
+        streams.push(client.connection.open_bi().await.unwrap());
     }
     let mut taken = Vec::new();
     for (send, _) in &mut streams {
-        taken.push(within(send.write(&vec![0; 8 << 20])).await.unwrap());
+        taken.push(send.write(&vec![0; 8 << 20]).await.unwrap());
     }
     assert_eq!(taken, [4 << 20, 4 << 20, 3 << 19]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_is_disconnected_after_three_unread_streams() {
     let world = World::with(impatient());
     let (client, server) = world.connect().await;
     server.raise_limits(33);
     let mut unread = Vec::new();
     for stalls in 1..=3 {
-        let (mut send, receive) = within(client.connection.open_bi()).await.unwrap();
+        let (mut send, receive) = client.connection.open_bi().await.unwrap();
         send.write_all(&[0]).await.unwrap();
-        let (mut frames, _receiver) = within(server.accept_stream()).await.unwrap();
+        let (mut frames, _receiver) = server.accept_stream().await.unwrap();
         let flood = async {
             loop {
                 if let Err(error) = frames.send(Bytes::from(vec![0; 1 << 20])).await {
@@ -156,23 +156,23 @@ async fn client_is_disconnected_after_three_unread_streams() {
                 }
             }
         };
-        let error = within(flood).await;
+        let error = flood.await;
         assert_eq!(error, SendError::SlowConsumer, "{stalls}");
         unread.push((send, receive));
     }
-    let told = Refusal::from(within(client.connection.closed()).await);
+    let told = Refusal::from(client.connection.closed().await);
     assert!(
         matches!(told, Refusal::Code(ErrorCode::SLOW_CONSUMER, _)),
         "{told:?}"
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn close_arrives_with_a_full_congestion_window() {
     assert_close_arrives(|_, server| server.close(ErrorCode::DRAINING, "bye")).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn end_of_listener_arrives_with_a_full_congestion_window() {
     assert_close_arrives(|listener, _| listener.close(ErrorCode::DRAINING, "bye")).await;
 }
@@ -199,30 +199,30 @@ async fn assert_close_arrives(close: impl FnOnce(&Listener, &Connection)) {
         (runtime, opened)
     };
     let beginning = tokio::task::spawn_blocking(begin);
-    let server = within(world.listener.accept()).await.unwrap();
-    let (mut frames, _receiver) = within(server.accept_stream()).await.unwrap();
+    let server = world.listener.accept().await.unwrap();
+    let (mut frames, _receiver) = server.accept_stream().await.unwrap();
     accepted.send(()).unwrap();
-    let (runtime, (client, _send, _receive)) = within(beginning).await.unwrap();
+    let (runtime, (client, _send, _receive)) = beginning.await.unwrap();
 
     let mut sent = Ok(());
     while sent.is_ok() {
-        sent = within(frames.send(Bytes::from(vec![0; 1 << 20]))).await;
+        sent = frames.send(Bytes::from(vec![0; 1 << 20])).await;
     }
     assert_eq!(sent, Err(SendError::SlowConsumer));
     close(&world.listener, &server);
     let hearing = move || runtime.block_on(client.connection.closed());
-    let told = within(tokio::task::spawn_blocking(hearing)).await.unwrap();
+    let told = tokio::task::spawn_blocking(hearing).await.unwrap();
     let goodbye = Refusal::Code(ErrorCode::DRAINING, "bye".to_owned());
     assert_eq!(Refusal::from(told), goodbye);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn cancelled_sends_are_sent_once_and_in_order() {
     let world = World::start();
     let (client, server) = world.connect().await;
     let (mut send, mut receive) = client.connection.open_bi().await.unwrap();
     send.write_all(&[0]).await.unwrap();
-    let (mut frames, _receiver) = within(server.accept_stream()).await.unwrap();
+    let (mut frames, _receiver) = server.accept_stream().await.unwrap();
     let count = 64_u32;
     let reading = async {
         let mut bytes = Vec::new();
@@ -241,24 +241,24 @@ async fn cancelled_sends_are_sent_once_and_in_order() {
         frames.send_all(&mut Vec::new()).await.unwrap();
         frames.finish().unwrap();
     };
-    let (bytes, ()) = within(async { tokio::join!(reading, sending) }).await;
+    let (bytes, ()) = tokio::join!(reading, sending);
     let expected: Vec<u8> = (0..count)
         .flat_map(|number| number.to_le_bytes().repeat(64 * 1024))
         .collect();
     assert!(bytes == expected, "{} bytes", bytes.len());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn finished_stream_is_seen_as_finished() {
     let world = World::start();
     let (client, server) = world.connect().await;
     let (mut send, mut receive) = client.connection.open_bi().await.unwrap();
     send.write_all(&[0]).await.unwrap();
-    let (mut frames, _receiver) = within(server.accept_stream()).await.unwrap();
+    let (mut frames, _receiver) = server.accept_stream().await.unwrap();
     frames.set_priority(7);
     frames.send(Bytes::from_static(b"end")).await.unwrap();
     frames.finish().unwrap();
-    assert_eq!(within(receive.read_to_end(10)).await.unwrap(), b"end");
-    assert_eq!(within(frames.stopped()).await.unwrap(), None);
+    assert_eq!(receive.read_to_end(10).await.unwrap(), b"end");
+    assert_eq!(frames.stopped().await.unwrap(), None);
     assert_eq!(frames.finish().unwrap_err(), SendError::Finished);
 }

@@ -120,7 +120,7 @@ impl World {
     /// Connects and accepts. Returns both sides.
     pub(crate) async fn connect(&self) -> (Client, Connection) {
         let client = self.dial(self.tls(Some(&self.alice()))).await.unwrap();
-        let server = within(self.listener.accept()).await.unwrap();
+        let server = self.listener.accept().await.unwrap();
         (client, server)
     }
 
@@ -138,7 +138,7 @@ impl World {
         };
         tokio::select! {
             accepted = self.listener.accept() => panic!("accepted: {accepted:?}"),
-            told = within(told) => Refusal::from(told),
+            told = told => Refusal::from(told),
         }
     }
 }

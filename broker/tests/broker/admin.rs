@@ -17,7 +17,7 @@ fn everything() -> MetadataRequest {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn invalid_topic_names_are_refused() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -37,7 +37,7 @@ async fn invalid_topic_names_are_refused() {
     assert!(list.topics.is_empty());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn name_of_10_kib_does_not_decode() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -55,7 +55,7 @@ async fn name_of_10_kib_does_not_decode() {
     assert_eq!((reply.correlation, reply.code), (9, ErrorCode::MALFORMED));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn topic_is_created_once_and_found_by_name() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -89,7 +89,7 @@ async fn topic_is_created_once_and_found_by_name() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn topology_updates_reach_connections_that_asked() {
     let site = Site::new();
     let (broker, mut client) = broker_and_client(&site).await;
@@ -113,7 +113,7 @@ async fn topology_updates_reach_connections_that_asked() {
     assert_eq!(deleted, [id]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn stream_on_a_missing_partition_is_refused() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -153,7 +153,7 @@ async fn stream_on_a_missing_partition_is_refused() {
     assert_eq!(reject.code, ErrorCode::INVALID_ARGUMENT);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn admin_stream_answers_one_request_and_ends() {
     let site = Site::new();
     let (_broker, client) = broker_and_client(&site).await;
@@ -180,7 +180,7 @@ async fn admin_stream_answers_one_request_and_ends() {
     pipe.expect_end().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn first_use_creates_a_topic_only_if_configured() {
     let names = Bounded::clipped([Text::clipped("orders")]);
     let wanted = MetadataRequest {
@@ -197,7 +197,7 @@ async fn first_use_creates_a_topic_only_if_configured() {
     assert_eq!(reply.topics[0].partitions.len(), 2);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn ping_is_answered() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;

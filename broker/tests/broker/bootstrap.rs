@@ -8,7 +8,6 @@ use quorate_protocol::{ClusterChangeKind, ClusterChanged, ErrorCode, Op};
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::cluster::{change, is_whole};
-use crate::world::within;
 
 const ALL: [u16; 3] = [1, 2, 3];
 
@@ -26,10 +25,10 @@ async fn assert_waits(run: &mut BrokerRun, seconds: u64) {
 
 async fn cluster_id(brokers: &Brokers, runs: &[BrokerRun]) -> Option<quorate::ClusterId> {
     let client = brokers.application(runs).await;
-    within(client.admin().cluster()).await.unwrap().id
+    client.admin().cluster().await.unwrap().id
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn cluster_is_bootstrapped_when_all_listed_brokers_run() {
     let brokers = Brokers::new(3);
     let mut runs: Vec<_> = [1, 2]
@@ -46,7 +45,7 @@ async fn cluster_is_bootstrapped_when_all_listed_brokers_run() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn two_lost_volumes_start_no_cluster_and_end_no_survivor() {
     let brokers = Brokers::new(3);
     let runs = brokers.start_cluster(3).await;
@@ -67,7 +66,7 @@ async fn two_lost_volumes_start_no_cluster_and_end_no_survivor() {
     empty.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn brokers_that_all_lost_their_data_say_so() {
     let brokers = Brokers::new(3);
     let runs = brokers.start_cluster(3).await;
@@ -83,7 +82,7 @@ async fn brokers_that_all_lost_their_data_say_so() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn running_client_refuses_a_new_cluster_of_the_same_name() {
     let brokers = Brokers::new(1);
     let mut runs = brokers.start_cluster(1).await;
@@ -93,14 +92,14 @@ async fn running_client_refuses_a_new_cluster_of_the_same_name() {
     fs::rename(&data, &kept).unwrap();
     fs::remove_file(membership_file(&brokers.config(1, &[]))).unwrap();
     let mut runs = brokers.start_cluster(1).await;
-    let refused = within(async {
+    let refused = async {
         loop {
             let error = client.admin().topics().await.unwrap_err();
             if error.code() == ErrorCode::WRONG_CLUSTER {
                 return error;
             }
         }
-    });
+    };
     assert!(refused.await.help().unwrap().contains("second cluster"));
 
     // The directory of the first cluster does not belong to this machine any more.
@@ -116,7 +115,7 @@ async fn running_client_refuses_a_new_cluster_of_the_same_name() {
     run.kill();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn upgraded_cluster_gets_its_id_with_the_feature_level() {
     let mut brokers = Brokers::new(1);
     brokers.set_newest_level(1, 2);
@@ -130,6 +129,6 @@ async fn upgraded_cluster_gets_its_id_with_the_feature_level() {
     let finalize = change(ClusterChangeKind::FINALIZE, 1, &brokers);
     let mut client = brokers.client(&runs[0]).await;
     let _: ClusterChanged = client.ask(Op::CLUSTER_CHANGE, &finalize).await;
-    within(async { while cluster_id(&brokers, &runs).await.is_none() {} }).await;
+    while cluster_id(&brokers, &runs).await.is_none() {}
     runs.into_iter().for_each(BrokerRun::kill);
 }

@@ -18,7 +18,7 @@ use quorate_tests::{
 use tempfile::TempDir;
 
 use crate::client::Client;
-use crate::world::{tls_of, within};
+use crate::world::tls_of;
 
 /// Time between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -161,11 +161,7 @@ impl Brokers {
     }
 
     pub(crate) async fn client(&self, run: &BrokerRun) -> Client {
-        within(Client::connect(
-            tls_of(&self.files.certificates),
-            run.client,
-        ))
-        .await
+        Client::connect(tls_of(&self.files.certificates), run.client).await
     }
 }
 

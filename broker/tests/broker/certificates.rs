@@ -34,7 +34,7 @@ fn reports_expiry(status: &ClusterStatus, id: u16) -> bool {
     })
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_with_an_expired_certificate_leads_nothing() {
     let mut brokers = Brokers::new(3);
     brokers.issue_certificate(3, DAY);
@@ -67,7 +67,7 @@ async fn broker_with_an_expired_certificate_leads_nothing() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn renewed_certificate_is_used_without_a_restart() {
     let site = Site::new();
     let (broker, mut client) = broker_and_client(&site).await;
@@ -93,7 +93,7 @@ async fn renewed_certificate_is_used_without_a_restart() {
     site.client(broker.client_address()).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn every_broker_shows_the_alarms_of_the_others() {
     let brokers = Brokers::new(3);
     let runs = brokers.start_cluster(3).await;
@@ -113,7 +113,7 @@ async fn every_broker_shows_the_alarms_of_the_others() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_reconnects_to_others_with_its_new_certificate() {
     let mut brokers = Brokers::new(2);
     let runs = brokers.start_cluster(2).await;
@@ -129,7 +129,7 @@ async fn broker_reconnects_to_others_with_its_new_certificate() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_of_a_removed_authority_is_disconnected() {
     let site = Site::new();
     let (broker, client) = broker_and_client(&site).await;

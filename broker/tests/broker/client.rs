@@ -15,8 +15,6 @@ use quorate_protocol::{
     TopicCreated, TopicId, TopicSettings, Until, records,
 };
 
-use crate::world::within;
-
 const LIMITS: Limits = Limits {
     batch_bytes_max: 8 << 20,
     established: true,
@@ -77,7 +75,7 @@ impl Pipe {
     }
 
     pub(crate) async fn next(&mut self) -> Received {
-        within(self.try_next())
+        self.try_next()
             .await
             .unwrap()
             .expect("a frame, not the end of the stream")
@@ -99,14 +97,14 @@ impl Pipe {
 
     /// Expects that the broker finishes the stream.
     pub(crate) async fn expect_end(&mut self) {
-        let frame = within(self.try_next()).await.unwrap();
+        let frame = self.try_next().await.unwrap();
         assert!(frame.is_none(), "{frame:?} after the end");
     }
 
     /// Expects that the broker resets the stream, and returns the code.
     pub(crate) async fn expect_reset(&mut self) -> ErrorCode {
         loop {
-            match within(self.try_next()).await {
+            match self.try_next().await {
                 Ok(Some(_)) => {}
                 Ok(None) => panic!("the stream ended in good order"),
                 Err(quinn::ReadExactError::ReadError(quinn::ReadError::Reset(code))) => {
@@ -157,13 +155,13 @@ pub(crate) struct Dialled {
 
 impl Dialled {
     pub(crate) async fn open(&self) -> Pipe {
-        let (send, receive) = within(self.connection.open_bi()).await.unwrap();
+        let (send, receive) = self.connection.open_bi().await.unwrap();
         Pipe { send, receive }
     }
 
     /// Waits until the broker closes the connection. Returns the code and the text.
     pub(crate) async fn closed(&self) -> (ErrorCode, String) {
-        match within(self.connection.closed()).await {
+        match self.connection.closed().await {
             quinn::ConnectionError::ApplicationClosed(close) => {
                 let code = u16::try_from(close.error_code.into_inner()).unwrap();
                 (

@@ -12,7 +12,7 @@ use quorate_tests::eventually_every;
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -87,20 +87,23 @@ async fn lead(client: &Client, broker: BrokerId) {
     .await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn clock_that_is_hours_ahead_expires_no_message_id() {
     let mut brokers = Brokers::new(3);
     brokers.set_clock(2, Shifted::ahead(5 * HOUR));
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
-    within(client.admin().create_topic("orders").partitions(1))
+    client
+        .admin()
+        .create_topic("orders")
+        .partitions(1)
         .await
         .unwrap();
     let steps = [(1, 7, false), (2, 8, false), (1, 7, true), (3, 8, true)];
     for (leader, id, duplicate) in steps {
         lead(&client, BrokerId::new(leader)).await;
         let publish = client.publish("orders", "order").id(MessageId::new(id));
-        let receipt = within(publish).await.unwrap();
+        let receipt = publish.await.unwrap();
         assert_eq!(receipt.duplicate, duplicate, "{receipt:?}");
         assert_dated_now(&receipt);
     }
@@ -111,7 +114,7 @@ async fn clock_that_is_hours_ahead_expires_no_message_id() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn clock_that_jumps_for_a_moment_dates_no_record() {
     let (site, clock) = (Site::new(), Shifted::ahead(Duration::ZERO));
     let environment = Environment {
@@ -119,18 +122,18 @@ async fn clock_that_jumps_for_a_moment_dates_no_record() {
         ..site.environment()
     };
     let start = Broker::start(site.config(), InitMode::Init, environment);
-    let broker = within(Box::pin(start)).await.unwrap();
+    let broker = Box::pin(start).await.unwrap();
     let mut asked = site.client(broker.client_address()).await;
     let client = connect(&site, broker.client_address()).await;
-    within(client.admin().create_topic("orders")).await.unwrap();
+    client.admin().create_topic("orders").await.unwrap();
     clock.shift(24 * HOUR);
-    let during = within(client.publish("orders", "during")).await.unwrap();
+    let during = client.publish("orders", "during").await.unwrap();
     assert_dated_now(&during);
     status_when(&mut asked, |status| skewed(status) == [1]).await;
     clock.shift(Duration::ZERO);
-    let after = within(client.publish("orders", "after")).await.unwrap();
+    let after = client.publish("orders", "after").await.unwrap();
     assert_dated_now(&after);
     assert!(after.timestamp >= during.timestamp);
     status_when(&mut asked, |status| skewed(status).is_empty()).await;
-    within(broker.drain(Duration::from_secs(5))).await;
+    broker.drain(Duration::from_secs(5)).await;
 }

@@ -54,7 +54,7 @@ async fn clients(brokers: &Brokers, runs: &[BrokerRun]) -> Vec<Client> {
     clients
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn every_broker_serves_metadata_and_changes_it() {
     let brokers = Brokers::new(3);
     let runs = brokers.start_cluster(3).await;
@@ -97,7 +97,7 @@ async fn every_broker_serves_metadata_and_changes_it() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn command_takes_effect_once_when_the_leader_dies() {
     let brokers = Brokers::new(3);
     let mut runs: Vec<_> = brokers
@@ -137,7 +137,7 @@ async fn command_takes_effect_once_when_the_leader_dies() {
     runs.into_iter().flatten().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn cluster_restarts_without_a_list_of_its_brokers() {
     let brokers = Brokers::new(3);
     let runs = brokers.start_cluster(3).await;
@@ -159,7 +159,7 @@ async fn cluster_restarts_without_a_list_of_its_brokers() {
     runs.into_iter().for_each(BrokerRun::drain);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn brokers_find_each_other_when_all_have_moved() {
     let mut brokers = Brokers::new(3);
     let mut runs = brokers.start_cluster(3).await;
@@ -203,7 +203,7 @@ pub(crate) fn change(kind: ClusterChangeKind, broker: u16, brokers: &Brokers) ->
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn cluster_with_a_drained_broker_counts_as_in_sync() {
     let brokers = Brokers::new(3);
     let runs = brokers.start_cluster(3).await;
@@ -220,7 +220,7 @@ async fn cluster_with_a_drained_broker_counts_as_in_sync() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn added_broker_joins_and_an_unknown_one_is_refused() {
     let brokers = Brokers::new(2);
     let runs = brokers.start_cluster(1).await;
@@ -246,7 +246,7 @@ async fn added_broker_joins_and_an_unknown_one_is_refused() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_with_a_lost_disk_is_refused() {
     let brokers = Brokers::new(3);
     let mut runs = brokers.start_cluster(3).await;

@@ -21,7 +21,7 @@ async fn start_on_copy(brokers: &Brokers, id: u16, copied: &Path) -> Result<(), 
     ready
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_on_an_older_copy_ends_with_the_reason() {
     let brokers = Brokers::new(3);
     let mut runs = brokers.start_cluster(3).await;

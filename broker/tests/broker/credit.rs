@@ -7,7 +7,7 @@ use quorate_protocol::{AckLevel, ErrorCode, Nack, PUBLISH_HEADER_LEN, PublishHea
 
 use crate::world::{Site, broker_and_client};
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn publishing_beyond_credit_resets_only_the_stream() {
     let site = Site::with(&[("limits.producer_credit_bytes", "64KiB")]);
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -38,7 +38,7 @@ async fn publishing_beyond_credit_resets_only_the_stream() {
     assert_eq!(other.acks().await.acks.len(), 1);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn settled_and_discarded_frames_return_their_credit() {
     let site = Site::with(&[("limits.producer_credit_bytes", "64KiB")]);
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -75,7 +75,7 @@ async fn settled_and_discarded_frames_return_their_credit() {
 const ALONE: &str = "QUORATE_TEST_ALONE";
 
 /// Runs in its own process, because other tests would change the memory of this one.
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscribers_without_credit_use_no_memory() {
     if env::var_os(ALONE).is_some() {
         return publish_beside_stuck_subscribers().await;

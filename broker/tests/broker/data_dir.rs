@@ -9,7 +9,7 @@ use quorate_broker::InitMode;
 use quorate_protocol::{Credit, Kind, SlowPolicy, Start, StreamType, SubscribeParams, TopicId};
 
 use crate::client::Client;
-use crate::world::{Site, runtime, within};
+use crate::world::{Site, runtime};
 
 /// Records that fill three segments.
 const FILLING: usize = 52;
@@ -190,7 +190,7 @@ fn live(site: &Site, mode: InitMode, count: usize) {
         for _ in 0..count {
             producer.publish(&[&value]).await;
         }
-        within(broker.drain(Duration::from_secs(5))).await;
+        broker.drain(Duration::from_secs(5)).await;
     });
 }
 
@@ -281,7 +281,7 @@ fn replacement(
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn each_missing_or_old_file_has_its_documented_effect() {
     let site = Site::with(&[("storage.segment_bytes", "1MiB")]);
     live(&site, InitMode::Init, FILLING);
@@ -322,7 +322,7 @@ fn each_missing_or_old_file_has_its_documented_effect() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn storage_document_has_the_effect_of_each_file() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/storage.md");
     let document = fs::read_to_string(path).unwrap();

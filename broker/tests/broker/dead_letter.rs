@@ -6,17 +6,17 @@ use quorate::{Client, Group, Record, Start};
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 async fn start(site: &Site, topics: &[&str], jobs: &[&str]) -> (Broker, Client) {
     let broker = site.start().await;
     let client = connect(site, broker.client_address()).await;
     for topic in topics {
-        within(client.admin().create_topic(topic)).await.unwrap();
+        client.admin().create_topic(topic).await.unwrap();
     }
     for job in jobs {
         let publish = client.publish("jobs", *job).key("till-7");
-        within(publish.header("origin", "web")).await.unwrap();
+        publish.header("origin", "web").await.unwrap();
     }
     (broker, client)
 }
@@ -27,20 +27,20 @@ async fn join(client: &Client, order: &str) -> Group {
     let joining = joining.set("group.retry_attempts_max", "2");
     let joining = joining.set("group.retry_backoff_ms", "0");
     let joining = joining.set("group.dead_letter", "jobs.failed");
-    within(joining).await.unwrap()
+    joining.await.unwrap()
 }
 
 async fn next(group: &mut Group) -> quorate::GroupRecord {
-    within(group.next()).await.unwrap().unwrap()
+    group.next().await.unwrap().unwrap()
 }
 
 /// The copies in the dead-letter topic, once there are this many.
 async fn copies(client: &Client, count: usize) -> Vec<Record> {
     let copies = client.subscribe("jobs.failed").from(Start::Earliest);
-    let mut copies = within(copies).await.unwrap();
+    let mut copies = copies.await.unwrap();
     let mut found = Vec::new();
     while found.len() < count {
-        found.push(within(copies.next()).await.unwrap().unwrap());
+        found.push(copies.next().await.unwrap().unwrap());
     }
     found
 }
@@ -67,25 +67,25 @@ async fn expect_copies_of_refused_jobs(order: &str) {
     assert_eq!(header(&copies[0], "quorate-why"), "it has no size");
     assert_eq!(header(&copies[1], "quorate-attempts"), "2");
     assert_eq!(header(&copies[1], "quorate-why"), "the disk is full");
-    within(group.close()).await;
-    let described = within(client.admin().group("workers")).await.unwrap();
+    group.close().await;
+    let described = client.admin().group("workers").await.unwrap();
     assert_eq!(described.partitions[0].lag, 0);
     let admin = client.admin();
     let aside = admin.count_aside("workers", None);
-    assert_eq!(within(aside).await.unwrap(), 0);
+    assert_eq!(aside.await.unwrap(), 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn work_queue_copies_jobs_that_it_cannot_do() {
     expect_copies_of_refused_jobs("none").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn ordered_group_copies_jobs_that_it_cannot_do() {
     expect_copies_of_refused_jobs("partition").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn job_without_an_answer_is_copied_after_its_last_attempt() {
     let site = Site::new();
     let (_broker, client) = start(&site, &["jobs", "jobs.failed"], &["one"]).await;
@@ -95,7 +95,7 @@ async fn job_without_an_answer_is_copied_after_its_last_attempt() {
     let joining = joining.set("group.retry_backoff_ms", "0");
     let joining = joining.set("group.handle_timeout_ms", "100");
     let joining = joining.set("group.dead_letter", "jobs.failed");
-    let mut group = within(joining).await.unwrap();
+    let mut group = joining.await.unwrap();
     let hung = next(&mut group).await;
     let copied = async {
         tokio::select! {
@@ -103,12 +103,12 @@ async fn job_without_an_answer_is_copied_after_its_last_attempt() {
             _ = group.next() => panic!("the job has had its last attempt"),
         }
     };
-    let copies = within(copied).await;
+    let copies = copied.await;
     assert_eq!(header(&copies[0], "quorate-attempts"), "1");
     assert!(!hung.is_owned() || !hung.extend());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn missing_dead_letter_topic_parks_the_job() {
     let site = Site::with(&[("limits.auto_create_partitions", "0")]);
     let (_broker, client) = start(&site, &["jobs"], &["one"]).await;
@@ -120,5 +120,5 @@ async fn missing_dead_letter_topic_parks_the_job() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    within(aside).await;
+    aside.await;
 }

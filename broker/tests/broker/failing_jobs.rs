@@ -7,26 +7,26 @@ use quorate::{Client, Commit, Group, GroupPartition, GroupRecord, JoinGroup, Mes
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 const ORDERS: [&str; 3] = ["partition", "none", "key"];
 
 pub(crate) async fn start(site: &Site, jobs: u64) -> (Broker, Client) {
     let broker = site.start().await;
     let client = connect(site, broker.client_address()).await;
-    within(client.admin().create_topic("jobs")).await.unwrap();
+    client.admin().create_topic("jobs").await.unwrap();
     publish(&client, (0..jobs).map(|_| Message::new("x"))).await;
     (broker, client)
 }
 
 pub(crate) async fn publish(client: &Client, messages: impl Iterator<Item = Message>) {
-    let producer = within(client.producer("jobs")).await.unwrap();
+    let producer = client.producer("jobs").await.unwrap();
     let mut deliveries = Vec::new();
     for message in messages {
-        deliveries.push(within(producer.send(message)).await.unwrap());
+        deliveries.push(producer.send(message).await.unwrap());
     }
     for delivery in deliveries {
-        within(delivery).await.unwrap();
+        delivery.await.unwrap();
     }
 }
 
@@ -39,11 +39,13 @@ pub(crate) fn member(client: &Client, order: &str) -> JoinGroup {
 }
 
 pub(crate) async fn next(group: &mut Group) -> GroupRecord {
-    within(group.next()).await.unwrap().unwrap()
+    group.next().await.unwrap().unwrap()
 }
 
 pub(crate) async fn position(client: &Client, group: &str) -> GroupPartition {
-    within(client.admin().group(group))
+    client
+        .admin()
+        .group(group)
         .await
         .unwrap()
         .partitions
@@ -60,27 +62,25 @@ async fn crash_until_parked(
 ) -> Vec<u32> {
     let (mut attempts, mut done) = (Vec::new(), BTreeSet::new());
     loop {
-        let mut group = within(member(client, order).set("group.retry_attempts_max", "2"))
+        let mut group = member(client, order)
+            .set("group.retry_attempts_max", "2")
             .await
             .unwrap();
         let mut running: Vec<GroupRecord> = Vec::new();
         while running.iter().all(|job| job.offset.get() != deadly) {
             let has_place = running.len() < parallel;
             let is_over = async { while position(client, order).await.lag > 0 {} };
-            within(async {
-                tokio::select! {
-                    biased;
-                    job = group.next(), if has_place => running.push(job.unwrap().unwrap()),
-                    () = tokio::task::yield_now(), if !running.is_empty() => {
-                        let job = running.remove(0);
-                        assert_eq!(job.attempt(), 1, "{job} has not crashed a member");
-                        done.insert(job.offset);
-                        job.ack();
-                    }
-                    () = is_over, if running.is_empty() && done.len() as u64 == jobs - 1 => done.clear(),
+            tokio::select! {
+                biased;
+                job = group.next(), if has_place => running.push(job.unwrap().unwrap()),
+                () = tokio::task::yield_now(), if !running.is_empty() => {
+                    let job = running.remove(0);
+                    assert_eq!(job.attempt(), 1, "{job} has not crashed a member");
+                    done.insert(job.offset);
+                    job.ack();
                 }
-            })
-            .await;
+                () = is_over, if running.is_empty() && done.len() as u64 == jobs - 1 => done.clear(),
+            }
             if done.is_empty() && running.is_empty() {
                 return attempts;
             }
@@ -91,7 +91,7 @@ async fn crash_until_parked(
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn repeated_abort_counts_an_attempt_in_every_order() {
     let site = Site::new();
     let (_broker, client) = start(&site, 6).await;
@@ -105,16 +105,14 @@ async fn repeated_abort_counts_an_attempt_in_every_order() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn crash_among_many_records_parks_only_its_cause() {
     let site = Site::new();
     let (_broker, client) = start(&site, 400).await;
     for order in ORDERS {
         let attempts = crash_until_parked(&client, order, (300, 400), 8).await;
         assert!(attempts.ends_with(&[1, 2]), "{order}: {attempts:?}");
-        let parked = within(client.admin().list_aside(order, None))
-            .await
-            .unwrap();
+        let parked = client.admin().list_aside(order, None).await.unwrap();
         assert_eq!(
             (parked.total, parked.records[0].offset.get()),
             (1, 300),
@@ -123,29 +121,30 @@ async fn crash_among_many_records_parks_only_its_cause() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn named_member_that_restarts_has_crashed() {
     let site = Site::new();
     let (broker, client) = start(&site, 1).await;
     for order in ORDERS {
         for attempt in 1..=3 {
             let killed = connect(&site, broker.client_address()).await;
-            let mut group = within(member(&killed, order).member("one")).await.unwrap();
+            let mut group = member(&killed, order).member("one").await.unwrap();
             let job = next(&mut group).await;
             assert_eq!(job.attempt(), attempt, "{order}");
             std::mem::forget(job);
-            within(killed.close(Duration::ZERO)).await.unwrap();
+            killed.close(Duration::ZERO).await.unwrap();
         }
     }
     drop(client);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn good_jobs_pass_many_bad_ones() {
     let site = Site::new();
     let (_broker, client) = start(&site, 305).await;
     for order in ["none", "key"] {
-        let mut group = within(member(&client, order).set("group.retry_attempts_max", "0"))
+        let mut group = member(&client, order)
+            .set("group.retry_attempts_max", "0")
             .await
             .unwrap();
         let (mut good, mut failures) = (0, 0);
@@ -160,26 +159,27 @@ async fn good_jobs_pass_many_bad_ones() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn commit_waits_for_every_rejection() {
     let site = Site::new();
     let (_broker, client) = start(&site, 5_000).await;
     for order in ORDERS {
-        let mut group = within(member(&client, order)).await.unwrap();
+        let mut group = member(&client, order).await.unwrap();
         for _ in 0..5_000 {
             next(&mut group).await.reject("wrong format");
         }
-        within(group.commit()).await.unwrap();
+        group.commit().await.unwrap();
         assert_eq!(position(&client, order).await.aside, 5_000, "{order}");
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn manual_commit_stores_nothing_by_itself() {
     let site = Site::new();
     let (_broker, client) = start(&site, 4).await;
     for commits in [false, true] {
-        let mut group = within(member(&client, "partition").commit(Commit::Manual))
+        let mut group = member(&client, "partition")
+            .commit(Commit::Manual)
             .await
             .unwrap();
         for offset in 0..3 {
@@ -188,23 +188,24 @@ async fn manual_commit_stores_nothing_by_itself() {
             job.ack();
         }
         match commits {
-            true => within(group.commit()).await.unwrap(),
+            true => group.commit().await.unwrap(),
             false => next(&mut group)
                 .await
                 .reject("its request carries no acknowledgement"),
         }
-        within(group.close()).await;
+        group.close().await;
         let at = position(&client, "partition").await;
         assert_eq!((at.lag, at.aside), (if commits { 0 } else { 3 }, 1));
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn late_answer_does_not_count_for_the_next_attempt() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
     let joining = member(&client, "none").set("group.retry_attempts_max", "0");
-    let mut group = within(joining.handle_timeout(Duration::from_secs(1)))
+    let mut group = joining
+        .handle_timeout(Duration::from_secs(1))
         .await
         .unwrap();
     let (first, second) = (next(&mut group).await, next(&mut group).await);
@@ -212,31 +213,28 @@ async fn late_answer_does_not_count_for_the_next_attempt() {
     assert!(!first.is_owned() && !first.extend());
     first.reject("too late");
     assert!(!second.try_ack());
-    within(third.ack_wait()).await.unwrap();
+    third.ack_wait().await.unwrap();
     let at = position(&client, "none").await;
     assert_eq!((at.lag, at.aside), (0, 0));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn wait_that_was_given_up_keeps_no_job() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
-    let mut idle = within(member(&client, "none")).await.unwrap();
-    within(next(&mut idle).await.ack_wait()).await.unwrap();
+    let mut idle = member(&client, "none").await.unwrap();
+    next(&mut idle).await.ack_wait().await.unwrap();
     assert!(futures_util::FutureExt::now_or_never(idle.next()).is_none());
     publish(&client, [Message::new("x")].into_iter()).await;
-    within(async {
-        while idle.lag() == 0 {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
-    let mut other = within(member(&client, "none")).await.unwrap();
+    while idle.lag() == 0 {
+        tokio::task::yield_now().await;
+    }
+    let mut other = member(&client, "none").await.unwrap();
     let job = next(&mut other).await;
     assert_eq!((job.offset.get(), job.attempt()), (1, 1));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn delayed_jobs_do_not_travel_to_members() {
     let site = Site::new();
     let (_broker, client) = start(&site, 0).await;
@@ -248,15 +246,13 @@ async fn delayed_jobs_do_not_travel_to_members() {
     });
     publish(&client, later.chain([Message::new("now")])).await;
     for order in ["none", "key"] {
-        let mut group = within(member(&client, order).in_flight_max(1))
-            .await
-            .unwrap();
+        let mut group = member(&client, order).in_flight_max(1).await.unwrap();
         assert_eq!(next(&mut group).await.text(), Some("now"));
     }
     assert!(client.stats().records_received < 100);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn dead_letter_comes_from_any_thread_and_does_not_expire() {
     let site = Site::new();
     let (_broker, client) = start(&site, 0).await;
@@ -268,16 +264,17 @@ async fn dead_letter_comes_from_any_thread_and_does_not_expire() {
     .await;
     for order in ORDERS {
         let topic = format!("failed-{order}");
-        within(client.admin().create_topic(&topic)).await.unwrap();
-        let mut group = within(member(&client, order).set("group.dead_letter", &topic))
+        client.admin().create_topic(&topic).await.unwrap();
+        let mut group = member(&client, order)
+            .set("group.dead_letter", &topic)
             .await
             .unwrap();
         let job = next(&mut group).await;
         std::thread::spawn(move || job.reject("no such image"))
             .join()
             .unwrap();
-        within(group.close()).await;
-        let letter = within(client.read(&topic)).await.unwrap().records.remove(0);
+        group.close().await;
+        let letter = client.read(&topic).await.unwrap().records.remove(0);
         let names: Vec<&str> = letter.headers.iter().map(|(name, _)| name).collect();
         assert_eq!(
             names,
@@ -293,13 +290,14 @@ async fn dead_letter_comes_from_any_thread_and_does_not_expire() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn job_that_waits_for_its_key_holds_back_no_other_key() {
     let site = Site::new();
     let (_broker, client) = start(&site, 0).await;
     let job = |key: &'static str| Message::new("x").key(key);
     for in_flight_max in [1_000, 2] {
-        let mut group = within(member(&client, "key").in_flight_max(in_flight_max))
+        let mut group = member(&client, "key")
+            .in_flight_max(in_flight_max)
             .await
             .unwrap();
         publish(&client, (0..20).map(|_| job("ann"))).await;
@@ -317,11 +315,11 @@ async fn job_that_waits_for_its_key_holds_back_no_other_key() {
         for _ in 0..9 {
             next(&mut group).await.ack();
         }
-        within(group.close()).await;
+        group.close().await;
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn members_that_create_a_group_together_all_get_jobs() {
     let site = Site::new();
     let (_broker, client) = start(&site, 12).await;
@@ -332,7 +330,7 @@ async fn members_that_create_a_group_together_all_get_jobs() {
                 .group(&name)
                 .topics(["jobs"])
                 .set("group.order", "none");
-            let mut group = within(joining.in_flight_max(1)).await.unwrap();
+            let mut group = joining.in_flight_max(1).await.unwrap();
             for _ in 0..2 {
                 next(&mut group).await.ack();
             }
@@ -342,34 +340,32 @@ async fn members_that_create_a_group_together_all_get_jobs() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn job_that_fails_again_after_a_reset_gets_another_letter() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
-    within(client.admin().create_topic("failed")).await.unwrap();
+    client.admin().create_topic("failed").await.unwrap();
     for letters in 1..=3 {
-        let mut group = within(member(&client, "none").set("group.dead_letter", "failed"))
+        let mut group = member(&client, "none")
+            .set("group.dead_letter", "failed")
             .await
             .unwrap();
         let job = next(&mut group).await;
         match letters {
             3 => drop(
-                within(
-                    client
-                        .settle("none")
-                        .reject(job.into_receipt().unwrap(), "no"),
-                )
-                .await
-                .unwrap(),
+                client
+                    .settle("none")
+                    .reject(job.into_receipt().unwrap(), "no")
+                    .await
+                    .unwrap(),
             ),
             _ => job.reject("no"),
         }
-        within(group.close()).await;
-        assert_eq!(
-            within(client.read("failed")).await.unwrap().records.len(),
-            letters
-        );
-        within(client.admin().reset_group("none", quorate::Start::Earliest))
+        group.close().await;
+        assert_eq!(client.read("failed").await.unwrap().records.len(), letters);
+        client
+            .admin()
+            .reset_group("none", quorate::Start::Earliest)
             .await
             .unwrap();
     }

@@ -14,7 +14,7 @@ use quorate_protocol::{
 use quorate_storage::{Crash, SimulatedStorage, Storage};
 
 use crate::client::{Producer, create};
-use crate::world::{Site, runtime, within};
+use crate::world::{Site, runtime};
 
 /// The environment of the machine, with a disk in memory.
 fn in_memory(storage: &Arc<SimulatedStorage>) -> Environment {
@@ -25,7 +25,7 @@ fn in_memory(storage: &Arc<SimulatedStorage>) -> Environment {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn panic_closes_only_its_own_connection() {
     let site = Site::new();
     let armed = Arc::new(AtomicBool::new(false));
@@ -42,7 +42,7 @@ async fn panic_closes_only_its_own_connection() {
         }),
         ..machine
     };
-    let broker = within(Broker::start(site.config(), InitMode::Init, environment))
+    let broker = Broker::start(site.config(), InitMode::Init, environment)
         .await
         .unwrap();
     let mut victim = site.client(broker.client_address()).await;
@@ -64,12 +64,12 @@ async fn panic_closes_only_its_own_connection() {
     other.create_topic("more").await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn failed_flush_acks_nothing_and_ends_the_broker() {
     let site = Site::new().with_setting("node.data_dir", "/memory");
     let storage = Arc::new(SimulatedStorage::inline());
     let environment = in_memory(&storage);
-    let broker = within(Broker::start(site.config(), InitMode::Init, environment))
+    let broker = Broker::start(site.config(), InitMode::Init, environment)
         .await
         .unwrap();
     let mut client = site.client(broker.client_address()).await;
@@ -78,7 +78,7 @@ async fn failed_flush_acks_nothing_and_ends_the_broker() {
     producer.publish(&["durable"]).await;
     storage.fail_sync_after(0);
     producer.send(&["lost"]).await;
-    assert_eq!(within(broker.failed()).await, Exit::StoragePoisoned);
+    assert_eq!(broker.failed().await, Exit::StoragePoisoned);
     let nack: Nack = producer.pipe.skip_to().await;
     assert_eq!(nack.from_sequence.get(), 1);
     assert_eq!(nack.unproposed_sequence.get(), 2, "it may be in the log");
@@ -86,14 +86,14 @@ async fn failed_flush_acks_nothing_and_ends_the_broker() {
 
 /// Each flush during startup fails once. The broker must exit every time, so that a supervisor can
 /// restart it.
-#[test]
+#[quorate_tests::test]
 fn failed_flush_ends_a_broker_that_is_still_starting() {
     let site = Site::new().with_setting("node.data_dir", "/memory");
     let storage = Arc::new(SimulatedStorage::inline());
     let start = |mode| {
         let environment = in_memory(&storage);
         let started = runtime().block_on(async {
-            let broker = within(Broker::start(site.config(), mode, environment)).await;
+            let broker = Broker::start(site.config(), mode, environment).await;
             broker.map(drop)
         });
         storage.crash(Crash::Process);
@@ -107,14 +107,14 @@ fn failed_flush_ends_a_broker_that_is_still_starting() {
     assert!(refused.count() > 3, "a start flushes more than that");
 }
 
-#[test]
+#[quorate_tests::test]
 fn power_cut_loses_no_acked_record() {
     let site = Site::new().with_setting("node.data_dir", "/memory");
     let storage = Arc::new(SimulatedStorage::inline());
     runtime().block_on(async {
         let environment = in_memory(&storage);
         let started = Broker::start(site.config(), InitMode::Init, environment);
-        let broker = within(started).await.unwrap();
+        let broker = started.await.unwrap();
         let mut client = site.client(broker.client_address()).await;
         let topic = client.create_topic("orders").await;
         let mut producer = client.producer(topic).await;
@@ -126,7 +126,7 @@ fn power_cut_loses_no_acked_record() {
     runtime().block_on(async {
         let environment = in_memory(&storage);
         let started = Broker::start(site.config(), InitMode::Open, environment);
-        let broker = within(started).await.unwrap();
+        let broker = started.await.unwrap();
         let mut client = site.client(broker.client_address()).await;
         let topic = client.topic_id("orders").await;
         let mut subscriber = client.subscribe(topic, Start::Earliest, 1 << 20).await;
@@ -184,13 +184,13 @@ impl Drop for DiskThread {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn stalled_disk_gives_correct_answers_within_the_deadline() {
     let site = Site::new().with_setting("node.data_dir", "/memory");
     let storage = Arc::new(SimulatedStorage::queued());
     let disk = DiskThread::start(&storage);
     let environment = in_memory(&storage);
-    let broker = within(Broker::start(site.config(), InitMode::Init, environment))
+    let broker = Broker::start(site.config(), InitMode::Init, environment)
         .await
         .unwrap();
     let mut client = site.client(broker.client_address()).await;
@@ -226,13 +226,13 @@ async fn stalled_disk_gives_correct_answers_within_the_deadline() {
     assert_eq!(producer.publish(&["after"]).await, 2);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn late_change_is_reported_as_unknown_not_as_failed() {
     let site = Site::new().with_setting("node.data_dir", "/memory");
     let storage = Arc::new(SimulatedStorage::queued());
     let disk = DiskThread::start(&storage);
     let environment = in_memory(&storage);
-    let broker = within(Broker::start(site.config(), InitMode::Init, environment))
+    let broker = Broker::start(site.config(), InitMode::Init, environment)
         .await
         .unwrap();
     let mut client = site.client(broker.client_address()).await;
@@ -245,12 +245,12 @@ async fn late_change_is_reported_as_unknown_not_as_failed() {
     assert_eq!(again.code, ErrorCode::ALREADY_EXISTS);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn full_disk_refuses_batches_until_it_has_space() {
     let site = Site::new().with_setting("node.data_dir", "/memory");
     let storage = Arc::new(SimulatedStorage::inline());
     let environment = in_memory(&storage);
-    let broker = within(Broker::start(site.config(), InitMode::Init, environment))
+    let broker = Broker::start(site.config(), InitMode::Init, environment)
         .await
         .unwrap();
     let mut client = site.client(broker.client_address()).await;
@@ -319,7 +319,7 @@ impl Clock for FastClock {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn session_ends_with_its_certificate_after_a_notice() {
     let site = Site::new();
     let machine = site.environment();
@@ -329,7 +329,7 @@ async fn session_ends_with_its_certificate_after_a_notice() {
         until_two_seconds_before_the_end,
     ));
     let environment = Environment { clock, ..machine };
-    let broker = within(Broker::start(site.config(), InitMode::Init, environment))
+    let broker = Broker::start(site.config(), InitMode::Init, environment)
         .await
         .unwrap();
     let mut idle = site.client(broker.client_address()).await;

@@ -83,7 +83,7 @@ async fn received(subscriber: &mut Subscriber, end: u64) -> (Vec<u64>, Vec<(u64,
     (records, skipped)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscriber_gets_matching_records_and_learns_of_others() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -102,7 +102,7 @@ async fn subscriber_gets_matching_records_and_learns_of_others() {
     assert_eq!((progress.high_watermark, progress.lag), (Offset::new(9), 0));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn skipped_records_cost_the_subscriber_no_credit() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -128,7 +128,7 @@ async fn skipped_records_cost_the_subscriber_no_credit() {
     assert_eq!(subscriber.records().await.len(), 1);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn skipped_range_begins_after_what_retention_removed() {
     let site = Site::with(&[("storage.segment_bytes", "1MiB")]);
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -167,7 +167,7 @@ async fn skipped_range_begins_after_what_retention_removed() {
     assert_eq!(subscriber.records().await[0].0, 11);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn second_filter_is_a_violation_of_the_protocol() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;

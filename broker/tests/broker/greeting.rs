@@ -5,7 +5,7 @@ use quorate_protocol::{
 };
 
 use crate::client::{Dialled, dial, hello};
-use crate::world::{Site, within};
+use crate::world::Site;
 
 async fn refused(client: &Dialled, frame: &[u8]) -> HelloReject {
     let mut pipe = client.open().await;
@@ -15,7 +15,7 @@ async fn refused(client: &Dialled, frame: &[u8]) -> HelloReject {
     reject
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn hello_ack_names_principal_broker_and_cluster() {
     let site = Site::new();
     let broker = site.start().await;
@@ -37,7 +37,7 @@ async fn hello_ack_names_principal_broker_and_cluster() {
     assert!((day - 60_000..=day).contains(&client.ack.session_deadline_ms));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unacceptable_hello_is_refused_with_the_reason() {
     let site = Site::new();
     let broker = site.start().await;
@@ -61,7 +61,7 @@ async fn unacceptable_hello_is_refused_with_the_reason() {
             ErrorCode::PROTOCOL_VIOLATION,
         ),
     ] {
-        let client = within(dial(site.tls(), broker.client_address())).await;
+        let client = dial(site.tls(), broker.client_address()).await;
         let reject = refused(&client, &frame).await;
         assert_eq!(reject.code, code);
         assert_eq!((reject.min_version, reject.max_version), (1, 1));
@@ -71,11 +71,11 @@ async fn unacceptable_hello_is_refused_with_the_reason() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn frames_are_small_before_the_hello_ack() {
     let site = Site::new();
     let broker = site.start().await;
-    let client = within(dial(site.tls(), broker.client_address())).await;
+    let client = dial(site.tls(), broker.client_address()).await;
     let mut pipe = client.open().await;
     let request = Request {
         correlation: 1,
@@ -87,7 +87,7 @@ async fn frames_are_small_before_the_hello_ack() {
     assert_eq!(client.closed().await.0, ErrorCode::FRAME_TOO_LARGE);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn bad_frame_on_the_control_stream_closes_the_connection() {
     let site = Site::new();
     let broker = site.start().await;
@@ -98,7 +98,7 @@ async fn bad_frame_on_the_control_stream_closes_the_connection() {
     assert!(other.raw.connection.close_reason().is_none());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn closing_the_control_stream_closes_the_connection() {
     let site = Site::new();
     let broker = site.start().await;

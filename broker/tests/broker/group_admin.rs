@@ -8,7 +8,7 @@ use quorate_broker::InitMode;
 use crate::brokers::Brokers;
 use crate::failing_jobs::{member, next, position, publish, start};
 use crate::monitor::until;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 fn address(text: &str) -> RecordAddress {
     text.parse().unwrap()
@@ -16,42 +16,45 @@ fn address(text: &str) -> RecordAddress {
 
 /// Lets a group reject this many records.
 async fn reject(joining: quorate::JoinGroup, count: u64) {
-    let mut group = within(joining).await.unwrap();
+    let mut group = joining.await.unwrap();
     for _ in 0..count {
         let job = next(&mut group).await;
         let reason = format!("bad {}", job.offset);
         job.reject(&reason);
     }
-    within(group.commit()).await.unwrap();
-    within(group.close()).await;
+    group.commit().await.unwrap();
+    group.close().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn partition_without_a_leader_fails_the_request() {
     let brokers = Brokers::new(3);
     let mut runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
     for topic in ["jobs", "other"] {
-        within(admin.create_topic(topic).partitions(3).replicas(1))
+        admin
+            .create_topic(topic)
+            .partitions(3)
+            .replicas(1)
             .await
             .unwrap();
     }
     publish(&client, (0..3).map(|at| Message::new("x").partition(at))).await;
     reject(member(&client, "none"), 3).await;
-    within(admin.create_group("idle")).await.unwrap();
-    let lost = within(admin.topic("jobs")).await.unwrap().partitions[2].replicas[0].get();
+    admin.create_group("idle").await.unwrap();
+    let lost = admin.topic("jobs").await.unwrap().partitions[2].replicas[0].get();
     runs.remove(usize::from(lost) - 1).kill();
     let client = brokers.application(&runs).await;
     let admin = client.admin();
 
     let missing = "no leader answered for jobs/2";
     let (described, listed, aside, counted, idle) = tokio::join!(
-        within(admin.partial_group("none")),
-        within(admin.groups()),
-        within(admin.list_aside("none", None)),
-        within(admin.count_aside("none", Some("jobs"))),
-        within(admin.group("idle")),
+        admin.partial_group("none"),
+        admin.groups(),
+        admin.list_aside("none", None),
+        admin.count_aside("none", Some("jobs")),
+        admin.group("idle"),
     );
     let described = described.unwrap();
     assert_eq!(described.found.partitions.len(), 2);
@@ -71,15 +74,13 @@ async fn partition_without_a_leader_fails_the_request() {
         idle.unwrap().partitions.is_empty(),
         "it consumes neither topic"
     );
-    let redriven = within(admin.redrive_group("none", None)).await.unwrap_err();
+    let redriven = admin.redrive_group("none", None).await.unwrap_err();
     let expected = format!("incomplete, with 2 records delivered again: {missing}");
     assert_eq!(
         (redriven.to_string(), redriven.outcome()),
         (expected, Outcome::Unknown)
     );
-    let reset = within(admin.reset_group("none", Start::Latest))
-        .await
-        .unwrap_err();
+    let reset = admin.reset_group("none", Start::Latest).await.unwrap_err();
     assert_eq!(
         reset.to_string(),
         format!("incomplete, with 2 positions moved: {missing}")
@@ -88,11 +89,11 @@ async fn partition_without_a_leader_fails_the_request() {
     let mut again = brokers.begin(lost, InitMode::Open, &[1, 2, 3]);
     again.ready().await.unwrap();
     let whole = async { while admin.group("none").await.is_err() {} };
-    within(whole).await;
-    assert_eq!(within(admin.redrive_group("none", None)).await.unwrap(), 1);
+    whole.await;
+    assert_eq!(admin.redrive_group("none", None).await.unwrap(), 1);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn parked_records_are_listed_in_pages_with_reasons() {
     // One more than have a reason.
     const PARKED: u64 = 4_097;
@@ -100,11 +101,11 @@ async fn parked_records_are_listed_in_pages_with_reasons() {
     let (_broker, client) = start(&site, PARKED).await;
     reject(member(&client, "partition"), PARKED).await;
     let admin = client.admin();
-    let mut page = within(admin.list_aside("partition", None)).await.unwrap();
+    let mut page = admin.list_aside("partition", None).await.unwrap();
     let mut all = page.records.clone();
     while let Some(after) = page.next {
         let reading = admin.list_aside_page("partition", None, Some(&after), 1_000);
-        page = within(reading).await.unwrap();
+        page = reading.await.unwrap();
         assert_eq!(page.total, PARKED);
         all.extend(page.records.clone());
     }
@@ -115,26 +116,24 @@ async fn parked_records_are_listed_in_pages_with_reasons() {
         (Some(1), Some("bad 1"))
     );
     for limit in [0, 1_025] {
-        let refused = within(admin.list_aside_page("partition", None, None, limit)).await;
+        let refused = admin.list_aside_page("partition", None, None, limit).await;
         assert_eq!(refused.unwrap_err().code(), ErrorCode::INVALID_ARGUMENT);
     }
     let many: Vec<_> = all[..1_025].iter().map(|one| one.address()).collect();
-    assert_eq!(
-        within(admin.drop_aside("partition", &many)).await.unwrap(),
-        1_025
-    );
+    assert_eq!(admin.drop_aside("partition", &many).await.unwrap(), 1_025);
     assert_eq!(position(&client, "partition").await.aside, PARKED - 1_025);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn dropped_and_deleted_records_are_not_parked_any_more() {
     for order in ["partition", "none", "key"] {
         let site = Site::new();
         let (_broker, client) = start(&site, 4).await;
         reject(member(&client, order), 4).await;
-        let mut group = within(member(&client, order)).await.unwrap();
+        let mut group = member(&client, order).await.unwrap();
         let admin = client.admin();
-        within(admin.delete_records("jobs", Start::Offset(1)))
+        admin
+            .delete_records("jobs", Start::Offset(1))
             .await
             .unwrap();
         for (wrong, code) in [
@@ -143,21 +142,20 @@ async fn dropped_and_deleted_records_are_not_parked_any_more() {
             ("jobs/1@1", ErrorCode::UNKNOWN_PARTITION),
             ("jbos/0@1", ErrorCode::UNKNOWN_TOPIC),
         ] {
-            let refused = within(admin.drop_aside(order, &["jobs/0@3", wrong].map(address))).await;
+            let refused = admin
+                .drop_aside(order, &["jobs/0@3", wrong].map(address))
+                .await;
             assert_eq!(refused.unwrap_err().code(), code, "{wrong}");
         }
         let twice = ["jobs/0@2", "jobs/0@2"].map(address);
-        assert_eq!(within(admin.drop_aside(order, &twice)).await.unwrap(), 1);
+        assert_eq!(admin.drop_aside(order, &twice).await.unwrap(), 1);
         assert_eq!(position(&client, order).await.aside, 2, "{order}");
-        assert_eq!(
-            within(admin.list_aside(order, None)).await.unwrap().total,
-            2
-        );
-        assert_eq!(within(admin.redrive_group(order, None)).await.unwrap(), 2);
+        assert_eq!(admin.list_aside(order, None).await.unwrap().total, 2);
+        assert_eq!(admin.redrive_group(order, None).await.unwrap(), 2);
         for offset in [1, 3] {
             let job = next(&mut group).await;
             assert_eq!(job.offset.get(), offset, "{order}");
-            within(job.ack_wait()).await.unwrap();
+            job.ack_wait().await.unwrap();
         }
         let left = position(&client, order).await;
         assert_eq!((left.lag, left.aside), (0, 0), "{order}");
@@ -166,20 +164,18 @@ async fn dropped_and_deleted_records_are_not_parked_any_more() {
 
 async fn stored(client: &Client, partition: u32) -> Vec<Record> {
     let read = client.read("jobs").partition(partition).limit(10_000);
-    within(read).await.unwrap().records
+    read.await.unwrap().records
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn dead_letters_of_a_group_are_moved_back_once() {
     // One more than is read at a time.
     const LETTERS: u64 = 501;
     let site = Site::new();
     let (_broker, client) = start(&site, 0).await;
     let admin = client.admin();
-    within(admin.alter_topic("jobs").partitions(2))
-        .await
-        .unwrap();
-    within(admin.create_topic("failed")).await.unwrap();
+    admin.alter_topic("jobs").partitions(2).await.unwrap();
+    admin.create_topic("failed").await.unwrap();
     let job = |number: u64| {
         Message::new(number.to_string())
             .key("k")
@@ -194,16 +190,14 @@ async fn dead_letters_of_a_group_are_moved_back_once() {
         .await;
     }
     let letters = || admin.redrive_dead_letters("partition");
-    assert_eq!(within(letters().dry_run()).await.unwrap(), LETTERS);
+    assert_eq!(letters().dry_run().await.unwrap(), LETTERS);
     assert_eq!(stored(&client, 1).await.len(), 501);
-    assert_eq!(within(letters()).await.unwrap(), LETTERS);
-    assert_eq!(within(letters().dry_run()).await.unwrap(), 0);
-    assert_eq!(within(letters()).await.unwrap(), 0);
+    assert_eq!(letters().await.unwrap(), LETTERS);
+    assert_eq!(letters().dry_run().await.unwrap(), 0);
+    assert_eq!(letters().await.unwrap(), 0);
     // As after a run that ended before it stored a position.
-    within(admin.delete_topic("quorate.redrives.failed"))
-        .await
-        .unwrap();
-    assert_eq!(within(letters()).await.unwrap(), 0);
+    admin.delete_topic("quorate.redrives.failed").await.unwrap();
+    assert_eq!(letters().await.unwrap(), 0);
     let copies = stored(&client, 1).await.split_off(501);
     let mut numbers: Vec<u64> = copies
         .iter()
@@ -220,21 +214,16 @@ async fn dead_letters_of_a_group_are_moved_back_once() {
 
     // A copy that fails again is a new dead letter.
     reject(member(&client, "partition"), 1).await;
-    assert_eq!(within(letters()).await.unwrap(), 1);
+    assert_eq!(letters().await.unwrap(), 1);
 
-    within(admin.delete_topic("jobs")).await.unwrap();
-    let refused = within(admin.redrive_dead_letters("none"))
-        .await
-        .unwrap_err();
+    admin.delete_topic("jobs").await.unwrap();
+    let refused = admin.redrive_dead_letters("none").await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::UNKNOWN_TOPIC, "{refused}");
-    within(admin.create_topic("jobs")).await.unwrap();
-    assert_eq!(
-        within(admin.redrive_dead_letters("none")).await.unwrap(),
-        LETTERS
-    );
+    admin.create_topic("jobs").await.unwrap();
+    assert_eq!(admin.redrive_dead_letters("none").await.unwrap(), LETTERS);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn lag_of_a_queue_is_waiting_running_or_delayed() {
     let site = Site::new();
     let (broker, client) = start(&site, 0).await;
@@ -245,7 +234,7 @@ async fn lag_of_a_queue_is_waiting_running_or_delayed() {
     )
     .await;
     publish(&client, std::iter::once(Message::new("now"))).await;
-    let mut group = within(member(&client, "none")).await.unwrap();
+    let mut group = member(&client, "none").await.unwrap();
     let running = next(&mut group).await;
     let counts = async || {
         let at = position(&client, "none").await;
@@ -253,8 +242,8 @@ async fn lag_of_a_queue_is_waiting_running_or_delayed() {
         (at.lag, jobs.waiting, jobs.running, jobs.delayed)
     };
     assert_eq!(counts().await, (4, 0, 1, 3));
-    within(running.ack_wait()).await.unwrap();
-    within(group.close()).await;
+    running.ack_wait().await.unwrap();
+    group.close().await;
     assert_eq!(counts().await, (3, 0, 0, 3));
     assert_eq!(position(&client, "none").await.lag_time, Duration::ZERO);
     publish(&client, (0..2).map(|_| Message::new("x"))).await;
@@ -265,23 +254,25 @@ async fn lag_of_a_queue_is_waiting_running_or_delayed() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn group_with_65_topics_is_listed_with_all() {
     let site = Site::new();
     let (_broker, client) = start(&site, 0).await;
     let admin = client.admin();
-    within(admin.create_group("wide")).await.unwrap();
+    admin.create_group("wide").await.unwrap();
     for number in 0..65 {
         let topic = format!("t{number}");
-        within(admin.create_topic(&topic)).await.unwrap();
-        within(admin.reset_group("wide", Start::Earliest).topic(&topic))
+        admin.create_topic(&topic).await.unwrap();
+        admin
+            .reset_group("wide", Start::Earliest)
+            .topic(&topic)
             .await
             .unwrap();
     }
-    assert_eq!(within(admin.groups()).await.unwrap()[0].topics.len(), 65);
+    assert_eq!(admin.groups().await.unwrap()[0].topics.len(), 65);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn members_beyond_one_frame_are_described() {
     let site = Site::new();
     let (_broker, client) = start(&site, 0).await;
@@ -291,9 +282,9 @@ async fn members_beyond_one_frame_are_described() {
         let joining = client
             .group("many")
             .topics(topics.iter().map(String::as_str));
-        members.push(within(joining).await.unwrap());
+        members.push(joining.await.unwrap());
     }
-    let described = within(client.admin().group("many")).await.unwrap();
+    let described = client.admin().group("many").await.unwrap();
     assert_eq!(described.members.len(), 125);
     assert_eq!(described.unknown_topics.len(), 64);
 }

@@ -5,28 +5,30 @@ use std::time::Duration;
 use quorate::{ErrorCode, Message, Start};
 
 use crate::failing_jobs::{member, next, position, publish, start};
-use crate::world::{Site, within};
+use crate::world::Site;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn redrive_of_scattered_records_repeats_no_other() {
     // More ranges than one Assign frame holds.
     const PARKED: u64 = 16_500;
     let site = Site::new();
     let (_broker, client) = start(&site, 2 * PARKED).await;
-    let mut group = within(member(&client, "partition")).await.unwrap();
+    let mut group = member(&client, "partition").await.unwrap();
     for _ in 0..PARKED {
         next(&mut group).await.reject("no");
         next(&mut group).await.ack();
     }
-    within(group.commit()).await.unwrap();
-    within(group.close()).await;
+    group.commit().await.unwrap();
+    group.close().await;
     assert_eq!(
-        within(client.admin().redrive_group("partition", None))
+        client
+            .admin()
+            .redrive_group("partition", None)
             .await
             .unwrap(),
         PARKED
     );
-    let mut group = within(member(&client, "partition")).await.unwrap();
+    let mut group = member(&client, "partition").await.unwrap();
     for number in 0..PARKED {
         let job = next(&mut group).await;
         assert_eq!(job.offset.get(), number * 2);
@@ -34,26 +36,22 @@ async fn redrive_of_scattered_records_repeats_no_other() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn removed_records_of_a_new_partition_are_a_gap() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
     let (admin, orders) = (client.admin(), ["partition", "none"]);
     for order in orders {
-        let mut group = within(member(&client, order)).await.unwrap();
-        within(next(&mut group).await.ack_wait()).await.unwrap();
-        within(group.close()).await;
+        let mut group = member(&client, order).await.unwrap();
+        next(&mut group).await.ack_wait().await.unwrap();
+        group.close().await;
     }
-    within(admin.alter_topic("jobs").partitions(2))
-        .await
-        .unwrap();
+    admin.alter_topic("jobs").partitions(2).await.unwrap();
     publish(&client, (0..3).map(|_| Message::new("x").partition(1))).await;
-    within(admin.delete_records("jobs", Start::Latest))
-        .await
-        .unwrap();
+    admin.delete_records("jobs", Start::Latest).await.unwrap();
     for order in orders {
-        let mut group = within(member(&client, order)).await.unwrap();
-        let error = within(group.next()).await.unwrap().unwrap_err();
+        let mut group = member(&client, order).await.unwrap();
+        let error = group.next().await.unwrap().unwrap_err();
         let gap = error.gap().unwrap();
         assert_eq!(
             (gap.partition.get(), gap.from.get(), gap.to.get()),
@@ -63,24 +61,25 @@ async fn removed_records_of_a_new_partition_are_a_gap() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn member_that_closes_at_once_does_not_stall_the_next() {
     let site = Site::new();
     let (_broker, client) = start(&site, 5).await;
     let join = || member(&client, "partition").session_timeout(Duration::from_secs(3_600));
     for _ in 0..5 {
-        within(within(join()).await.unwrap().close()).await;
-        let mut group = within(join()).await.unwrap();
+        join().await.unwrap().close().await;
+        let mut group = join().await.unwrap();
         next(&mut group).await.ack();
-        within(group.close()).await;
+        group.close().await;
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn lease_is_at_most_a_week_and_parks_at_its_end() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
-    let mut group = within(member(&client, "none").set("group.retry_attempts_max", "1"))
+    let mut group = member(&client, "none")
+        .set("group.retry_attempts_max", "1")
         .await
         .unwrap();
     let receipt = next(&mut group).await.into_receipt().unwrap();
@@ -89,36 +88,34 @@ async fn lease_is_at_most_a_week_and_parks_at_its_end() {
             .settle("none")
             .hold(receipt, Duration::from_millis(ms))
     };
-    let refused = within(hold(7 * 86_400_000 + 1)).await.unwrap_err();
+    let refused = hold(7 * 86_400_000 + 1).await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::INVALID_ARGUMENT);
-    assert_eq!(within(hold(7 * 86_400_000)).await.unwrap().settled, 1);
-    within(group.close()).await;
-    assert_eq!(within(hold(1)).await.unwrap().settled, 1);
-    within(async { while position(&client, "none").await.aside == 0 {} }).await;
+    assert_eq!(hold(7 * 86_400_000).await.unwrap().settled, 1);
+    group.close().await;
+    assert_eq!(hold(1).await.unwrap().settled, 1);
+    while position(&client, "none").await.aside == 0 {}
     assert_eq!(
-        within(client.settle("none").ack(receipt))
-            .await
-            .unwrap()
-            .lost,
+        client.settle("none").ack(receipt).await.unwrap().lost,
         [receipt]
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn member_knows_which_of_its_topics_are_missing() {
     let site = Site::new();
     let (_broker, client) = start(&site, 0).await;
-    let group = within(member(&client, "none").topics(["job", "later.*"]))
+    let group = member(&client, "none")
+        .topics(["job", "later.*"])
         .await
         .unwrap();
-    let missing = within(group.missing_topics()).await;
+    let missing = group.missing_topics().await;
     assert!(
         matches!(&missing[..], [error] if error.to_string().contains("jobs")),
         "{missing:?}"
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn group_beyond_the_positions_of_a_partition_is_refused() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
@@ -132,18 +129,16 @@ async fn group_beyond_the_positions_of_a_partition_is_refused() {
                 .topic("jobs")
                 .await
         });
-        for reset in within(futures_util::future::join_all(groups)).await {
+        for reset in futures_util::future::join_all(groups).await {
             reset.unwrap();
         }
     }
-    let refused = within(member(client, "none")).await.unwrap_err();
+    let refused = member(client, "none").await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::QUOTA_EXCEEDED, "{refused}");
-    within(client.group("group-7").topics(["jobs"]))
-        .await
-        .unwrap();
+    client.group("group-7").topics(["jobs"]).await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn options_beyond_their_limits_are_refused() {
     let site = Site::new();
     let (_broker, client) = start(&site, 0).await;
@@ -153,19 +148,14 @@ async fn options_beyond_their_limits_are_refused() {
         ("group.in_flight_max", "16384", "16385"),
         ("group.handle_timeout_ms", "604800000", "604800001"),
     ] {
-        within(member(&client, "none").set(name, limit))
-            .await
-            .unwrap();
-        let refused = within(member(&client, "none").set(name, beyond))
-            .await
-            .unwrap_err();
+        member(&client, "none").set(name, limit).await.unwrap();
+        let refused = member(&client, "none").set(name, beyond).await.unwrap_err();
         assert!(refused.to_string().contains(name), "{refused}");
     }
     let topics = |more: usize| (0..more).map(|number| format!("other-{number}.*"));
-    within(member(&client, "none").topics(topics(63)))
-        .await
-        .unwrap();
-    let refused = within(member(&client, "none").topics(topics(64)))
+    member(&client, "none").topics(topics(63)).await.unwrap();
+    let refused = member(&client, "none")
+        .topics(topics(64))
         .await
         .unwrap_err();
     assert!(refused.to_string().contains("1 to 64 topics"), "{refused}");

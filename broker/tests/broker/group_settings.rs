@@ -6,16 +6,16 @@ use quorate::{Client, ErrorCode, Group, GroupRecord, JoinGroup};
 use quorate_broker::{Broker, InitMode};
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 /// Each topic gets `jobs` records.
 async fn start(site: &Site, topics: &[&str], jobs: usize) -> (Broker, Client) {
     let broker = site.start().await;
     let client = connect(site, broker.client_address()).await;
     for topic in topics {
-        within(client.admin().create_topic(topic)).await.unwrap();
+        client.admin().create_topic(topic).await.unwrap();
         for _ in 0..jobs {
-            within(client.publish(topic, "job")).await.unwrap();
+            client.publish(topic, "job").await.unwrap();
         }
     }
     (broker, client)
@@ -27,55 +27,53 @@ fn worker(client: &Client, topics: &[&str]) -> JoinGroup {
 }
 
 async fn next(group: &mut Group) -> GroupRecord {
-    within(group.next()).await.unwrap().unwrap()
+    group.next().await.unwrap().unwrap()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn connected_member_uses_a_new_dead_letter_topic() {
     let site = Site::new();
     let (_broker, client) = start(&site, &["jobs", "failed"], 0).await;
-    let mut group = within(worker(&client, &["jobs"])).await.unwrap();
+    let mut group = worker(&client, &["jobs"]).await.unwrap();
     let change = client.admin().alter_group("workers");
     let change = change.set("dead_letter", "failed");
-    let changed = within(change.set("retry_attempts_max", "1")).await.unwrap();
+    let changed = change.set("retry_attempts_max", "1").await.unwrap();
     assert!(changed.changed);
-    within(client.publish("jobs", "report")).await.unwrap();
+    client.publish("jobs", "report").await.unwrap();
     next(&mut group).await.nack(None);
-    let mut copies = within(client.group("audit").topics(["failed"]))
-        .await
-        .unwrap();
+    let mut copies = client.group("audit").topics(["failed"]).await.unwrap();
     assert_eq!(next(&mut copies).await.text(), Some("report"));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn only_a_running_member_may_expect_the_old_settings() {
     let site = Site::new().with_fixed_address();
     let (broker, client) = start(&site, &["jobs"], 0).await;
     let joining = worker(&client, &["jobs"]).set("group.retry_attempts_max", "5");
-    let mut group = within(joining.clone()).await.unwrap();
+    let mut group = joining.clone().await.unwrap();
     let change = client.admin().alter_group("workers");
-    within(change.set("retry_attempts_max", "7")).await.unwrap();
-    let refused = within(joining).await.unwrap_err();
+    change.set("retry_attempts_max", "7").await.unwrap();
+    let refused = joining.await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::ALREADY_EXISTS);
     assert!(
         refused.to_string().contains("quorate group set"),
         "{refused}"
     );
 
-    within(broker.drain(Duration::from_secs(5))).await;
+    broker.drain(Duration::from_secs(5)).await;
     let _broker = site.try_start(InitMode::Open).await.unwrap();
-    within(client.publish("jobs", "report")).await.unwrap();
-    within(next(&mut group).await.ack_wait()).await.unwrap();
-    let described = within(client.admin().group("workers")).await.unwrap();
+    client.publish("jobs", "report").await.unwrap();
+    next(&mut group).await.ack_wait().await.unwrap();
+    let described = client.admin().group("workers").await.unwrap();
     assert_eq!(described.settings["retry_attempts_max"], "7");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn earlier_topic_comes_first_and_a_later_one_is_not_starved() {
     let site = Site::new();
     let (_broker, client) = start(&site, &["bulk", "urgent"], 70).await;
     let joining = worker(&client, &["urgent", "bulk"]).set("group.priority", "true");
-    let mut group = within(joining.in_flight_max(1)).await.unwrap();
+    let mut group = joining.in_flight_max(1).await.unwrap();
     let mut urgent = Vec::new();
     while urgent.len() < 48 {
         let job = next(&mut group).await;
@@ -83,23 +81,23 @@ async fn earlier_topic_comes_first_and_a_later_one_is_not_starved() {
         if &*job.topic == "urgent" || !urgent.is_empty() {
             urgent.push(&*job.topic == "urgent");
         }
-        within(job.ack_wait()).await.unwrap();
+        job.ack_wait().await.unwrap();
     }
     let bulk = urgent.iter().filter(|urgent| !**urgent).count();
     assert!((1..=5).contains(&bulk), "{urgent:?}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn place_differs_in_a_topic_that_was_created_again() {
     let site = Site::new();
     let (_broker, client) = start(&site, &["jobs"], 1).await;
-    let mut group = within(worker(&client, &["jobs"])).await.unwrap();
+    let mut group = worker(&client, &["jobs"]).await.unwrap();
     let job = next(&mut group).await;
     let first = job.place();
-    within(job.ack_wait()).await.unwrap();
-    within(client.admin().delete_topic("jobs")).await.unwrap();
-    within(client.admin().create_topic("jobs")).await.unwrap();
-    within(client.publish("jobs", "job")).await.unwrap();
+    job.ack_wait().await.unwrap();
+    client.admin().delete_topic("jobs").await.unwrap();
+    client.admin().create_topic("jobs").await.unwrap();
+    client.publish("jobs", "job").await.unwrap();
     let second = next(&mut group).await.place();
     assert_eq!(
         (first.partition, first.offset),

@@ -7,12 +7,15 @@ use quorate::{Client, Commit, ErrorCode, Group, GroupRecord, Message, Start};
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 async fn start(site: &Site, partitions: u32) -> (Broker, Client) {
     let broker = site.start().await;
     let client = connect(site, broker.client_address()).await;
-    within(client.admin().create_topic("orders").partitions(partitions))
+    client
+        .admin()
+        .create_topic("orders")
+        .partitions(partitions)
         .await
         .unwrap();
     (broker, client)
@@ -21,25 +24,23 @@ async fn start(site: &Site, partitions: u32) -> (Broker, Client) {
 async fn publish(client: &Client, partition: u32, numbers: std::ops::Range<u64>) {
     for number in numbers {
         let message = Message::new(number.to_string()).partition(partition);
-        within(client.publish("orders", message)).await.unwrap();
+        client.publish("orders", message).await.unwrap();
     }
 }
 
 async fn join(client: &Client) -> Group {
-    within(client.group("billing").topics(["orders"]))
-        .await
-        .unwrap()
+    client.group("billing").topics(["orders"]).await.unwrap()
 }
 
 async fn next(group: &mut Group) -> GroupRecord {
-    within(group.next()).await.unwrap().unwrap()
+    group.next().await.unwrap().unwrap()
 }
 
 fn offset(record: &GroupRecord) -> u64 {
     record.offset.get()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn group_continues_after_the_last_acknowledged_record() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
@@ -51,15 +52,15 @@ async fn group_continues_after_the_last_acknowledged_record() {
         record.ack();
     }
     let unanswered = next(&mut first).await;
-    within(first.close()).await;
+    first.close().await;
     drop(unanswered);
     let mut second = join(&client).await;
     for expected in 5..10 {
         let record = next(&mut second).await;
         assert_eq!(offset(&record), expected);
-        within(record.ack_wait()).await.unwrap();
+        record.ack_wait().await.unwrap();
     }
-    let described = within(client.admin().group("billing")).await.unwrap();
+    let described = client.admin().group("billing").await.unwrap();
     let [partition] = &described.partitions[..] else {
         panic!("{described:?}")
     };
@@ -68,21 +69,21 @@ async fn group_continues_after_the_last_acknowledged_record() {
     assert_eq!(partition.member, Some(described.members[0].id));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn reset_moves_a_group_without_members() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
     publish(&client, 0, 0..5).await;
     let mut group = join(&client).await;
-    within(next(&mut group).await.ack_wait()).await.unwrap();
-    within(group.close()).await;
+    next(&mut group).await.ack_wait().await.unwrap();
+    group.close().await;
     let reset = client.admin().reset_group("billing", Start::Offset(3));
-    let moved = within(reset).await.unwrap();
+    let moved = reset.await.unwrap();
     assert_eq!((moved[0].from.get(), moved[0].to.get()), (1, 3));
     assert_eq!(offset(&next(&mut join(&client).await).await), 3);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn records_acknowledged_out_of_order_are_not_repeated() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
@@ -94,12 +95,12 @@ async fn records_acknowledged_out_of_order_are_not_repeated() {
     }
     for (number, record) in records.into_iter().enumerate() {
         if number % 2 == 1 {
-            within(record.ack_wait()).await.unwrap();
+            record.ack_wait().await.unwrap();
         } else {
             std::mem::forget(record);
         }
     }
-    within(first.close()).await;
+    first.close().await;
     let mut second = join(&client).await;
     for expected in [0, 2, 4] {
         let record = next(&mut second).await;
@@ -110,7 +111,7 @@ async fn records_acknowledged_out_of_order_are_not_repeated() {
     assert_eq!(offset(&next(&mut second).await), 6);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn members_share_the_partitions_and_take_over() {
     let site = Site::new();
     let (_broker, client) = start(&site, 4).await;
@@ -142,7 +143,7 @@ async fn members_share_the_partitions_and_take_over() {
             other.assignment()
         );
     }
-    within(other.close()).await;
+    other.close().await;
     while seen.len() < 4 * usize::try_from(round).unwrap() {
         let record = next(&mut one).await;
         *seen
@@ -158,23 +159,23 @@ async fn members_share_the_partitions_and_take_over() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn next_record_acknowledges_the_one_before() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
     publish(&client, 0, 0..5).await;
     let joining = client.group("billing").topics(["orders"]);
-    let mut group = within(joining.commit(Commit::OnNext)).await.unwrap();
+    let mut group = joining.commit(Commit::OnNext).await.unwrap();
     for expected in 0..3 {
         assert_eq!(offset(&next(&mut group).await), expected);
     }
-    within(group.close()).await;
+    group.close().await;
     // The program did not ask for another record after the third one.
     let record = next(&mut join(&client).await).await;
     assert_eq!((offset(&record), record.attempt()), (2, 1));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn failing_record_is_parked_after_its_attempts() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
@@ -184,7 +185,7 @@ async fn failing_record_is_parked_after_its_attempts() {
         .topics(["orders"])
         .set("group.retry_attempts_max", "2")
         .set("group.retry_backoff_ms", "1");
-    let mut group = within(joined).await.unwrap();
+    let mut group = joined.await.unwrap();
     for attempt in 1..=2 {
         let record = next(&mut group).await;
         assert_eq!((offset(&record), record.attempt()), (0, attempt));
@@ -192,14 +193,14 @@ async fn failing_record_is_parked_after_its_attempts() {
     }
     let record = next(&mut group).await;
     assert_eq!(offset(&record), 1);
-    within(record.ack_wait()).await.unwrap();
-    let described = within(client.admin().group("billing")).await.unwrap();
+    record.ack_wait().await.unwrap();
+    let described = client.admin().group("billing").await.unwrap();
     assert_eq!(described.partitions[0].aside, 1);
     let other = client
         .group("billing")
         .topics(["orders"])
         .set("group.retry_attempts_max", "3");
-    let refused = within(other).await.unwrap_err();
+    let refused = other.await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::ALREADY_EXISTS);
     assert!(
         refused
@@ -209,7 +210,7 @@ async fn failing_record_is_parked_after_its_attempts() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn redrive_waits_for_records_that_are_being_handled() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
@@ -217,33 +218,36 @@ async fn redrive_waits_for_records_that_are_being_handled() {
     let mut group = join(&client).await;
     next(&mut group).await.reject("it is not an order");
     let running = next(&mut group).await;
-    within(group.commit()).await.unwrap();
+    group.commit().await.unwrap();
     let admin = client.admin();
     let redriven = admin.redrive_group("billing", None);
-    assert_eq!(within(redriven).await.unwrap(), 1);
+    assert_eq!(redriven.await.unwrap(), 1);
     assert!(running.is_owned());
-    within(running.ack_wait()).await.unwrap();
+    running.ack_wait().await.unwrap();
     for expected in [0, 2, 3] {
         let record = next(&mut group).await;
         assert_eq!((offset(&record), record.attempt()), (expected, 1));
-        within(record.ack_wait()).await.unwrap();
+        record.ack_wait().await.unwrap();
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn reset_moves_a_group_whose_members_are_connected() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
     publish(&client, 0, 0..5).await;
     let mut group = join(&client).await;
     for _ in 0..5 {
-        within(next(&mut group).await.ack_wait()).await.unwrap();
+        next(&mut group).await.ack_wait().await.unwrap();
     }
     let admin = client.admin();
-    let planned = within(admin.reset_group("billing", Start::Offset(2)).dry_run())
+    let planned = admin
+        .reset_group("billing", Start::Offset(2))
+        .dry_run()
         .await
         .unwrap();
-    let moved = within(admin.reset_group("billing", Start::Offset(2)))
+    let moved = admin
+        .reset_group("billing", Start::Offset(2))
         .await
         .unwrap();
     assert_eq!(planned, moved);
@@ -255,54 +259,50 @@ async fn reset_moves_a_group_whose_members_are_connected() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn deleted_group_ends_its_members() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
     publish(&client, 0, 0..1).await;
     let mut group = join(&client).await;
-    within(next(&mut group).await.ack_wait()).await.unwrap();
-    let groups = within(client.admin().groups()).await.unwrap();
+    next(&mut group).await.ack_wait().await.unwrap();
+    let groups = client.admin().groups().await.unwrap();
     assert_eq!((groups[0].name.as_str(), groups[0].members), ("billing", 1));
-    within(client.admin().delete_group("billing"))
-        .await
-        .unwrap();
-    let ended = within(group.next()).await.unwrap().unwrap_err();
+    client.admin().delete_group("billing").await.unwrap();
+    let ended = group.next().await.unwrap().unwrap_err();
     assert_eq!(ended.code(), ErrorCode::UNKNOWN_GROUP);
-    assert!(within(group.next()).await.is_none());
+    assert!(group.next().await.is_none());
     // A new group of the same name begins anew.
     let mut group = join(&client).await;
     assert_eq!(offset(&next(&mut group).await), 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn newer_process_takes_over_the_name_of_a_member() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
     publish(&client, 0, 0..1).await;
     let named = || client.group("billing").topics(["orders"]).member("till-7");
-    let mut older = within(named()).await.unwrap();
+    let mut older = named().await.unwrap();
     let held = next(&mut older).await;
-    let mut newer = within(named()).await.unwrap();
-    let ended = within(older.next()).await.unwrap().unwrap_err();
+    let mut newer = named().await.unwrap();
+    let ended = older.next().await.unwrap().unwrap_err();
     assert_eq!(ended.code(), ErrorCode::STALE_GENERATION);
     assert!(held.ack_wait().await.is_err());
     assert_eq!(offset(&next(&mut newer).await), 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn pattern_includes_topics_that_are_created_later() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
-    let mut group = within(client.group("all").topics(["or*", "audit"]))
-        .await
-        .unwrap();
+    let mut group = client.group("all").topics(["or*", "audit"]).await.unwrap();
     publish(&client, 0, 0..1).await;
     let mut topics = BTreeSet::new();
     topics.insert(next(&mut group).await.topic.to_string());
     for topic in ["orders.eu", "other"] {
-        within(client.admin().create_topic(topic)).await.unwrap();
-        within(client.publish(topic, "first")).await.unwrap();
+        client.admin().create_topic(topic).await.unwrap();
+        client.publish(topic, "first").await.unwrap();
     }
     while topics.len() < 2 {
         let record = next(&mut group).await;
@@ -312,32 +312,32 @@ async fn pattern_includes_topics_that_are_created_later() {
     assert!(topics.contains("orders.eu"), "{topics:?}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn group_from_latest_gets_what_came_before_its_first_read() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
     let creating = client.group("billing").topics(["other.*"]);
-    let _first = within(creating.from(Start::Latest)).await.unwrap();
+    let _first = creating.from(Start::Latest).await.unwrap();
     publish(&client, 0, 0..3).await;
     assert_eq!(offset(&next(&mut join(&client).await).await), 0);
 }
 
 /// The broker does not allow a new stream for each closed one at once.
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_has_many_members_after_it_has_closed_a_stream() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
     let joining = client.group("billing").topics(["other.*"]);
-    within(within(joining.clone()).await.unwrap().close()).await;
+    joining.clone().await.unwrap().close().await;
     let mut members = Vec::new();
     for _ in 0..70 {
-        members.push(within(joining.clone()).await.unwrap());
+        members.push(joining.clone().await.unwrap());
     }
-    let described = within(client.admin().group("billing")).await.unwrap();
+    let described = client.admin().group("billing").await.unwrap();
     assert_eq!(described.members.len(), members.len());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn member_gets_a_gap_for_records_that_were_removed() {
     for order in ["partition", "none", "key"] {
         let site = Site::new();
@@ -345,20 +345,20 @@ async fn member_gets_a_gap_for_records_that_were_removed() {
         let joining = client.group("billing").topics(["orders"]);
         let joining = joining.set("group.order", order);
         publish(&client, 0, 0..1).await;
-        let mut group = within(joining.clone()).await.unwrap();
-        within(next(&mut group).await.ack_wait()).await.unwrap();
-        within(group.close()).await;
+        let mut group = joining.clone().await.unwrap();
+        next(&mut group).await.ack_wait().await.unwrap();
+        group.close().await;
         publish(&client, 0, 1..5).await;
         let deleting = client.admin().delete_records("orders", Start::Offset(4));
-        within(deleting).await.unwrap();
+        deleting.await.unwrap();
 
-        let mut group = within(joining).await.unwrap();
-        let error = within(group.next()).await.unwrap().unwrap_err();
+        let mut group = joining.await.unwrap();
+        let error = group.next().await.unwrap().unwrap_err();
         let gap = error.gap().map(|gap| (gap.from.get(), gap.to.get()));
         assert_eq!(gap, Some((1, 4)), "{order}: {error}");
         let record = next(&mut group).await;
         assert_eq!(offset(&record), 4, "{order}");
-        within(record.ack_wait()).await.unwrap();
+        record.ack_wait().await.unwrap();
         let metrics = broker.monitor().metrics();
         let missed = "group_missed_records_total{group=\"billing\",topic=\"orders\"} 3\n";
         assert!(metrics.contains(missed), "{order}: {metrics}");
@@ -374,7 +374,7 @@ async fn next_of_two(members: &mut [Group; 2]) -> (usize, GroupRecord) {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn member_without_a_partition_takes_over() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
@@ -382,59 +382,59 @@ async fn member_without_a_partition_takes_over() {
     publish(&client, 0, 0..1).await;
     let (owner, record) = next_of_two(&mut members).await;
     assert!(members[1 - owner].assignment().is_empty());
-    within(record.ack_wait()).await.unwrap();
+    record.ack_wait().await.unwrap();
     members.swap(0, owner);
     let [owner, mut standby] = members;
-    within(owner.close()).await;
+    owner.close().await;
     publish(&client, 0, 1..2).await;
     assert_eq!(offset(&next(&mut standby).await), 1);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn named_member_keeps_its_partition_until_it_leaves() {
     let site = Site::new();
     let (_broker, client) = start(&site, 2).await;
     let named = client.group("billing").topics(["orders"]).member("till-7");
     let named = named.session_timeout(Duration::from_secs(3_600));
-    let before = within(named.clone()).await.unwrap();
+    let before = named.clone().await.unwrap();
     let mut other = join(&client).await;
     let shared = async {
         while before.assignment().len() != 1 || other.assignment().len() != 1 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    within(shared).await;
+    shared.await;
     let (_, partition) = before.assignment().into_keys().next().unwrap();
-    within(before.close()).await;
+    before.close().await;
 
     publish(&client, partition.get(), 0..1).await;
     publish(&client, 1 - partition.get(), 0..1).await;
-    within(next(&mut other).await.ack_wait()).await.unwrap();
+    next(&mut other).await.ack_wait().await.unwrap();
     assert_eq!(other.assignment().len(), 1);
-    let mut after = within(named).await.unwrap();
+    let mut after = named.await.unwrap();
     let record = next(&mut after).await;
     assert_eq!((record.partition, offset(&record)), (partition, 0));
-    within(record.ack_wait()).await.unwrap();
+    record.ack_wait().await.unwrap();
 
-    within(after.leave()).await;
+    after.leave().await;
     publish(&client, partition.get(), 1..2).await;
     let record = next(&mut other).await;
     assert_eq!((record.partition, offset(&record)), (partition, 1));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn waiting_caller_does_not_wait_for_the_commit_interval() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
     publish(&client, 0, 0..3).await;
     let joining = client.group("billing").topics(["orders"]);
     let joining = joining.commit_interval(Duration::from_secs(3_600));
-    let mut group = within(joining).await.unwrap();
+    let mut group = joining.await.unwrap();
     next(&mut group).await.ack();
     // Meanwhile the member plans to send the acknowledgement at the end of the interval.
     publish(&client, 0, 3..4).await;
-    within(group.commit()).await.unwrap();
+    group.commit().await.unwrap();
     next(&mut group).await.ack();
     publish(&client, 0, 4..5).await;
-    within(next(&mut group).await.ack_wait()).await.unwrap();
+    next(&mut group).await.ack_wait().await.unwrap();
 }

@@ -7,7 +7,7 @@ use quorate_broker::Broker;
 use quorate_certs::{ClientFiles, SigningRequest};
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 fn site() -> Site {
     let site = Site::new();
@@ -21,14 +21,14 @@ async fn connect_with(broker: &Broker, dir: &Path) -> Client {
         .ca_file(dir.join("ca.pem"))
         .cert_file(dir.join("cert.pem"))
         .key_file(dir.join("key.pem"));
-    within(builder).await.unwrap()
+    builder.await.unwrap()
 }
 
 /// A client that has connected with a new token.
 async fn holder(site: &Site, broker: &Broker, principal: &str) -> Client {
     let admin = connect(site, broker.client_address()).await.admin();
     let request = SigningRequest::create().unwrap();
-    let created = within(admin.create_join_token(principal, &request.request));
+    let created = admin.create_join_token(principal, &request.request);
     let created = created.await.unwrap();
     let dir = site
         .data_dir()
@@ -42,13 +42,13 @@ async fn holder(site: &Site, broker: &Broker, principal: &str) -> Client {
     connect_with(broker, &dir).await
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn program_joins_with_a_token_once() {
     let site = site();
     let broker = site.start().await;
     let holder = holder(&site, &broker, "client/billing").await;
     let request = SigningRequest::create().unwrap();
-    let joined = within(holder.admin().join(&request.request)).await.unwrap();
+    let joined = holder.admin().join(&request.request).await.unwrap();
     assert_eq!(joined.principal, "client/billing");
     let dir = site.data_dir().with_file_name("billing");
     let files = ClientFiles {
@@ -58,74 +58,63 @@ async fn program_joins_with_a_token_once() {
     };
     files.write(&dir).unwrap();
     let billing = connect_with(&broker, &dir).await;
-    let principal = within(billing.admin().cluster()).await.unwrap().principal;
+    let principal = billing.admin().cluster().await.unwrap().principal;
     assert!(principal.ends_with("/client/billing"), "{principal}");
 
     // The answer may have been lost, so the same key may ask again.
-    within(holder.admin().join(&request.request)).await.unwrap();
+    holder.admin().join(&request.request).await.unwrap();
     let other = SigningRequest::create().unwrap();
-    let refused = within(holder.admin().join(&other.request))
-        .await
-        .unwrap_err();
+    let refused = holder.admin().join(&other.request).await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::REVOKED);
     assert!(refused.to_string().contains("was used"), "{refused}");
-    let refused = within(billing.admin().join(&other.request))
-        .await
-        .unwrap_err();
+    let refused = billing.admin().join(&other.request).await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::AUTHORIZATION_FAILED);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn token_can_only_join() {
     let site = site();
     let broker = site.start().await;
     let admin = connect(&site, broker.client_address()).await.admin();
-    within(admin.create_topic("orders")).await.unwrap();
+    admin.create_topic("orders").await.unwrap();
     let holder = holder(&site, &broker, "client/billing").await;
-    let published = within(holder.publish("orders", "x")).await.unwrap_err();
+    let published = holder.publish("orders", "x").await.unwrap_err();
     assert_eq!(published.code(), ErrorCode::AUTHORIZATION_FAILED);
-    let listed = within(holder.admin().topics()).await;
+    let listed = holder.admin().topics().await;
     assert!(listed.is_err() || listed.is_ok_and(|topics| topics.is_empty()));
-    let renewed = within(holder.renew_certificate()).await.unwrap_err();
+    let renewed = holder.renew_certificate().await.unwrap_err();
     assert_ne!(renewed.code(), ErrorCode::TIMEOUT, "{renewed}");
     let request = SigningRequest::create().unwrap();
-    let created = within(
-        holder
-            .admin()
-            .create_join_token("admin/me", &request.request),
-    )
-    .await;
+    let created = holder
+        .admin()
+        .create_join_token("admin/me", &request.request)
+        .await;
     assert_eq!(created.unwrap_err().code(), ErrorCode::AUTHORIZATION_FAILED);
 
-    let token = within(admin.join_tokens()).await.unwrap().remove(0);
+    let token = admin.join_tokens().await.unwrap().remove(0);
     assert_eq!((token.uses, token.used), (1, 0));
-    assert_eq!(
-        within(admin.withdraw_join_token(token.id)).await.unwrap(),
-        0
-    );
-    let refused = within(holder.admin().join(&request.request))
-        .await
-        .unwrap_err();
+    assert_eq!(admin.withdraw_join_token(token.id).await.unwrap(), 0);
+    let refused = holder.admin().join(&request.request).await.unwrap_err();
     assert!(refused.to_string().contains("was withdrawn"), "{refused}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn wrong_address_does_not_cost_a_broker_its_token() {
     let site = site();
     let broker = site.start().await;
     let holder = holder(&site, &broker, "broker").await;
     let admin = holder.admin();
-    let refused = within(admin.join_as_broker("nonsense")).await.unwrap_err();
+    let refused = admin.join_as_broker("nonsense").await.unwrap_err();
     assert!(refused.to_string().contains("HOST:PORT"), "{refused}");
-    let joined = within(admin.join_as_broker("b2.example.com:4748"));
+    let joined = admin.join_as_broker("b2.example.com:4748");
     let joined = joined.await.unwrap();
     assert_eq!(joined.members.len(), 2);
     assert!(!format!("{joined:?}").contains("PRIVATE"), "{joined:?}");
-    let again = within(admin.join_as_broker("b3.example.com:4748")).await;
+    let again = admin.join_as_broker("b3.example.com:4748").await;
     assert!(again.unwrap_err().to_string().contains("was used"));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn invalid_tokens_are_not_created() {
     let site = site();
     let broker = site.start().await;
@@ -138,9 +127,9 @@ async fn invalid_tokens_are_not_created() {
         ("client/a", 0, "1 to 100 uses"),
     ] {
         let created = admin.create_join_token(principal, &request).uses(uses);
-        let refused = within(created).await.unwrap_err();
+        let refused = created.await.unwrap_err();
         assert!(refused.to_string().contains(reason), "{refused}");
     }
-    let refused = within(admin.create_join_token("client/a", "no request")).await;
+    let refused = admin.create_join_token("client/a", "no request").await;
     assert_eq!(refused.unwrap_err().code(), ErrorCode::INVALID_ARGUMENT);
 }

@@ -10,25 +10,25 @@ use quorate::{Client, Group, Message};
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 const KEYS: u64 = 10;
 
 async fn start(site: &Site, records: u64, compression: &str) -> (Broker, Client) {
     let broker = site.start().await;
     let client = connect(site, broker.client_address()).await;
-    within(client.admin().create_topic("jobs")).await.unwrap();
+    client.admin().create_topic("jobs").await.unwrap();
     let producer = client
         .producer("jobs")
         .set("producer.compression", compression);
-    let producer = within(producer).await.unwrap();
+    let producer = producer.await.unwrap();
     let mut deliveries = Vec::new();
     for number in 0..records {
         let message = Message::new(number.to_string()).key((number % KEYS).to_string());
-        deliveries.push(within(producer.send(message)).await.unwrap());
+        deliveries.push(producer.send(message).await.unwrap());
     }
     for delivery in deliveries {
-        within(delivery).await.unwrap();
+        delivery.await.unwrap();
     }
     (broker, client)
 }
@@ -37,7 +37,7 @@ async fn join(client: &Client) -> Group {
     let joining = client.group("workers").topics(["jobs"]);
     let joining = joining.set("group.order", "key");
     let joining = joining.set("group.retry_backoff_ms", "20");
-    within(joining).await.unwrap()
+    joining.await.unwrap()
 }
 
 /// Handles all records with several members, some of which fail at first. Panics if the records of a key
@@ -65,13 +65,10 @@ async fn handle_all(client: &Client, records: u64) {
             work.await.unwrap();
         });
     }
-    within(async {
-        let count = || handled.lock().values().map(Vec::len).sum::<usize>() as u64;
-        while count() < records {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
+    let count = || handled.lock().values().map(Vec::len).sum::<usize>() as u64;
+    while count() < records {
+        tokio::task::yield_now().await;
+    }
     members.shutdown().await;
     for (key, numbers) in handled.lock().iter() {
         let expected: Vec<u64> = (0..records)
@@ -81,33 +78,33 @@ async fn handle_all(client: &Client, records: u64) {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn members_handle_the_records_of_each_key_in_order() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1_000, "none").await;
     handle_all(&client, 1_000).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn keys_of_compressed_records_are_in_order_too() {
     let site = Site::new();
     let (_broker, client) = start(&site, 500, "lz4").await;
     handle_all(&client, 500).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn failed_record_holds_back_only_its_key() {
     let site = Site::new();
     let (_broker, client) = start(&site, KEYS * 2, "none").await;
     let mut group = join(&client).await;
-    let failed = within(group.next()).await.unwrap().unwrap();
+    let failed = group.next().await.unwrap().unwrap();
     assert_eq!(failed.text(), Some("0"));
     failed.nack(Some(Duration::from_secs(3600)));
     let mut seen = Vec::new();
     while seen.len() < 18 {
-        let record = within(group.next()).await.unwrap().unwrap();
+        let record = group.next().await.unwrap().unwrap();
         seen.push(record.text().unwrap().parse::<u64>().unwrap());
-        within(record.ack_wait()).await.unwrap();
+        record.ack_wait().await.unwrap();
     }
     // The record 10 has the key of the failed one, and would have come before those after it.
     seen.sort_unstable();

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 const MESSAGES: usize = 3000;
 const MESSAGES_PER_LIFE: usize = 400;
@@ -33,7 +33,7 @@ async fn publish(client: Client, deliveries: mpsc::Sender<Delivery>) {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn repeated_kills_lose_and_duplicate_no_acked_record() {
     let site = Site::new()
         .with_setting("node.data_dir", "/memory")
@@ -41,13 +41,13 @@ async fn repeated_kills_lose_and_duplicate_no_acked_record() {
     let storage = Arc::new(SimulatedStorage::inline());
     let mut broker = start(&site, &storage).await;
     let client = connect(&site, site.fixed_address()).await;
-    within(client.admin().create_topic("orders")).await.unwrap();
+    client.admin().create_topic("orders").await.unwrap();
     let (sender, mut deliveries) = mpsc::channel(100);
     let publishing = TaskTracker::new().spawn(publish(client.clone(), sender));
     let mut runs = 1;
     for number in 0..MESSAGES {
-        let delivery = within(deliveries.recv()).await.unwrap();
-        let receipt = within(delivery).await.unwrap();
+        let delivery = deliveries.recv().await.unwrap();
+        let receipt = delivery.await.unwrap();
         let place = receipt.offset.map(|offset| offset.get());
         assert_eq!(place, u64::try_from(number).ok(), "each in its own place");
         if number % MESSAGES_PER_LIFE == MESSAGES_PER_LIFE / 2 {
@@ -63,11 +63,11 @@ async fn repeated_kills_lose_and_duplicate_no_acked_record() {
         .subscribe("orders")
         .from(Start::Earliest)
         .until(End::Tail);
-    let mut all = within(all).await.unwrap();
+    let mut all = all.await.unwrap();
     for number in 0..MESSAGES {
-        let record = within(all.next()).await.unwrap().unwrap();
+        let record = all.next().await.unwrap().unwrap();
         assert_eq!(record.text(), Some(number.to_string().as_str()));
     }
-    assert!(within(all.next()).await.is_none());
+    assert!(all.next().await.is_none());
     broker.join().unwrap();
 }

@@ -9,7 +9,6 @@ use quorate_protocol::{
 
 use crate::brokers::{BrokerRun, Brokers};
 use crate::client::Client;
-use crate::world::within;
 
 async fn clients(brokers: &Brokers, runs: &[BrokerRun]) -> Vec<Client> {
     let mut clients = Vec::new();
@@ -40,7 +39,7 @@ async fn partition(client: &mut Client) -> (u64, PartitionInfo) {
             }
         }
     };
-    within(asking).await
+    asking.await
 }
 
 fn place(broker: BrokerId) -> usize {
@@ -57,10 +56,10 @@ async fn refusal(client: &Client, topic: TopicId, params: &ProduceParams) -> Str
             }
         }
     };
-    within(asking).await
+    asking.await
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn refused_stream_names_the_leader_on_every_broker() {
     let brokers = Brokers::new(3);
     let runs = brokers.start_cluster(3).await;
@@ -93,7 +92,7 @@ async fn refused_stream_names_the_leader_on_every_broker() {
         .await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn drained_leader_redirects_producers_to_the_new_one() {
     let brokers = Brokers::new(3);
     let mut runs = brokers.start_cluster(3).await;
@@ -134,7 +133,7 @@ async fn drained_leader_redirects_producers_to_the_new_one() {
         drop(leading);
         next.leader.unwrap()
     };
-    let new = within(moving).await;
+    let new = moving.await;
     leaving.join().unwrap();
     let at = place(new) - usize::from(new > old);
     let mut client = brokers.client(&runs[at]).await;

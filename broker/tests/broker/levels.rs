@@ -10,7 +10,6 @@ use quorate_protocol::{
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::client::Client;
-use crate::world::within;
 
 /// Three brokers, each of the earlier version (feature level 1) or of this one.
 struct Upgrade {
@@ -69,7 +68,7 @@ async fn finalize(client: &mut Client) -> Result<bool, (ErrorCode, String)> {
     Ok(changed.changed)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn upgrade_can_be_undone_until_it_is_finalized() {
     let mut upgrade = Upgrade::start().await;
     let mut client = upgrade.client(1).await;
@@ -106,7 +105,7 @@ async fn upgrade_can_be_undone_until_it_is_finalized() {
     upgrade.runs.into_values().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn upgraded_cluster_keeps_its_replicas_and_finalize_says_so() {
     let mut upgrade = Upgrade::start().await;
     upgrade.client(1).await.create_topic("orders").await;
@@ -116,11 +115,11 @@ async fn upgraded_cluster_keeps_its_replicas_and_finalize_says_so() {
     status_when(&mut upgrade.client(1).await, all_up).await;
     let runs: Vec<_> = upgrade.runs.into_values().collect();
     let admin = upgrade.brokers.application(&runs[..1]).await.admin();
-    let refused = within(admin.balance()).await.unwrap_err();
+    let refused = admin.balance().await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::FEATURE_NOT_FINALIZED);
-    let detail = within(admin.finalize()).await.unwrap().detail;
+    let detail = admin.finalize().await.unwrap().detail;
     assert!(detail.contains("balance set replicas=on"), "{detail}");
-    let report = within(admin.balance()).await.unwrap();
+    let report = admin.balance().await.unwrap();
     assert!(!report.settings.replicas && report.settings.leaders);
     assert!(
         report.blocked[0].contains("no replica is moved"),
@@ -129,7 +128,7 @@ async fn upgraded_cluster_keeps_its_replicas_and_finalize_says_so() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn cluster_without_topics_finalizes_its_upgrade_itself() {
     let mut upgrade = Upgrade::start().await;
     for id in 1..=3 {
@@ -142,7 +141,7 @@ async fn cluster_without_topics_finalizes_its_upgrade_itself() {
     upgrade.runs.into_values().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn new_cluster_has_the_newest_feature_level() {
     let brokers = Brokers::new(3);
     let runs = brokers.start_cluster(3).await;
@@ -154,7 +153,7 @@ async fn new_cluster_has_the_newest_feature_level() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn group_is_refused_until_the_upgrade_is_finalized() {
     let mut upgrade = Upgrade::start().await;
     upgrade.client(1).await.create_topic("orders").await;
@@ -164,13 +163,13 @@ async fn group_is_refused_until_the_upgrade_is_finalized() {
     let runs: Vec<_> = upgrade.runs.into_values().collect();
     let application = upgrade.brokers.application(&runs).await;
     let joining = application.group("billing").topics(["orders"]);
-    let refused = within(joining).await.unwrap_err().to_string();
+    let refused = joining.await.unwrap_err().to_string();
     assert!(refused.contains("quorate cluster finalize"), "{refused}");
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
 /// An earlier version would start without the entries that only the journal has.
-#[tokio::test]
+#[quorate_tests::test]
 async fn journal_is_used_only_at_level_3() {
     for level in [2, 3] {
         let mut brokers = Brokers::new(1);
@@ -180,13 +179,13 @@ async fn journal_is_used_only_at_level_3() {
         let runs = brokers.start_cluster(1).await;
         let client = brokers.application(&runs).await;
         let create = client.admin().create_topic("orders").partitions(4);
-        within(create).await.unwrap();
-        let producer = within(client.producer("orders")).await.unwrap();
+        create.await.unwrap();
+        let producer = client.producer("orders").await.unwrap();
         let journal = brokers.data_dir(1).join("state/partitions-journal");
         for number in 0..100 {
             let message = quorate::Message::new("x").partition(number % 4);
-            let delivery = within(producer.send(message)).await.unwrap();
-            within(delivery).await.unwrap();
+            let delivery = producer.send(message).await.unwrap();
+            delivery.await.unwrap();
         }
         assert_eq!(journal.exists(), level == 3);
     }

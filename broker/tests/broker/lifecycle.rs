@@ -7,9 +7,9 @@ use quorate_protocol::{End, ErrorCode, GoAway, GoAwayReason, Nack, Start};
 use tokio_util::task::TaskTracker;
 
 use crate::journal::Journal;
-use crate::world::{Site, broker_and_client, within};
+use crate::world::{Site, broker_and_client};
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn drain_acks_sent_batches_and_notifies_all_clients() {
     let site = Site::new();
     let (broker, mut client) = broker_and_client(&site).await;
@@ -31,10 +31,10 @@ async fn drain_acks_sent_batches_and_notifies_all_clients() {
         assert_eq!(go_away.reason, GoAwayReason::DRAINING);
         assert_eq!(client.raw.closed().await.0, ErrorCode::OK);
     }
-    within(drained).await.unwrap();
+    drained.await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn drain_ends_although_a_client_does_not_respond() {
     let site = Site::new();
     let (broker, mut client) = broker_and_client(&site).await;
@@ -45,10 +45,10 @@ async fn drain_ends_although_a_client_does_not_respond() {
     let _unread = client
         .subscribe(topic, Start::Earliest, u64::MAX >> 1)
         .await;
-    within(broker.drain(Duration::from_millis(300))).await;
+    broker.drain(Duration::from_millis(300)).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unused_directory_must_be_initialised_first() {
     let site = Site::new();
     let error = site.try_start(InitMode::Open).await.unwrap_err();
@@ -57,7 +57,7 @@ async fn unused_directory_must_be_initialised_first() {
     assert!(text.contains("--init") && text.contains("data"), "{text}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn directory_in_use_or_of_another_broker_is_refused() {
     let site = Site::new();
     let broker = site.start().await;
@@ -66,21 +66,21 @@ async fn directory_in_use_or_of_another_broker_is_refused() {
         error.to_string().contains("held by another process"),
         "{error}"
     );
-    within(broker.drain(Duration::from_secs(5))).await;
+    broker.drain(Duration::from_secs(5)).await;
     let other = site.with_setting("node.id", "2");
     let error = other.try_start(InitMode::Open).await.unwrap_err();
     assert!(error.to_string().contains("belongs to broker 1"), "{error}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn log_has_the_events_an_operator_needs() {
     let journal = Journal::open();
     let site = Site::new();
     let (broker, mut client) = broker_and_client(&site).await;
     client.create_topic("orders").await;
     client.raw.connection.close(7u32.into(), b"\x1b[31mred");
-    within(client.raw.connection.closed()).await;
-    within(broker.drain(Duration::from_secs(5))).await;
+    client.raw.connection.closed().await;
+    broker.drain(Duration::from_secs(5)).await;
     journal.find(&["INFO", "data directory initialised", "data"]);
     journal.find(&["INFO", "recovered", "topics=0", "took="]);
     journal.find(&["INFO", "broker is ready", "cluster=", "127.0.0.1:"]);

@@ -9,7 +9,7 @@ use quorate_tests::eventually;
 use crate::brokers::Brokers;
 use crate::client::create;
 use crate::sdk::connect;
-use crate::world::{Site, broker_and_client, within};
+use crate::world::{Site, broker_and_client};
 
 /// The value of a metric, whose name includes its labels; 0 if it is not exported.
 pub(crate) fn value(monitor: &Monitor, name: &str) -> f64 {
@@ -32,7 +32,7 @@ async fn reporting_brokers(monitor: &Monitor) -> Vec<u16> {
     figures.iter().map(|(broker, _)| broker.get()).collect()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn metrics_count_published_read_and_refused_records() {
     let site = Site::new();
     let (broker, mut client) = broker_and_client(&site).await;
@@ -78,10 +78,10 @@ async fn metrics_count_published_read_and_refused_records() {
         1.0,
     )
     .await;
-    within(broker.drain(Duration::from_secs(5))).await;
+    broker.drain(Duration::from_secs(5)).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn metrics_include_the_machine_and_the_network() {
     let site = Site::new();
     let (broker, mut client) = broker_and_client(&site).await;
@@ -109,31 +109,31 @@ async fn metrics_include_the_machine_and_the_network() {
     }
     drop(client);
     until(&monitor, "connections{plane=\"client\"}", 0.0).await;
-    within(broker.drain(Duration::from_secs(5))).await;
+    broker.drain(Duration::from_secs(5)).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn metrics_show_what_a_consumer_group_has_left() {
     let site = Site::new();
     let broker = site.start().await;
     let monitor = broker.monitor();
     let client = connect(&site, broker.client_address()).await;
-    within(client.admin().create_topic("orders")).await.unwrap();
+    client.admin().create_topic("orders").await.unwrap();
     for order in ["a", "b", "c", "d", "e"] {
-        within(client.publish("orders", order)).await.unwrap();
+        client.publish("orders", order).await.unwrap();
     }
-    let joined = within(client.group("billing").topics(["orders"])).await;
+    let joined = client.group("billing").topics(["orders"]).await;
     let mut group = joined.unwrap();
     for _ in 0..2 {
-        let order = within(group.next()).await.unwrap().unwrap();
-        within(order.ack_wait()).await.unwrap();
+        let order = group.next().await.unwrap().unwrap();
+        order.ack_wait().await.unwrap();
     }
-    let order = within(group.next()).await.unwrap().unwrap();
+    let order = group.next().await.unwrap().unwrap();
     order.reject("no such customer");
-    within(group.commit()).await.unwrap();
+    group.commit().await.unwrap();
     let of = |name| format!("group_{name}{{group=\"billing\",topic=\"orders\"}}");
     until(&monitor, &of("members"), 1.0).await;
-    within(group.close()).await;
+    group.close().await;
     until(&monitor, &of("members"), 0.0).await;
     for (name, wanted) in [
         ("lag_records", 2.0),
@@ -145,18 +145,16 @@ async fn metrics_show_what_a_consumer_group_has_left() {
         assert!((found - wanted).abs() < f64::EPSILON, "{name}: {found}");
     }
     assert!(value(&monitor, &of("lag_seconds")) > 0.0);
-    within(client.admin().delete_group("billing"))
-        .await
-        .unwrap();
+    client.admin().delete_group("billing").await.unwrap();
     let forgotten = async {
         while monitor.metrics().contains("billing") {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    within(forgotten).await;
+    forgotten.await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn monitor_reports_that_its_broker_has_ended() {
     let site = Site::new();
     let (broker, mut client) = broker_and_client(&site).await;
@@ -165,7 +163,7 @@ async fn monitor_reports_that_its_broker_has_ended() {
     assert!(health.live && health.ready, "{health:?}");
     let topic = client.create_topic("orders").await;
     client.producer(topic).await.publish(&["a"]).await;
-    within(broker.drain(Duration::from_secs(5))).await;
+    broker.drain(Duration::from_secs(5)).await;
     let health = monitor.health();
     assert!(health.live && !health.ready, "{health:?}");
     assert_eq!(health.reasons, ["the broker has shut down"]);
@@ -174,7 +172,7 @@ async fn monitor_reports_that_its_broker_has_ended() {
     assert!(text.ends_with("# EOF\n"));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_without_a_majority_is_alive_but_not_ready() {
     let brokers = Brokers::new(3);
     let mut runs = brokers.start_cluster(3).await;
@@ -202,11 +200,11 @@ async fn broker_without_a_majority_is_alive_but_not_ready() {
     assert!(health.live && !health.ready, "{health:?}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn metrics_can_be_switched_off() {
     let site = Site::with(&[("metrics.enabled", "false")]);
     let broker = site.start().await;
     assert_eq!(broker.monitor().metrics(), "# EOF\n");
     assert!(broker.monitor().health().ready);
-    within(broker.drain(Duration::from_secs(5))).await;
+    broker.drain(Duration::from_secs(5)).await;
 }

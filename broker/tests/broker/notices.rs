@@ -6,17 +6,17 @@ use futures_util::FutureExt;
 use quorate::{Commit, PartitionChange, Start};
 
 use crate::failing_jobs::{member, next, position, start};
-use crate::world::{Site, within};
+use crate::world::Site;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn partition_waits_for_its_notices() {
     let site = Site::new();
     let (_broker, client) = start(&site, 3).await;
     let joining = member(&client, "partition").session_timeout(Duration::from_secs(3_600));
-    let mut group = within(joining.commit(Commit::Manual)).await.unwrap();
+    let mut group = joining.commit(Commit::Manual).await.unwrap();
     let mut notices = group.notices();
-    assert!(within(group.notices().next()).await.is_none());
-    let assigned = within(notices.next()).await.unwrap();
+    assert!(group.notices().next().await.is_none());
+    let assigned = notices.next().await.unwrap();
     assert_eq!(
         (assigned.change, &*assigned.topic),
         (PartitionChange::Assigned, "jobs")
@@ -27,40 +27,42 @@ async fn partition_waits_for_its_notices() {
     assert!(group.next().now_or_never().is_none());
     drop(assigned);
     next(&mut group).await.reject("no");
-    within(group.commit()).await.unwrap();
+    group.commit().await.unwrap();
     next(&mut group).await.ack();
 
     // A redrive makes the broker ask for the partition.
-    within(client.admin().redrive_group("partition", None))
+    client
+        .admin()
+        .redrive_group("partition", None)
         .await
         .unwrap();
-    let revoked = within(notices.next()).await.unwrap();
+    let revoked = notices.next().await.unwrap();
     assert_eq!(revoked.change, PartitionChange::Revoked);
-    within(group.commit()).await.unwrap();
+    group.commit().await.unwrap();
     drop(revoked);
     assert_eq!(
-        within(notices.next()).await.unwrap().change,
+        notices.next().await.unwrap().change,
         PartitionChange::Assigned
     );
     let records = [next(&mut group).await, next(&mut group).await];
     assert_eq!(records.each_ref().map(|record| record.offset.get()), [0, 2]);
 
-    within(client.admin().reset_group("partition", Start::Earliest))
+    client
+        .admin()
+        .reset_group("partition", Start::Earliest)
         .await
         .unwrap();
-    assert_eq!(
-        within(notices.next()).await.unwrap().change,
-        PartitionChange::Lost
-    );
-    within(group.close()).await;
-    while within(notices.next()).await.is_some() {}
+    assert_eq!(notices.next().await.unwrap().change, PartitionChange::Lost);
+    group.close().await;
+    while notices.next().await.is_some() {}
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn notice_that_is_kept_holds_records_for_the_session_time() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
-    let mut group = within(member(&client, "partition").session_timeout(Duration::from_secs(2)))
+    let mut group = member(&client, "partition")
+        .session_timeout(Duration::from_secs(2))
         .await
         .unwrap();
     let _unread = group.notices();

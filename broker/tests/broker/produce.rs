@@ -7,7 +7,7 @@ use quorate_protocol::{
 
 use crate::world::{Site, broker_and_client};
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn batches_are_acked_in_order_with_their_offsets() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -39,7 +39,7 @@ async fn batches_are_acked_in_order_with_their_offsets() {
     assert!(acks[0].term > Term::ZERO);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn batch_sent_again_is_acked_with_its_first_offset() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -55,7 +55,7 @@ async fn batch_sent_again_is_acked_with_its_first_offset() {
     assert_eq!(producer.publish(&["d"]).await, 3);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn known_message_id_is_not_appended_again() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -72,7 +72,7 @@ async fn known_message_id_is_not_appended_again() {
     assert_eq!(acks.acks[0].base_offset, Some(Offset::ZERO));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn partial_duplicate_is_nacked_until_the_producer_rewinds() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -106,7 +106,7 @@ async fn partial_duplicate_is_nacked_until_the_producer_rewinds() {
     assert_eq!(acks.acks[0].base_offset, Some(Offset::new(1)));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn gap_in_the_sequence_ends_the_stream() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -120,7 +120,7 @@ async fn gap_in_the_sequence_ends_the_stream() {
     producer.pipe.expect_end().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn batch_with_an_unmet_expected_offset_is_not_appended() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -152,7 +152,7 @@ async fn batch_with_an_unmet_expected_offset_is_not_appended() {
     assert_eq!(producer.publish(&["b"]).await, 1);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn corrupt_batch_is_nacked_at_the_next_sequence() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -174,7 +174,7 @@ async fn corrupt_batch_is_nacked_at_the_next_sequence() {
     assert_eq!(producer.publish(&["c"]).await, 2);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn ack_level_none_returns_credit_without_an_offset() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -188,7 +188,7 @@ async fn ack_level_none_returns_credit_without_an_offset() {
     assert!(acks.credit > producer.accept.credit);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn producer_with_an_older_epoch_is_fenced() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -209,7 +209,7 @@ async fn producer_with_an_older_epoch_is_fenced() {
     older.pipe.expect_end().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn producer_id_of_another_principal_is_refused() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -220,7 +220,7 @@ async fn producer_id_of_another_principal_is_refused() {
     assert_eq!(reject.code, ErrorCode::AUTHORIZATION_FAILED);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn batch_for_another_topic_is_refused() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;

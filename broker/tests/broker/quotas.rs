@@ -12,7 +12,7 @@ use quorate_certs::Role;
 use crate::brokers::Brokers;
 use crate::renewal::issue;
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const KIB: u64 = 1_024;
@@ -32,7 +32,7 @@ impl Limited {
         let broker = site.start().await;
         let admin = connect(&site, broker.client_address()).await;
         let creating = admin.admin().create_topic("orders").partitions(partitions);
-        within(creating).await.unwrap();
+        creating.await.unwrap();
         Self {
             site,
             broker,
@@ -50,15 +50,13 @@ impl Limited {
     }
 
     async fn client(&self, name: &str) -> Client {
-        within(self.builder(name)).await.unwrap()
+        self.builder(name).await.unwrap()
     }
 
     /// Publishes batches of one message each.
     async fn fill(&self, messages: usize, bytes: usize) {
         for _ in 0..messages {
-            within(self.admin.publish("orders", vec![7; bytes]))
-                .await
-                .unwrap();
+            self.admin.publish("orders", vec![7; bytes]).await.unwrap();
         }
     }
 }
@@ -67,7 +65,7 @@ impl Limited {
 async fn takes_its_time(kib: u32, kib_per_second: u32, work: impl Future<Output = ()>) {
     let clock = Environment::machine().clock;
     let began = clock.monotonic();
-    within(work).await;
+    work.await;
     let took = clock.monotonic() - began;
     assert!(
         took + BURST >= Duration::from_secs(kib.into()) / kib_per_second,
@@ -82,7 +80,7 @@ async fn reached(events: &mut Events) -> (String, QuotaLimit, u64) {
             limit,
             bytes_per_second,
             ..
-        } = within(events.next()).await.unwrap()
+        } = events.next().await.unwrap()
         {
             return (quota.to_string(), limit, bytes_per_second);
         }
@@ -102,13 +100,11 @@ async fn send_all(client: &Client, messages: usize, timeout: Duration) {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn principals_and_partitions_share_the_rate_of_a_quota() {
     let limited = Limited::start(8).await;
     let admin = limited.admin.admin();
-    within(admin.set_quota(TEAM).publish(200 * KIB))
-        .await
-        .unwrap();
+    admin.set_quota(TEAM).publish(200 * KIB).await.unwrap();
     let (one, other) = (
         limited.client("team-a/one").await,
         limited.client("team-a/other").await,
@@ -122,7 +118,7 @@ async fn principals_and_partitions_share_the_rate_of_a_quota() {
         reached(&mut events).await,
         (TEAM.to_owned(), QuotaLimit::Publish, 200 * KIB)
     );
-    let report = within(admin.quotas()).await.unwrap();
+    let report = admin.quotas().await.unwrap();
     let used = &report.quotas[0].used[0];
     assert!(used.connections == 2 && used.publish > 0, "{used:?}");
     let metrics = limited.broker.monitor().metrics();
@@ -131,15 +127,19 @@ async fn principals_and_partitions_share_the_rate_of_a_quota() {
         metrics.contains(waited) && !metrics.contains(&format!("{waited}0")),
         "{metrics}"
     );
-    within(admin.remove_quota(TEAM)).await.unwrap();
-    within(admin.quotas()).await.unwrap();
+    admin.remove_quota(TEAM).await.unwrap();
+    admin.quotas().await.unwrap();
     assert!(!limited.broker.monitor().metrics().contains(TEAM));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn throttled_messages_outlast_their_delivery_timeout() {
     let limited = Limited::start(1).await;
-    within(limited.admin.admin().set_quota(TEAM).publish(100 * KIB))
+    limited
+        .admin
+        .admin()
+        .set_quota(TEAM)
+        .publish(100 * KIB)
         .await
         .unwrap();
     let client = limited.client("team-a/one").await;
@@ -152,41 +152,40 @@ async fn throttled_messages_outlast_their_delivery_timeout() {
         single.unwrap();
     })
     .await;
-    let stored = within(limited.admin.read("orders").from(Start::Last(1)))
+    let stored = limited
+        .admin
+        .read("orders")
+        .from(Start::Last(1))
         .await
         .unwrap();
     assert_eq!(stored.records[0].offset.get(), 200);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn changed_quota_applies_to_a_batch_that_waits() {
     let limited = Limited::start(1).await;
     let admin = limited.admin.admin();
     let client = limited.client("team-a/one").await;
-    let producer = within(client.producer("orders")).await.unwrap();
-    within(client.publish("orders", "opens the stream"))
-        .await
-        .unwrap();
-    within(admin.set_quota("client/*").publish(KIB))
-        .await
-        .unwrap();
+    let producer = client.producer("orders").await.unwrap();
+    client.publish("orders", "opens the stream").await.unwrap();
+    admin.set_quota("client/*").publish(KIB).await.unwrap();
     let mut events = client.events();
     // Each would wait for minutes.
-    let delivery = within(producer.send(vec![7; 200 << 10])).await.unwrap();
+    let delivery = producer.send(vec![7; 200 << 10]).await.unwrap();
     assert_eq!(reached(&mut events).await.0, "client/*");
-    within(admin.set_quota(TEAM).publish(2 * KIB))
-        .await
-        .unwrap();
+    admin.set_quota(TEAM).publish(2 * KIB).await.unwrap();
     assert_eq!(reached(&mut events).await.0, TEAM);
-    within(limited.admin.publish("orders", vec![7; 200 << 10]))
+    limited
+        .admin
+        .publish("orders", vec![7; 200 << 10])
         .await
         .unwrap();
     assert!(delivery.try_receipt().is_none());
-    within(admin.set_quota(TEAM).publish(None)).await.unwrap();
-    within(delivery).await.unwrap();
+    admin.set_quota(TEAM).publish(None).await.unwrap();
+    delivery.await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_drains_while_batches_and_pages_wait() {
     let limited = Limited::start(1).await;
     limited.fill(1, 200 << 10).await;
@@ -196,23 +195,29 @@ async fn broker_drains_while_batches_and_pages_wait() {
         .set_quota(TEAM)
         .publish(KIB)
         .deliver(KIB);
-    within(quota).await.unwrap();
+    quota.await.unwrap();
     let client = limited.client("team-a/one").await;
     let mut events = client.events();
-    let producer = within(client.producer("orders")).await.unwrap();
-    let _delivery = within(producer.send(vec![7; 200 << 10])).await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
+    let _delivery = producer.send(vec![7; 200 << 10]).await.unwrap();
     reached(&mut events).await;
-    let _subscription = within(client.subscribe("orders").from(Start::Earliest))
+    let _subscription = client
+        .subscribe("orders")
+        .from(Start::Earliest)
         .await
         .unwrap();
     reached(&mut events).await;
-    within(limited.broker.drain(DAY)).await;
+    limited.broker.drain(DAY).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_that_knows_no_quotas_is_delayed_without_notice() {
     let limited = Limited::start(1).await;
-    within(limited.admin.admin().set_quota("*").publish(10 * KIB))
+    limited
+        .admin
+        .admin()
+        .set_quota("*")
+        .publish(10 * KIB)
         .await
         .unwrap();
     let mut client = limited.site.client(limited.broker.client_address()).await;
@@ -226,11 +231,15 @@ async fn client_that_knows_no_quotas_is_delayed_without_notice() {
     .await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscriptions_and_reads_share_the_rate_of_a_quota() {
     let limited = Limited::start(1).await;
     limited.fill(10, 10 << 10).await;
-    within(limited.admin.admin().set_quota(TEAM).deliver(100 * KIB))
+    limited
+        .admin
+        .admin()
+        .set_quota(TEAM)
+        .deliver(100 * KIB)
         .await
         .unwrap();
     let client = limited.client("team-a/one").await;
@@ -257,27 +266,26 @@ async fn subscriptions_and_reads_share_the_rate_of_a_quota() {
     assert_eq!(reached(&mut events).await.1, QuotaLimit::Deliver);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn throttled_lookup_outlasts_the_request_timeout() {
     let limited = Limited::start(1).await;
     let admin = limited.admin.admin();
-    within(
-        admin
-            .create_topic("users")
-            .set("topic.storage", "compacted"),
-    )
-    .await
-    .unwrap();
-    within(limited.admin.publish("users", vec![7; 40 << 10]).key("ann"))
+    admin
+        .create_topic("users")
+        .set("topic.storage", "compacted")
         .await
         .unwrap();
-    within(admin.set_quota(TEAM).deliver(10 * KIB))
+    limited
+        .admin
+        .publish("users", vec![7; 40 << 10])
+        .key("ann")
         .await
         .unwrap();
+    admin.set_quota(TEAM).deliver(10 * KIB).await.unwrap();
     let client = limited
         .builder("team-a/one")
         .request_timeout(Duration::from_secs(3));
-    let client = within(client).await.unwrap();
+    let client = client.await.unwrap();
     takes_its_time(40, 10, async {
         assert!(client.get("users", "ann").await.unwrap().is_some());
         assert!(client.get("users", "bob").await.unwrap().is_none());
@@ -285,11 +293,15 @@ async fn throttled_lookup_outlasts_the_request_timeout() {
     .await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn throttled_members_keep_their_sessions() {
     let limited = Limited::start(1).await;
     limited.fill(2, 40 << 10).await;
-    within(limited.admin.admin().set_quota(TEAM).deliver(20 * KIB))
+    limited
+        .admin
+        .admin()
+        .set_quota(TEAM)
+        .deliver(20 * KIB)
         .await
         .unwrap();
     let client = limited.client("team-a/one").await;
@@ -314,16 +326,16 @@ async fn throttled_members_keep_their_sessions() {
     .await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn connection_beyond_a_quota_is_refused_with_its_name() {
     let limited = Limited::start(1).await;
     let admin = limited.admin.admin();
     let _earlier = limited.client("team-a/one").await;
-    within(admin.set_quota("*").connections(1)).await.unwrap();
-    within(admin.set_quota(TEAM).connections(2)).await.unwrap();
+    admin.set_quota("*").connections(1).await.unwrap();
+    admin.set_quota(TEAM).connections(2).await.unwrap();
     let second = limited.client("team-a/two").await;
     let third = limited.builder("team-a/three");
-    let refused = within(third.clone()).await.unwrap_err();
+    let refused = third.clone().await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::TOO_MANY_CONNECTIONS, "{refused}");
     assert!(
         refused
@@ -332,28 +344,28 @@ async fn connection_beyond_a_quota_is_refused_with_its_name() {
         "{refused}"
     );
     connect(&limited.site, limited.broker.client_address()).await;
-    within(second.close(DAY)).await.unwrap();
-    within(async { while admin.quotas().await.unwrap().quotas[1].used[0].connections > 1 {} })
-        .await;
-    within(third).await.unwrap();
+    second.close(DAY).await.unwrap();
+    while admin.quotas().await.unwrap().quotas[1].used[0].connections > 1 {}
+    third.await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn administrators_change_quotas_and_a_restart_keeps_them() {
     let limited = Limited::start(1).await;
     let admin = limited.admin.admin();
-    within(admin.set_quota(TEAM).publish(KIB).connections(1))
+    admin
+        .set_quota(TEAM)
+        .publish(KIB)
+        .connections(1)
         .await
         .unwrap();
-    let changed = within(admin.set_quota(TEAM).deliver(2 * KIB))
-        .await
-        .unwrap();
+    let changed = admin.set_quota(TEAM).deliver(2 * KIB).await.unwrap();
     assert_eq!(
         (changed.publish, changed.deliver, changed.connections),
         (Some(KIB), Some(2 * KIB), Some(1))
     );
     let client = limited.client("team-a/one").await;
-    let denied = within(client.admin().remove_quota(TEAM)).await.unwrap_err();
+    let denied = client.admin().remove_quota(TEAM).await.unwrap_err();
     assert_eq!(denied.code(), ErrorCode::AUTHORIZATION_FAILED);
     for (wrong, problem) in [
         (admin.set_quota("team-a").publish(KIB), "is no principal"),
@@ -367,66 +379,68 @@ async fn administrators_change_quotas_and_a_restart_keeps_them() {
             "at most 160",
         ),
     ] {
-        let refused = within(wrong).await.unwrap_err();
+        let refused = wrong.await.unwrap_err();
         assert!(refused.to_string().contains(problem), "{refused}");
     }
     drop((admin, client, limited.admin));
-    within(limited.broker.drain(Duration::from_secs(5))).await;
+    limited.broker.drain(Duration::from_secs(5)).await;
     let broker = limited.site.try_start(InitMode::Open).await.unwrap();
     let admin = connect(&limited.site, broker.client_address())
         .await
         .admin();
-    assert_eq!(within(admin.remove_quota(TEAM)).await.unwrap(), changed);
-    let missing = within(admin.remove_quota(TEAM)).await.unwrap_err();
+    assert_eq!(admin.remove_quota(TEAM).await.unwrap(), changed);
+    let missing = admin.remove_quota(TEAM).await.unwrap_err();
     assert!(
         missing.to_string().contains("there is no quota"),
         "{missing}"
     );
-    let history = within(admin.history(TEAM)).await.unwrap();
+    let history = admin.history(TEAM).await.unwrap();
     let actions: Vec<_> = history.iter().map(|entry| entry.action.as_str()).collect();
     assert_eq!(actions, ["quota.set", "quota.set", "quota.remove"]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn quotas_need_feature_level_3() {
     let mut brokers = Brokers::new(1);
     brokers.set_newest_level(1, 2);
     let runs = brokers.start_cluster(1).await;
     let admin = brokers.application(&runs).await.admin();
-    let refused = within(admin.set_quota(TEAM).publish(KIB))
-        .await
-        .unwrap_err();
+    let refused = admin.set_quota(TEAM).publish(KIB).await.unwrap_err();
     assert_eq!(
         refused.code(),
         ErrorCode::FEATURE_NOT_FINALIZED,
         "{refused}"
     );
-    assert!(within(admin.quotas()).await.unwrap().quotas.is_empty());
+    assert!(admin.quotas().await.unwrap().quotas.is_empty());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn producers_that_wait_for_a_quota_stall_no_request() {
     let limited = Limited::start(4).await;
-    within(limited.admin.admin().set_quota(TEAM).publish(KIB))
+    limited
+        .admin
+        .admin()
+        .set_quota(TEAM)
+        .publish(KIB)
         .await
         .unwrap();
     let builder = limited
         .builder("team-a/loader")
         .set("producer.batch_bytes_max", "256KiB");
-    let client = within(builder).await.unwrap();
-    let producer = within(client.producer("orders")).await.unwrap();
+    let client = builder.await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
     // Nearly all credit of four streams, and more than the window of a connection without producers.
     let mut deliveries = Vec::new();
     for number in 0..60 {
         let message = Message::new(vec![7; 256 << 10]).partition(number % 4);
-        deliveries.push(within(producer.send(message)).await.unwrap());
+        deliveries.push(producer.send(message).await.unwrap());
     }
     let sent = async {
         while client.stats().batches_sent < 60 {
             client.ping().await.unwrap();
         }
     };
-    within(sent).await;
-    within(client.ping()).await.unwrap();
+    sent.await;
+    client.ping().await.unwrap();
     assert!(client.stats().messages_acked < 8);
 }

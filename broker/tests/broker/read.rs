@@ -48,7 +48,7 @@ async fn read(
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn read_returns_exactly_the_requested_range() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -69,7 +69,7 @@ async fn read_returns_exactly_the_requested_range() {
     assert_eq!((offsets, end.next), (vec![], Offset::new(10)));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn read_limit_within_a_batch_returns_the_next_offset() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -88,7 +88,7 @@ async fn read_limit_within_a_batch_returns_the_next_offset() {
     assert_eq!(end.next, Offset::new(3));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn range_outside_the_log_is_refused() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;

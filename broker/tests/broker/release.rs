@@ -8,7 +8,6 @@ use quorate::{Client, Group, Message, Start};
 use quorate_tests::eventually_every;
 
 use crate::brokers::Brokers;
-use crate::world::within;
 
 /// Enough finished records for an alarm.
 const JOBS: usize = 1_000;
@@ -19,13 +18,13 @@ pub(crate) async fn eventually<T>(what: &str, check: impl AsyncFnMut() -> Option
 }
 
 async fn publish(client: &Client, count: usize, message: &Message) {
-    let producer = within(client.producer("jobs")).await.unwrap();
+    let producer = client.producer("jobs").await.unwrap();
     let mut deliveries = Vec::new();
     for _ in 0..count {
-        deliveries.push(within(producer.send(message.clone())).await.unwrap());
+        deliveries.push(producer.send(message.clone()).await.unwrap());
     }
     for delivery in deliveries {
-        within(delivery).await.unwrap();
+        delivery.await.unwrap();
     }
 }
 
@@ -33,23 +32,23 @@ async fn join(client: &Client, name: &str, release: bool) -> Group {
     let joining = client.group(name).topics(["jobs"]);
     let joining = joining.set("group.order", "none");
     let joining = joining.set("group.release", &release.to_string());
-    within(joining).await.unwrap()
+    joining.await.unwrap()
 }
 
 /// Handles so many records, and parks those that are bad.
 async fn work(mut group: Group, count: usize) {
     for _ in 0..count {
-        let job = within(group.next()).await.unwrap().unwrap();
+        let job = group.next().await.unwrap().unwrap();
         match job.text() {
             Some("bad") => job.reject("it is bad"),
             _ => job.ack(),
         }
     }
-    within(group.close()).await;
+    group.close().await;
 }
 
 async fn blockage(client: &Client) -> Option<String> {
-    let status = within(client.admin().cluster_status()).await.unwrap();
+    let status = client.admin().cluster_status().await.unwrap();
     let mut alarms = status.alarms.into_iter();
     let alarm = alarms.find(|alarm| alarm.code == "release_blocked");
     alarm.map(|alarm| alarm.text)
@@ -57,7 +56,7 @@ async fn blockage(client: &Client) -> Option<String> {
 
 async fn stored(client: &Client, partition: u32) -> usize {
     let read = client.read("jobs").partition(partition).limit(10_000);
-    within(read).await.unwrap().records.len()
+    read.await.unwrap().records.len()
 }
 
 async fn released(client: &Client, partition: u32) {
@@ -76,14 +75,14 @@ fn is_on_disk(data: &Path, bytes: &[u8]) -> bool {
     contents.any(|content| content.windows(bytes.len()).any(|part| part == bytes))
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn deleted_records_leave_the_disk_of_every_replica() {
     let mut brokers = Brokers::new(3);
     brokers.set("storage.segment_bytes", "1MiB");
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let create = client.admin().create_topic("jobs").replicas(3);
-    within(create).await.unwrap();
+    create.await.unwrap();
     publish(&client, 35, &Message::new("private-".repeat(10_000))).await;
     let holders = || {
         let holds = |id: &u16| is_on_disk(&brokers.data_dir(*id), b"private-private-");
@@ -91,18 +90,18 @@ async fn deleted_records_leave_the_disk_of_every_replica() {
     };
     eventually("copies", async || (holders() == 3).then_some(())).await;
     let delete = client.admin().delete_records("jobs", Start::Latest);
-    within(delete).await.unwrap();
+    delete.await.unwrap();
     eventually("no copy", async || (holders() == 0).then_some(())).await;
-    let receipt = within(client.publish("jobs", "next")).await.unwrap();
+    let receipt = client.publish("jobs", "next").await.unwrap();
     assert_eq!(receipt.offset.unwrap().get(), 35);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn parked_record_that_keeps_a_queue_raises_an_alarm() {
     let brokers = Brokers::new(1);
     let runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
-    within(client.admin().create_topic("jobs")).await.unwrap();
+    client.admin().create_topic("jobs").await.unwrap();
     publish(&client, 3, &Message::new("job")).await;
     publish(&client, 1, &Message::new("bad")).await;
     publish(&client, JOBS, &Message::new("job")).await;
@@ -113,16 +112,16 @@ async fn parked_record_that_keeps_a_queue_raises_an_alarm() {
     assert_eq!(stored(&client, 0).await, JOBS + 1);
     // A parked record that is no longer stored blocks nothing.
     let delete = client.admin().delete_records("jobs", Start::Offset(4));
-    within(delete).await.unwrap();
+    delete.await.unwrap();
     released(&client, 0).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn delayed_record_that_keeps_a_queue_raises_an_alarm() {
     let brokers = Brokers::new(1);
     let runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
-    within(client.admin().create_topic("jobs")).await.unwrap();
+    client.admin().create_topic("jobs").await.unwrap();
     let year_2100 = SystemTime::UNIX_EPOCH + Duration::from_secs(4_102_444_800);
     publish(&client, 1, &Message::new("job").deliver_at(year_2100)).await;
     publish(&client, JOBS, &Message::new("job")).await;
@@ -143,19 +142,13 @@ async fn check_new_partition(level: u16, replicas: u32) {
     let client = brokers.application(&runs).await;
     let admin = client.admin();
     let create = admin.create_topic("jobs").replicas(replicas);
-    within(create).await.unwrap();
+    create.await.unwrap();
     // A group of another topic blocks nothing.
-    within(admin.create_topic("mails").replicas(3))
-        .await
-        .unwrap();
-    let _other = within(client.group("other").topics(["mails"]))
-        .await
-        .unwrap();
+    admin.create_topic("mails").replicas(3).await.unwrap();
+    let _other = client.group("other").topics(["mails"]).await.unwrap();
     publish(&client, 1, &Message::new("job")).await;
     work(join(&client, "slow", false).await, 1).await;
-    within(admin.alter_topic("jobs").partitions(2))
-        .await
-        .unwrap();
+    admin.alter_topic("jobs").partitions(2).await.unwrap();
     publish(&client, JOBS, &Message::new("job").partition(1)).await;
     work(join(&client, "fast", true).await, JOBS + 1).await;
     let text = eventually("an alarm", async || {
@@ -168,12 +161,12 @@ async fn check_new_partition(level: u16, replicas: u32) {
     released(&client, 1).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn new_partition_waits_for_the_groups_of_other_brokers() {
     check_new_partition(3, 1).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn new_partition_waits_for_its_groups_during_an_upgrade() {
     check_new_partition(2, 3).await;
 }

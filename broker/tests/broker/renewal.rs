@@ -10,7 +10,7 @@ use quorate_certs::{Authority, IssueRequest, Role};
 
 use crate::brokers::status_when;
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -57,7 +57,7 @@ pub(crate) fn issue_at(
     authority.issue(&request).unwrap().dir
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_renews_its_certificate_when_it_is_due() {
     let site = site();
     let broker = site.start().await;
@@ -70,12 +70,12 @@ async fn client_renews_its_certificate_when_it_is_due() {
             .ca_file(dir.join("ca.pem"))
             .cert_file(dir.join("cert.pem"))
             .key_file(dir.join("key.pem"));
-        within(builder)
+        builder
     };
     let client = connect().await.unwrap();
     let mut events = client.events();
     let renewed = loop {
-        let event = within(events.next()).await.unwrap();
+        let event = events.next().await.unwrap();
         if let Event::CertificateRenewed { not_after, .. } = event {
             break not_after;
         }
@@ -83,10 +83,10 @@ async fn client_renews_its_certificate_when_it_is_due() {
     assert!(renewed > before + DAY * 8, "{renewed:?}");
     assert_eq!(not_after(&dir.join("cert.pem")), renewed);
     let client = connect().await.unwrap();
-    within(client.admin().topics()).await.unwrap();
+    client.admin().topics().await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn certificate_of_another_authority_is_not_renewed() {
     let site = site();
     let other = Site::new();
@@ -105,11 +105,11 @@ async fn certificate_of_another_authority_is_not_renewed() {
             .cert_file(&certificate)
             .key_file(&key);
         // The broker may not have read its files yet.
-        if let Ok(client) = within(builder).await {
+        if let Ok(client) = builder.await {
             break client;
         }
     };
-    let refused = within(client.renew_certificate()).await.unwrap_err();
+    let refused = client.renew_certificate().await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::IDENTITY_REJECTED);
     assert!(
         refused.to_string().contains("was not issued by"),
@@ -117,16 +117,16 @@ async fn certificate_of_another_authority_is_not_renewed() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_without_authorities_renews_nothing() {
     let site = Site::new();
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
-    let refused = within(client.renew_certificate()).await.unwrap_err();
+    let refused = client.renew_certificate().await.unwrap_err();
     assert!(refused.help().unwrap().contains("authority.dir"));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_renews_its_certificate_while_it_runs() {
     let site = site();
     let files = site.config().tls;
@@ -144,7 +144,7 @@ async fn broker_renews_its_certificate_while_it_runs() {
     status_when(&mut client, renewed).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_issues_a_certificate_that_is_missing_or_expired() {
     let site = site().with_setting("listeners.advertise_client", "localhost:4747");
     let files = site.config().tls;
@@ -152,7 +152,7 @@ async fn broker_issues_a_certificate_that_is_missing_or_expired() {
     fs::remove_file(&files.key_file).unwrap();
     let broker = site.start().await;
     site.client(broker.client_address()).await;
-    within(broker.drain(Duration::from_secs(5))).await;
+    broker.drain(Duration::from_secs(5)).await;
     let dir = issue(&site, (Role::Broker, "one"), (DAY * 300, DAY));
     for (new, file) in [("cert.pem", &files.cert_file), ("key.pem", &files.key_file)] {
         fs::rename(dir.join(new), file).unwrap();
@@ -164,7 +164,7 @@ async fn broker_issues_a_certificate_that_is_missing_or_expired() {
     assert_eq!(fs::read(&files.key_file).unwrap(), key);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn authorities_of_another_cluster_are_refused_at_the_start() {
     let other = Site::new();
     let dir = other.authorities().to_str().unwrap().to_owned();

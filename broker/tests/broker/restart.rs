@@ -9,7 +9,7 @@ use quorate_protocol::{
 };
 
 use crate::journal::Journal;
-use crate::world::{Site, broker_and_client, runtime, within};
+use crate::world::{Site, broker_and_client, runtime};
 
 /// Publishes to a broker and kills it.
 fn publish_and_kill(site: &Site, values: &[&str]) -> ProducerGranted {
@@ -25,7 +25,7 @@ fn publish_and_kill(site: &Site, values: &[&str]) -> ProducerGranted {
     })
 }
 
-#[test]
+#[quorate_tests::test]
 fn acked_records_survive_a_killed_broker() {
     let site = Site::new();
     let granted = publish_and_kill(&site, &["a", "b", "c"]);
@@ -46,11 +46,11 @@ fn acked_records_survive_a_killed_broker() {
         assert_eq!(acks.acks[0].base_offset.unwrap().get(), 2);
         producer.next = 3;
         assert_eq!(producer.publish(&["d"]).await, 3);
-        within(broker.drain(Duration::from_secs(5))).await;
+        broker.drain(Duration::from_secs(5)).await;
     });
 }
 
-#[test]
+#[quorate_tests::test]
 fn drained_broker_restarts_with_all_records() {
     let site = Site::new();
     runtime().block_on(async {
@@ -60,7 +60,7 @@ fn drained_broker_restarts_with_all_records() {
             .await;
         let mut producer = client.producer(topic).await;
         producer.publish(&["a"]).await;
-        within(broker.drain(Duration::from_secs(5))).await;
+        broker.drain(Duration::from_secs(5)).await;
     });
     runtime().block_on(async {
         let broker = site.try_start(InitMode::Open).await.unwrap();
@@ -88,7 +88,7 @@ fn segment(dir: &Path) -> PathBuf {
     found.into_iter().max().unwrap().1
 }
 
-#[test]
+#[quorate_tests::test]
 fn damaged_segment_closes_only_its_partition() {
     let site = Site::new();
     let value = "needle in the middle of the log ".repeat(100);
@@ -101,7 +101,7 @@ fn damaged_segment_closes_only_its_partition() {
         }
         let healthy = client.create_topic("healthy").await;
         client.producer(healthy).await.publish(&["fine"]).await;
-        within(broker.drain(Duration::from_secs(5))).await;
+        broker.drain(Duration::from_secs(5)).await;
     });
     let groups = site.data_dir().join("g");
     let path = segment(&groups);

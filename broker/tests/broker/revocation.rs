@@ -13,7 +13,7 @@ use quorate_certs::{Role, SigningRequest};
 use crate::brokers::Brokers;
 use crate::renewal::issue;
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -27,7 +27,7 @@ fn builder(broker: &Broker, dir: &Path) -> quorate::ClientBuilder {
 }
 
 async fn refusal(broker: &Broker, dir: &Path) -> String {
-    let refused = within(builder(broker, dir)).await.unwrap_err();
+    let refused = builder(broker, dir).await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::REVOKED, "{refused}");
     refused.to_string()
 }
@@ -38,21 +38,19 @@ async fn at_once<F: IntoFuture>(future: F) -> F::Output {
     limited.await.unwrap()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn revocation_ends_connections_until_a_new_certificate() {
     let site = Site::new();
     let broker = site.start().await;
     let admin = connect(&site, broker.client_address()).await;
-    within(admin.admin().create_topic("orders")).await.unwrap();
-    within(admin.admin().create_topic("other")).await.unwrap();
+    admin.admin().create_topic("orders").await.unwrap();
+    admin.admin().create_topic("other").await.unwrap();
     let old = issue(&site, (Role::Client, "laptop"), (HOUR, DAY));
-    let laptop = within(builder(&broker, &old)).await.unwrap();
-    within(laptop.publish("other", "x")).await.unwrap();
-    let mut subscription = within(laptop.subscribe("orders")).await.unwrap();
-    let mut member = within(laptop.group("billing").topics(["orders"]))
-        .await
-        .unwrap();
-    let revoked = within(admin.admin().revoke("client/laptop")).await.unwrap();
+    let laptop = builder(&broker, &old).await.unwrap();
+    laptop.publish("other", "x").await.unwrap();
+    let mut subscription = laptop.subscribe("orders").await.unwrap();
+    let mut member = laptop.group("billing").topics(["orders"]).await.unwrap();
+    let revoked = admin.admin().revoke("client/laptop").await.unwrap();
     assert_eq!(
         (revoked.principal.as_str(), revoked.banned),
         ("client/laptop", false)
@@ -72,27 +70,27 @@ async fn revocation_ends_connections_until_a_new_certificate() {
     std::fs::remove_dir_all(&old).unwrap();
     let later = site.now() + Duration::from_secs(60);
     let new = crate::renewal::issue_at(&site, (Role::Client, "laptop"), (later, DAY));
-    within(builder(&broker, &new)).await.unwrap();
-    within(admin.admin().revoke("client/laptop").ban())
-        .await
-        .unwrap();
+    builder(&broker, &new).await.unwrap();
+    admin.admin().revoke("client/laptop").ban().await.unwrap();
     assert!(refusal(&broker, &new).await.contains("banned"));
-    let listed = within(admin.admin().revocations()).await.unwrap();
+    let listed = admin.admin().revocations().await.unwrap();
     assert_eq!(listed.len(), 1);
-    within(admin.admin().undo_revocation("client/laptop"))
+    admin
+        .admin()
+        .undo_revocation("client/laptop")
         .await
         .unwrap();
-    within(builder(&broker, &new)).await.unwrap();
+    builder(&broker, &new).await.unwrap();
     for (principal, problem) in [
         ("client/*", "is not a principal"),
         ("laptop", "is not a principal"),
         ("broker/one", "quorate cluster remove"),
         ("join/0000000000000001", "--withdraw"),
     ] {
-        let wrong = within(admin.admin().revoke(principal)).await.unwrap_err();
+        let wrong = admin.admin().revoke(principal).await.unwrap_err();
         assert!(wrong.to_string().contains(problem), "{wrong}");
     }
-    let nothing = within(admin.admin().undo_revocation("client/laptop")).await;
+    let nothing = admin.admin().undo_revocation("client/laptop").await;
     assert!(
         nothing
             .unwrap_err()
@@ -101,7 +99,7 @@ async fn revocation_ends_connections_until_a_new_certificate() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn single_certificate_is_revoked_by_its_serial_number() {
     let site = Site::new();
     let broker = site.start().await;
@@ -113,36 +111,33 @@ async fn single_certificate_is_revoked_by_its_serial_number() {
     let serial = quorate_certs::inspect(&kept.join("cert.pem"))
         .unwrap()
         .serial;
-    within(
-        admin
-            .admin()
-            .revoke("client/till")
-            .serial(&format!("00:{}", serial.to_uppercase())),
-    )
-    .await
-    .unwrap();
+    admin
+        .admin()
+        .revoke("client/till")
+        .serial(&format!("00:{}", serial.to_uppercase()))
+        .await
+        .unwrap();
     refusal(&broker, &kept).await;
-    within(builder(&broker, &two)).await.unwrap();
+    builder(&broker, &two).await.unwrap();
     // Revocations survive a restart.
     drop(admin);
-    within(broker.drain(Duration::from_secs(5))).await;
+    broker.drain(Duration::from_secs(5)).await;
     let broker = site.try_start(InitMode::Open).await.unwrap();
     refusal(&broker, &kept).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_without_contact_serves_clients_for_a_limited_time() {
     let mut brokers = Brokers::new(3);
     brokers.set("limits.metadata_silence_ms_max", "1500");
     let mut runs = brokers.start_cluster(3).await;
     let last = runs.pop().unwrap();
     let client = brokers.application(std::slice::from_ref(&last)).await;
-    within(client.admin().topics()).await.unwrap();
+    client.admin().topics().await.unwrap();
     let mut events = client.events();
     runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
     let reason = loop {
-        if let quorate::Event::Disconnected { address, error } =
-            within(events.next()).await.unwrap()
+        if let quorate::Event::Disconnected { address, error } = events.next().await.unwrap()
             && *address == last.client.to_string()
         {
             break error;
@@ -153,44 +148,44 @@ async fn broker_without_contact_serves_clients_for_a_limited_time() {
     last.kill();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_with_new_files_outlasts_the_old_certificate() {
     let site = Site::new();
     let broker = site.start().await;
     let admin = connect(&site, broker.client_address()).await;
-    within(admin.admin().create_topic("orders")).await.unwrap();
+    admin.admin().create_topic("orders").await.unwrap();
     let dir = issue(&site, (Role::Client, "till"), (HOUR, DAY));
     let serial = quorate_certs::inspect(&dir.join("cert.pem"))
         .unwrap()
         .serial;
-    let till = within(builder(&broker, &dir)).await.unwrap();
-    let mut subscription = within(till.subscribe("orders")).await.unwrap();
+    let till = builder(&broker, &dir).await.unwrap();
+    let mut subscription = till.subscribe("orders").await.unwrap();
     std::fs::remove_dir_all(&dir).unwrap();
     issue(&site, (Role::Client, "till"), (HOUR, DAY));
     let revoke = admin.admin().revoke("client/till").serial(&serial);
-    within(revoke).await.unwrap();
-    within(admin.publish("orders", "x")).await.unwrap();
-    within(subscription.next()).await.unwrap().unwrap();
+    revoke.await.unwrap();
+    admin.publish("orders", "x").await.unwrap();
+    subscription.next().await.unwrap().unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn revoked_client_learns_why_while_a_broker_is_down() {
     let brokers = Brokers::new(3);
     let mut runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let create = client.admin().create_topic("orders").partitions(12);
-    within(create).await.unwrap();
-    let mut subscription = within(client.subscribe("orders")).await.unwrap();
+    create.await.unwrap();
+    let mut subscription = client.subscribe("orders").await.unwrap();
     runs.pop().unwrap().kill();
     let admin = brokers.application(&runs).await;
     // It revokes its own certificate, so the answer may not arrive.
-    drop(within(admin.admin().revoke("admin/admin")).await);
+    drop(admin.admin().revoke("admin/admin").await);
     let ended = at_once(subscription.next()).await.unwrap().unwrap_err();
     assert_eq!(ended.code(), ErrorCode::REVOKED, "{ended}");
     runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_without_a_majority_renews_nothing() {
     let mut brokers = Brokers::new(3);
     let authorities = brokers.authorities();
@@ -198,15 +193,15 @@ async fn broker_without_a_majority_renews_nothing() {
     let mut runs = brokers.start_cluster(3).await;
     let last = runs.pop().unwrap();
     let client = brokers.application(std::slice::from_ref(&last)).await;
-    within(client.renew_certificate()).await.unwrap();
+    client.renew_certificate().await.unwrap();
     // The last broker still believes in its leader.
     runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
-    within(client.renew_certificate()).await.unwrap_err();
+    client.renew_certificate().await.unwrap_err();
     drop(client);
     last.kill();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn revocation_at_level_2_keeps_bans_and_names_tokens() {
     let mut brokers = Brokers::new(1);
     let authorities = brokers.authorities();
@@ -218,25 +213,18 @@ async fn revocation_at_level_2_keeps_bans_and_names_tokens() {
     let mut ids = Vec::new();
     for holder in ["admin/leaver", "admin/laptop"] {
         let request = SigningRequest::create().unwrap().request;
-        ids.push(
-            within(admin.create_join_token(holder, &request))
-                .await
-                .unwrap()
-                .id,
-        );
+        ids.push(admin.create_join_token(holder, &request).await.unwrap().id);
     }
-    let report = within(admin.revoke("admin/leaver").ban().report())
-        .await
-        .unwrap();
-    let open = within(admin.join_tokens()).await.unwrap();
+    let report = admin.revoke("admin/leaver").ban().report().await.unwrap();
+    let open = admin.join_tokens().await.unwrap();
     assert_eq!((report.withdrawn[0].id, open[0].id), (ids[0], ids[1]));
     assert_eq!(report.left_open, Some(open));
-    assert!(within(admin.revoke("admin/leaver")).await.unwrap().banned);
-    within(client.renew_certificate()).await.unwrap();
+    assert!(admin.revoke("admin/leaver").await.unwrap().banned);
+    client.renew_certificate().await.unwrap();
     runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn founders_close_a_new_cluster_and_no_other() {
     for (first, rules) in [("closed", 0), ("open", 1)] {
         let mut brokers = Brokers::new(3);
@@ -246,7 +234,7 @@ async fn founders_close_a_new_cluster_and_no_other() {
             for run in &mut runs {
                 run.ready().await.unwrap();
                 let client = brokers.application(std::slice::from_ref(run)).await;
-                let listed = within(client.admin().access_rules()).await.unwrap();
+                let listed = client.admin().access_rules().await.unwrap();
                 assert_eq!(listed.rules.len(), rules);
             }
             runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
@@ -268,7 +256,7 @@ impl AuditLog for Lines {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn history_and_audit_log_say_who_did_what() {
     let site = Site::new().with_setting("logging.audit", "access");
     let lines = Arc::<Lines>::default();
@@ -277,26 +265,33 @@ async fn history_and_audit_log_say_who_did_what() {
         ..site.environment()
     };
     let started = Broker::start(site.config(), InitMode::Init, environment);
-    let broker = within(started).await.unwrap();
+    let broker = started.await.unwrap();
     let admin = connect(&site, broker.client_address()).await;
-    within(admin.admin().create_topic("orders").partitions(2))
+    admin
+        .admin()
+        .create_topic("orders")
+        .partitions(2)
         .await
         .unwrap();
-    within(admin.admin().alter_topic("orders").retention_time(DAY))
+    admin
+        .admin()
+        .alter_topic("orders")
+        .retention_time(DAY)
         .await
         .unwrap();
-    within(admin.admin().delete_topic("orders").dry_run())
+    admin
+        .admin()
+        .delete_topic("orders")
+        .dry_run()
         .await
         .unwrap();
     let dir = issue(&site, (Role::Client, "till"), (HOUR, DAY));
-    let till = within(builder(&broker, &dir)).await.unwrap();
-    within(till.publish("orders", "x")).await.unwrap();
-    within(till.admin().delete_topic("orders")).await.unwrap();
-    let denied = within(till.admin().revoke("admin/admin"))
-        .await
-        .unwrap_err();
+    let till = builder(&broker, &dir).await.unwrap();
+    till.publish("orders", "x").await.unwrap();
+    till.admin().delete_topic("orders").await.unwrap();
+    let denied = till.admin().revoke("admin/admin").await.unwrap_err();
     assert_eq!(denied.code(), ErrorCode::AUTHORIZATION_FAILED);
-    let history = within(admin.admin().history("orders")).await.unwrap();
+    let history = admin.admin().history("orders").await.unwrap();
     let seen: Vec<_> = history
         .iter()
         .map(|entry| {
@@ -313,7 +308,7 @@ async fn history_and_audit_log_say_who_did_what() {
         ("client/till", "topic.delete", ""),
     ];
     assert_eq!(seen, expected);
-    let by_till = within(admin.admin().history("client/till")).await.unwrap();
+    let by_till = admin.admin().history("client/till").await.unwrap();
     assert_eq!(by_till.len(), 1);
     let lines = lines.0.lock();
     let find = |principal: &str, action: &str| {

@@ -3,34 +3,33 @@
 use quorate::{Client, End, ErrorKind, Start, Storage};
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 async fn values(client: &Client, from: Start) -> Vec<String> {
     let subscribed = client.subscribe("news").from(from).until(End::Tail);
-    let mut subscription = within(subscribed).await.unwrap();
+    let mut subscription = subscribed.await.unwrap();
     let mut values = Vec::new();
-    while let Some(record) = within(subscription.next()).await {
+    while let Some(record) = subscription.next().await {
         values.push(record.unwrap().text().unwrap().to_owned());
     }
     values
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn new_reader_of_a_memory_topic_gets_the_newest_records() {
     let site = Site::with(&[("limits.memory_topic_records_max", "5")]);
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
     let news = client.admin().create_topic("news");
-    within(news.storage(Storage::Memory).retention_bytes(1 << 20))
+    news.storage(Storage::Memory)
+        .retention_bytes(1 << 20)
         .await
         .unwrap();
-    let mut live = within(client.subscribe("news").from(Start::Latest))
-        .await
-        .unwrap();
+    let mut live = client.subscribe("news").from(Start::Latest).await.unwrap();
     let publish = async |numbers: std::ops::Range<u64>| {
         for number in numbers {
             let published = client.publish("news", number.to_string());
-            within(published).await.unwrap();
+            published.await.unwrap();
         }
     };
     publish(0..3).await;
@@ -40,27 +39,27 @@ async fn new_reader_of_a_memory_topic_gets_the_newest_records() {
     assert_eq!(values(&client, Start::Earliest).await, newest);
     assert_eq!(values(&client, Start::Last(100)).await, newest);
     assert_eq!(values(&client, Start::Last(2)).await, ["10", "11"]);
-    let page = within(client.read("news")).await.unwrap();
+    let page = client.read("news").await.unwrap();
     assert_eq!(page.records.len(), 5);
     // A caught-up subscriber gets all records, however few the topic keeps.
     for number in 0..12 {
-        let record = within(live.next()).await.unwrap().unwrap();
+        let record = live.next().await.unwrap().unwrap();
         assert_eq!(record.text(), Some(number.to_string().as_str()));
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn topic_limit_refuses_one_topic_more() {
     let site = Site::with(&[("limits.topics_max", "2")]);
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
     for name in ["one", "two"] {
-        within(client.admin().create_topic(name)).await.unwrap();
+        client.admin().create_topic(name).await.unwrap();
     }
-    let refused = within(client.admin().create_topic("three")).await;
+    let refused = client.admin().create_topic("three").await;
     let error = refused.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::QuotaExceeded, "{error}");
     assert!(!error.is_retryable());
-    within(client.admin().delete_topic("one")).await.unwrap();
-    within(client.admin().create_topic("three")).await.unwrap();
+    client.admin().delete_topic("one").await.unwrap();
+    client.admin().create_topic("three").await.unwrap();
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::{Client, End, ErrorKind, Message, MessageId, Outcome, Start};
 use quorate_broker::InitMode;
 
-use crate::world::{Site, within};
+use crate::world::Site;
 
 pub(crate) async fn connect(site: &Site, address: SocketAddr) -> Client {
     let (ca, cert, key) = site.admin_files();
@@ -15,35 +15,38 @@ pub(crate) async fn connect(site: &Site, address: SocketAddr) -> Client {
         .ca_file(ca)
         .cert_file(cert)
         .key_file(key);
-    within(builder).await.unwrap()
+    builder.await.unwrap()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn published_records_are_delivered_once_and_in_order() {
     let site = Site::new();
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
-    within(client.admin().create_topic("orders").partitions(1))
+    client
+        .admin()
+        .create_topic("orders")
+        .partitions(1)
         .await
         .unwrap();
-    let receipt = within(client.publish("orders", "first")).await.unwrap();
+    let receipt = client.publish("orders", "first").await.unwrap();
     assert_eq!(receipt.offset.map(|offset| offset.get()), Some(0));
-    let producer = within(client.producer("orders")).await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
     let mut deliveries = Vec::new();
     for number in 0..1000 {
         let message = Message::new(format!("message {number}"));
-        deliveries.push(within(producer.send(message)).await.unwrap());
+        deliveries.push(producer.send(message).await.unwrap());
     }
     for delivery in deliveries {
-        within(delivery).await.unwrap();
+        delivery.await.unwrap();
     }
     let subscribed = client
         .subscribe("orders")
         .from(Start::Earliest)
         .until(End::Tail);
-    let mut subscription = within(subscribed).await.unwrap();
+    let mut subscription = subscribed.await.unwrap();
     let mut texts = Vec::new();
-    while let Some(record) = within(subscription.next()).await {
+    while let Some(record) = subscription.next().await {
         texts.push(record.unwrap().text().unwrap().to_owned());
     }
     assert_eq!(texts.len(), 1001);
@@ -54,79 +57,73 @@ async fn published_records_are_delivered_once_and_in_order() {
             .zip(0..)
             .all(|(text, number)| *text == format!("message {number}"))
     );
-    within(client.close(Duration::from_secs(5))).await.unwrap();
-    within(broker.drain(Duration::from_secs(5))).await;
+    client.close(Duration::from_secs(5)).await.unwrap();
+    broker.drain(Duration::from_secs(5)).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn message_with_an_id_is_stored_once() {
     let site = Site::new();
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
-    within(client.admin().create_topic("orders")).await.unwrap();
+    client.admin().create_topic("orders").await.unwrap();
     let id = MessageId::new(42);
-    let first = within(client.publish("orders", "pay 5").id(id))
-        .await
-        .unwrap();
-    let second = within(client.publish("orders", "pay 5").id(id))
-        .await
-        .unwrap();
+    let first = client.publish("orders", "pay 5").id(id).await.unwrap();
+    let second = client.publish("orders", "pay 5").id(id).await.unwrap();
     assert!(!first.duplicate && second.duplicate);
     assert_eq!(first.offset, second.offset);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn message_is_stored_only_at_the_expected_end() {
     let site = Site::new();
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
-    within(client.admin().create_topic("orders")).await.unwrap();
+    client.admin().create_topic("orders").await.unwrap();
     let publish = |value: &'static str| client.publish("orders", value);
-    within(publish("first").expect_end(0)).await.unwrap();
-    let refused = within(publish("late").expect_end(0)).await.unwrap_err();
+    publish("first").expect_end(0).await.unwrap();
+    let refused = publish("late").expect_end(0).await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::PreconditionFailed, "{refused}");
     assert_eq!(refused.outcome(), Outcome::NotApplied);
     // A refused message does not stop those after it.
-    let producer = within(client.producer("orders")).await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
     let mut deliveries = Vec::new();
     for offset in [1, 7, 2, 3] {
         let message = Message::new("chained").expect_end(offset);
-        deliveries.push(within(producer.send(message)).await.unwrap());
+        deliveries.push(producer.send(message).await.unwrap());
     }
     let mut stored = Vec::new();
     for delivery in deliveries {
-        stored.push(within(delivery).await.is_ok());
+        stored.push(delivery.await.is_ok());
     }
     assert_eq!(stored, [true, false, true, true]);
     let spread = client.admin().create_topic("spread").partitions(2);
-    within(spread).await.unwrap();
-    let unclear = within(client.publish("spread", "x").expect_end(0)).await;
+    spread.await.unwrap();
+    let unclear = client.publish("spread", "x").expect_end(0).await;
     assert!(unclear.unwrap_err().to_string().contains("partition"));
 }
 
 /// Adds one to the number in the last record, until no other writer comes between.
 async fn count_up(client: &Client) {
     loop {
-        let page = within(client.read("counter").last(1)).await.unwrap();
+        let page = client.read("counter").last(1).await.unwrap();
         let last = page.records.last();
         let next = last.map_or(0, |record| record.offset.get() + 1);
         let count = last.map_or(0, |record| record.text().unwrap().parse::<u32>().unwrap());
         let added = client.publish("counter", (count + 1).to_string());
-        match within(added.expect_end(next)).await {
+        match added.expect_end(next).await {
             Ok(_) => return,
             Err(error) => assert_eq!(error.kind(), ErrorKind::PreconditionFailed, "{error}"),
         }
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn expected_end_loses_no_update_of_several_writers() {
     let site = Site::new();
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
-    within(client.admin().create_topic("counter"))
-        .await
-        .unwrap();
+    client.admin().create_topic("counter").await.unwrap();
     let mut writers = tokio::task::JoinSet::new();
     for _ in 0..5 {
         let client = connect(&site, broker.client_address()).await;
@@ -136,55 +133,55 @@ async fn expected_end_loses_no_update_of_several_writers() {
             }
         });
     }
-    while let Some(ended) = within(writers.join_next()).await {
+    while let Some(ended) = writers.join_next().await {
         ended.unwrap();
     }
-    let page = within(client.read("counter").last(1)).await.unwrap();
+    let page = client.read("counter").last(1).await.unwrap();
     assert_eq!(page.records[0].text(), Some("40"));
     assert_eq!(page.records[0].offset.get(), 39);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn reader_returns_a_page_of_history() {
     let site = Site::new();
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
-    within(client.admin().create_topic("orders")).await.unwrap();
+    client.admin().create_topic("orders").await.unwrap();
     for number in 0..20 {
-        within(client.publish("orders", number.to_string()))
-            .await
-            .unwrap();
+        client.publish("orders", number.to_string()).await.unwrap();
     }
-    let page = within(client.read("orders").offsets(5..9)).await.unwrap();
+    let page = client.read("orders").offsets(5..9).await.unwrap();
     let offsets: Vec<_> = page
         .records
         .iter()
         .map(|record| record.offset.get())
         .collect();
     assert_eq!(offsets, [5, 6, 7, 8]);
-    let page = within(client.read("orders").last(3)).await.unwrap();
+    let page = client.read("orders").last(3).await.unwrap();
     assert_eq!(page.records.len(), 3);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_survives_a_restart_of_its_broker() {
     let site = Site::new().with_fixed_address();
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
-    within(client.admin().create_topic("orders")).await.unwrap();
-    let producer = within(client.producer("orders")).await.unwrap();
-    let mut subscription = within(client.subscribe("orders").from(Start::Earliest))
+    client.admin().create_topic("orders").await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
+    let mut subscription = client
+        .subscribe("orders")
+        .from(Start::Earliest)
         .await
         .unwrap();
-    let delivery = within(producer.send("before")).await.unwrap();
-    within(delivery).await.unwrap();
-    within(broker.drain(Duration::from_secs(5))).await;
-    let delivery = within(producer.send("after")).await.unwrap();
+    let delivery = producer.send("before").await.unwrap();
+    delivery.await.unwrap();
+    broker.drain(Duration::from_secs(5)).await;
+    let delivery = producer.send("after").await.unwrap();
     let _broker = site.try_start(InitMode::Open).await.unwrap();
-    let receipt = within(delivery).await.unwrap();
+    let receipt = delivery.await.unwrap();
     assert_eq!(receipt.offset.map(|offset| offset.get()), Some(1));
     for expected in ["before", "after"] {
-        let record = within(subscription.next()).await.unwrap().unwrap();
+        let record = subscription.next().await.unwrap().unwrap();
         assert_eq!(record.text(), Some(expected));
     }
 }

@@ -21,7 +21,7 @@ async fn five(client: &mut Client) -> quorate_protocol::TopicId {
     topic
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscription_begins_at_each_kind_of_start() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -51,7 +51,7 @@ async fn subscription_begins_at_each_kind_of_start() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn start_outside_the_log_is_refused_with_the_range() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -68,7 +68,7 @@ async fn start_outside_the_log_is_refused_with_the_range() {
     assert_eq!(reject.range, Some((Offset::ZERO, Offset::new(5))));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn live_subscriber_gets_new_records_and_its_lag() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -84,7 +84,7 @@ async fn live_subscriber_gets_new_records_and_its_lag() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn records_are_sent_only_within_credit() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -106,7 +106,7 @@ async fn records_are_sent_only_within_credit() {
     assert_eq!(rest.first(), Some(&(1, "1".to_owned())));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscriber_without_credit_does_not_slow_others() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -129,7 +129,7 @@ async fn subscriber_without_credit_does_not_slow_others() {
     assert!(took.as_millis() < 500, "{took:?}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unread_streams_do_not_block_the_connection() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -160,7 +160,7 @@ async fn unread_streams_do_not_block_the_connection() {
     assert_eq!(description.summary.subscribers, 28);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn slow_subscriber_is_disconnected_if_it_chose_that() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -175,7 +175,7 @@ async fn slow_subscriber_is_disconnected_if_it_chose_that() {
     slow.pipe.expect_end().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscriber_overtaken_by_retention_gets_a_gap() {
     let site = Site::with(&[("storage.segment_bytes", "1MiB")]);
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -214,7 +214,7 @@ async fn subscriber_overtaken_by_retention_gets_a_gap() {
     assert_eq!(records[0].0, gap.to.get());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn deleting_a_topic_ends_its_subscriptions() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
@@ -230,7 +230,7 @@ async fn deleting_a_topic_ends_its_subscriptions() {
     subscriber.pipe.expect_end().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unexpected_frame_resets_the_stream() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;

@@ -8,7 +8,6 @@ use quorate_certs::Role;
 use crate::access::assert_denied;
 use crate::brokers::{BrokerRun, Brokers};
 use crate::release::eventually;
-use crate::world::within;
 
 /// Team A has the topics `a.*`, team B has `b.*`, and `report` may consume those of A.
 struct Teams {
@@ -25,7 +24,8 @@ impl Teams {
         let rules = rules
             .allow("client/a/*", "all", "a.*")
             .allow("client/b/*", "all", "b.*");
-        within(rules.allow("client/report", "consume", "a.*"))
+        rules
+            .allow("client/report", "consume", "a.*")
             .await
             .unwrap();
         for topic in ["a.jobs", "a.ledger", "a.dlq", "b.orders", "control"] {
@@ -35,7 +35,7 @@ impl Teams {
                 .create_topic(topic)
                 .partitions(count.into())
                 .replicas(1);
-            within(create).await.unwrap();
+            create.await.unwrap();
         }
         Self {
             brokers,
@@ -57,15 +57,15 @@ impl Teams {
         (group, topic): (&str, &str),
         settings: &[(&str, &str)],
     ) -> Group {
-        within(self.admin.publish(topic, "job")).await.unwrap();
+        self.admin.publish(topic, "job").await.unwrap();
         let mut group = join(member, (group, topic), settings).await.unwrap();
-        let job = within(group.next()).await.unwrap().unwrap();
-        within(job.ack_wait()).await.unwrap();
+        let job = group.next().await.unwrap().unwrap();
+        job.ack_wait().await.unwrap();
         group
     }
 
     async fn stored(&self, topic: &str) -> usize {
-        within(self.admin.read(topic)).await.unwrap().records.len()
+        self.admin.read(topic).await.unwrap().records.len()
     }
 
     /// Returns after a whole round in which records were released.
@@ -91,12 +91,10 @@ async fn join(
     settings: &[(&str, &str)],
 ) -> quorate::Result<Group> {
     let joining = member.group(group).topics([topic]);
-    within(
-        settings
-            .iter()
-            .fold(joining, |joining, (name, value)| joining.set(name, value)),
-    )
-    .await
+    settings
+        .iter()
+        .fold(joining, |joining, (name, value)| joining.set(name, value))
+        .await
 }
 
 fn told(group: &Group) -> String {
@@ -104,7 +102,7 @@ fn told(group: &Group) -> String {
     inherited.join("; ")
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn release_deletes_only_for_identities_that_may_delete() {
     let teams = Teams::start(Brokers::new(1), 1).await;
     let (a, b, report) = (
@@ -119,13 +117,19 @@ async fn release_deletes_only_for_identities_that_may_delete() {
         &refused,
         "may not delete a.ledger: no rule allows it; group.release needs",
     );
-    let refused = within(report.admin().create_group("report").set("release", "true")).await;
+    let refused = report
+        .admin()
+        .create_group("report")
+        .set("release", "true")
+        .await;
     assert_denied(&refused.unwrap_err(), "group.release needs");
-    within(a.admin().create_group("workers").set("release", "true"))
+    a.admin()
+        .create_group("workers")
+        .set("release", "true")
         .await
         .unwrap();
     let skip = report.admin().reset_group("workers", Start::Latest);
-    assert_denied(&within(skip.topic("a.jobs")).await.unwrap_err(), "may not");
+    assert_denied(&skip.topic("a.jobs").await.unwrap_err(), "may not");
     let own = teams.work(&a, ("workers", "a.jobs"), RELEASE).await;
     assert_eq!(told(&own), "");
     let mut events = b.events();
@@ -136,7 +140,7 @@ async fn release_deletes_only_for_identities_that_may_delete() {
         told(&other)
     );
     while !matches!(
-        within(events.next()).await.unwrap(),
+        events.next().await.unwrap(),
         Event::SettingsInherited { .. }
     ) {}
     let reader = teams.work(&report, ("workers", "a.ledger"), RELEASE).await;
@@ -149,15 +153,13 @@ async fn release_deletes_only_for_identities_that_may_delete() {
         .admin()
         .reset_group("workers", Start::Latest)
         .topic("a.jobs");
-    assert_denied(&within(skip).await.unwrap_err(), "may not delete a.jobs");
-    within(
-        report
-            .admin()
-            .reset_group("workers", Start::Earliest)
-            .topic("a.dlq"),
-    )
-    .await
-    .unwrap();
+    assert_denied(&skip.await.unwrap_err(), "may not delete a.jobs");
+    report
+        .admin()
+        .reset_group("workers", Start::Earliest)
+        .topic("a.dlq")
+        .await
+        .unwrap();
     teams.release_round().await;
     let mut stored = Vec::new();
     for topic in ["a.jobs", "b.orders", "a.ledger"] {
@@ -170,30 +172,32 @@ async fn release_deletes_only_for_identities_that_may_delete() {
         .admin()
         .change_access()
         .allow("client/report", "delete", "a.ledger");
-    within(allow).await.unwrap();
+    allow.await.unwrap();
     eventually("a release", async || {
         (teams.stored("a.ledger").await == 0).then_some(())
     })
     .await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn release_without_the_right_raises_an_alarm() {
     let teams = Teams::start(Brokers::new(1), 1).await;
     let (admin, report) = (teams.admin.admin(), teams.client("report").await);
-    within(admin.create_group("workers").set("release", "true"))
+    admin
+        .create_group("workers")
+        .set("release", "true")
         .await
         .unwrap();
-    let producer = within(teams.admin.producer("a.jobs")).await.unwrap();
+    let producer = teams.admin.producer("a.jobs").await.unwrap();
     for _ in 0..1_000 {
-        drop(within(producer.send("job")).await.unwrap());
+        drop(producer.send("job").await.unwrap());
     }
     let mut group = join(&report, ("workers", "a.jobs"), &[]).await.unwrap();
     for _ in 0..1_000 {
-        within(group.next()).await.unwrap().unwrap().ack();
+        group.next().await.unwrap().unwrap().ack();
     }
     let alarm = eventually("the alarm", async || {
-        let alarms = within(admin.cluster_status()).await.unwrap().alarms;
+        let alarms = admin.cluster_status().await.unwrap().alarms;
         alarms
             .into_iter()
             .find(|alarm| alarm.code == "release_blocked")
@@ -205,7 +209,7 @@ async fn release_without_the_right_raises_an_alarm() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn author_outlasts_a_restart_and_gets_no_foreign_letter() {
     let mut teams = Teams::start(Brokers::new(1), 1).await;
     let inbox = teams
@@ -213,7 +217,7 @@ async fn author_outlasts_a_restart_and_gets_no_foreign_letter() {
         .admin()
         .change_access()
         .allow("client/b/*", "publish", "a.dlq");
-    within(inbox).await.unwrap();
+    inbox.await.unwrap();
     let letters = [("group.dead_letter", "a.dlq"), ("group.order", "none")];
     let refused = join(
         &teams.client("report").await,
@@ -245,35 +249,28 @@ async fn author_outlasts_a_restart_and_gets_no_foreign_letter() {
         "{told}"
     );
     for _ in 0..2 {
-        within(admin.publish("b.orders", "secret")).await.unwrap();
+        admin.publish("b.orders", "secret").await.unwrap();
     }
-    within(group.next())
-        .await
-        .unwrap()
-        .unwrap()
-        .reject("by the member");
-    let receipt = within(group.next())
-        .await
-        .unwrap()
-        .unwrap()
-        .into_receipt()
-        .unwrap();
-    within(b.settle("workers").reject(receipt, "by its receipt"))
+    group.next().await.unwrap().unwrap().reject("by the member");
+    let receipt = group.next().await.unwrap().unwrap().into_receipt().unwrap();
+    b.settle("workers")
+        .reject(receipt, "by its receipt")
         .await
         .unwrap();
     eventually("both are parked", async || {
-        (within(b.admin().count_aside("workers", Some("b.orders")))
+        (b.admin()
+            .count_aside("workers", Some("b.orders"))
             .await
             .unwrap()
             == 2)
             .then_some(())
     })
     .await;
-    assert_eq!(within(admin.read("a.dlq")).await.unwrap().records.len(), 0);
+    assert_eq!(admin.read("a.dlq").await.unwrap().records.len(), 0);
 }
 
 async fn assert_sees_team_a_only(ops: &quorate::Admin) {
-    let listed = within(ops.groups()).await.unwrap();
+    let listed = ops.groups().await.unwrap();
     let listed: Vec<_> = listed
         .iter()
         .map(|group| {
@@ -294,11 +291,11 @@ async fn assert_sees_team_a_only(ops: &quorate::Admin) {
         listed,
         expected.map(|(name, topics, lag)| (name, topics.to_owned(), lag, 0))
     );
-    let shared = within(ops.group("shared")).await.unwrap();
+    let shared = ops.group("shared").await.unwrap();
     assert!(shared.members.is_empty() && shared.partitions.iter().all(|at| at.topic == "a.ledger"));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn team_sees_and_changes_only_its_own_groups() {
     let teams = Teams::start(Brokers::new(3), 3).await;
     let (a, ops, b) = (
@@ -306,10 +303,8 @@ async fn team_sees_and_changes_only_its_own_groups() {
         teams.client("a/ops").await.admin(),
         teams.client("b/one").await,
     );
-    within(a.admin().create_group("unused")).await.unwrap();
-    within(teams.admin.admin().create_group("billing"))
-        .await
-        .unwrap();
+    a.admin().create_group("unused").await.unwrap();
+    teams.admin.admin().create_group("billing").await.unwrap();
     teams
         .work(&a, ("billing", "a.jobs"), &[])
         .await
@@ -321,58 +316,54 @@ async fn team_sees_and_changes_only_its_own_groups() {
         .close()
         .await;
     let _member = teams.work(&b, ("shared", "b.orders"), &[]).await;
-    within(teams.admin.publish("a.jobs", "waiting"))
-        .await
-        .unwrap();
+    teams.admin.publish("a.jobs", "waiting").await.unwrap();
     assert_sees_team_a_only(&ops).await;
     for group in ["billing", "unused"] {
         assert_denied(
-            &within(b.admin().group(group)).await.unwrap_err(),
+            &b.admin().group(group).await.unwrap_err(),
             "consumes none of its topics",
         );
         assert_denied(
-            &within(b.admin().delete_group(group)).await.unwrap_err(),
+            &b.admin().delete_group(group).await.unwrap_err(),
             "may not change the consumer group",
         );
         let reset = b.admin().reset_group(group, Start::Earliest);
         let reset = reset.topic("b.orders");
         // Any team may begin a group that an administrator has made.
-        assert_eq!(within(reset.dry_run()).await.is_ok(), group == "billing");
+        assert_eq!(reset.dry_run().await.is_ok(), group == "billing");
         let change =
             |admin: &quorate::Admin| admin.alter_group(group).set("retry_attempts_max", "3");
         assert_denied(
-            &within(change(&b.admin())).await.unwrap_err(),
+            &change(&b.admin()).await.unwrap_err(),
             "may not change the consumer group",
         );
-        assert!(within(change(&ops)).await.unwrap().changed);
+        assert!(change(&ops).await.unwrap().changed);
     }
     let reason = "it consumes a topic that this client may not consume";
+    assert_denied(&ops.delete_group("shared").await.unwrap_err(), reason);
     assert_denied(
-        &within(ops.delete_group("shared")).await.unwrap_err(),
-        reason,
-    );
-    assert_denied(
-        &within(ops.reset_group("shared", Start::Earliest))
+        &ops.reset_group("shared", Start::Earliest)
             .await
             .unwrap_err(),
         reason,
     );
-    within(ops.reset_group("shared", Start::Earliest).topic("a.ledger"))
+    ops.reset_group("shared", Start::Earliest)
+        .topic("a.ledger")
         .await
         .unwrap();
     assert_eq!(
-        within(ops.reset_group("billing", Start::Earliest))
+        ops.reset_group("billing", Start::Earliest)
             .await
             .unwrap()
             .len(),
         3
     );
     for group in ["billing", "unused"] {
-        within(ops.delete_group(group)).await.unwrap();
+        ops.delete_group(group).await.unwrap();
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn reserved_name_ends_the_members_of_others() {
     let teams = Teams::start(Brokers::new(1), 1).await;
     let (a, b) = (teams.client("a/one").await, teams.client("b/one").await);
@@ -385,27 +376,25 @@ async fn reserved_name_ends_the_members_of_others() {
             .allow("client/a/*", actions, "group:a.*")
     };
     assert_eq!(
-        within(reserve("publish")).await.unwrap_err().code(),
+        reserve("publish").await.unwrap_err().code(),
         ErrorCode::INVALID_ARGUMENT
     );
-    within(reserve("consume")).await.unwrap();
+    reserve("consume").await.unwrap();
     let reason = "may not use the consumer group a.workers: rule 5 reserves its name";
-    assert_denied(&within(intruder.next()).await.unwrap().unwrap_err(), reason);
+    assert_denied(&intruder.next().await.unwrap().unwrap_err(), reason);
     assert_denied(
-        &within(b.admin().delete_group("a.workers"))
-            .await
-            .unwrap_err(),
+        &b.admin().delete_group("a.workers").await.unwrap_err(),
         reason,
     );
     assert_denied(
-        &within(b.admin().create_group("a.new")).await.unwrap_err(),
+        &b.admin().create_group("a.new").await.unwrap_err(),
         "reserves its name",
     );
-    assert!(within(b.admin().groups()).await.unwrap().is_empty());
+    assert!(b.admin().groups().await.unwrap().is_empty());
     teams.work(&a, ("a.workers", "a.jobs"), &[]).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn groups_need_all_topics_until_an_upgrade_is_finalized() {
     let mut brokers = Brokers::new(1);
     brokers.set_newest_level(1, 2);
@@ -416,34 +405,29 @@ async fn groups_need_all_topics_until_an_upgrade_is_finalized() {
         .await
         .close()
         .await;
+    assert_denied(&a.admin().groups().await.unwrap_err(), "cluster finalize");
     assert_denied(
-        &within(a.admin().groups()).await.unwrap_err(),
+        &a.admin().delete_group("billing").await.unwrap_err(),
         "cluster finalize",
     );
-    assert_denied(
-        &within(a.admin().delete_group("billing")).await.unwrap_err(),
-        "cluster finalize",
-    );
-    within(
-        a.admin()
-            .reset_group("billing", Start::Earliest)
-            .topic("a.jobs"),
-    )
-    .await
-    .unwrap();
+    a.admin()
+        .reset_group("billing", Start::Earliest)
+        .topic("a.jobs")
+        .await
+        .unwrap();
     let reserve = teams
         .admin
         .admin()
         .change_access()
         .allow("client/a/*", "consume", "group:a.*");
-    let refused = within(reserve).await.unwrap_err();
+    let refused = reserve.await.unwrap_err();
     assert!(
         refused.to_string().contains("cluster finalize"),
         "{refused}"
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_decides_for_the_caller_that_a_gateway_names() {
     let teams = Teams::start(Brokers::new(1), 1).await;
     let gateway = teams
@@ -451,45 +435,47 @@ async fn broker_decides_for_the_caller_that_a_gateway_names() {
         .application_of(&teams.runs, Role::Broker, "gateway")
         .await;
     let caller = gateway.on_behalf_of("client/a/one");
-    within(caller.publish("a.jobs", "x")).await.unwrap();
+    caller.publish("a.jobs", "x").await.unwrap();
     let refusals = [
-        within(caller.publish("b.orders", "x")).await.err(),
-        within(caller.read("b.orders")).await.err(),
-        within(caller.subscribe("b.orders")).await.err(),
+        caller.publish("b.orders", "x").await.err(),
+        caller.read("b.orders").await.err(),
+        caller.subscribe("b.orders").await.err(),
         join(&caller, ("workers", "b.orders"), &[]).await.err(),
-        within(caller.admin().delete_topic("b.orders")).await.err(),
-        within(caller.admin().delete_records("b.orders", Start::Latest))
+        caller.admin().delete_topic("b.orders").await.err(),
+        caller
+            .admin()
+            .delete_records("b.orders", Start::Latest)
             .await
             .err(),
     ];
     for refusal in refusals {
         assert_denied(&refusal.unwrap(), "client/a/one may not");
     }
-    let missing = within(caller.read("a.orders")).await.unwrap_err();
+    let missing = caller.read("a.orders").await.unwrap_err();
     assert!(!missing.to_string().contains("b.orders"), "{missing}");
     // A withdrawn right ends the caller's stream, and leaves the connection to the other callers.
     let mut events = gateway.events();
-    let mut subscription = within(caller.subscribe("a.ledger")).await.unwrap();
-    within(
-        teams
-            .admin
-            .admin()
-            .change_access()
-            .deny("client/a/one", "consume", "a.ledger"),
-    )
-    .await
-    .unwrap();
+    let mut subscription = caller.subscribe("a.ledger").await.unwrap();
+    teams
+        .admin
+        .admin()
+        .change_access()
+        .deny("client/a/one", "consume", "a.ledger")
+        .await
+        .unwrap();
     assert_denied(
-        &within(subscription.next()).await.unwrap().unwrap_err(),
+        &subscription.next().await.unwrap().unwrap_err(),
         "denies it",
     );
     drop((caller, subscription));
-    within(gateway.publish("b.orders", "x")).await.unwrap();
-    within(gateway.close(std::time::Duration::from_secs(5)))
+    gateway.publish("b.orders", "x").await.unwrap();
+    gateway
+        .close(std::time::Duration::from_secs(5))
         .await
         .unwrap();
     let mut ended = 0;
-    while let Some(event) = within(events.next())
+    while let Some(event) = events
+        .next()
         .await
         .filter(|event| !matches!(event, Event::Closed))
     {
@@ -500,11 +486,11 @@ async fn broker_decides_for_the_caller_that_a_gateway_names() {
     assert_eq!(ended, 0);
     let impostor = teams.client("b/one").await.on_behalf_of("admin/admin");
     assert_denied(
-        &within(impostor.admin().topics()).await.unwrap_err(),
+        &impostor.admin().topics().await.unwrap_err(),
         "on behalf of",
     );
     assert_denied(
-        &within(impostor.admin().groups()).await.unwrap_err(),
+        &impostor.admin().groups().await.unwrap_err(),
         "on behalf of",
     );
 }

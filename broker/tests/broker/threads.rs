@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate::{Client, Start, Storage};
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 struct Unpark(Thread);
 
@@ -85,7 +85,7 @@ async fn use_groups(client: &Client) -> quorate::Result<()> {
     client.admin().delete_group("workers").await
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_works_on_a_thread_without_a_runtime() {
     let site = Site::new();
     let broker = site.start().await;
@@ -100,5 +100,5 @@ async fn client_works_on_a_thread_without_a_runtime() {
             client.close(Duration::from_secs(60)).await
         }))
     });
-    within(result).await.unwrap().unwrap();
+    result.await.unwrap().unwrap();
 }

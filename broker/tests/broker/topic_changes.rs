@@ -6,7 +6,6 @@ use quorate::{BrokerId, Message, Position, Start};
 use quorate_protocol::{BrokerState, ClusterStatus};
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
-use crate::world::within;
 
 /// Whether all brokers are up, and each partition has this many replicas, all in sync.
 fn has_replicas(status: &ClusterStatus, count: usize) -> bool {
@@ -18,57 +17,59 @@ fn has_replicas(status: &ClusterStatus, count: usize) -> bool {
         })
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn running_clients_use_and_follow_new_partitions() {
     let brokers = Brokers::new(3);
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
-    within(admin.create_topic("orders")).await.unwrap();
-    let producer = within(client.producer("orders")).await.unwrap();
-    let mut subscription = within(client.subscribe("orders").from(Start::Earliest))
+    admin.create_topic("orders").await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
+    let mut subscription = client
+        .subscribe("orders")
+        .from(Start::Earliest)
         .await
         .unwrap();
     let stored = Position::of(&subscription).to_string();
 
-    let altered = within(admin.alter_topic("orders").partitions(6)).await;
+    let altered = admin.alter_topic("orders").partitions(6).await;
     assert_eq!(altered.unwrap().partitions, 6);
     let (mut sent, mut used) = (0, BTreeSet::new());
     while used.len() < 6 {
         let message = Message::new(sent.to_string()).key(sent.to_string());
-        let delivery = within(producer.send(message)).await.unwrap();
-        used.insert(within(delivery).await.unwrap().partition);
+        let delivery = producer.send(message).await.unwrap();
+        used.insert(delivery.await.unwrap().partition);
         sent += 1;
     }
     let expected: BTreeSet<_> = (0..sent).map(|number| number.to_string()).collect();
     let mut seen = BTreeSet::new();
     while seen.len() < expected.len() {
-        let record = within(subscription.next()).await.unwrap().unwrap();
+        let record = subscription.next().await.unwrap().unwrap();
         assert!(seen.insert(record.text().unwrap().to_owned()));
     }
     assert_eq!(seen, expected);
 
     // A position from before the change includes the partitions that were added since.
     let position: Position = stored.parse().unwrap();
-    let mut resumed = within(client.subscribe("orders").resume_at(position))
+    let mut resumed = client
+        .subscribe("orders")
+        .resume_at(position)
         .await
         .unwrap();
     for _ in 0..sent {
-        let record = within(resumed.next()).await.unwrap().unwrap();
+        let record = resumed.next().await.unwrap().unwrap();
         assert!(seen.remove(record.text().unwrap()));
     }
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn topic_keeps_its_records_with_fewer_and_more_replicas() {
     let brokers = Brokers::new(3);
     let runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
-    within(admin.create_topic("orders").partitions(2))
-        .await
-        .unwrap();
+    admin.create_topic("orders").partitions(2).await.unwrap();
     let mut watcher = brokers.client(&runs[0]).await;
     let mut sent = 0;
     for replicas in [3, 1, 2, 3] {
@@ -83,38 +84,42 @@ async fn topic_keeps_its_records_with_fewer_and_more_replicas() {
                 tokio::task::yield_now().await;
             }
         };
-        within(altering).await;
+        altering.await;
         let count = usize::try_from(replicas).unwrap();
         status_when(&mut watcher, |status| has_replicas(status, count)).await;
         let message = Message::new(sent.to_string()).partition(0);
-        within(client.publish("orders", message)).await.unwrap();
+        client.publish("orders", message).await.unwrap();
         sent += 1;
     }
-    let mut records = within(client.subscribe("orders").from(Start::Earliest))
+    let mut records = client
+        .subscribe("orders")
+        .from(Start::Earliest)
         .await
         .unwrap();
     for number in 0..sent {
-        let record = within(records.next()).await.unwrap().unwrap();
+        let record = records.next().await.unwrap().unwrap();
         assert_eq!(record.text().unwrap(), number.to_string());
     }
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn cluster_with_a_topic_shrinks_to_one_broker() {
     let brokers = Brokers::new(3);
     let mut runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
     let admin = client.admin();
-    within(admin.create_topic("orders")).await.unwrap();
-    within(client.publish("orders", Message::new("kept")))
+    admin.create_topic("orders").await.unwrap();
+    client
+        .publish("orders", Message::new("kept"))
         .await
         .unwrap();
     let mut watcher = brokers.client(&runs[0]).await;
     for id in [3, 2] {
         status_when(&mut watcher, |status| has_replicas(status, id.into())).await;
         assert!(
-            within(admin.remove_broker(BrokerId::new(id)))
+            admin
+                .remove_broker(BrokerId::new(id))
                 .await
                 .unwrap()
                 .changed
@@ -123,12 +128,14 @@ async fn cluster_with_a_topic_shrinks_to_one_broker() {
         status_when(&mut watcher, |status| status.brokers.len() == left).await;
         runs.pop().unwrap().kill();
     }
-    let again = within(admin.remove_broker(BrokerId::new(2))).await;
+    let again = admin.remove_broker(BrokerId::new(2)).await;
     assert!(!again.unwrap().changed, "a removed broker is no member");
-    let mut records = within(client.subscribe("orders").from(Start::Earliest))
+    let mut records = client
+        .subscribe("orders")
+        .from(Start::Earliest)
         .await
         .unwrap();
-    let record = within(records.next()).await.unwrap().unwrap();
+    let record = records.next().await.unwrap().unwrap();
     assert_eq!(record.text().unwrap(), "kept");
     runs.into_iter().for_each(BrokerRun::kill);
 }

@@ -17,7 +17,6 @@ use quorate_protocol::{
 
 use crate::brokers::{BrokerRun, Brokers};
 use crate::release::eventually;
-use crate::world::within;
 
 struct CopySite {
     brokers: Brokers,
@@ -49,7 +48,7 @@ impl CopySite {
     }
 
     async fn definition(&self, name: &str) -> TopicDefinition {
-        let topics = within(self.client.copies().topics()).await.unwrap();
+        let topics = self.client.copies().topics().await.unwrap();
         topics.into_iter().find(|topic| topic.name == name).unwrap()
     }
 
@@ -69,44 +68,37 @@ impl CopySite {
             settings,
         };
         let copies = self.client.copies();
-        let id = within(copies.create(name, &source)).await.unwrap().id;
-        within(copies.partition(name, id, 0).writer())
-            .await
-            .unwrap()
+        let id = copies.create(name, &source).await.unwrap().id;
+        copies.partition(name, id, 0).writer().await.unwrap()
     }
 
     /// Brings a copy up to date with `source`, which has the same name.
     async fn mirror(&self, source: &Self, name: &str) {
         let (topic, copies) = (source.definition(name).await, self.client.copies());
-        let id = within(copies.create(name, &topic)).await.unwrap().id;
+        let id = copies.create(name, &topic).await.unwrap().id;
         let from = source.partition(name).await;
-        let state = within(from.state_with_positions()).await.unwrap();
-        let mut writer = within(copies.partition(name, id, 0).writer())
-            .await
-            .unwrap();
+        let state = from.state_with_positions().await.unwrap();
+        let mut writer = copies.partition(name, id, 0).writer().await.unwrap();
         while writer.end() < state.end {
-            let page = within(from.read(writer.end(), state.end, 20_000))
-                .await
-                .unwrap();
-            within(writer.append_page(&page, topic.settings.is_compacted()))
-                .await
-                .unwrap();
-        }
-        for group in within(source.client.copies().groups()).await.unwrap() {
-            within(copies.restore_group(&group, true)).await.unwrap();
-            within(writer.set_position(&group.name, state.positions.get(&group.name)))
+            let page = from.read(writer.end(), state.end, 20_000).await.unwrap();
+            writer
+                .append_page(&page, topic.settings.is_compacted())
                 .await
                 .unwrap();
         }
-        within(writer.flush()).await.unwrap();
+        for group in source.client.copies().groups().await.unwrap() {
+            copies.restore_group(&group, true).await.unwrap();
+            writer
+                .set_position(&group.name, state.positions.get(&group.name))
+                .await
+                .unwrap();
+        }
+        writer.flush().await.unwrap();
     }
 
     async fn promote(&self, name: &str) -> u64 {
         let id = self.definition(name).await.id;
-        within(self.client.copies().promote(name, id))
-            .await
-            .unwrap()[0]
-            .get()
+        self.client.copies().promote(name, id).await.unwrap()[0].get()
     }
 
     /// Each record with all fields that a copy keeps.
@@ -116,8 +108,8 @@ impl CopySite {
             .subscribe(name)
             .from(Start::Earliest)
             .until(End::Tail);
-        let (mut subscription, mut all) = (within(subscribing).await.unwrap(), Vec::new());
-        while let Some(record) = within(subscription.next()).await {
+        let (mut subscription, mut all) = (subscribing.await.unwrap(), Vec::new());
+        while let Some(record) = subscription.next().await {
             let one = record.unwrap();
             let fields = (
                 one.hlc,
@@ -141,13 +133,16 @@ impl CopySite {
     }
 
     async fn publish(&self, name: &str, numbers: std::ops::Range<u128>) {
-        let producer = within(self.client.producer(name).compression(Compression::Lz4))
+        let producer = self
+            .client
+            .producer(name)
+            .compression(Compression::Lz4)
             .await
             .unwrap();
         for number in numbers {
-            drop(within(producer.send(message(number))).await.unwrap());
+            drop(producer.send(message(number)).await.unwrap());
         }
-        within(producer.close()).await.unwrap();
+        producer.close().await.unwrap();
     }
 }
 
@@ -186,18 +181,19 @@ fn batch(offsets: std::ops::Range<u64>, bytes: usize, producer: u64) -> RecordBa
     })
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn copy_equals_its_source_and_knows_its_message_ids() {
     let source = CopySite::new(1, &[]).await;
     let mut target = CopySite::new(1, &[("storage.dedup_table_ids", "1024")]).await;
-    within(source.client.admin().create_topic("orders"))
-        .await
-        .unwrap();
+    source.client.admin().create_topic("orders").await.unwrap();
     for round in [0, 3_000] {
         source.publish("orders", round..round + 3_000).await;
         // The second time, the deletion overtakes the copy.
         let before = Start::Offset(u64::try_from(round).unwrap() + 17);
-        within(source.client.admin().delete_records("orders", before))
+        source
+            .client
+            .admin()
+            .delete_records("orders", before)
             .await
             .unwrap();
         target.mirror(&source, "orders").await;
@@ -210,9 +206,7 @@ async fn copy_equals_its_source_and_knows_its_message_ids() {
     );
     assert_eq!(target.promote("orders").await, 6_000);
     // The first producers of both clusters have the same id.
-    let fresh = within(target.client.publish("orders", "new"))
-        .await
-        .unwrap();
+    let fresh = target.client.publish("orders", "new").await.unwrap();
     assert_eq!(
         (fresh.offset, fresh.duplicate),
         (Some(Offset::new(6_000)), false)
@@ -220,7 +214,9 @@ async fn copy_equals_its_source_and_knows_its_message_ids() {
     assert!(fresh.timestamp.unwrap().elapsed().unwrap_or_default() < Duration::from_secs(60));
     target.restart().await;
     for number in [17, 3_017, 5_999] {
-        let again = within(target.client.publish("orders", message(number)))
+        let again = target
+            .client
+            .publish("orders", message(number))
             .await
             .unwrap();
         assert_eq!(
@@ -231,30 +227,26 @@ async fn copy_equals_its_source_and_knows_its_message_ids() {
     assert_eq!(target.promote("orders").await, 6_000);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn copy_refuses_other_writers_until_it_is_promoted() {
     let site = CopySite::new(1, &[]).await;
     let (client, admin) = (&site.client, site.client.admin());
     let mut writer = site.empty_copy("orders", TopicSettings::default()).await;
     let spooled = ProducerId::of_spool(1 << 40, 7).get();
-    within(writer.append(&batch(0..4, 1, spooled)))
-        .await
-        .unwrap();
-    within(writer.flush()).await.unwrap();
-    within(admin.create_group("billing")).await.unwrap();
+    writer.append(&batch(0..4, 1, spooled)).await.unwrap();
+    writer.flush().await.unwrap();
+    admin.create_group("billing").await.unwrap();
     let dir = tempfile::TempDir::new().unwrap();
     let spool = client.spool(dir.path(), "orders").await.unwrap();
     spool.send("spooled").await.unwrap();
-    let producer = within(client.producer("orders")).await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
     let refusals = [
-        within(within(producer.send("x")).await.unwrap())
-            .await
-            .err(),
-        within(spool.drain(Duration::from_secs(20))).await.err(),
-        within(admin.delete_records("orders", Start::Latest))
-            .await
-            .err(),
-        within(admin.reset_group("billing", Start::Latest).topic("orders"))
+        producer.send("x").await.unwrap().await.err(),
+        spool.drain(Duration::from_secs(20)).await.err(),
+        admin.delete_records("orders", Start::Latest).await.err(),
+        admin
+            .reset_group("billing", Start::Latest)
+            .topic("orders")
             .await
             .err(),
     ];
@@ -262,38 +254,34 @@ async fn copy_refuses_other_writers_until_it_is_promoted() {
         refusals.map(|error| error.unwrap().kind()),
         [ErrorKind::ReadOnlyTopic; 4]
     );
-    assert!(within(client.copies().list()).await.unwrap()[0].read_only);
+    assert!(client.copies().list().await.unwrap()[0].read_only);
 
     assert_eq!(site.promote("orders").await, 4);
-    within(within(producer.send("x")).await.unwrap())
-        .await
-        .unwrap();
+    producer.send("x").await.unwrap().await.unwrap();
     eventually("the spool forwards", async || {
         spool.drain(Duration::from_secs(5)).await.ok()
     })
     .await;
     assert_eq!(site.offsets("orders").await, [0, 1, 2, 3, 4, 5]);
-    within(writer.append(&batch(4..5, 1, 1))).await.unwrap();
+    writer.append(&batch(4..5, 1, 1)).await.unwrap();
     assert_eq!(
-        within(writer.flush()).await.unwrap_err().kind(),
+        writer.flush().await.unwrap_err().kind(),
         ErrorKind::PreconditionFailed
     );
-    let listed = within(client.copies().list()).await.unwrap().remove(0);
+    let listed = client.copies().list().await.unwrap().remove(0);
     assert_eq!((listed.source, listed.read_only), (TopicId::new(7), false));
     let source = TopicDefinition {
         id: listed.source,
         ..site.definition("orders").await
     };
-    let again = within(client.copies().create("orders", &source)).await;
+    let again = client.copies().create("orders", &source).await;
     assert_eq!(again.unwrap_err().kind(), ErrorKind::AlreadyExists);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn copy_keeps_the_position_of_a_spool() {
     let (source, target) = (CopySite::new(1, &[]).await, CopySite::new(1, &[]).await);
-    within(source.client.admin().create_topic("orders"))
-        .await
-        .unwrap();
+    source.client.admin().create_topic("orders").await.unwrap();
     let forward = async |site: &CopySite, dir: &Path, count| {
         let spool = site
             .client
@@ -322,12 +310,10 @@ async fn copy_keeps_the_position_of_a_spool() {
     assert_eq!(target.offsets("orders").await, [0, 1, 2, 3, 4, 5]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn group_continues_in_the_copy_after_promotion() {
     let (source, target) = (CopySite::new(1, &[]).await, CopySite::new(1, &[]).await);
-    within(source.client.admin().create_topic("jobs"))
-        .await
-        .unwrap();
+    source.client.admin().create_topic("jobs").await.unwrap();
     source.publish("jobs", 0..6).await;
     let join = |site: &CopySite| {
         site.client
@@ -335,29 +321,29 @@ async fn group_continues_in_the_copy_after_promotion() {
             .topics(["jobs"])
             .set("group.order", "none")
     };
-    let mut group = within(join(&source).set("group.release", "true"))
-        .await
-        .unwrap();
+    let mut group = join(&source).set("group.release", "true").await.unwrap();
     for _ in 0..6 {
-        let job = within(group.next()).await.unwrap().unwrap();
+        let job = group.next().await.unwrap().unwrap();
         match job.offset.get() {
             0 => job.reject("bad"),
             2 => job.nack(Some(Duration::from_secs(2))),
             _ => job.ack(),
         }
     }
-    within(group.close()).await;
+    group.close().await;
     source.publish("jobs", 6..7).await;
     target.mirror(&source, "jobs").await;
     let positions = async |site: &CopySite| {
-        within(site.partition("jobs").await.state_with_positions())
+        site.partition("jobs")
+            .await
+            .state_with_positions()
             .await
             .unwrap()
             .positions
     };
-    let groups = async |site: &CopySite| within(site.client.copies().groups()).await.unwrap();
+    let groups = async |site: &CopySite| site.client.copies().groups().await.unwrap();
     assert_eq!(groups(&target).await, groups(&source).await);
-    let mut group = within(join(&target)).await.unwrap();
+    let mut group = join(&target).await.unwrap();
     assert!(
         tokio::time::timeout(Duration::from_millis(500), group.next())
             .await
@@ -368,13 +354,16 @@ async fn group_continues_in_the_copy_after_promotion() {
     target.promote("jobs").await;
     let mut jobs = Vec::new();
     for _ in 0..2 {
-        let job = within(group.next()).await.unwrap().unwrap();
+        let job = group.next().await.unwrap().unwrap();
         jobs.push((job.offset.get(), job.attempt()));
         job.ack();
     }
     jobs.sort_unstable();
     assert_eq!(jobs, [(2, 2), (6, 1)]);
-    let parked = within(target.client.admin().list_aside("crew", None))
+    let parked = target
+        .client
+        .admin()
+        .list_aside("crew", None)
         .await
         .unwrap()
         .records;
@@ -388,7 +377,7 @@ async fn group_continues_in_the_copy_after_promotion() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn restored_group_without_a_position_begins_at_its_creation() {
     let site = CopySite::new(1, &[]).await;
     let group = GroupDefinition {
@@ -398,7 +387,9 @@ async fn restored_group_without_a_position_begins_at_its_creation() {
         settings: [("from".to_owned(), "latest".to_owned())].into(),
         ..GroupDefinition::default()
     };
-    within(site.client.copies().restore_group(&group, false))
+    site.client
+        .copies()
+        .restore_group(&group, false)
         .await
         .unwrap();
     let settings = TopicSettings {
@@ -407,36 +398,27 @@ async fn restored_group_without_a_position_begins_at_its_creation() {
     };
     let mut writer = site.empty_copy("users", settings).await;
     for first in [0, 2_000_000] {
-        within(writer.append(&batch(first..first + 1, 1, 1)))
-            .await
-            .unwrap();
+        writer.append(&batch(first..first + 1, 1, 1)).await.unwrap();
     }
-    within(writer.flush()).await.unwrap();
+    writer.flush().await.unwrap();
     site.promote("users").await;
-    let mut group = within(site.client.group("late").topics(["users"]))
-        .await
-        .unwrap();
-    assert_eq!(
-        within(group.next()).await.unwrap().unwrap().offset.get(),
-        2_000_000
-    );
+    let mut group = site.client.group("late").topics(["users"]).await.unwrap();
+    assert_eq!(group.next().await.unwrap().unwrap().offset.get(), 2_000_000);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn record_is_parked_if_its_dead_letter_topic_is_read_only() {
     let site = CopySite::new(1, &[]).await;
     drop(site.empty_copy("failed", TopicSettings::default()).await);
-    within(site.client.admin().create_topic("jobs"))
-        .await
-        .unwrap();
+    site.client.admin().create_topic("jobs").await.unwrap();
     site.publish("jobs", 0..1).await;
     let joining = site
         .client
         .group("crew")
         .topics(["jobs"])
         .set("group.dead_letter", "failed");
-    let mut group = within(joining).await.unwrap();
-    within(group.next()).await.unwrap().unwrap().reject("bad");
+    let mut group = joining.await.unwrap();
+    group.next().await.unwrap().unwrap().reject("bad");
     let parked = async || {
         site.client
             .admin()
@@ -451,15 +433,16 @@ async fn record_is_parked_if_its_dead_letter_topic_is_read_only() {
     assert!(site.offsets("failed").await.is_empty());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn promotion_is_kept_in_checkpoints() {
     let mut site = CopySite::new(1, &[("storage.segment_bytes", "1MiB")]).await;
     let mut writer = site.empty_copy("orders", TopicSettings::default()).await;
-    within(writer.append(&batch(0..3, 1, 1))).await.unwrap();
-    within(writer.flush()).await.unwrap();
+    writer.append(&batch(0..3, 1, 1)).await.unwrap();
+    writer.flush().await.unwrap();
     site.promote("orders").await;
     for _ in 0..8 {
-        within(site.client.publish("orders", vec![7; 600_000]))
+        site.client
+            .publish("orders", vec![7; 600_000])
             .await
             .unwrap();
     }
@@ -467,7 +450,7 @@ async fn promotion_is_kept_in_checkpoints() {
     assert_eq!(site.promote("orders").await, 3);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn long_position_is_stored_whole_and_can_be_removed() {
     let site = CopySite::new(1, &[]).await;
     let mut writer = site.empty_copy("jobs", TopicSettings::default()).await;
@@ -477,26 +460,30 @@ async fn long_position_is_stored_whole_and_can_be_removed() {
         ..GroupDefinition::default()
     };
     assert!(
-        within(site.client.copies().restore_group(&group, false))
+        site.client
+            .copies()
+            .restore_group(&group, false)
             .await
             .unwrap()
     );
     assert!(
-        !within(site.client.copies().restore_group(&group, false))
+        !site
+            .client
+            .copies()
+            .restore_group(&group, false)
             .await
             .unwrap()
     );
     let open = (0..50_000).map(|at| (Offset::new(at * 2), Offset::new(at * 2 + 1)));
     let position = GroupPosition::new(Offset::new(200_000), open, empty(), empty(), empty());
-    within(writer.delete_below(Offset::new(90_000)))
-        .await
-        .unwrap();
+    writer.delete_below(Offset::new(90_000)).await.unwrap();
     for wanted in [Some(position), None] {
-        within(writer.set_position("crew", wanted.as_ref()))
+        writer.set_position("crew", wanted.as_ref()).await.unwrap();
+        writer.flush().await.unwrap();
+        let mut state = site
+            .partition("jobs")
             .await
-            .unwrap();
-        within(writer.flush()).await.unwrap();
-        let mut state = within(site.partition("jobs").await.state_with_positions())
+            .state_with_positions()
             .await
             .unwrap();
         assert!(state.positions.remove("crew") == wanted.map(|wanted| wanted.clamp(state.end)));
@@ -504,7 +491,7 @@ async fn long_position_is_stored_whole_and_can_be_removed() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn compacted_copy_has_gaps_and_is_compacted_again() {
     let mut site = CopySite::new(1, &[("storage.segment_bytes", "1MiB")]).await;
     let settings = TopicSettings {
@@ -514,12 +501,13 @@ async fn compacted_copy_has_gaps_and_is_compacted_again() {
     let mut writer = site.empty_copy("users", settings).await;
     let far = 50 << 33;
     for first in (1..=600).map(|number| number * 5).chain([far]) {
-        within(writer.append(&batch(first..first + 2, 2_000, 1)))
+        writer
+            .append(&batch(first..first + 2, 2_000, 1))
             .await
             .unwrap();
     }
-    within(writer.skip_to(Offset::new(far + 9))).await.unwrap();
-    within(writer.flush()).await.unwrap();
+    writer.skip_to(Offset::new(far + 9)).await.unwrap();
+    writer.flush().await.unwrap();
     let newest: Vec<_> = (592..=599)
         .flat_map(|number| [number * 5, number * 5 + 1])
         .collect();
@@ -536,24 +524,25 @@ async fn compacted_copy_has_gaps_and_is_compacted_again() {
         second.definition("users").await.settings.storage,
         settings.storage
     );
-    let found = within(second.client.get("users", "1")).await.unwrap();
+    let found = second.client.get("users", "1").await.unwrap();
     assert_eq!(found.unwrap().offset.get(), far + 1);
     assert_eq!(second.promote("users").await, far + 9);
-    let mut group = within(second.client.group("readers").topics(["users"]))
+    let mut group = second
+        .client
+        .group("readers")
+        .topics(["users"])
         .await
         .unwrap();
-    within(second.client.publish("users", message(1)))
-        .await
-        .unwrap();
+    second.client.publish("users", message(1)).await.unwrap();
     for offset in newest.into_iter().chain([far + 9]) {
-        let record = within(group.next()).await.unwrap().unwrap();
+        let record = group.next().await.unwrap().unwrap();
         assert_eq!(record.offset.get(), offset);
         record.ack();
     }
-    within(group.commit()).await.unwrap();
+    group.commit().await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn retention_waits_for_the_promotion() {
     let site = CopySite::new(1, &[]).await;
     let settings = TopicSettings {
@@ -562,12 +551,14 @@ async fn retention_waits_for_the_promotion() {
     };
     for name in ["kept", "promoted"] {
         let mut writer = site.empty_copy(name, settings).await;
-        within(writer.append(&batch(0..3, 1, 1))).await.unwrap();
-        within(writer.flush()).await.unwrap();
+        writer.append(&batch(0..3, 1, 1)).await.unwrap();
+        writer.flush().await.unwrap();
     }
     site.promote("promoted").await;
     let start = async |name| {
-        within(site.partition(name).await.state())
+        site.partition(name)
+            .await
+            .state()
             .await
             .unwrap()
             .log_start
@@ -580,24 +571,22 @@ async fn retention_waits_for_the_promotion() {
     assert_eq!(site.offsets("kept").await, [0, 1, 2]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn items_that_do_not_fit_the_copy_are_refused() {
     let site = CopySite::new(1, &[]).await;
     let mut first = site.empty_copy("orders", TopicSettings::default()).await;
     let partition = site.partition("orders").await;
-    let mut second = within(partition.writer()).await.unwrap();
+    let mut second = partition.writer().await.unwrap();
     // It is longer than `limits.batch_bytes_max`, and is divided.
-    within(first.append(&batch(0..10, 300_000, 1)))
-        .await
-        .unwrap();
-    within(first.flush()).await.unwrap();
+    first.append(&batch(0..10, 300_000, 1)).await.unwrap();
+    first.flush().await.unwrap();
     let late = batch(10..11, 1, 1);
     let refusal = async |writer: &mut CopyWriter, batch: &RecordBatch| {
         let written = async {
             writer.append(batch).await?;
             writer.flush().await
         };
-        within(written).await.err().map(|error| error.kind())
+        written.await.err().map(|error| error.kind())
     };
     assert_eq!(
         refusal(&mut second, &batch(0..1, 1, 1)).await,
@@ -610,50 +599,47 @@ async fn items_that_do_not_fit_the_copy_are_refused() {
         (batch(11..12, 2_000_000, 1), ErrorKind::BatchTooLarge),
     ] {
         assert_eq!(
-            refusal(&mut within(partition.writer()).await.unwrap(), &batch).await,
+            refusal(&mut partition.writer().await.unwrap(), &batch).await,
             Some(kind)
         );
     }
-    within(first.delete_below(Offset::new(1 << 62)))
-        .await
-        .unwrap();
+    first.delete_below(Offset::new(1 << 62)).await.unwrap();
     assert_eq!(
-        within(first.flush()).await.unwrap_err().kind(),
+        first.flush().await.unwrap_err().kind(),
         ErrorKind::InvalidArgument
     );
     assert_eq!(site.offsets("orders").await, (0..11).collect::<Vec<_>>());
-    within(site.client.admin().create_topic("plain"))
-        .await
-        .unwrap();
+    site.client.admin().create_topic("plain").await.unwrap();
     let (copies, plain) = (site.client.copies(), site.definition("plain").await);
     let errors = [
-        within(site.partition("plain").await.writer()).await.err(),
-        within(copies.promote("plain", plain.id)).await.err(),
+        site.partition("plain").await.writer().await.err(),
+        copies.promote("plain", plain.id).await.err(),
     ];
     assert_eq!(
         errors.map(|error| error.unwrap().kind()),
         [ErrorKind::PreconditionFailed; 2]
     );
     assert_eq!(
-        within(copies.create("plain", &plain))
-            .await
-            .unwrap_err()
-            .kind(),
+        copies.create("plain", &plain).await.unwrap_err().kind(),
         ErrorKind::AlreadyExists
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn writer_continues_with_the_next_leader() {
     let mut site = CopySite::new(3, &[]).await;
     let mut writer = site.empty_copy("orders", TopicSettings::default()).await;
-    let leader = within(site.client.admin().topic("orders"))
+    let leader = site
+        .client
+        .admin()
+        .topic("orders")
         .await
         .unwrap()
         .partitions[0]
         .leader;
     for first in (0..2_000).step_by(2) {
-        within(writer.append(&batch(first..first + 2, 500, 1)))
+        writer
+            .append(&batch(first..first + 2, 500, 1))
             .await
             .unwrap();
         if first == 1_000 {
@@ -662,12 +648,12 @@ async fn writer_continues_with_the_next_leader() {
                 .kill();
         }
     }
-    within(writer.flush()).await.unwrap();
+    writer.flush().await.unwrap();
     assert_eq!(site.promote("orders").await, 2_000);
     assert_eq!(site.offsets("orders").await, (0..2_000).collect::<Vec<_>>());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn copies_need_an_administrator_and_level_3() {
     let mut brokers = Brokers::new(1);
     brokers.set_newest_level(1, 2);
@@ -681,19 +667,14 @@ async fn copies_need_an_administrator_and_level_3() {
         brokers,
         runs,
     };
-    within(site.client.admin().create_topic("orders"))
-        .await
-        .unwrap();
+    site.client.admin().create_topic("orders").await.unwrap();
     site.publish("orders", 0..2).await;
     let (topic, copies) = (site.definition("orders").await, site.client.copies());
     let (own, foreign) = (
         site.partition("orders").await,
         other.partition("orders", topic.id, 0),
     );
-    assert_eq!(
-        within(own.state_with_positions()).await.unwrap().end.get(),
-        2
-    );
+    assert_eq!(own.state_with_positions().await.unwrap().end.get(), 2);
     let group = GroupDefinition {
         name: "crew".to_owned(),
         ..GroupDefinition::default()
@@ -707,56 +688,46 @@ async fn copies_need_an_administrator_and_level_3() {
         ),
     ] {
         let errors = [
-            within(copies.create("copy", &topic)).await.err(),
-            within(copies.promote("orders", topic.id)).await.err(),
-            within(copies.restore_group(&group, true)).await.err(),
-            within(partition.writer()).await.err(),
+            copies.create("copy", &topic).await.err(),
+            copies.promote("orders", topic.id).await.err(),
+            copies.restore_group(&group, true).await.err(),
+            partition.writer().await.err(),
         ];
         assert_eq!(errors.map(|error| error.unwrap().kind()), [kind; 4]);
     }
-    let errors = [
-        within(foreign.state()).await.err(),
-        within(other.groups()).await.err(),
-    ];
+    let errors = [foreign.state().await.err(), other.groups().await.err()];
     assert_eq!(
         errors.map(|error| error.unwrap().kind()),
         [ErrorKind::AuthorizationFailed; 2]
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn restored_revocation_keeps_its_time_and_never_narrows() {
     let site = CopySite::new(1, &[]).await;
     let time = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
     for (seconds, banned) in [(2_000, true), (1_000, false)] {
-        within(
-            site.client
-                .copies()
-                .restore_revocation("client/app", None, time(seconds), banned),
-        )
-        .await
-        .unwrap();
-        let stored = within(site.client.admin().revocations())
+        site.client
+            .copies()
+            .restore_revocation("client/app", None, time(seconds), banned)
             .await
-            .unwrap()
-            .remove(0);
+            .unwrap();
+        let stored = site.client.admin().revocations().await.unwrap().remove(0);
         assert_eq!((stored.issued_until, stored.banned), (time(2_000), true));
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn groups_are_listed_beyond_one_page() {
     let site = CopySite::new(1, &[]).await;
     let copies = site.client.copies();
     for number in 0..201 {
-        within(
-            site.client
-                .admin()
-                .create_group(&format!("crew-{number:03}")),
-        )
-        .await
-        .unwrap();
+        site.client
+            .admin()
+            .create_group(&format!("crew-{number:03}"))
+            .await
+            .unwrap();
     }
-    let groups = within(copies.groups()).await.unwrap();
+    let groups = copies.groups().await.unwrap();
     assert_eq!((groups.len(), groups[200].name.as_str()), (201, "crew-200"));
 }

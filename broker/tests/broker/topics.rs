@@ -6,59 +6,57 @@ use quorate::{Client, End, ErrorCode, Start, TopicsSubscription};
 
 use crate::access;
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 /// Longer than a test may last: a record that waits for it makes the test fail.
 const HOUR: Duration = Duration::from_secs(3_600);
 
 async fn create(client: &Client, topic: &str, partitions: u32) {
     let created = client.admin().create_topic(topic).partitions(partitions);
-    within(created).await.unwrap();
+    created.await.unwrap();
 }
 
 async fn next(subscription: &mut TopicsSubscription) -> String {
-    let record = within(subscription.next()).await.unwrap().unwrap();
+    let record = subscription.next().await.unwrap().unwrap();
     assert!(!record.late, "{record:?}");
     format!("{} {}", record.topic, record.text().unwrap())
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn later_topic_joins_with_its_first_record() {
     let site = Site::new();
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
     create(&client, "audit", 1).await;
-    within(client.publish("audit", "before")).await.unwrap();
+    client.publish("audit", "before").await.unwrap();
     let topics = client.subscribe_topics(["orders.*", "audit"]);
-    let mut subscription = within(topics).await.unwrap();
+    let mut subscription = topics.await.unwrap();
     for topic in ["orders.eu", "prices", "orders.us"] {
         create(&client, topic, 1).await;
-        within(client.publish(topic, "first")).await.unwrap();
+        client.publish(topic, "first").await.unwrap();
         if topic != "prices" {
             assert_eq!(next(&mut subscription).await, format!("{topic} first"));
         }
     }
-    within(client.admin().delete_topic("orders.eu"))
-        .await
-        .unwrap();
-    within(client.publish("audit", "after")).await.unwrap();
+    client.admin().delete_topic("orders.eu").await.unwrap();
+    client.publish("audit", "after").await.unwrap();
     assert_eq!(next(&mut subscription).await, "audit after");
     create(&client, "orders.eu", 1).await;
-    within(client.publish("orders.eu", "again")).await.unwrap();
+    client.publish("orders.eu", "again").await.unwrap();
     assert_eq!(next(&mut subscription).await, "orders.eu again");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn named_topic_must_exist() {
     let site = Site::new();
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
-    let missing = within(client.subscribe_topics(["orders.*", "audit"])).await;
+    let missing = client.subscribe_topics(["orders.*", "audit"]).await;
     let refused = missing.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::UNKNOWN_TOPIC, "{refused}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn topic_joins_once_the_client_may_consume_it() {
     let site = Site::new();
     let broker = site.start().await;
@@ -66,24 +64,25 @@ async fn topic_joins_once_the_client_may_consume_it() {
     create(&admin, "orders.eu", 1).await;
     create(&admin, "orders.us", 1).await;
     let only = admin.admin().change_access().remove(1);
-    within(only.allow("client/till", "consume", "orders.us"))
+    only.allow("client/till", "consume", "orders.us")
         .await
         .unwrap();
     let till = access::client(&site, broker.client_address(), "till").await;
     let orders = till.subscribe_topics(["orders.*"]).from(Start::Earliest);
-    let mut orders = within(orders).await.unwrap();
+    let mut orders = orders.await.unwrap();
     for topic in ["orders.eu", "orders.us"] {
-        within(admin.publish(topic, "first")).await.unwrap();
+        admin.publish(topic, "first").await.unwrap();
     }
     assert_eq!(next(&mut orders).await, "orders.us first");
     let allowed = admin.admin().change_access();
-    within(allowed.allow("client/till", "consume", "orders.eu"))
+    allowed
+        .allow("client/till", "consume", "orders.eu")
         .await
         .unwrap();
     assert_eq!(next(&mut orders).await, "orders.eu first");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn idle_topic_does_not_delay_the_order_of_others() {
     let site = Site::new();
     let broker = site.start().await;
@@ -91,18 +90,16 @@ async fn idle_topic_does_not_delay_the_order_of_others() {
     create(&client, "busy", 3).await;
     create(&client, "idle", 2).await;
     let ordered = client.subscribe_topics(["busy", "idle"]);
-    let mut subscription = within(ordered.ordered_within(HOUR)).await.unwrap();
+    let mut subscription = ordered.ordered_within(HOUR).await.unwrap();
     for number in 0..50 {
-        within(client.publish("busy", number.to_string()))
-            .await
-            .unwrap();
+        client.publish("busy", number.to_string()).await.unwrap();
     }
     for number in 0..50 {
         assert_eq!(next(&mut subscription).await, format!("busy {number}"));
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn history_of_topics_is_read_in_order_to_its_end() {
     let site = Site::new();
     let broker = site.start().await;
@@ -113,30 +110,28 @@ async fn history_of_topics_is_read_in_order_to_its_end() {
     }
     for number in 0..60 {
         let topic = topics[number % topics.len()];
-        within(client.publish(topic, number.to_string()))
-            .await
-            .unwrap();
+        client.publish(topic, number.to_string()).await.unwrap();
     }
     let history = client.subscribe_topics(["a.*", "b"]).from(Start::Earliest);
     let history = history.until(End::Tail).ordered_within(HOUR);
-    let mut history = within(history).await.unwrap();
+    let mut history = history.await.unwrap();
     for number in 0..60 {
         let topic = topics[number % topics.len()];
         assert_eq!(next(&mut history).await, format!("{topic} {number}"));
     }
-    assert!(within(history.next()).await.is_none());
+    assert!(history.next().await.is_none());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn later_topic_joins_while_the_subscription_has_a_backlog() {
     let site = Site::new();
     let broker = site.start().await;
     let client = connect(&site, broker.client_address()).await;
     create(&client, "orders.eu", 1).await;
-    let mut subscription = within(client.subscribe_topics(["orders.*"])).await.unwrap();
+    let mut subscription = client.subscribe_topics(["orders.*"]).await.unwrap();
     let publish = async |topic, count| {
         for _ in 0..count {
-            within(client.publish(topic, "order")).await.unwrap();
+            client.publish(topic, "order").await.unwrap();
         }
     };
     publish("orders.eu", 30).await;
@@ -155,6 +150,6 @@ async fn later_topic_joins_while_the_subscription_has_a_backlog() {
                 }
             }
         };
-        within(arrived).await;
+        arrived.await;
     }
 }

@@ -9,7 +9,7 @@ use quorate_broker::metrics::{Span, SpanSink};
 use quorate_broker::{Broker, Environment, InitMode};
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 const TRACE: u128 = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736;
 const PARENT: u64 = 0x00f0_67aa_0ba9_02b7;
@@ -28,19 +28,16 @@ impl SpanCollector {
     /// The span of this name in the sender's trace.
     async fn find(&self, name: &str) -> Span {
         let found = |span: &&Span| span.trace == TRACE && span.name == name;
-        within(async {
-            loop {
-                if let Some(span) = self.0.lock().iter().find(found) {
-                    return span.clone();
-                }
-                tokio::time::sleep(Duration::from_millis(5)).await;
+        loop {
+            if let Some(span) = self.0.lock().iter().find(found) {
+                break span.clone();
             }
-        })
-        .await
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn sampled_message_has_publish_and_deliver_spans() {
     let site = Site::new();
     let spans = Arc::new(SpanCollector::default());
@@ -48,23 +45,28 @@ async fn sampled_message_has_publish_and_deliver_spans() {
         spans: Some(spans.clone()),
         ..site.environment()
     };
-    let broker = within(Broker::start(site.config(), InitMode::Init, environment))
+    let broker = Broker::start(site.config(), InitMode::Init, environment)
         .await
         .unwrap();
     let client = connect(&site, broker.client_address()).await;
-    within(client.admin().create_topic("orders").partitions(1))
+    client
+        .admin()
+        .create_topic("orders")
+        .partitions(1)
         .await
         .unwrap();
-    let mut live = within(client.subscribe("orders").from(Start::Earliest))
+    let mut live = client
+        .subscribe("orders")
+        .from(Start::Earliest)
         .await
         .unwrap();
     // Deliveries are traced once the subscriber has caught up.
-    within(client.publish("orders", "first")).await.unwrap();
-    within(live.next()).await.unwrap().unwrap();
+    client.publish("orders", "first").await.unwrap();
+    live.next().await.unwrap().unwrap();
     let context = format!("00-{TRACE:032x}-{PARENT:016x}-01");
     let message = Message::new("second").header("traceparent", context.clone());
-    within(client.publish("orders", message)).await.unwrap();
-    let record = within(live.next()).await.unwrap().unwrap();
+    client.publish("orders", message).await.unwrap();
+    let record = live.next().await.unwrap().unwrap();
     let carried = record.headers.get("traceparent");
     assert_eq!(carried, Some(context.as_bytes()));
     let published = spans.find("publish").await;
@@ -89,5 +91,5 @@ async fn sampled_message_has_publish_and_deliver_spans() {
             .iter()
             .any(|span| span.trace != TRACE && span.parent.is_none())
     );
-    within(broker.drain(Duration::from_secs(5))).await;
+    broker.drain(Duration::from_secs(5)).await;
 }

@@ -7,24 +7,24 @@ use quorate::{Client, Group, GroupRecord, Message};
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 async fn start(site: &Site, jobs: u64) -> (Broker, Client) {
     let broker = site.start().await;
     let client = connect(site, broker.client_address()).await;
-    within(client.admin().create_topic("jobs")).await.unwrap();
+    client.admin().create_topic("jobs").await.unwrap();
     publish(&client, 0..jobs).await;
     (broker, client)
 }
 
 async fn publish(client: &Client, numbers: std::ops::Range<u64>) {
-    let producer = within(client.producer("jobs")).await.unwrap();
+    let producer = client.producer("jobs").await.unwrap();
     let mut deliveries = Vec::new();
     for number in numbers {
-        deliveries.push(within(producer.send(number.to_string())).await.unwrap());
+        deliveries.push(producer.send(number.to_string()).await.unwrap());
     }
     for delivery in deliveries {
-        within(delivery).await.unwrap();
+        delivery.await.unwrap();
     }
 }
 
@@ -32,14 +32,14 @@ async fn join(client: &Client) -> Group {
     let joining = client.group("workers").topics(["jobs"]);
     let joining = joining.set("group.order", "none");
     let joining = joining.session_timeout(Duration::from_secs(2));
-    within(joining).await.unwrap()
+    joining.await.unwrap()
 }
 
 async fn next(group: &mut Group) -> GroupRecord {
-    within(group.next()).await.unwrap().unwrap()
+    group.next().await.unwrap().unwrap()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn workers_share_the_records_of_one_partition() {
     let site = Site::new();
     let (_broker, client) = start(&site, 2_000).await;
@@ -50,25 +50,22 @@ async fn workers_share_the_records_of_one_partition() {
     assert_eq!(seen.len(), 2);
     first.into_iter().for_each(GroupRecord::ack);
     while seen.len() < 2_000 {
-        let record = within(async {
-            tokio::select! {
-                record = one.next() => record,
-                record = other.next() => record,
-            }
-        })
-        .await;
+        let record = tokio::select! {
+            record = one.next() => record,
+            record = other.next() => record,
+        };
         let record = record.unwrap().unwrap();
         assert!(seen.insert(record.offset), "{record} is delivered twice");
         assert_eq!(record.attempt(), 1);
         record.ack();
     }
-    within(one.close()).await;
-    within(other.close()).await;
-    let described = within(client.admin().group("workers")).await.unwrap();
+    one.close().await;
+    other.close().await;
+    let described = client.admin().group("workers").await.unwrap();
     assert_eq!(described.partitions[0].lag, 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn failed_job_does_not_hold_back_the_others() {
     let site = Site::new();
     let (_broker, client) = start(&site, 3).await;
@@ -79,23 +76,23 @@ async fn failed_job_does_not_hold_back_the_others() {
     for _ in 0..2 {
         let record = next(&mut group).await;
         assert_ne!(record.offset, offset);
-        within(record.ack_wait()).await.unwrap();
+        record.ack_wait().await.unwrap();
     }
     let again = next(&mut group).await;
     assert_eq!((again.offset, again.attempt()), (offset, 2));
     again.reject("it cannot be done");
-    within(group.close()).await;
+    group.close().await;
     let admin = client.admin();
-    assert_eq!(within(admin.count_aside("workers", None)).await.unwrap(), 1);
+    assert_eq!(admin.count_aside("workers", None).await.unwrap(), 1);
     let redriven = admin.redrive_group("workers", Some("jobs"));
-    assert_eq!(within(redriven).await.unwrap(), 1);
+    assert_eq!(redriven.await.unwrap(), 1);
     let mut group = join(&client).await;
     let redriven = next(&mut group).await;
     assert_eq!(redriven.offset, offset);
-    within(redriven.ack_wait()).await.unwrap();
+    redriven.ack_wait().await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn redrive_leaves_running_jobs_alone() {
     let site = Site::new();
     let (_broker, client) = start(&site, 3).await;
@@ -104,22 +101,22 @@ async fn redrive_leaves_running_jobs_alone() {
     let refused_at = refused.offset;
     refused.reject("it cannot be done");
     let admin = client.admin();
-    while within(admin.count_aside("workers", None)).await.unwrap() == 0 {}
+    while admin.count_aside("workers", None).await.unwrap() == 0 {}
     let running = next(&mut group).await;
     let redriven = admin.redrive_group("workers", None);
-    assert_eq!(within(redriven).await.unwrap(), 1);
+    assert_eq!(redriven.await.unwrap(), 1);
     let mut seen = BTreeSet::new();
     for _ in 0..2 {
         let record = next(&mut group).await;
         assert_eq!(record.attempt(), 1, "{record}");
         seen.insert(record.offset);
-        within(record.ack_wait()).await.unwrap();
+        record.ack_wait().await.unwrap();
     }
     assert!(seen.contains(&refused_at) && !seen.contains(&running.offset));
-    within(running.ack_wait()).await.unwrap();
+    running.ack_wait().await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn jobs_of_a_lost_worker_go_to_another() {
     let site = Site::new();
     let (broker, client) = start(&site, 2).await;
@@ -128,7 +125,7 @@ async fn jobs_of_a_lost_worker_go_to_another() {
     let record = next(&mut group).await;
     let offset = record.offset;
     // The connections are lost before the record is answered.
-    within(lost.close(Duration::ZERO)).await.unwrap();
+    lost.close(Duration::ZERO).await.unwrap();
     let mut group = join(&client).await;
     let mut seen = BTreeSet::new();
     for _ in 0..2 {
@@ -142,36 +139,33 @@ async fn jobs_of_a_lost_worker_go_to_another() {
     drop(record);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn job_of_a_hung_handler_goes_to_another_worker() {
     let site = Site::new();
     let (_broker, client) = start(&site, 2).await;
     let timeout = Duration::from_millis(400);
     let joining = client.group("workers").topics(["jobs"]);
     let joining = joining.set("group.order", "none").handle_timeout(timeout);
-    let mut hung = within(joining).await.unwrap();
+    let mut hung = joining.await.unwrap();
     let (lost, kept) = (next(&mut hung).await, next(&mut hung).await);
     let mut other = join(&client).await;
     // This handler asks for more time while the other one hangs.
-    let again = within(async {
-        loop {
-            tokio::select! {
-                again = other.next() => return again.unwrap().unwrap(),
-                () = tokio::time::sleep(timeout / 4) => assert!(kept.extend()),
-            }
+    let again = loop {
+        tokio::select! {
+            again = other.next() => break again.unwrap().unwrap(),
+            () = tokio::time::sleep(timeout / 4) => assert!(kept.extend()),
         }
-    })
-    .await;
+    };
     assert_eq!((again.offset, again.attempt()), (lost.offset, 2));
     assert!(!lost.extend());
-    within(again.ack_wait()).await.unwrap();
-    within(lost.ack_wait()).await.unwrap_err();
-    within(kept.ack_wait()).await.unwrap();
-    let described = within(client.admin().group("workers")).await.unwrap();
+    again.ack_wait().await.unwrap();
+    lost.ack_wait().await.unwrap_err();
+    kept.ack_wait().await.unwrap();
+    let described = client.admin().group("workers").await.unwrap();
     assert_eq!(described.partitions[0].lag, 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn slow_worker_leaves_jobs_to_others() {
     let site = Site::new();
     let (_broker, client) = start(&site, 10).await;
@@ -187,14 +181,15 @@ async fn slow_worker_leaves_jobs_to_others() {
     begun.ack();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn message_published_later_wakes_an_idle_worker() {
     let site = Site::new();
     let (_broker, client) = start(&site, 0).await;
     let mut group = join(&client).await;
     for number in 0..3 {
         let publishing = async {
-            within(client.publish("jobs", Message::new(number.to_string())))
+            client
+                .publish("jobs", Message::new(number.to_string()))
                 .await
                 .unwrap();
         };
@@ -204,36 +199,34 @@ async fn message_published_later_wakes_an_idle_worker() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn delayed_job_comes_after_its_time_as_a_first_attempt() {
     let site = Site::new();
     let (_broker, client) = start(&site, 0).await;
     let time = site.now() + Duration::from_millis(400);
     let later = Message::new("later").deliver_at(time);
-    within(client.publish("jobs", later)).await.unwrap();
-    within(client.publish("jobs", "now")).await.unwrap();
+    client.publish("jobs", later).await.unwrap();
+    client.publish("jobs", "now").await.unwrap();
     let mut group = join(&client).await;
     for expected in ["now", "later"] {
         let job = next(&mut group).await;
         assert_eq!((job.text(), job.attempt()), (Some(expected), 1));
-        within(job.ack_wait()).await.unwrap();
+        job.ack_wait().await.unwrap();
     }
     assert!(site.now() >= time);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn repeated_job_publishes_its_message_once() {
     let site = Site::new();
     let (_broker, client) = start(&site, 2).await;
-    within(client.admin().create_topic("results"))
-        .await
-        .unwrap();
+    client.admin().create_topic("results").await.unwrap();
     let mut group = join(&client).await;
     let mut duplicates = Vec::new();
     for again in [true, false, false] {
         let job = next(&mut group).await;
         let result = Message::new("done").derived(&job, 0);
-        let receipt = within(client.publish("results", result)).await.unwrap();
+        let receipt = client.publish("results", result).await.unwrap();
         duplicates.push(receipt.duplicate);
         match again {
             true => job.nack(Some(Duration::ZERO)),
@@ -244,7 +237,7 @@ async fn repeated_job_publishes_its_message_once() {
     assert_eq!(duplicates, [false, false, true]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn outage_of_a_worker_leaves_the_backlog_its_attempts() {
     let site = Site::new();
     let (_broker, client) = start(&site, 400).await;
@@ -266,7 +259,7 @@ async fn outage_of_a_worker_leaves_the_backlog_its_attempts() {
     assert_eq!(attempts, 400 + 18);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn job_that_kills_its_members_is_parked_alone() {
     let site = Site::new();
     let (broker, client) = start(&site, 4).await;
@@ -277,22 +270,22 @@ async fn job_that_kills_its_members_is_parked_alone() {
         let joining = killed.group("workers").topics(["jobs"]);
         let joining = joining.set("group.retry_attempts_max", "3");
         let joining = joining.session_timeout(Duration::from_secs(2));
-        let mut group = within(joining.set("group.order", "none")).await.unwrap();
+        let mut group = joining.set("group.order", "none").await.unwrap();
         loop {
             let job = next(&mut group).await;
             if job.offset.get() == deadly {
-                within(killed.close(Duration::ZERO)).await.unwrap();
+                killed.close(Duration::ZERO).await.unwrap();
                 break;
             }
             handled.insert(job.offset);
-            within(job.ack_wait()).await.unwrap();
+            job.ack_wait().await.unwrap();
             if handled.len() == 3 {
                 break;
             }
         }
     }
     let admin = client.admin();
-    let aside = async || within(admin.count_aside("workers", None)).await.unwrap();
+    let aside = async || admin.count_aside("workers", None).await.unwrap();
     while aside().await == 0 {
         let killed = connect(&site, broker.client_address()).await;
         let mut group = join(&killed).await;
@@ -300,12 +293,12 @@ async fn job_that_kills_its_members_is_parked_alone() {
             job = group.next() => assert_eq!(job.unwrap().unwrap().offset.get(), deadly),
             () = async { while aside().await == 0 {} } => break,
         }
-        within(killed.close(Duration::ZERO)).await.unwrap();
+        killed.close(Duration::ZERO).await.unwrap();
     }
     assert_eq!(aside().await, 1);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn job_put_off_for_a_year_waits_alone() {
     let site = Site::new();
     let (_broker, client) = start(&site, 2).await;
@@ -315,36 +308,36 @@ async fn job_put_off_for_a_year_waits_alone() {
     put_off.nack(Some(Duration::from_secs(365 * 24 * 60 * 60)));
     let other = next(&mut group).await;
     assert_ne!(other.offset, offset);
-    within(other.ack_wait()).await.unwrap();
-    within(group.close()).await;
-    let described = within(client.admin().group("workers")).await.unwrap();
+    other.ack_wait().await.unwrap();
+    group.close().await;
+    let described = client.admin().group("workers").await.unwrap();
     assert_eq!(
         (described.partitions[0].lag, described.partitions[0].aside),
         (1, 0)
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn group_begins_anew_with_a_topic_that_was_created_again() {
     let site = Site::new();
     let (_broker, client) = start(&site, 3).await;
     let mut group = join(&client).await;
     for _ in 0..3 {
-        within(next(&mut group).await.ack_wait()).await.unwrap();
+        next(&mut group).await.ack_wait().await.unwrap();
     }
-    within(client.admin().delete_topic("jobs")).await.unwrap();
-    within(client.admin().create_topic("jobs")).await.unwrap();
+    client.admin().delete_topic("jobs").await.unwrap();
+    client.admin().create_topic("jobs").await.unwrap();
     publish(&client, 10..12).await;
     let mut seen = BTreeSet::new();
     for _ in 0..2 {
         let job = next(&mut group).await;
         seen.insert(job.text().unwrap().to_owned());
-        within(job.ack_wait()).await.unwrap();
+        job.ack_wait().await.unwrap();
     }
     assert_eq!(seen, BTreeSet::from(["10".to_owned(), "11".to_owned()]));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn deleted_jobs_do_not_stop_a_queue() {
     let site = Site::new();
     let (_broker, client) = start(&site, 10).await;
@@ -353,22 +346,22 @@ async fn deleted_jobs_do_not_stop_a_queue() {
     let deleting = client
         .admin()
         .delete_records("jobs", quorate::Start::Latest);
-    within(deleting).await.unwrap();
+    deleting.await.unwrap();
     publish(&client, 10..11).await;
-    within(running.ack_wait()).await.unwrap();
+    running.ack_wait().await.unwrap();
     loop {
         // The jobs that the member had not got yet are a gap.
-        let job = match within(group.next()).await.unwrap() {
+        let job = match group.next().await.unwrap() {
             Err(error) if error.gap().is_some() => continue,
             job => job.unwrap(),
         };
         let is_last = job.text() == Some("10");
-        within(job.ack_wait()).await.unwrap();
+        job.ack_wait().await.unwrap();
         if is_last {
             break;
         }
     }
-    within(group.close()).await;
-    let described = within(client.admin().group("workers")).await.unwrap();
+    group.close().await;
+    let described = client.admin().group("workers").await.unwrap();
     assert_eq!(described.partitions[0].lag, 0);
 }

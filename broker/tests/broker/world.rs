@@ -103,7 +103,7 @@ impl Site {
 
     /// A connected and greeted client.
     pub(crate) async fn client(&self, address: SocketAddr) -> Client {
-        within(Client::connect(self.tls(), address)).await
+        Client::connect(self.tls(), address).await
     }
 }
 

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use quorate_tests::{could_not_run, within};
+use quorate_tests::could_not_run;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -45,7 +45,7 @@ impl Server {
             format!("PUT /backups HTTP/1.0\r\nHost: {address}\r\nContent-Length: 0\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
-        within(stream.read_to_string(&mut answer)).await.unwrap();
+        stream.read_to_string(&mut answer).await.unwrap();
         assert!(answer.contains(" 200 "), "{answer}");
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
@@ -92,7 +92,7 @@ async fn relay(listener: TcpListener, address: String, reachable: watch::Receive
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn follower_outlasts_a_lost_store_and_each_point_restores() {
     let server = match Server::start().await {
         Ok(server) => server,
@@ -121,7 +121,7 @@ async fn follower_outlasts_a_lost_store_and_each_point_restores() {
     line_with(&mut points, r#""point":2,"#).await;
     let pid = Pid::from_raw(follower.id().unwrap().try_into().unwrap()).unwrap();
     kill_process(pid, Signal::TERM).unwrap();
-    assert_eq!(within(follower.wait()).await.unwrap().code(), Some(0));
+    assert_eq!(follower.wait().await.unwrap().code(), Some(0));
 
     let all = site.records("orders").await;
     let restore = async |point: u64| {

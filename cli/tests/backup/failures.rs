@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use quorate::Start;
-use quorate_tests::{ClusterPlan, SmallDisk, could_not_run, within};
+use quorate_tests::{ClusterPlan, SmallDisk, could_not_run};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -25,15 +25,15 @@ async fn consume(site: &Site, count: usize) {
         .group("billing")
         .topics(["orders"])
         .from(Start::Earliest);
-    let mut group = within(group).await.unwrap();
+    let mut group = group.await.unwrap();
     for _ in 0..count {
-        within(group.next()).await.unwrap().unwrap().ack();
+        group.next().await.unwrap().unwrap().ack();
     }
-    within(group.commit()).await.unwrap();
+    group.commit().await.unwrap();
     group.leave().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn partition_without_a_leader_is_named_as_incomplete() {
     let (mut site, dest) = with_orders(3, "--partitions 3 --replicas 1").await;
     site.publish("orders", 3, 0..30).await;
@@ -79,7 +79,7 @@ async fn partition_without_a_leader_is_named_as_incomplete() {
     target.run(&wide).await.says(1, "--replicas 1");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn deleted_range_is_listed_and_until_gets_the_earlier_part() {
     let (site, dest) = with_orders(1, "").await;
     let (create, restore) = (
@@ -95,13 +95,11 @@ async fn deleted_range_is_listed_and_until_gets_the_earlier_part() {
     site.publish("orders", 1, 30..50).await;
     site.publish("orders", 1, 50..60).await;
     let all = site.records("orders").await;
-    within(
-        site.client
-            .admin()
-            .delete_records("orders", Start::Offset(45)),
-    )
-    .await
-    .unwrap();
+    site.client
+        .admin()
+        .delete_records("orders", Start::Offset(45))
+        .await
+        .unwrap();
     site.run(&create)
         .await
         .says(3, "offsets 30 to 44 were deleted");
@@ -125,7 +123,7 @@ async fn deleted_range_is_listed_and_until_gets_the_earlier_part() {
     site.run(&early).await.says(1, "has no topic orders");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn changed_deleted_and_recreated_topics_are_followed() {
     let (site, dest) = with_orders(1, "").await;
     let (create, restore) = (
@@ -135,7 +133,7 @@ async fn changed_deleted_and_recreated_topics_are_followed() {
     site.publish("orders", 1, 0..10).await;
     site.json(0, &create).await;
     let change = site.client.admin().alter_topic("orders").partitions(2);
-    within(change.retention_bytes(1 << 30)).await.unwrap();
+    change.retention_bytes(1 << 30).await.unwrap();
     site.publish("orders", 2, 10..20).await;
     let old = site.records("orders").await;
     site.json(0, &create).await;
@@ -171,7 +169,7 @@ async fn changed_deleted_and_recreated_topics_are_followed() {
         .says(1, "points 5 to 5");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn topic_with_another_history_is_copied_anew() {
     let (mut site, dest) = with_orders(1, "--storage memory --retention-bytes 16MiB").await;
     site.publish("orders", 1, 0..10).await;
@@ -195,7 +193,7 @@ async fn topic_with_another_history_is_copied_anew() {
     site.run(&restore).await.says(1, "holds another state");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn damaged_file_stops_a_restore_and_leaves_it_read_only() {
     let (site, dest) = with_orders(1, "").await;
     for first in [0, 10] {
@@ -221,7 +219,7 @@ async fn damaged_file_stops_a_restore_and_leaves_it_read_only() {
         site.json(0, &format!("{restore} --read-only")).await["read_only"],
         true
     );
-    within(short).await.unwrap();
+    short.await.unwrap();
     assert_same(&site.records("again").await, &site.records("orders").await);
     site.run(&restore)
         .await
@@ -233,7 +231,7 @@ async fn damaged_file_stops_a_restore_and_leaves_it_read_only() {
         .says(1, "--max-age is 1ms");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn restore_continues_when_the_target_has_space_again() {
     let disk = match SmallDisk::mount(64) {
         Ok(disk) => disk,
@@ -256,7 +254,7 @@ async fn restore_continues_when_the_target_has_space_again() {
     assert_same(&site.records("again").await, &site.records("orders").await);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn wrong_arguments_are_refused_with_the_reason() {
     let (site, dest) = with_orders(1, "").await;
     for (code, line, reason) in [
@@ -279,7 +277,7 @@ async fn wrong_arguments_are_refused_with_the_reason() {
     assert!(files(&dest).is_empty());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn follower_outlasts_a_cluster_that_is_down() {
     let (mut site, dest) = with_orders(1, "").await;
     let follow =

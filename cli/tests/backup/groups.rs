@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate::{Message, Start};
-use quorate_tests::{eventually, within};
+use quorate_tests::eventually;
 
 use crate::site::{Site, size};
 
@@ -19,7 +19,7 @@ async fn work(site: &Site, order: &str, handled: &AtomicU64) {
         .group(order)
         .topics(["jobs"])
         .from(Start::Earliest);
-    let mut group = within(group.set("group.order", order)).await.unwrap();
+    let mut group = group.set("group.order", order).await.unwrap();
     while let Some(job) = group.next().await {
         let job = job.unwrap();
         handled.fetch_add(1, Ordering::Relaxed);
@@ -29,7 +29,7 @@ async fn work(site: &Site, order: &str, handled: &AtomicU64) {
         }
         let result = Message::value_from(job.value_bytes()).derived(&job, 0);
         let topic = format!("results-{order}");
-        within(site.client.publish(&topic, result)).await.unwrap();
+        site.client.publish(&topic, result).await.unwrap();
         job.ack();
     }
 }
@@ -97,7 +97,7 @@ async fn check_results(site: &Site) {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn pipelines_restored_from_any_point_have_each_result_once() {
     let source = Site::start(1).await;
     let (dest, points) = (source.path("backup"), size(2, 10));

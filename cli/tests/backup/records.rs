@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate::{Message, MessageId, Start};
 use quorate_copy::AccessPoint;
-use quorate_tests::{ClusterPlan, eventually, within};
+use quorate_tests::{ClusterPlan, eventually};
 
 use crate::site::{Ran, Site, assert_same, files, size};
 
@@ -15,7 +15,7 @@ async fn kill_leader(site: &mut Site, topic: &str) {
     site.brokers.restart(leader).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn records_are_equal_after_kills_of_copies_and_leaders() {
     let mut site = Site::start(3).await;
     let (dest, kills) = (site.path("backup"), size(1, 20));
@@ -25,7 +25,7 @@ async fn records_are_equal_after_kills_of_copies_and_leaders() {
         .client
         .admin()
         .delete_records("orders", Start::Offset(77));
-    within(deletion).await.unwrap();
+    deletion.await.unwrap();
     let data_files = || files(format!("{dest}/topics")).len();
     for _ in 0..kills {
         let (before, line) = (data_files(), format!("backup create {dest} --rate 4MiB/s"));
@@ -78,7 +78,7 @@ async fn records_are_equal_after_kills_of_copies_and_leaders() {
     assert_same(&site.records("again").await, &expected);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn new_cluster_gets_records_rules_quotas_and_revocations() {
     let (source, target) = tokio::join!(Site::start(1), Site::start(1));
     let dest = source.path("backup");
@@ -88,13 +88,13 @@ async fn new_cluster_gets_records_rules_quotas_and_revocations() {
         .change_access()
         .allow("client/billing", "consume", "orders")
         .note("invoices");
-    within(rules.deny("client/guest", "publish", "*"))
+    rules.deny("client/guest", "publish", "*").await.unwrap();
+    admin
+        .set_quota("client/team/*")
+        .publish(1 << 20)
         .await
         .unwrap();
-    within(admin.set_quota("client/team/*").publish(1 << 20))
-        .await
-        .unwrap();
-    within(admin.revoke("client/thief").ban()).await.unwrap();
+    admin.revoke("client/thief").ban().await.unwrap();
     source.publish("orders", 40, 0..4000).await;
     let first = source.json(0, &format!("backup create {dest}")).await;
     source.publish("orders", 40, 4000..4040).await;
@@ -146,7 +146,9 @@ async fn new_cluster_gets_records_rules_quotas_and_revocations() {
     assert_eq!(target.records("orders").await.len(), 4080);
     let known = Message::new("again").id(MessageId::new(1)).partition(0);
     assert!(
-        within(target.client.publish("orders", known))
+        target
+            .client
+            .publish("orders", known)
             .await
             .unwrap()
             .duplicate
@@ -180,7 +182,7 @@ type Change = (u64, String, Option<String>);
 
 /// Sets or deletes each of 100 keys, and notes the changes with their offsets.
 async fn rewrite(site: &Site, rounds: std::ops::Range<u64>, changes: &mut Vec<Change>) {
-    let producer = within(site.client.producer("users")).await.unwrap();
+    let producer = site.client.producer("users").await.unwrap();
     for round in rounds {
         let mut sent = Vec::new();
         for number in (0..100).filter(|number| round % (number % 7 + 1) == 0) {
@@ -194,11 +196,7 @@ async fn rewrite(site: &Site, rounds: std::ops::Range<u64>, changes: &mut Vec<Ch
             ));
         }
         for (delivery, key, value) in sent {
-            changes.push((
-                within(delivery).await.unwrap().offset.unwrap().get(),
-                key,
-                value,
-            ));
+            changes.push((delivery.await.unwrap().offset.unwrap().get(), key, value));
         }
     }
 }
@@ -236,7 +234,7 @@ async fn compacted(site: &Site, more_than: usize) -> usize {
     .await
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn compacted_topic_equals_its_model_at_each_point() {
     let site = compacting_site().await;
     let (dest, points) = (site.path("backup"), size(3, 10));
@@ -256,7 +254,7 @@ async fn compacted_topic_equals_its_model_at_each_point() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn compacted_topic_is_copied_anew_after_missed_deletions() {
     let site = compacting_site().await;
     let dest = site.path("backup");
@@ -267,14 +265,12 @@ async fn compacted_topic_is_copied_anew_after_missed_deletions() {
     rewrite(&site, 1..40, &mut changes).await;
     compacted(&site, 0).await;
     let retention = std::time::Duration::from_secs(size(5, 20));
-    within(
-        site.client
-            .admin()
-            .alter_topic("users")
-            .retention_time(retention),
-    )
-    .await
-    .unwrap();
+    site.client
+        .admin()
+        .alter_topic("users")
+        .retention_time(retention)
+        .await
+        .unwrap();
     let read = quorate_json::parse_time(first["time"].as_str().unwrap()).unwrap();
     eventually("tombstones may have expired", async || {
         (read.elapsed().ok()? > retention).then_some(())

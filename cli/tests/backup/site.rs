@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use quorate::{Client, End, Headers, HybridTime, Message, MessageId, Start};
-use quorate_tests::{Brokers, ClusterPlan, within};
+use quorate_tests::{Brokers, ClusterPlan};
 use serde_json::Value;
 use tokio::io::{AsyncBufRead, Lines};
 use tokio::process::Command;
@@ -84,7 +84,7 @@ impl Site {
 
     /// Publishes numbered records with all fields to the partitions in turn.
     pub(crate) async fn publish(&self, topic: &str, partitions: u64, numbers: Range<u64>) {
-        let producer = within(self.client.producer(topic)).await.unwrap();
+        let producer = self.client.producer(topic).await.unwrap();
         let mut deliveries = Vec::new();
         for number in numbers {
             let message = Message::new(format!("{number:0200}"))
@@ -92,18 +92,18 @@ impl Site {
                 .header("number", number.to_string())
                 .id(MessageId::new(u128::from(number) + 1))
                 .partition(u32::try_from(number % partitions).unwrap());
-            deliveries.push(within(producer.send(message)).await.unwrap());
+            deliveries.push(producer.send(message).await.unwrap());
         }
         for delivery in deliveries {
-            assert!(!within(delivery).await.unwrap().duplicate);
+            assert!(!delivery.await.unwrap().duplicate);
         }
     }
 
     pub(crate) async fn records(&self, topic: &str) -> Vec<Kept> {
         let all = self.client.subscribe(topic).from(Start::Earliest);
-        let mut subscription = within(all.until(End::Tail)).await.unwrap();
+        let mut subscription = all.until(End::Tail).await.unwrap();
         let mut records = Vec::new();
-        while let Some(record) = within(subscription.next()).await {
+        while let Some(record) = subscription.next().await {
             let record = record.unwrap();
             records.push(Kept {
                 place: (record.partition.get(), record.offset.get()),
@@ -184,7 +184,7 @@ pub(crate) fn files(directory: impl AsRef<Path>) -> Vec<PathBuf> {
 /// The next line that contains `text`.
 pub(crate) async fn line_with(lines: &mut Lines<impl AsyncBufRead + Unpin>, text: &str) -> String {
     loop {
-        let line = within(lines.next_line()).await.unwrap().unwrap();
+        let line = lines.next_line().await.unwrap().unwrap();
         if line.contains(text) {
             return line;
         }

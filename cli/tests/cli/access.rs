@@ -22,7 +22,7 @@ fn cluster(home: &Home) -> JsonProcess {
     dev
 }
 
-#[test]
+#[quorate_tests::test]
 fn rules_are_added_tested_and_removed() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -50,7 +50,7 @@ fn rules_are_added_tested_and_removed() {
     assert!(wrong.stderr.contains("client/NAME"), "{}", wrong.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn printed_rules_can_be_edited_and_applied() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -82,7 +82,7 @@ fn joined(admin: &Home, client: &str) -> Home {
     machine
 }
 
-#[test]
+#[quorate_tests::test]
 fn suggested_rules_keep_clients_working() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -114,7 +114,7 @@ fn suggested_rules_keep_clients_working() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn stolen_laptop_is_locked_out_and_everything_is_in_the_logs() {
     let home = Home::new();
     let log = home.path("audit.log");
@@ -171,7 +171,7 @@ fn stolen_laptop_is_locked_out_and_everything_is_in_the_logs() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn apply_names_removed_rules_and_refuses_an_empty_file() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -212,7 +212,7 @@ fn apply_names_removed_rules_and_refuses_an_empty_file() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn token_file_with_a_wrong_mode_raises_an_alarm() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -230,7 +230,7 @@ fn token_file_with_a_wrong_mode_raises_an_alarm() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn open_cluster_is_named_until_it_is_closed() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -259,7 +259,7 @@ fn open_cluster_is_named_until_it_is_closed() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn revocation_names_the_tokens_that_it_withdraws() {
     let (home, leaver) = (Home::new(), Home::new());
     let _dev = cluster(&home);
@@ -287,7 +287,7 @@ fn revocation_names_the_tokens_that_it_withdraws() {
     assert!(again.contains("stays banned"), "{again}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn rotated_audit_logs_are_read_in_any_order() {
     let home = Home::new();
     let setting = format!("logging.audit_file={}", home.text_path("audit.log"));
@@ -317,7 +317,7 @@ fn rotated_audit_logs_are_read_in_any_order() {
     assert_eq!(gap.stdout, "audit.log: 1 line is missing before line 1\n");
 }
 
-#[test]
+#[quorate_tests::test]
 fn group_names_are_reserved_listed_and_applied() {
     let home = Home::new();
     let _dev = cluster(&home);

@@ -436,7 +436,7 @@ async fn start() -> (Walk, JsonProcess) {
     (walk, broker)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn every_operation_is_decided_alike_over_every_protocol() {
     let (mut walk, mut broker) = start().await;
     let has_row = |op| {
@@ -495,7 +495,7 @@ fn routes() -> BTreeSet<&'static str> {
     ROWS.concat().into_iter().filter_map(route).collect()
 }
 
-#[test]
+#[quorate_tests::test]
 fn walk_has_every_route_that_needs_credentials() {
     let document: Value =
         serde_json::from_str(include_str!("../../../gateway/openapi.json")).unwrap();
@@ -514,7 +514,7 @@ fn walk_has_every_route_that_needs_credentials() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn dead_letter_over_http_needs_the_callers_right() {
     let (walk, _broker) = start().await;
     let admin = walk.admin.admin();
@@ -550,7 +550,7 @@ async fn dead_letter_over_http_needs_the_callers_right() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn callers_of_the_shared_producer_are_audited_too() {
     let (mut walk, mut broker) = start().await;
     let caller = HttpsCaller::new(walk.gateway, &walk.issue("client/all/first"));
@@ -580,7 +580,7 @@ async fn callers_of_the_shared_producer_are_audited_too() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn revoked_caller_learns_why_and_is_audited() {
     let (mut walk, mut broker) = start().await;
     walk.prepare().await;

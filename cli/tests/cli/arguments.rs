@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use crate::process::{CommandOutput, Home, assert_keys};
 
-#[test]
+#[quorate_tests::test]
 fn help_and_version_go_to_standard_output() {
     let home = Home::new();
     for arguments in [
@@ -24,7 +24,7 @@ fn help_and_version_go_to_standard_output() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn usage_error_exits_with_2_as_text_or_json() {
     let home = Home::new();
     for arguments in [
@@ -53,7 +53,7 @@ fn usage_error_exits_with_2_as_text_or_json() {
     assert!(ran.stderr.contains("--rolling"), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn missing_command_prints_help() {
     let home = Home::new();
     for arguments in [&[][..], &["topic"]] {
@@ -64,7 +64,7 @@ fn missing_command_prints_help() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn missing_file_is_a_usage_error() {
     let home = Home::new();
     let servers = "127.0.0.1:1";
@@ -88,7 +88,7 @@ fn missing_file_is_a_usage_error() {
     assert!(ran.stderr.contains("--config FILE"), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn pub_without_a_message_is_a_usage_error() {
     let home = Home::new();
     let ran = home.run(&["pub", "orders"]);
@@ -96,7 +96,7 @@ fn pub_without_a_message_is_a_usage_error() {
     assert!(ran.stderr.contains("--stdin-lines"), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn command_without_a_context_suggests_dev() {
     let home = Home::new();
     for arguments in [
@@ -110,7 +110,7 @@ fn command_without_a_context_suggests_dev() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn only_own_variables_must_be_utf8() {
     let latin_1 = OsStr::from_bytes(b"caf\xe9");
     let home = crate::broker::home();
@@ -139,7 +139,7 @@ fn only_own_variables_must_be_utf8() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn unknown_setting_is_refused_with_its_source() {
     let home = Home::new();
     let ran = home.run(&[
@@ -168,7 +168,7 @@ fn unknown_setting_is_refused_with_its_source() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn explain_knows_every_error_code() {
     let home = Home::new();
     let explained = home.json(&["explain", "QRT-0201"]);
@@ -195,7 +195,7 @@ fn explain_knows_every_error_code() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn completions_exist_for_each_shell() {
     let home = Home::new();
     for shell in ["bash", "zsh", "fish", "powershell", "elvish"] {
@@ -208,7 +208,7 @@ fn completions_exist_for_each_shell() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn closed_pipe_ends_the_command_without_an_error() {
     let home = Home::new();
     let mut command = home.command(&["completions", "bash"]);

@@ -17,7 +17,7 @@ const REFUSED: [(&str, &str); 9] = [
     ("move orders 0 1 --unpin", "cannot be used with"),
 ];
 
-#[test]
+#[quorate_tests::test]
 fn balancer_is_shown_configured_and_steered() {
     let home = Home::new();
     let mut dev = home.command(&["dev", "--nodes", "3", "--base-port", "0", "--json"]);

@@ -19,7 +19,7 @@ fn results(home: &Home, arguments: &[&str]) -> Value {
     ran.objects()[0].clone()
 }
 
-#[test]
+#[quorate_tests::test]
 fn figures_are_printed_even_if_file_or_comparison_fails() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&[
@@ -58,7 +58,7 @@ fn figures_are_printed_even_if_file_or_comparison_fails() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn two_processes_count_every_message_once() {
     let home = Home::new();
     let arguments = ["--nodes", "1", "--processes", "2", "--consumers", "3"];
@@ -80,7 +80,7 @@ fn two_processes_count_every_message_once() {
     assert_eq!(found["params"]["producers"], 2);
 }
 
-#[test]
+#[quorate_tests::test]
 fn repeated_runs_report_ranges_and_write_files() {
     let home = Home::new();
     let files = ["--hdr", "run.hlog", "--html", "run.html"];
@@ -101,7 +101,7 @@ fn repeated_runs_report_ranges_and_write_files() {
     assert!(page.contains("Latency by percentile") && !page.contains("http://localhost"));
 }
 
-#[test]
+#[quorate_tests::test]
 fn fanout_delivers_every_message_to_every_consumer() {
     let home = Home::new();
     let fanout = [
@@ -121,7 +121,7 @@ fn fanout_delivers_every_message_to_every_consumer() {
     assert!(found["deliveries_per_s"].as_f64() > found["msgs_per_s"].as_f64());
 }
 
-#[test]
+#[quorate_tests::test]
 fn sub_reads_a_topic_while_more_is_published() {
     let home = Home::new();
     let found = &results(&home, &["sub", "--nodes", "1", "--rate", "1000"])["results"];
@@ -129,7 +129,7 @@ fn sub_reads_a_topic_while_more_is_published() {
     assert_eq!((&found["lost"], &found["errors"]), (&0.into(), &0.into()));
 }
 
-#[test]
+#[quorate_tests::test]
 fn failover_reports_a_gap_without_loss() {
     let home = Home::new();
     let failover = ["failover", "--nodes", "3", "--rate", "200"];
@@ -153,7 +153,7 @@ fn failover_reports_a_gap_without_loss() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn connections_reports_memory_per_client() {
     let home = Home::new();
     let found = results(&home, &["connections", "--nodes", "1", "--consumers", "20"]);
@@ -163,7 +163,7 @@ fn connections_reports_memory_per_client() {
     assert!(found["broker_bytes_per_idle"].is_f64(), "{found}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn skeleton_uses_the_datagram_size_of_mtu() {
     let home = Home::new();
     let skeleton = ["pub", "--nodes", "3", "--skeleton", "--mtu", "1452"];
@@ -179,7 +179,7 @@ fn skeleton_uses_the_datagram_size_of_mtu() {
     assert_eq!(refused.code, 2, "{}", refused.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn mixed_and_soak_report_losses_and_growth() {
     let home = Home::new();
     let mixed = &results(&home, &["mixed", "--nodes", "1", "--rate", "500"])["results"];
@@ -208,7 +208,7 @@ fn mixed_and_soak_report_losses_and_growth() {
     assert_eq!(ran.code, i32::from(grows), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn links_add_their_round_trips_and_the_report_has_costs() {
     let home = Home::new();
     let load = [
@@ -241,7 +241,7 @@ fn links_add_their_round_trips_and_the_report_has_costs() {
     assert_eq!(pids.len(), 4);
 }
 
-#[test]
+#[quorate_tests::test]
 fn links_are_refused_where_they_have_no_effect() {
     let home = Home::new();
     let refused: [(&[&str], &str); 4] = [
@@ -260,7 +260,7 @@ fn links_are_refused_where_they_have_no_effect() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn ids_are_counted_and_their_duplicates_are_timed() {
     let home = Home::new();
     let report = results(

@@ -47,7 +47,7 @@ pub(crate) fn administrator(home: &Home, ready: &Value) -> Vec<String> {
     options.concat()
 }
 
-#[test]
+#[quorate_tests::test]
 fn valid_configuration_is_printed_with_sources() {
     let home = home();
     assert_eq!(
@@ -81,7 +81,7 @@ fn valid_configuration_is_printed_with_sources() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn configuration_error_exits_with_2_and_names_the_key() {
     let home = home();
     let ran = home.run(&[
@@ -111,7 +111,7 @@ fn configuration_error_exits_with_2_and_names_the_key() {
     assert!(ran.stderr.contains("/nowhere/key.pem"), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn certificate_of_another_broker_is_refused_before_init() {
     let home = home();
     let (cluster, name) = ("node.cluster=other", "node.name=broker-8");
@@ -137,7 +137,7 @@ fn certificate_of_another_broker_is_refused_before_init() {
     assert!(!home.path("data").exists());
 }
 
-#[test]
+#[quorate_tests::test]
 fn port_in_use_is_reported_with_its_setting() {
     let home = home();
     let taken = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -148,7 +148,7 @@ fn port_in_use_is_reported_with_its_setting() {
     assert!(!ran.stderr.contains("Report"), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn empty_data_dir_needs_init() {
     let home = home();
     let ran = home.run(&["serve", "--config", "quorate.toml", "--json"]);
@@ -156,7 +156,7 @@ fn empty_data_dir_needs_init() {
     assert!(ran.stderr.contains("--init"), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn broker_stops_on_sigterm_and_restarts_from_its_data() {
     let home = home();
     for arguments in [&["--init"][..], &[]] {
@@ -183,7 +183,7 @@ fn broker_stops_on_sigterm_and_restarts_from_its_data() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn hangup_renews_certificates_also_with_a_wrong_configuration() {
     let home = home();
     let serve = ["serve", "--config", "quorate.toml", "--json", "--init"];
@@ -218,7 +218,7 @@ fn hangup_renews_certificates_also_with_a_wrong_configuration() {
     assert_eq!(broker.end(Signal::TERM), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn changed_settings_apply_by_a_reload() {
     let home = home();
     let serve = ["serve", "--config", "quorate.toml", "--json", "--init"];
@@ -264,7 +264,7 @@ fn changed_settings_apply_by_a_reload() {
     assert_eq!(broker.end(Signal::TERM), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn development_ca_is_refused_beyond_loopback() {
     let home = Home::new();
     let dev = [

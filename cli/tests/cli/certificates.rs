@@ -32,7 +32,7 @@ fn init(home: &Home) -> Value {
     home.json(&arguments)
 }
 
-#[test]
+#[quorate_tests::test]
 fn init_creates_the_files_in_its_output() {
     let home = Home::new();
     let made = init(&home);
@@ -60,7 +60,7 @@ fn init_creates_the_files_in_its_output() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn second_init_is_refused() {
     let home = Home::new();
     init(&home);
@@ -69,7 +69,7 @@ fn second_init_is_refused() {
     assert!(ran.stderr.contains("ca/peer-ca.pem"), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn show_prints_an_issued_certificate() {
     let home = Home::new();
     init(&home);
@@ -99,7 +99,7 @@ fn show_prints_an_issued_certificate() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn invalid_options_are_refused_with_help() {
     let home = Home::new();
     init(&home);
@@ -124,7 +124,7 @@ fn invalid_options_are_refused_with_help() {
     assert_eq!(ran.code, 2);
 }
 
-#[test]
+#[quorate_tests::test]
 fn renewed_certificate_replaces_the_file_and_is_accepted() {
     let home = Home::new();
     let dev = ["dev", "--nodes", "1", "--base-port", "0", "--json"];

@@ -22,7 +22,7 @@ fn pid(broker: &Value) -> i32 {
     i32::try_from(broker["pid"].as_i64().unwrap()).unwrap()
 }
 
-#[test]
+#[quorate_tests::test]
 fn cluster_init_creates_the_data_dir_once() {
     let home = broker::home();
     let init = ["cluster", "init", "--config", "quorate.toml"];
@@ -42,7 +42,7 @@ fn cluster_init_creates_the_data_dir_once() {
     assert_eq!(broker.end(Signal::TERM), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn cluster_init_refuses_a_broker_that_is_not_in_peers() {
     let home = broker::home();
     let path = home.path("quorate.toml");
@@ -62,7 +62,7 @@ fn whole(status: &Value) -> bool {
     status["health"] != "down" && partitions.iter().all(in_sync)
 }
 
-#[test]
+#[quorate_tests::test]
 fn status_has_brokers_partitions_and_all_members() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&DEV));
@@ -126,7 +126,7 @@ fn status_has_brokers_partitions_and_all_members() {
     assert!(shown.stdout.contains("orders/0"), "{}", shown.stdout);
 }
 
-#[test]
+#[quorate_tests::test]
 fn cluster_keeps_working_after_its_leader_is_killed() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&[&DEV[..], &["--respawn", "1s"]].concat()));
@@ -152,7 +152,7 @@ fn cluster_keeps_working_after_its_leader_is_killed() {
     until(&home, &["cluster", "status"], whole);
 }
 
-#[test]
+#[quorate_tests::test]
 fn drained_broker_leads_no_partition() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&DEV));
@@ -183,7 +183,7 @@ fn drained_broker_leads_no_partition() {
 }
 
 #[cfg(feature = "tools")]
-#[test]
+#[quorate_tests::test]
 fn demo_loses_no_message() {
     let home = Home::new();
     let rate = ["demo", "--json", "--rate", "2000"];
@@ -210,7 +210,7 @@ fn demo_loses_no_message() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn rolling_restart_restarts_every_broker() {
     let home = Home::new();
     let arguments = [&DEV[..], &["--respawn", "100ms"]].concat();
@@ -232,7 +232,7 @@ fn rolling_restart_restarts_every_broker() {
     assert!(unknown.stderr.contains("broker-9"), "{}", unknown.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn no_broker_is_stopped_if_one_could_not_start_again() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&[&DEV[..], &["--data", "dev"]].concat()));
@@ -274,7 +274,7 @@ fn no_broker_is_stopped_if_one_could_not_start_again() {
     until(&home, &["cluster", "status"], up);
 }
 
-#[test]
+#[quorate_tests::test]
 fn restart_and_new_topic_name_the_broker_that_is_down() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&[&DEV[..], &["--respawn", "1h"]].concat()));
@@ -299,7 +299,7 @@ fn restart_and_new_topic_name_the_broker_that_is_down() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn every_change_of_a_cluster_has_a_dry_run() {
     let home = Home::new();
     for command in [

@@ -11,7 +11,7 @@ fn assert_unmet(home: &Home, arguments: &[&str]) {
     assert!(printed.contains("QRT-040E"), "{printed}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn get_prints_the_newest_value_until_the_key_is_deleted() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -31,7 +31,7 @@ fn get_prints_the_newest_value_until_the_key_is_deleted() {
     assert!(plain.stderr.contains("is not compacted"), "{plain:?}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn key_changes_only_after_the_expected_message() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -54,7 +54,7 @@ fn key_changes_only_after_the_expected_message() {
     assert_eq!(home.run(&["get", "users", "ann"]).stdout, "7\n");
 }
 
-#[test]
+#[quorate_tests::test]
 fn messages_are_stored_only_at_the_expected_end() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -66,7 +66,7 @@ fn messages_are_stored_only_at_the_expected_end() {
     assert_eq!(home.run(&["read", "seats"]).stdout, "a\na\nb\n");
 }
 
-#[test]
+#[quorate_tests::test]
 fn no_line_is_stored_after_an_unmet_expected_end() {
     let home = Home::new();
     let _dev = cluster(&home);

@@ -12,7 +12,7 @@ fn home() -> Home {
     home
 }
 
-#[test]
+#[quorate_tests::test]
 fn list_marks_the_selected_context() {
     let home = home();
     let list = home.json(&["ctx", "list"]);
@@ -23,13 +23,13 @@ fn list_marks_the_selected_context() {
     assert_eq!(list["contexts"][1]["current"], false);
 }
 
-#[test]
+#[quorate_tests::test]
 fn list_without_contexts_is_empty() {
     let list = Home::new().json(&["ctx", "list"]);
     assert_eq!(list, serde_json::json!({"current": null, "contexts": []}));
 }
 
-#[test]
+#[quorate_tests::test]
 fn use_selects_a_context() {
     let home = home();
     assert_eq!(home.json(&["ctx", "use", "test"])["changed"], true);
@@ -40,7 +40,7 @@ fn use_selects_a_context() {
     assert_eq!(shown["settings"]["client.connect_timeout_ms"], "100");
 }
 
-#[test]
+#[quorate_tests::test]
 fn unknown_context_is_refused_with_the_known_ones() {
     let home = home();
     for arguments in [
@@ -59,7 +59,7 @@ fn unknown_context_is_refused_with_the_known_ones() {
     assert!(ran.stderr.contains("no context `y`"), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn removing_the_selected_context_selects_none() {
     let home = home();
     let removed = home.json(&["ctx", "rm", "prod"]);
@@ -73,7 +73,7 @@ fn removing_the_selected_context_selects_none() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn added_context_connects_to_its_cluster() {
     let home = Home::new();
     let dev = ["dev", "--nodes", "1", "--base-port", "0", "--json"];

@@ -35,7 +35,7 @@ fn cluster(home: &Home, brokers: &str) -> JsonProcess {
     JsonProcess::start(&mut home.command(&arguments))
 }
 
-#[test]
+#[quorate_tests::test]
 fn dashboard_shows_new_messages_and_a_dead_broker() {
     let home = Home::new();
     let Some(browser) = window("dashboard_shows_new_messages_and_a_dead_broker", &home) else {
@@ -89,7 +89,7 @@ fn dashboard_shows_new_messages_and_a_dead_broker() {
     browser.see(".health.degraded", "broker-3 is down");
 }
 
-#[test]
+#[quorate_tests::test]
 fn dashboard_resets_and_deletes_a_consumer_group() {
     let home = Home::new();
     let name = "dashboard_resets_and_deletes_a_consumer_group";
@@ -140,7 +140,7 @@ fn dashboard_resets_and_deletes_a_consumer_group() {
     assert_eq!(errors, Vec::<String>::new());
 }
 
-#[test]
+#[quorate_tests::test]
 fn dashboard_without_login_explains_the_login_link() {
     let home = Home::new();
     let Some(browser) = window("dashboard_without_login_explains_the_login_link", &home) else {
@@ -189,7 +189,7 @@ fn log_in(browser: &Browser, home: &Home, principal: &str) {
     browser.see(".user", principal);
 }
 
-#[test]
+#[quorate_tests::test]
 fn dashboard_shows_a_team_only_its_own() {
     let home = Home::new();
     let Some(browser) = window("dashboard_shows_a_team_only_its_own", &home) else {
@@ -240,7 +240,7 @@ fn dashboard_shows_a_team_only_its_own() {
     browser.see(".empty", "There is no topic that client/new may see");
 }
 
-#[test]
+#[quorate_tests::test]
 fn dashboard_shows_an_administrator_everything() {
     let home = Home::new();
     let Some(browser) = window("dashboard_shows_an_administrator_everything", &home) else {

@@ -30,7 +30,7 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap().to_owned()
 }
 
-#[test]
+#[quorate_tests::test]
 fn bundle_has_every_broker_and_names_a_missing_one() {
     let first = BrokerMachine::create("");
     let (mut second, home) = (first.add(""), &first.home);
@@ -78,7 +78,7 @@ fn bundle_has_every_broker_and_names_a_missing_one() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn bundle_is_for_administrators_and_is_audited() {
     let audit = Home::new();
     let mut machine = BrokerMachine::create(&format!(
@@ -179,7 +179,7 @@ async fn plant_secrets(machine: &BrokerMachine) -> Vec<String> {
     secrets
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn bundle_has_no_records_keys_or_tokens() {
     let collector = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let (collector, password) = (collector.local_addr().unwrap(), "Zp6collectorWm18");

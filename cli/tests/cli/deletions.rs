@@ -49,7 +49,7 @@ fn assert_says(text: &str, expected: &str) {
     assert!(text.contains(expected), "{text}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn lower_retention_counts_the_newest_segment() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -92,7 +92,7 @@ fn lower_retention_counts_the_newest_segment() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn change_of_a_group_counts_what_release_deletes() {
     let home = Home::new();
     let _dev = cluster(&home);

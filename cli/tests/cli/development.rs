@@ -14,7 +14,7 @@ fn pid(broker: &Value) -> i32 {
     i32::try_from(broker["pid"].as_i64().unwrap()).unwrap()
 }
 
-#[test]
+#[quorate_tests::test]
 fn ready_event_is_complete_and_no_files_remain() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&DEV));
@@ -51,7 +51,7 @@ fn ready_event_is_complete_and_no_files_remain() {
     wait_until_gone(pid(broker));
 }
 
-#[test]
+#[quorate_tests::test]
 fn ready_event_has_working_gateway_credentials() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&DEV));
@@ -77,7 +77,7 @@ fn ready_event_has_working_gateway_credentials() {
     assert_eq!(home.run(&["gateway", "token", "broker/one"]).code, 2);
 }
 
-#[test]
+#[quorate_tests::test]
 fn second_cluster_restores_the_context_of_the_first() {
     let home = Home::new();
     let kept = [
@@ -99,7 +99,7 @@ fn second_cluster_restores_the_context_of_the_first() {
     home.json(&["topic", "list"]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn stopping_event_is_printed() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&DEV));
@@ -109,7 +109,7 @@ fn stopping_event_is_printed() {
     assert_eq!(dev.wait(), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn killed_broker_restarts_with_its_records() {
     let home = Home::new();
     let mut dev =
@@ -127,7 +127,7 @@ fn killed_broker_restarts_with_its_records() {
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn publishing_continues_after_a_broker_restart() {
     const COUNT: u64 = 3000;
     let home = Home::new();
@@ -158,7 +158,7 @@ fn publishing_continues_after_a_broker_restart() {
     assert_eq!(ran.stdout.lines().collect::<Vec<_>>(), expected);
 }
 
-#[test]
+#[quorate_tests::test]
 fn cluster_without_respawn_ends_with_its_last_broker() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&[&DEV[..], &["--respawn", "0"]].concat()));
@@ -169,7 +169,7 @@ fn cluster_without_respawn_ends_with_its_last_broker() {
     assert_eq!(home.temporary_files(), 0);
 }
 
-#[test]
+#[quorate_tests::test]
 fn broker_ends_with_its_parent() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&DEV));
@@ -178,7 +178,7 @@ fn broker_ends_with_its_parent() {
     wait_until_gone(pid(&ready["brokers"][0]));
 }
 
-#[test]
+#[quorate_tests::test]
 fn kept_data_and_certificates_are_used_again() {
     let home = Home::new();
     let arguments = [&DEV[..], &["--data", "kept", "--context", "mine"]].concat();
@@ -205,7 +205,7 @@ fn kept_data_and_certificates_are_used_again() {
     assert!(home.path("kept/broker-1/data").exists());
 }
 
-#[test]
+#[quorate_tests::test]
 fn status_of_the_command_is_the_exit_status() {
     let home = Home::new();
     let quorate = env!("CARGO_BIN_EXE_quorate");
@@ -240,7 +240,7 @@ fn status_of_the_command_is_the_exit_status() {
     assert!(ran.stderr.contains("no-such-program"), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn invalid_options_are_refused_before_the_start() {
     let home = Home::new();
     std::fs::create_dir(home.path("full")).unwrap();
@@ -258,7 +258,7 @@ fn invalid_options_are_refused_before_the_start() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn port_in_use_is_named() {
     let home = Home::new();
     let taken = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -269,7 +269,7 @@ fn port_in_use_is_named() {
     assert_eq!(home.temporary_files(), 0);
 }
 
-#[test]
+#[quorate_tests::test]
 fn command_of_dev_gets_all_connection_settings() {
     let home = Home::new();
     let script = "set -e; test \"$QUORATE_CONTEXT\" = dev
@@ -287,7 +287,7 @@ fn command_of_dev_gets_all_connection_settings() {
     assert!(lines[2].starts_with("https://127.0.0.1:"), "{lines:?}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn command_of_dev_can_choose_another_context() {
     let home = Home::new();
     std::fs::create_dir_all(home.path("config/quorate")).unwrap();
@@ -305,7 +305,7 @@ fn command_of_dev_can_choose_another_context() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn commands_that_dev_suggests_work_when_typed() {
     let home = Home::new();
     let mut command = home.command(&DEV[..5]);

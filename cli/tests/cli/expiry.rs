@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::messages::cluster;
 use crate::process::{Home, JsonProcess};
 
-#[test]
+#[quorate_tests::test]
 fn subscription_and_group_skip_an_expired_message() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -19,7 +19,7 @@ fn subscription_and_group_skip_an_expired_message() {
     assert_eq!(home.run(&["read", "offers"]).stdout, "old\nfresh\n");
 }
 
-#[test]
+#[quorate_tests::test]
 fn delay_holds_a_message_back_in_work_queues_only() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -37,7 +37,7 @@ fn delay_holds_a_message_back_in_work_queues_only() {
     assert_eq!(between.as_secs() / 60, 120);
 }
 
-#[test]
+#[quorate_tests::test]
 fn times_of_each_line_count_from_its_publication() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -64,7 +64,7 @@ fn times_of_each_line_count_from_its_publication() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn time_in_an_unexpected_unit_is_refused_or_explained() {
     let home = Home::new();
     let _dev = cluster(&home);

@@ -16,7 +16,7 @@ fn bearer(token: &Value) -> String {
     format!("Authorization: Bearer {}", text(&token["token"]))
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn token_works_at_every_broker_until_it_is_withdrawn() {
     let first = BrokerMachine::create("");
     let home = &first.home;
@@ -52,7 +52,7 @@ async fn token_works_at_every_broker_until_it_is_withdrawn() {
     assert_eq!(call(&later, &renewed, "GET /v1/topics").await, 200);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn link_works_once_in_the_whole_cluster() {
     let first = BrokerMachine::create("");
     let second = first.add("");
@@ -83,7 +83,7 @@ async fn link_works_once_in_the_whole_cluster() {
     assert_eq!(callers[0].log_in(&as_link).await, Err(401));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn only_administrators_create_tokens_and_are_audited() {
     let mut machine = BrokerMachine::create("[logging]\naudit_file = \"audit.log\"");
     let (program, container) = (Home::new(), Home::new());
@@ -130,7 +130,7 @@ async fn only_administrators_create_tokens_and_are_audited() {
     assert!(!audit.contains(secret) && !read(&machine.home.path("log")).contains(secret));
 }
 
-#[test]
+#[quorate_tests::test]
 fn check_finds_gateway_problems_before_the_first_start() {
     let home = Home::new();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -66,7 +66,7 @@ fn cluster(brokers: usize) -> Vec<Host> {
     hosts
 }
 
-#[test]
+#[quorate_tests::test]
 fn first_broker_is_replaced_and_starts_no_second_cluster() {
     let mut hosts = cluster(3);
     hosts[0].home.json(&["topic", "create", "orders"]);
@@ -116,7 +116,7 @@ fn first_broker_is_replaced_and_starts_no_second_cluster() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn context_refuses_a_new_cluster_until_it_forgets() {
     let mut host = cluster(1).remove(0);
     host.home.json(&["topic", "list"]);
@@ -146,7 +146,7 @@ fn context_refuses_a_new_cluster_until_it_forgets() {
     assert_ne!(host.home.json(&["ctx", "show"])["cluster_id"], id);
 }
 
-#[test]
+#[quorate_tests::test]
 fn removed_broker_ends_with_its_own_code_each_time() {
     let mut hosts = cluster(2);
     hosts[0].until(&["cluster", "remove", "2", "--yes"], |_| true);
@@ -163,7 +163,7 @@ fn removed_broker_ends_with_its_own_code_each_time() {
     assert_eq!(again.code, 69, "{again:?}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn broker_repairs_its_certificate_and_the_mode_of_its_key() {
     let mut host = cluster(1).remove(0);
     host.broker = None;
@@ -190,7 +190,7 @@ fn broker_repairs_its_certificate_and_the_mode_of_its_key() {
     ]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn expired_administrator_is_told_a_command_that_works() {
     let host = cluster(1).remove(0);
     let files = host.home.path("etc/authority/admins/admin");
@@ -216,7 +216,7 @@ fn expired_administrator_is_told_a_command_that_works() {
     host.home.json(&["topic", "list"]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn directory_of_a_program_knows_its_brokers() {
     let (hosts, container) = (cluster(1), Home::new());
     let token = hosts[0].home.json(&["cert", "token", "--name", "app"]);
@@ -226,7 +226,7 @@ fn directory_of_a_program_knows_its_brokers() {
     assert_ne!(read(&container.path("app/cert.pem")), before);
 }
 
-#[test]
+#[quorate_tests::test]
 fn first_broker_rejoins_without_its_membership_file() {
     let mut hosts = cluster(3);
     hosts[0].home.json(&["topic", "list"]);

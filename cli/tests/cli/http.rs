@@ -88,7 +88,7 @@ fn has(tools: &[&str]) -> bool {
     false
 }
 
-#[test]
+#[quorate_tests::test]
 fn http_response_equals_the_json_output_of_commands() {
     if !has(&["curl"]) {
         return;
@@ -137,7 +137,7 @@ fn http_response_equals_the_json_output_of_commands() {
     assert_eq!(over_http, printed);
 }
 
-#[test]
+#[quorate_tests::test]
 fn caller_over_its_quota_gets_429_and_nothing_is_stored() {
     if !has(&["curl"]) {
         return;
@@ -190,7 +190,7 @@ fn caller_over_its_quota_gets_429_and_nothing_is_stored() {
     assert_eq!(stored["records"].as_array().unwrap().len(), 1);
 }
 
-#[test]
+#[quorate_tests::test]
 fn compatibility_variables_configure_the_gateway() {
     if !has(&["curl"]) {
         return;
@@ -262,7 +262,7 @@ fn compatibility_variables_configure_the_gateway() {
     assert_eq!(queue["value"], 5);
 }
 
-#[test]
+#[quorate_tests::test]
 fn http_page_is_fresh() {
     if !has(&["curl", "websocat"]) {
         return;

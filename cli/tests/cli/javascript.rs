@@ -19,7 +19,7 @@ fn node_options(home: &Home) -> Option<&'static [&'static str]> {
     })
 }
 
-#[test]
+#[quorate_tests::test]
 fn example_publishes_follows_and_handles_its_jobs() {
     let home = Home::new();
     let Some(options) = node_options(&home) else {

@@ -13,7 +13,7 @@ fn cluster(home: &Home) -> JsonProcess {
     dev
 }
 
-#[test]
+#[quorate_tests::test]
 fn another_machine_joins_with_a_token() {
     let (admin, app) = (Home::new(), Home::new());
     let _dev = cluster(&admin);
@@ -45,7 +45,7 @@ fn another_machine_joins_with_a_token() {
     assert_eq!(rules["rules"][1]["principals"], "client/billing");
 }
 
-#[test]
+#[quorate_tests::test]
 fn tokens_are_listed_and_withdrawn() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -72,7 +72,7 @@ fn tokens_are_listed_and_withdrawn() {
     assert!(left.is_empty(), "{left:?}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn text_that_is_no_token_is_refused() {
     let home = Home::new();
     for (text, reason) in [
@@ -97,7 +97,7 @@ fn serve(home: &Home, made: &serde_json::Value) -> JsonProcess {
     broker
 }
 
-#[test]
+#[quorate_tests::test]
 fn three_machines_become_a_cluster() {
     let homes = [Home::new(), Home::new(), Home::new()];
     let (first, others) = homes.split_first().unwrap();
@@ -131,7 +131,7 @@ fn three_machines_become_a_cluster() {
     assert_eq!(status["brokers"].as_array().unwrap().len(), 3, "{status}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn closed_cluster_keeps_the_rules_of_its_administrators() {
     let home = Home::new();
     let ports = ReservedPorts::take();

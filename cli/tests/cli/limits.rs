@@ -73,7 +73,7 @@ fn open_files(process: &JsonProcess) -> Vec<String> {
     numbers.map(str::to_owned).collect()
 }
 
-#[test]
+#[quorate_tests::test]
 fn broker_raises_its_limit_of_open_files() {
     let home = home();
     let mut serve = serve_with_limits(&home, "ulimit -Sn 100; ulimit -Hn 300", &["--init"]);
@@ -90,7 +90,7 @@ fn broker_raises_its_limit_of_open_files() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn broker_runs_and_restarts_with_too_few_open_files() {
     let home = home();
     for arguments in [&["--init"][..], &[]] {
@@ -109,7 +109,7 @@ fn broker_runs_and_restarts_with_too_few_open_files() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn broker_needs_no_reader_of_its_log() {
     let (closed, log_without_reader) = io::pipe().unwrap();
     drop(closed);
@@ -134,7 +134,7 @@ fn broker_needs_no_reader_of_its_log() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn shutdown_ends_in_time_although_a_client_is_suspended() {
     let home = home();
     let mut serve = home.command(&SERVE);

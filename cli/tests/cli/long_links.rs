@@ -13,7 +13,7 @@ fn detail<'a>(report: &'a Value, name: &str) -> &'a str {
     found.unwrap()["detail"].as_str().unwrap()
 }
 
-#[test]
+#[quorate_tests::test]
 fn doctor_describes_long_links_and_their_alarm() {
     let home = Home::new();
     let dev = [

@@ -40,7 +40,7 @@ fn assert_closed(home: &Home, authority: &Path, client: u16) {
     assert_eq!(listed, [serde_json::json!({ "rules": [] })]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn pods_start_twice_with_the_same_arguments() {
     let home = Home::new();
     let root = home.path("pod");
@@ -91,7 +91,7 @@ fn pods_start_twice_with_the_same_arguments() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn set_goes_into_the_config_map() {
     let home = Home::new();
     let options = [
@@ -109,7 +109,7 @@ fn set_goes_into_the_config_map() {
     assert!(printed.stdout.contains("GracePeriodSeconds: 155\n"));
 }
 
-#[test]
+#[quorate_tests::test]
 fn set_is_refused_when_pods_cannot_use_it() {
     let home = Home::new();
     for (setting, reason) in [
@@ -132,7 +132,7 @@ fn set_is_refused_when_pods_cannot_use_it() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn names_are_quoted_so_that_yaml_reads_text() {
     let printed = print(&Home::new(), &["--name", "no", "--namespace", "2024"]).stdout;
     assert!(printed.contains("namespace: \"2024\""), "{printed}");

@@ -49,7 +49,7 @@ fn assert_timestamp(value: &Value) {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn published_message_is_received_with_all_fields() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -86,7 +86,7 @@ fn published_message_is_received_with_all_fields() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn message_with_a_known_id_is_a_duplicate() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -113,7 +113,7 @@ fn message_with_a_known_id_is_a_duplicate() {
     assert_eq!(home.json(&["read", "orders"])["tail"], 4);
 }
 
-#[test]
+#[quorate_tests::test]
 fn lines_of_a_file_are_published_in_order() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -131,7 +131,7 @@ fn lines_of_a_file_are_published_in_order() {
     assert_eq!((read.code, read.stdout), (0, lines.join("\n") + "\n"));
 }
 
-#[test]
+#[quorate_tests::test]
 fn lines_of_standard_input_are_published() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -144,7 +144,7 @@ fn lines_of_standard_input_are_published() {
     assert_eq!(values, ["a", "", "c"]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn text_of_windows_is_reported_or_converted() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -164,7 +164,7 @@ fn text_of_windows_is_reported_or_converted() {
     assert_eq!(read.stdout, "\u{feff}one\r\ntwo\r\none\ntwo\n");
 }
 
-#[test]
+#[quorate_tests::test]
 fn line_beyond_every_limit_is_refused_alone() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -179,7 +179,7 @@ fn line_beyond_every_limit_is_refused_alone() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn start_and_end_may_be_a_time_ago() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -192,7 +192,7 @@ fn start_and_end_may_be_a_time_ago() {
     assert_eq!(records(&["--from", "-2h30m", "--until", "-1h"]), 0);
 }
 
-#[test]
+#[quorate_tests::test]
 fn cursor_continues_with_the_next_page() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -221,7 +221,7 @@ fn cursor_continues_with_the_next_page() {
     assert_eq!(none["records"], serde_json::json!([]));
 }
 
-#[test]
+#[quorate_tests::test]
 fn value_that_is_not_utf8_is_base64() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -232,7 +232,7 @@ fn value_that_is_not_utf8_is_base64() {
     assert!(record.get("value").is_none());
 }
 
-#[test]
+#[quorate_tests::test]
 fn text_output_has_position_and_latency() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -255,7 +255,7 @@ fn text_output_has_position_and_latency() {
     assert_eq!(ran.stdout, "[broker-1] hello\n");
 }
 
-#[test]
+#[quorate_tests::test]
 fn sub_prints_only_records_with_the_key_and_headers() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -281,7 +281,7 @@ fn sub_prints_only_records_with_the_key_and_headers() {
     assert!(ran.stderr.contains("write name=value"), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn sub_ends_by_count_timeout_or_signal() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -305,7 +305,7 @@ fn sub_ends_by_count_timeout_or_signal() {
     assert_eq!(sub.end(Signal::INT), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn sub_prints_stored_and_new_records_of_two_topics() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -323,7 +323,7 @@ fn sub_prints_stored_and_new_records_of_two_topics() {
     assert_eq!(sub.wait(), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn endless_pub_stops_on_a_signal() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -344,7 +344,7 @@ fn endless_pub_stops_on_a_signal() {
     assert_eq!(stream.end(Signal::INT), Some(130));
 }
 
-#[test]
+#[quorate_tests::test]
 fn pub_stops_with_an_error_when_its_output_is_closed() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -364,7 +364,7 @@ fn pub_stops_with_an_error_when_its_output_is_closed() {
     assert!(ran.stderr.contains("QRT-0806"), "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn interrupted_command_exits_with_130() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -379,7 +379,7 @@ fn interrupted_command_exits_with_130() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn refused_message_is_reported_with_its_index() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -403,7 +403,7 @@ fn refused_message_is_reported_with_its_index() {
     assert_eq!(ran.code, 1, "{}", ran.stderr);
 }
 
-#[test]
+#[quorate_tests::test]
 fn receipt_has_the_requested_ack_level() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -417,7 +417,7 @@ fn receipt_has_the_requested_ack_level() {
     assert_eq!(home.run(&["pub", "orders", "x", "--ack", "all"]).code, 2);
 }
 
-#[test]
+#[quorate_tests::test]
 fn silent_server_is_a_connection_error() {
     let home = Home::new();
     let mut dev = cluster(&home);

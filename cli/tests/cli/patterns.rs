@@ -6,7 +6,7 @@ use std::process::Stdio;
 use crate::messages::cluster;
 use crate::process::{Home, JsonProcess};
 
-#[test]
+#[quorate_tests::test]
 fn pattern_prints_a_topic_that_is_created_later() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -22,7 +22,7 @@ fn pattern_prints_a_topic_that_is_created_later() {
     assert!(refused.stderr.contains("at most 64 names"), "{refused:?}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn history_of_topics_is_printed_in_the_order_of_time() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -41,7 +41,7 @@ fn history_of_topics_is_printed_in_the_order_of_time() {
     assert!(!ordered.stderr.contains("late"), "{ordered:?}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn show_clock_prints_the_time_of_the_producer() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -64,7 +64,7 @@ fn show_clock_prints_the_time_of_the_producer() {
     assert!(record["producer_timestamp"].is_string(), "{record}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn late_record_is_reported_on_standard_error() {
     let (home, till) = (Home::new(), Home::new());
     let _dev = cluster(&home);

@@ -45,7 +45,7 @@ fn result(ran: &CommandOutput) -> Value {
     result
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn acknowledged_messages_survive_power_cuts() {
     if !can_run("acknowledged_messages_survive_power_cuts") {
         return;
@@ -82,7 +82,7 @@ async fn acknowledged_messages_survive_power_cuts() {
     wait_until_detached(&home).await;
 }
 
-#[test]
+#[quorate_tests::test]
 fn cuts_that_remove_nothing_fail_the_test() {
     if !can_run("cuts_that_remove_nothing_fail_the_test") {
         return;
@@ -105,7 +105,7 @@ fn cuts_that_remove_nothing_fail_the_test() {
     assert_eq!(result["power_cuts"]["control_lost"], 0, "{result}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn no_disk_is_left_after_a_signal() {
     if !can_run("no_disk_is_left_after_a_signal") {
         return;
@@ -124,7 +124,7 @@ async fn no_disk_is_left_after_a_signal() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn missing_privilege_or_tool_is_named_with_its_remedy() {
     let home = Home::new();
     let ran = CommandOutput::of(command(&home, &[]).env("PATH", home.path("empty")));

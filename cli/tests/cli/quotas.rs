@@ -7,7 +7,7 @@ use crate::process::{Home, JsonProcess};
 const DEV: [&str; 6] = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
 const TEAM: &str = "client/team-a/*";
 
-#[test]
+#[quorate_tests::test]
 fn quotas_are_set_listed_and_removed() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&DEV));
@@ -34,7 +34,7 @@ fn quotas_are_set_listed_and_removed() {
     assert!(again.stderr.contains("there is no quota"), "{again:?}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn commands_name_the_quota_that_they_wait_for() {
     let home = Home::new();
     let mut dev = JsonProcess::start(&mut home.command(&DEV));

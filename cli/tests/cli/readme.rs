@@ -112,13 +112,13 @@ fn develop(test: &str, brokers: u8, script: &str) -> Option<CommandOutput> {
     Some(CommandOutput::of(&mut isolated))
 }
 
-#[test]
+#[quorate_tests::test]
 fn readme_shows_the_program_that_is_tested() {
     let tested = read(&workspace().join("cli/tests/cli/readme/hello.rs"));
     assert_eq!(block(&readme(), "```rust\n"), tested);
 }
 
-#[test]
+#[quorate_tests::test]
 fn readme_program_connects_without_configuration() {
     if std::env::var_os(BE_THE_PROGRAM).is_some() {
         program::run().unwrap();
@@ -143,7 +143,7 @@ fn readme_program_connects_without_configuration() {
     assert!(ran.stdout.contains("duplicate: true"), "{}", ran.stdout);
 }
 
-#[test]
+#[quorate_tests::test]
 fn tutorial_commands_print_what_the_page_shows() {
     let page = read(&workspace().join("docs/start.md"));
     let steps = tutorial_steps(&page);

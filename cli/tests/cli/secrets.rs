@@ -137,7 +137,7 @@ impl UnusableKeys {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn unusable_key_file_is_named_with_the_reason() {
     let keys = UnusableKeys::new();
     let identity = [
@@ -167,7 +167,7 @@ fn unusable_key_file_is_named_with_the_reason() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn key_in_place_of_any_file_is_not_shown() {
     let keys = UnusableKeys::new();
     let home = &keys.home;
@@ -201,7 +201,7 @@ fn key_in_place_of_any_file_is_not_shown() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn unusable_ca_key_is_not_shown() {
     let keys = UnusableKeys::new();
     for (name, content, _) in keys.unusable_files() {
@@ -218,7 +218,7 @@ fn unusable_ca_key_is_not_shown() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn text_of_a_key_in_place_of_its_path_is_not_shown() {
     let keys = UnusableKeys::new();
     let home = &keys.home;
@@ -249,7 +249,7 @@ fn text_of_a_key_in_place_of_its_path_is_not_shown() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn broken_contexts_file_is_not_quoted() {
     let keys = UnusableKeys::new();
     fs::create_dir_all(keys.home.path("config/quorate")).unwrap();
@@ -262,7 +262,7 @@ fn broken_contexts_file_is_not_quoted() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn token_in_place_of_its_hash_is_not_shown() {
     let keys = UnusableKeys::new();
     let token = "dGhpcyBpcyBhIHRva2VuIG9mIGFuIEhUVFAgY2FsbGVy";

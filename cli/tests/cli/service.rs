@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
-use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -56,7 +55,7 @@ impl ServiceOfTest {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn systemd_hears_of_the_start_and_the_stop() {
     let service = ServiceOfTest::new();
     assert_eq!(service.created["started"], false);
@@ -67,7 +66,7 @@ fn systemd_hears_of_the_start_and_the_stop() {
     assert!(service.message().starts_with("STOPPING=1\n"));
 }
 
-#[test]
+#[quorate_tests::test]
 fn working_broker_gives_signs_of_life() {
     let service = ServiceOfTest::new();
     let mut command = service.command(&["--init"]);
@@ -80,7 +79,7 @@ fn working_broker_gives_signs_of_life() {
     assert_eq!(broker.end(Signal::TERM), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn service_has_started_while_other_brokers_are_off() {
     let service = ServiceOfTest::new();
     let mut config = fs::read_to_string(service.config()).unwrap();
@@ -98,7 +97,7 @@ fn service_has_started_while_other_brokers_are_off() {
     assert_eq!(broker.end(Signal::TERM), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn marked_data_dir_needs_no_init_until_the_broker_is_ready() {
     let service = ServiceOfTest::new();
     let mut refused = service.start(&[]);

@@ -44,7 +44,7 @@ fn assert_says(ran: &CommandOutput, code: i32, texts: &[&str]) {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn waiting_messages_are_reported_and_drained_later() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -118,7 +118,7 @@ fn waiting_messages_are_reported_and_drained_later() {
     assert_says(&run(&home, "spool status ."), 1, &["is not a spool"]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn messages_that_the_cluster_lacks_end_with_status_3() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -150,7 +150,7 @@ fn messages_that_the_cluster_lacks_end_with_status_3() {
 }
 
 #[cfg(feature = "tools")]
-#[test]
+#[quorate_tests::test]
 fn bench_measures_a_spool_and_deletes_it() {
     let home = Home::new();
     std::fs::create_dir(home.path("disk")).unwrap();
@@ -165,7 +165,7 @@ fn bench_measures_a_spool_and_deletes_it() {
     assert_eq!(std::fs::read_dir(home.path("disk")).unwrap().count(), 0);
 }
 
-#[test]
+#[quorate_tests::test]
 fn messages_that_never_reach_the_topic_are_counted_once() {
     let home = Home::new();
     let _dev = cluster(&home);

@@ -335,22 +335,22 @@ fn assert_same_verdicts(inputs: &[Input]) {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn checks_agree_with_a_start_on_certificates() {
     assert_same_verdicts(CERTIFICATES);
 }
 
-#[test]
+#[quorate_tests::test]
 fn checks_agree_with_a_start_that_issues_its_certificate() {
     assert_same_verdicts(OWN_AUTHORITY);
 }
 
-#[test]
+#[quorate_tests::test]
 fn checks_agree_with_a_start_on_other_files() {
     assert_same_verdicts(OTHER_FILES);
 }
 
-#[test]
+#[quorate_tests::test]
 fn host_is_added_before_the_gateway_needs_it() {
     let home = stopped_broker();
     let set = ["--set", AUTHORITY, "--set", GATEWAY, "--set", OTHER_HOST];
@@ -358,7 +358,7 @@ fn host_is_added_before_the_gateway_needs_it() {
     assert_eq!(start(&home, &set), None);
 }
 
-#[test]
+#[quorate_tests::test]
 fn broker_that_could_not_start_again_stays_up() {
     let home = stopped_broker();
     let mut broker = JsonProcess::start(&mut home.command(&SERVE));

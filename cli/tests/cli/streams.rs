@@ -22,7 +22,7 @@ fn status_after_a_line(command: &mut Command) -> Option<i32> {
     child.wait().unwrap().code()
 }
 
-#[test]
+#[quorate_tests::test]
 fn command_ends_when_its_reader_has_gone() {
     let home = Home::new();
     let cluster = &mut crate::process::JsonProcess::start(&mut home.command(&DEV));
@@ -37,7 +37,7 @@ fn command_ends_when_its_reader_has_gone() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn development_cluster_ends_with_its_reader() {
     let home = Home::new();
     assert_eq!(status_after_a_line(&mut home.command(&DEV)), Some(0));

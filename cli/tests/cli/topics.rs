@@ -39,7 +39,7 @@ const PARTITION: [&str; 9] = [
     "bytes",
 ];
 
-#[test]
+#[quorate_tests::test]
 fn topic_is_created_once() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -63,7 +63,7 @@ fn topic_is_created_once() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn list_and_describe_show_settings_and_records() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -104,7 +104,7 @@ fn list_and_describe_show_settings_and_records() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn deleted_topic_is_not_listed() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -127,7 +127,7 @@ fn deleted_topic_is_not_listed() {
     assert_eq!((ran.code, &ran.error()["code"]), (1, &"QRT-040A".into()));
 }
 
-#[test]
+#[quorate_tests::test]
 fn dry_run_creates_no_topic() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -142,7 +142,7 @@ fn dry_run_creates_no_topic() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn invalid_topic_is_refused_with_a_message() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -168,7 +168,7 @@ fn invalid_topic_is_refused_with_a_message() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn error_names_the_missing_topic() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -184,7 +184,7 @@ fn error_names_the_missing_topic() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn topic_is_created_by_a_publisher_only_and_announced() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -215,7 +215,7 @@ fn topic_is_created_by_a_publisher_only_and_announced() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn unknown_topic_is_answered_with_similar_ones() {
     let home = Home::new();
     let never = ["--set", "limits.auto_create_partitions=0"];
@@ -248,7 +248,7 @@ fn unknown_topic_is_answered_with_similar_ones() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn oldest_records_are_deleted() {
     let home = Home::new();
     let _dev = cluster(&home);
@@ -270,7 +270,7 @@ fn oldest_records_are_deleted() {
     assert_eq!(left.matches("\"apples\"").count(), 2, "{left}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn dots_name_no_new_topic_or_group() {
     let home = Home::new();
     let _dev = crate::messages::cluster(&home);

@@ -14,7 +14,7 @@ fn torture(home: &Home, more: &[&str]) -> (CommandOutput, Value) {
     (ran, result)
 }
 
-#[test]
+#[quorate_tests::test]
 fn faults_cause_no_loss() {
     let home = Home::new();
     let (ran, result) = torture(&home, &["--for", "6s", "--seed", "11"]);
@@ -51,7 +51,7 @@ fn faults_cause_no_loss() {
     assert_eq!(home.temporary_files(), 0);
 }
 
-#[test]
+#[quorate_tests::test]
 fn planted_loss_is_found_and_its_data_is_kept() {
     let home = Home::new();
     let (ran, result) = torture(&home, &["--for", "1s", "--plant-loss"]);
@@ -63,7 +63,7 @@ fn planted_loss_is_found_and_its_data_is_kept() {
     assert!(data.join("broker-1/broker.log").exists());
 }
 
-#[test]
+#[quorate_tests::test]
 fn brokers_and_clients_of_another_program_take_part() {
     let home = Home::new();
     let program = env!("CARGO_BIN_EXE_quorate");

@@ -4,7 +4,6 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::mpsc;
-use std::time::Duration;
 
 use serde_json::Value;
 
@@ -80,7 +79,7 @@ fn command(home: &Home, ready: &Value, arguments: &[&str]) -> Command {
     command
 }
 
-#[test]
+#[quorate_tests::test]
 fn collector_receives_spans_of_publish_and_delivery() {
     let collector = Collector::start();
     let home = broker::home();

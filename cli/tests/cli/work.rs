@@ -25,7 +25,7 @@ fn broker(home: &Home) -> JsonProcess {
     dev
 }
 
-#[test]
+#[quorate_tests::test]
 fn exit_status_of_a_command_decides_about_its_message() {
     let home = Home::new();
     let _dev = broker(&home);
@@ -67,7 +67,7 @@ fn exit_status_of_a_command_decides_about_its_message() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn refused_messages_are_listed_dropped_and_moved_back() {
     let home = Home::new();
     let _dev = broker(&home);
@@ -106,7 +106,7 @@ fn refused_messages_are_listed_dropped_and_moved_back() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn group_is_created_and_changed_by_commands() {
     let home = Home::new();
     let _dev = broker(&home);
@@ -128,7 +128,7 @@ fn group_is_created_and_changed_by_commands() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn command_that_hangs_is_ended_and_tried_again() {
     let home = Home::new();
     let _dev = broker(&home);
@@ -145,7 +145,7 @@ fn command_that_hangs_is_ended_and_tried_again() {
     assert_eq!(worker.end(Signal::TERM), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn frozen_member_returns_without_the_records_that_it_lost() {
     let home = Home::new();
     let _dev = broker(&home);
@@ -201,7 +201,7 @@ fn signal_group(worker: &JsonProcess, signal: Signal) {
     kill_process_group(Pid::from_raw(worker.pid()).unwrap(), signal).unwrap();
 }
 
-#[test]
+#[quorate_tests::test]
 fn failed_attempt_leaves_no_process_and_has_its_reason() {
     let home = Home::new();
     let _dev = broker(&home);
@@ -227,7 +227,7 @@ fn failed_attempt_leaves_no_process_and_has_its_reason() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn commands_end_when_work_is_killed() {
     let home = Home::new();
     let _dev = broker(&home);
@@ -238,7 +238,7 @@ fn commands_end_when_work_is_killed() {
     wait_until_gone(program);
 }
 
-#[test]
+#[quorate_tests::test]
 fn ctrl_c_lets_a_running_command_finish() {
     let home = Home::new();
     let _dev = broker(&home);
@@ -251,7 +251,7 @@ fn ctrl_c_lets_a_running_command_finish() {
     assert_eq!(worker.wait(), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn second_ctrl_c_kills_running_commands() {
     let home = Home::new();
     let _dev = broker(&home);
@@ -270,7 +270,7 @@ fn second_ctrl_c_kills_running_commands() {
     wait_until_gone(program);
 }
 
-#[test]
+#[quorate_tests::test]
 fn order_is_that_of_the_setting_or_of_the_group() {
     let home = Home::new();
     let _dev = broker(&home);
@@ -288,7 +288,7 @@ fn order_is_that_of_the_setting_or_of_the_group() {
     assert!(other.stderr.contains("has order = key"), "{other:?}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn program_that_cannot_start_ends_work() {
     let home = Home::new();
     let _dev = broker(&home);
@@ -318,7 +318,7 @@ fn program_that_cannot_start_ends_work() {
     assert_eq!((&line["offset"], &line["attempt"]), (&1.into(), &1.into()));
 }
 
-#[test]
+#[quorate_tests::test]
 fn command_gets_key_and_headers_unless_they_are_too_long() {
     let home = Home::new();
     let _dev = broker(&home);

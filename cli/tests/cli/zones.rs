@@ -11,7 +11,7 @@ fn of_brokers(object: &Value, field: &str) -> Value {
     brokers.map(|broker| broker[field].clone()).collect()
 }
 
-#[test]
+#[quorate_tests::test]
 fn commands_show_and_respect_the_zones() {
     let home = Home::new();
     let dev = [
@@ -83,7 +83,7 @@ fn commands_show_and_respect_the_zones() {
     assert_eq!(dev.end(Signal::INT), Some(0));
 }
 
-#[test]
+#[quorate_tests::test]
 fn dev_refuses_zones_together_with_one_zone_for_all() {
     let line = "dev --base-port 0 --zones 3 --set node.zone=x -- true";
     let ran = Home::new().run(&line.split(' ').collect::<Vec<_>>());

@@ -18,7 +18,7 @@ pub(crate) fn example(name: &str, dir: &tempfile::TempDir) -> PathBuf {
     compiler(language).build(&file, &[], dir.path())
 }
 
-#[test]
+#[quorate_tests::test]
 fn subscribe_prints_published_messages() {
     let broker = TestBroker::new();
     let dir = support::scratch();
@@ -58,7 +58,7 @@ fn feed(broker: &TestBroker, program: &std::path::Path, topic: &str, input: &str
     printed + &String::from_utf8_lossy(&output.stdout)
 }
 
-#[test]
+#[quorate_tests::test]
 fn pipe_publishes_each_line() {
     let broker = TestBroker::new();
     let dir = support::scratch();
@@ -78,7 +78,7 @@ fn pipe_publishes_each_line() {
     assert_eq!(texts, input + "the end\n");
 }
 
-#[test]
+#[quorate_tests::test]
 fn epoll_handles_receipts_and_records_in_one_loop() {
     let broker = TestBroker::new();
     let dir = support::scratch();
@@ -92,7 +92,7 @@ fn epoll_handles_receipts_and_records_in_one_loop() {
     assert!(printed.contains("received line 499\n"));
 }
 
-#[test]
+#[quorate_tests::test]
 fn members_of_a_group_share_the_work_and_take_over() {
     let broker = TestBroker::new();
     let dir = support::scratch();
@@ -112,7 +112,7 @@ fn members_of_a_group_share_the_work_and_take_over() {
     assert_eq!(lines[2], "the remaining member has 4 partitions");
 }
 
-#[test]
+#[quorate_tests::test]
 fn cost_prints_its_measurement() {
     let broker = TestBroker::new();
     let dir = support::scratch();
@@ -125,7 +125,7 @@ fn cost_prints_its_measurement() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn first_program_of_the_manual_runs() {
     let broker = TestBroker::new();
     let dir = support::scratch();
@@ -138,7 +138,7 @@ fn first_program_of_the_manual_runs() {
     assert_eq!(run(&mut broker.command(&built)), "orders/0@0\n");
 }
 
-#[test]
+#[quorate_tests::test]
 fn device_continues_where_its_spool_ends() {
     let (broker, dir) = (TestBroker::new(), support::scratch());
     let device = example("device.c", &dir);

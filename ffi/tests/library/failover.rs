@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use quorate_tests::{Brokers, ClusterPlan, client_variables, eventually, within};
+use quorate_tests::{Brokers, ClusterPlan, client_variables, eventually};
 
 use crate::examples::example;
 use crate::support;
@@ -17,7 +17,7 @@ fn command(program: &std::path::Path, brokers: &Brokers) -> Command {
     command
 }
 
-#[test]
+#[quorate_tests::test]
 fn c_program_loses_no_message_when_leader_is_killed() {
     let dir = support::scratch();
     let publish = example("publish.c", &dir);
@@ -26,29 +26,26 @@ fn c_program_loses_no_message_when_leader_is_killed() {
     runtime.block_on(async {
         let mut brokers = ClusterPlan::of(3).start().await;
         let client = brokers.client().await;
-        within(
-            client
-                .admin()
-                .create_topic("orders")
-                .replicas(3)
-                .into_future(),
-        )
-        .await
-        .unwrap();
+        client
+            .admin()
+            .create_topic("orders")
+            .replicas(3)
+            .await
+            .unwrap();
         brokers.wait_in_sync(&client, "orders").await;
         let leader = brokers.leader(&client, "orders", 0).await;
         let mut command = command(&publish, &brokers);
         command.args(["orders", &COUNT.to_string(), "2000"]);
         let publishing = command.stdout(Stdio::piped()).spawn().unwrap();
         eventually("messages", async || {
-            let described = within(client.admin().topic("orders")).await.ok()?;
+            let described = client.admin().topic("orders").await.ok()?;
             let committed = described.partitions.first()?.high_watermark.get();
             (committed > COUNT / 10).then_some(())
         })
         .await;
         brokers.kill(leader).await;
         let published = tokio::task::spawn_blocking(move || publishing.wait_with_output());
-        let output = within(published).await.unwrap().unwrap();
+        let output = published.await.unwrap().unwrap();
         let output = String::from_utf8(output.stdout).unwrap();
         let expected = format!("count {COUNT} acked {COUNT} duplicates ");
         assert!(output.starts_with(&expected), "{output}");
@@ -59,7 +56,7 @@ fn c_program_loses_no_message_when_leader_is_killed() {
 
         let mut records = client.read("orders").limit(1000).stream();
         let mut numbers = Vec::new();
-        while let Some(record) = within(records.next()).await {
+        while let Some(record) = records.next().await {
             numbers.push(record.unwrap().text().unwrap().to_owned());
         }
         let all: Vec<_> = (0..COUNT).map(|number| number.to_string()).collect();

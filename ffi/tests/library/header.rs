@@ -81,7 +81,7 @@ fn code_in_hex(line: &str) -> Option<String> {
     Some(format!("#define QUORATE_E_{name} (-0x{code:04X})"))
 }
 
-#[test]
+#[quorate_tests::test]
 fn header_is_fresh() {
     let header = generated();
     if std::env::var_os("QUORATE_GENERATE").is_some() {
@@ -94,7 +94,7 @@ fn header_is_fresh() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn every_function_documents_threads_and_blocking() {
     let header = std::fs::read_to_string(path()).unwrap();
     let mut functions = 0;
@@ -116,7 +116,7 @@ fn every_function_documents_threads_and_blocking() {
     assert!(functions > 30, "{functions}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn every_function_is_fuzzed() {
     let header = std::fs::read_to_string(path()).unwrap();
     let directory = support::workspace().join("tests/fuzz/src/calls");
@@ -140,7 +140,7 @@ pub(crate) fn declarations(header: &str) -> Vec<(&str, &str)> {
     functions.collect()
 }
 
-#[test]
+#[quorate_tests::test]
 fn header_compiles_without_warnings_in_every_standard() {
     let dir = support::scratch();
     let source = "#include \"quorate.h\"\n\
@@ -161,7 +161,7 @@ fn header_compiles_without_warnings_in_every_standard() {
     assert!(checked >= C_STANDARDS.len() + CPP_STANDARDS.len());
 }
 
-#[test]
+#[quorate_tests::test]
 fn cpp_classes_compile_without_warnings() {
     let dir = support::scratch();
     let file = dir.path().join("classes.cpp");

@@ -45,7 +45,7 @@ fn publishes_and_reads(broker: &TestBroker, program: &Path) {
         .env("LD_LIBRARY_PATH", prefix().join("lib")));
 }
 
-#[test]
+#[quorate_tests::test]
 fn install_creates_all_files() {
     let files = [
         "lib/libquorate.so",
@@ -62,7 +62,7 @@ fn install_creates_all_files() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn install_updates_the_cache_of_the_loader() {
     let dir = support::scratch();
     let (prefix, tools) = (dir.path().join("installed"), dir.path().join("tools"));
@@ -95,7 +95,7 @@ fn install_updates_the_cache_of_the_loader() {
     assert_eq!(std::fs::read_to_string(&updates).unwrap(), "x\n");
 }
 
-#[test]
+#[quorate_tests::test]
 fn pkg_config_builds_a_working_program() {
     if !require("packaging with pkg-config", "pkg-config") {
         return;
@@ -123,7 +123,7 @@ fn pkg_config_builds_a_working_program() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn static_library_links_into_a_working_program() {
     let (broker, dir) = (TestBroker::new(), support::scratch());
     let program = dir.path().join("static");
@@ -137,7 +137,7 @@ fn static_library_links_into_a_working_program() {
     run(broker.command(&program).args(["orders", "20"]));
 }
 
-#[test]
+#[quorate_tests::test]
 fn cmake_finds_the_package() {
     if !require("packaging with CMake", "cmake") {
         return;
@@ -165,7 +165,7 @@ fn cmake_finds_the_package() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn python_binds_the_library_with_ctypes() {
     if !require("binding with Python", "python3") {
         return;

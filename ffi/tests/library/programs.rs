@@ -24,59 +24,59 @@ fn run_program(name: &str, options: &[&str]) -> String {
     run(&mut broker.command(&program(name, options, &dir)))
 }
 
-#[test]
+#[quorate_tests::test]
 fn each_function_works_as_documented() {
     run_program("everything", &[]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn misuse_returns_errors() {
     run_program("misuse", &[]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn group_gets_each_answer_of_its_members() {
     run_program("groups", &[]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn jobs_have_reasons_delays_notices_and_tables() {
     run_program("jobs", &SANITIZED);
 }
 
-#[test]
+#[quorate_tests::test]
 fn cpp_group_answers_for_its_handler() {
     let (broker, dir) = (TestBroker::new(), support::scratch());
     let source = support::workspace().join("ffi/tests/library/programs/classes.cpp");
     run(&mut broker.command(&compiler(Language::Cpp).build(&source, &SANITIZED, dir.path())));
 }
 
-#[test]
+#[quorate_tests::test]
 fn patterns_expiry_deletion_and_positions_work() {
     run_program("topics", &SANITIZED);
 }
 
-#[test]
+#[quorate_tests::test]
 fn callback_gets_each_report_once_on_one_thread() {
     run_program("callback", &[]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn close_ends_calls_of_other_threads() {
     run_program("threads", &[]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn forked_child_connects_but_cannot_use_parents_handles() {
     run_program("forking", &[]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn log_messages_go_to_the_latest_function() {
     run_program("logging", &[]);
 }
 
-#[test]
+#[quorate_tests::test]
 fn send_allocates_per_batch_not_per_message() {
     let output = run_program("allocations", &[]);
     assert!(
@@ -85,7 +85,7 @@ fn send_allocates_per_batch_not_per_message() {
     );
 }
 
-#[test]
+#[quorate_tests::test]
 fn producer_memory_is_bounded_without_a_broker() {
     let (mut broker, dir) = (TestBroker::new(), support::scratch());
     let mut command = broker.command(&program("full", &[], &dir));
@@ -99,7 +99,7 @@ fn producer_memory_is_bounded_without_a_broker() {
     assert!(child.wait().unwrap().success(), "{output:?}");
 }
 
-#[test]
+#[quorate_tests::test]
 fn programs_are_clean_under_address_sanitizer() {
     let dir = support::scratch();
     let broker = TestBroker::new();
@@ -123,7 +123,7 @@ fn programs_are_clean_under_address_sanitizer() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn programs_are_clean_under_valgrind() {
     if !support::require("the programs under Valgrind", "valgrind") {
         return;
@@ -142,7 +142,7 @@ fn programs_are_clean_under_valgrind() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn library_exports_exactly_the_functions_of_the_header() {
     let library = support::library().shared.join("libquorate.so.0");
     let symbols = run(Command::new("nm")
@@ -160,7 +160,7 @@ fn library_exports_exactly_the_functions_of_the_header() {
     assert_eq!(exported, declared);
 }
 
-#[test]
+#[quorate_tests::test]
 fn library_has_soname_and_is_never_unloaded() {
     let library = support::library().shared.join("libquorate.so.0");
     let dynamic = run(Command::new("readelf").arg("-d").arg(&library));

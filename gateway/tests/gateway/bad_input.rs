@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 use crate::contract;
 use crate::http_client::{HttpClient, JSON, dial};
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
 const RECORDS: &str = "/v1/topics/orders/records";
 
@@ -18,7 +18,7 @@ async fn topic(server: &TestServer) -> HttpClient {
     admin
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn invalid_bodies_are_refused() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -51,7 +51,7 @@ async fn invalid_bodies_are_refused() {
     assert_eq!(page["tail"], 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn refusal_names_the_cause_in_a_short_text() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -73,7 +73,7 @@ async fn refusal_names_the_cause_in_a_short_text() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn too_many_or_too_long_headers_get_431() {
     let server = TestServer::start().await;
     let (fitting, long) = ("c".repeat(15 << 10), "c".repeat(32 << 10));
@@ -90,7 +90,7 @@ async fn too_many_or_too_long_headers_get_431() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn body_of_wrong_media_type_is_refused() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -119,7 +119,7 @@ async fn body_of_wrong_media_type_is_refused() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn oversized_body_or_message_is_refused() {
     let limits = Limits {
         body_bytes_max: 3 << 20,
@@ -142,7 +142,7 @@ async fn oversized_body_or_message_is_refused() {
     assert_eq!(admin.post("/topics", name).await.status, 413);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_that_sends_too_much_gets_the_response() {
     let limits = Limits {
         body_bytes_max: 100_000,
@@ -160,20 +160,20 @@ async fn client_that_sends_too_much_gets_the_response() {
         (admin, &chunked, "413"),
         (None, &sized, "401"),
     ] {
-        let mut stream = within(dial(&server, address, identity)).await.unwrap();
+        let mut stream = dial(&server, address, identity).await.unwrap();
         let head = format!(
             "POST {RECORDS} HTTP/1.1\r\nhost: {address}\r\n{}: {}\r\n{length}",
             JSON.0, JSON.1
         );
-        within(stream.write_all(head.as_bytes())).await.unwrap();
-        within(stream.write_all(&body)).await.unwrap();
+        stream.write_all(head.as_bytes()).await.unwrap();
+        stream.write_all(&body).await.unwrap();
         let mut answer = vec![0; 12];
-        within(stream.read_exact(&mut answer)).await.unwrap();
+        stream.read_exact(&mut answer).await.unwrap();
         assert_eq!(answer, format!("HTTP/1.1 {status}").as_bytes());
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn request_without_tls_is_told_to_use_https() {
     let server = TestServer::start().await;
     let address = server.gateway.address();
@@ -181,10 +181,10 @@ async fn request_without_tls_is_told_to_use_https() {
         format!("GET /health HTTP/1.1\r\nhost: {address}\r\n\r\n"),
         format!("POST /topics HTTP/1.1\r\n\r\n{}", " ".repeat(1 << 20)),
     ] {
-        let mut stream = within(TcpStream::connect(address)).await.unwrap();
-        within(stream.write_all(request.as_bytes())).await.unwrap();
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
-        within(stream.read_to_string(&mut answer)).await.unwrap();
+        stream.read_to_string(&mut answer).await.unwrap();
         assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
         let (_, body) = answer.split_once("\r\n\r\n").unwrap();
         let error = serde_json::from_str(body).unwrap();
@@ -194,7 +194,7 @@ async fn request_without_tls_is_told_to_use_https() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn invalid_topic_names_are_refused() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -230,7 +230,7 @@ async fn invalid_topic_names_are_refused() {
     assert_eq!(refused.status, 400);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unsupported_method_returns_405_with_allow_header() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -239,7 +239,7 @@ async fn unsupported_method_returns_405_with_allow_header() {
     assert_eq!(answer.headers["allow"], "GET,HEAD");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn malformed_http_closes_only_its_own_connection() {
     let server = TestServer::start().await;
     let address = server.gateway.address();
@@ -250,11 +250,11 @@ async fn malformed_http_closes_only_its_own_connection() {
         [b"GET /health HTTP/1.1\r\nx: ".to_vec(), vec![b'a'; 100_000]].concat(),
         b"GET /health HTTP/1.1\r\na: b\r\n".repeat(1_000),
     ] {
-        let mut stream = within(dial(&server, address, None)).await.unwrap();
+        let mut stream = dial(&server, address, None).await.unwrap();
         // The gateway may close the connection before it has read everything.
         let _cut = stream.write_all(&input).await;
         let mut answer = Vec::new();
-        let _cut = within(stream.read_to_end(&mut answer)).await;
+        let _cut = stream.read_to_end(&mut answer).await;
         let text = String::from_utf8_lossy(&answer);
         assert!(text.is_empty() || text.starts_with("HTTP/1.1 4"), "{text}");
     }
@@ -262,7 +262,7 @@ async fn malformed_http_closes_only_its_own_connection() {
     assert_eq!(anonymous.get("/health").await.status, 200);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn connection_above_limit_is_closed_until_another_ends() {
     let limits = Limits {
         connections_max: 2,
@@ -273,27 +273,23 @@ async fn connection_above_limit_is_closed_until_another_ends() {
     let mut first = HttpClient::connect(&server, None).await;
     let second = HttpClient::connect(&server, None).await;
     assert_eq!(first.get("/livez").await.status, 200);
-    assert!(within(dial(&server, address, None)).await.is_err());
+    assert!(dial(&server, address, None).await.is_err());
     assert_eq!(first.get("/livez").await.status, 200);
     drop(second);
     // The slot is free once the gateway has noticed the end of the connection.
-    while within(dial(&server, address, None)).await.is_err() {
+    while dial(&server, address, None).await.is_err() {
         tokio::task::yield_now().await;
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn incomplete_body_publishes_nothing() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
     let address = server.gateway.address();
-    let mut stream = within(dial(
-        &server,
-        address,
-        Some(&server.files.certificates.admin),
-    ))
-    .await
-    .unwrap();
+    let mut stream = dial(&server, address, Some(&server.files.certificates.admin))
+        .await
+        .unwrap();
     let head = format!(
         "POST {RECORDS} HTTP/1.1\r\nhost: {address}\r\n{}: {}\r\ncontent-length: 100\r\n\r\n",
         JSON.0, JSON.1
@@ -305,12 +301,12 @@ async fn incomplete_body_publishes_nothing() {
         .unwrap();
     stream.shutdown().await.unwrap();
     let mut answer = Vec::new();
-    let _cut = within(stream.read_to_end(&mut answer)).await;
+    let _cut = stream.read_to_end(&mut answer).await;
     assert!(!answer.starts_with(b"HTTP/1.1 2"));
     assert_eq!(admin.get(RECORDS).await.json()["tail"], 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn chunked_body_is_limited_too() {
     let limits = Limits {
         body_bytes_max: 100_000,

@@ -140,7 +140,7 @@ fn object(schema: &Value, members: &Map<String, Value>) -> Result<(), String> {
     Ok(())
 }
 
-#[test]
+#[quorate_tests::test]
 fn response_that_differs_from_schema_is_detected() {
     let check = |value: &str| {
         let schema = document()

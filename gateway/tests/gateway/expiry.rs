@@ -7,11 +7,11 @@ use serde_json::json;
 
 use crate::http_client::HttpClient;
 use crate::live::socket::Socket;
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
 const RECORDS: &str = "/v1/topics/orders/records";
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn ttl_sets_the_time_at_which_a_message_expires() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -33,7 +33,7 @@ async fn ttl_sets_the_time_at_which_a_message_expires() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn key_has_no_message_after_its_ttl() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -44,6 +44,6 @@ async fn key_has_no_message_after_its_ttl() {
     assert_eq!(admin.put(long, hour).await.status, 200);
     let moment = r#"{"value":1,"ttl_ms":1}"#;
     assert_eq!(admin.put(short, moment).await.status, 200);
-    within(async { while admin.get(short).await.status != 404 {} }).await;
+    while admin.get(short).await.status != 404 {}
     assert_eq!(admin.get(long).await.status, 200);
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::http_client::HttpClient;
 use crate::live::client;
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
 /// A member of the group `billing` that has settled 2 of the 5 records of `orders`, and parked the
 /// third.
@@ -14,15 +14,15 @@ async fn billing(admin: &mut HttpClient, client: &Client) -> Group {
     let records = json!({"records": [{"value":1},{"value":2},{"value":3},{"value":4},{"value":5}]});
     let published = admin.post("/v1/topics/orders/records", records.to_string());
     assert_eq!(published.await.status, 200);
-    let joined = within(client.group("billing").topics(["orders"]).into_future()).await;
+    let joined = client.group("billing").topics(["orders"]).await;
     let mut group = joined.unwrap();
     for _ in 0..2 {
-        let record = within(group.next()).await.unwrap().unwrap();
-        within(record.ack_wait()).await.unwrap();
+        let record = group.next().await.unwrap().unwrap();
+        record.ack_wait().await.unwrap();
     }
-    let record = within(group.next()).await.unwrap().unwrap();
+    let record = group.next().await.unwrap().unwrap();
     record.reject("no such customer");
-    within(group.commit()).await.unwrap();
+    group.commit().await.unwrap();
     group
 }
 
@@ -30,7 +30,7 @@ fn positions(from: u64, to: u64) -> Value {
     json!([{"topic":"orders","partition":0,"from":from,"to":to}])
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn group_is_listed_and_described_over_http() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -53,7 +53,7 @@ async fn group_is_listed_and_described_over_http() {
         member["partitions"],
         json!([{"topic":"orders","partition":0}])
     );
-    within(group.close()).await;
+    group.close().await;
     let described = admin.get("/v1/groups/billing").await.json();
     assert_eq!(
         (&described["state"], &described["members"]),
@@ -61,12 +61,12 @@ async fn group_is_listed_and_described_over_http() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn dry_run_of_a_reset_moves_nothing() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
     let client = client(&server).await;
-    within(billing(&mut admin, &client).await.close()).await;
+    billing(&mut admin, &client).await.close().await;
     let path = "/v1/groups/billing/reset";
     let planned = admin
         .post(path, r#"{"to":"earliest","dry_run":true}"#)
@@ -81,7 +81,7 @@ async fn dry_run_of_a_reset_moves_nothing() {
     assert_eq!(described["partitions"][0]["committed"], 4);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn record_set_aside_is_delivered_again() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -104,19 +104,19 @@ async fn record_set_aside_is_delivered_again() {
     );
     // The member may get later records before it is asked for the partition.
     let again = async { while group.next().await.unwrap().unwrap().offset.get() != 2 {} };
-    within(again).await;
+    again.await;
     assert_eq!(admin.post(path, r#"{"topic":""}"#).await.status, 400);
     assert_eq!(admin.post(path, r#"{"topic":"nuts"}"#).await.status, 404);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn record_set_aside_is_paged_and_dropped() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
     let client = client(&server).await;
     let mut group = billing(&mut admin, &client).await;
-    within(group.next()).await.unwrap().unwrap().reject("no");
-    within(group.commit()).await.unwrap();
+    group.next().await.unwrap().unwrap().reject("no");
+    group.commit().await.unwrap();
     let first = admin.get("/v1/groups/billing/aside?limit=1").await.json();
     assert_eq!(first["next"], "orders/0@2");
     let second = admin.get("/v1/groups/billing/aside?after=orders/0@2").await;
@@ -132,7 +132,7 @@ async fn record_set_aside_is_paged_and_dropped() {
     assert_eq!(admin.post(path, r#"{"records":[]}"#).await.status, 400);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn dead_letter_is_moved_back_over_http() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -151,7 +151,7 @@ async fn dead_letter_is_moved_back_over_http() {
     assert_eq!(admin.post(path, of_one_topic).await.status, 400);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn group_is_created_and_changed_over_http() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -175,7 +175,7 @@ async fn group_is_created_and_changed_over_http() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn deleted_group_is_gone_and_its_member_ends() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -192,10 +192,7 @@ async fn deleted_group_is_gone_and_its_member_ends() {
             }
         }
     };
-    assert_eq!(
-        within(ended).await.code(),
-        quorate::ErrorCode::UNKNOWN_GROUP
-    );
+    assert_eq!(ended.await.code(), quorate::ErrorCode::UNKNOWN_GROUP);
     for (method, path, body) in [
         ("GET", "/v1/groups/billing", ""),
         ("DELETE", "/v1/groups/billing", ""),
@@ -209,12 +206,12 @@ async fn deleted_group_is_gone_and_its_member_ends() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn invalid_reset_is_refused_with_its_reason() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
     let client = client(&server).await;
-    within(billing(&mut admin, &client).await.close()).await;
+    billing(&mut admin, &client).await.close().await;
     for (body, status, reason) in [
         ("{}", 400, "missing field `to`"),
         (
@@ -244,15 +241,15 @@ async fn invalid_reset_is_refused_with_its_reason() {
     assert_eq!(described["partitions"][0]["committed"], 3);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn name_that_begins_like_a_group_does_not_delete_it() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
     admin.put("/v1/topics/orders", "{}").await;
     let client = client(&server).await;
     let name = "g".repeat(128);
-    let joined = within(client.group(&name).topics(["orders"]).into_future()).await;
-    within(joined.unwrap().close()).await;
+    let joined = client.group(&name).topics(["orders"]).await;
+    joined.unwrap().close().await;
     for longer in [format!("{name}g"), "a%20b".to_owned()] {
         let refused = admin.delete(&format!("/v1/groups/{longer}")).await;
         assert_eq!(refused.status, 400, "{refused:?}");
@@ -263,14 +260,14 @@ async fn name_that_begins_like_a_group_does_not_delete_it() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn read_only_copy_is_not_changed_over_http() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
     admin.put("/v1/topics/orders", r#"{"partitions":1}"#).await;
     let copies = client(&server).await.copies();
-    let source = within(copies.topics()).await.unwrap().remove(0);
-    within(copies.create("copy", &source)).await.unwrap();
+    let source = copies.topics().await.unwrap().remove(0);
+    copies.create("copy", &source).await.unwrap();
     admin.put("/v1/groups/billing", "{}").await;
     for (path, body) in [
         ("/v1/topics/copy/records", r#"{"records":[{"value":1}]}"#),

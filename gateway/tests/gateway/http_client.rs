@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::contract;
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
 pub(crate) const JSON: (&str, &str) = ("content-type", "application/json");
 
@@ -53,10 +53,8 @@ impl HttpClient {
 
     pub(crate) async fn connect(server: &TestServer, identity: Option<&Issued>) -> Self {
         let address = server.gateway.address();
-        let stream = within(dial(server, address, identity)).await.unwrap();
-        let (sender, connection) = within(http1::handshake(TokioIo::new(stream)))
-            .await
-            .unwrap();
+        let stream = dial(server, address, identity).await.unwrap();
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { drop(connection.await) });
         Self {
@@ -71,12 +69,12 @@ impl HttpClient {
         let host = self.host.parse().unwrap();
         request.headers_mut().entry("host").or_insert(host);
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-        let answer = within(self.sender.send_request(request)).await.unwrap();
+        let answer = self.sender.send_request(request).await.unwrap();
         let (parts, body) = answer.into_parts();
         let answer = HttpResponse {
             status: parts.status,
             headers: parts.headers,
-            body: within(body.collect()).await.unwrap().to_bytes().to_vec(),
+            body: body.collect().await.unwrap().to_bytes().to_vec(),
         };
         let kind = answer.headers.get("content-type");
         let kind = kind.map_or("", |kind| kind.to_str().unwrap());
@@ -95,10 +93,9 @@ impl HttpClient {
         let request = headers.iter().fold(request, |request, (name, value)| {
             request.header(*name, *value)
         });
-        let answer = within(
-            self.sender
-                .send_request(request.body(Body::default()).unwrap()),
-        );
+        let answer = self
+            .sender
+            .send_request(request.body(Body::default()).unwrap());
         let answer = answer.await.unwrap();
         assert_eq!(answer.status(), 200);
         answer.into_body()

@@ -8,7 +8,7 @@ use quorate_gateway::{GatewayCertificate, Limits};
 use quorate_tests::now;
 
 use crate::http_client::{HttpClient, dial};
-use crate::server::{TOKEN, TestServer, within};
+use crate::server::{TOKEN, TestServer};
 
 const TOPICS: &str = "/v1/topics";
 
@@ -29,7 +29,7 @@ pub(crate) fn issue(server: &TestServer, role: Role, name: &str) -> Issued {
     authority.issue(&request).unwrap()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn only_health_is_public() {
     let server = TestServer::start().await;
     let mut anonymous = HttpClient::connect(&server, None).await;
@@ -55,7 +55,7 @@ async fn only_health_is_public() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn certificate_role_decides_permissions() {
     let server = TestServer::start().await;
     let client = issue(&server, Role::Client, "alice");
@@ -68,7 +68,7 @@ async fn certificate_role_decides_permissions() {
     assert_eq!(refused.json()["code"], "QRT-0501");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn certificate_of_another_ca_is_refused() {
     let server = TestServer::start().await;
     let broker = issue(&server, Role::Broker, "two");
@@ -81,7 +81,7 @@ async fn certificate_of_another_ca_is_refused() {
     assert!(read.is_err() && answer.is_empty(), "{read:?}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn renewed_certificate_is_presented_to_new_connections() {
     let server = TestServer::start().await;
     let renewed = issue(&server, Role::Broker, "two");
@@ -107,7 +107,7 @@ async fn renewed_certificate_is_presented_to_new_connections() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn token_is_valid_until_removed_from_file() {
     let server = TestServer::start().await;
     let mut anonymous = HttpClient::connect(&server, None).await;
@@ -150,7 +150,7 @@ async fn token_is_valid_until_removed_from_file() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn login_link_works_once() {
     let server = TestServer::start().await;
     let links = server.files.dir.path().join("links");
@@ -196,7 +196,7 @@ fn login_link(server: &TestServer) -> String {
     format!("/login?token={token}")
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn previews_use_up_no_login_link() {
     let server = TestServer::start().await;
     let link = login_link(&server);
@@ -213,7 +213,7 @@ async fn previews_use_up_no_login_link() {
     assert_eq!(browser.get(&link).await.status, 303);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn logout_ends_one_login_with_its_copies_and_streams() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -260,12 +260,10 @@ async fn logout_ends_one_login_with_its_copies_and_streams() {
             .status,
         200
     );
-    within(http_body_util::BodyExt::collect(stream))
-        .await
-        .unwrap();
+    http_body_util::BodyExt::collect(stream).await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn logins_at_two_gateways_do_not_replace_each_other() {
     let servers = [TestServer::start().await, TestServer::start().await];
     let mut cookies = Vec::new();
@@ -296,7 +294,7 @@ async fn logins_at_two_gateways_do_not_replace_each_other() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn incomplete_login_link_is_not_echoed() {
     let server = TestServer::start().await;
     let mut caller = HttpClient::connect(&server, None).await;
@@ -314,7 +312,7 @@ async fn incomplete_login_link_is_not_echoed() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn principal_above_rate_limit_gets_429_with_retry_after() {
     let limits = Limits {
         requests_per_second_max: Some(5),
@@ -336,7 +334,7 @@ async fn principal_above_rate_limit_gets_429_with_retry_after() {
     assert_eq!(refused.headers["retry-after"], "1");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn file_with_a_wrong_mode_only_withdraws_tokens() {
     let server = TestServer::start().await;
     let (file, new) = (
@@ -356,10 +354,10 @@ async fn file_with_a_wrong_mode_only_withdraws_tokens() {
     let kept = quorate_gateway::add_token(&file, "client/kept", None).unwrap();
     std::fs::copy(&file, &new).unwrap();
     let removed = quorate_gateway::add_token(&file, "client/removed", None).unwrap();
-    within(async { while !accepts(&removed).await {} }).await;
+    while !accepts(&removed).await {}
     let added = quorate_gateway::add_token(&new, "client/added", None).unwrap();
     std::fs::set_permissions(&new, PermissionsExt::from_mode(0o644)).unwrap();
     std::fs::rename(&new, &file).unwrap();
-    within(async { while accepts(&removed).await {} }).await;
+    while accepts(&removed).await {}
     assert!(accepts(&kept).await && !accepts(&added).await);
 }

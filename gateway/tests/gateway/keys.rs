@@ -20,7 +20,7 @@ fn etag(answer: &HttpResponse) -> String {
     answer.headers["etag"].to_str().unwrap().to_owned()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn value_changes_only_while_its_etag_matches() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -60,7 +60,7 @@ async fn value_changes_only_while_its_etag_matches() {
     assert_eq!(admin.get(ANN).await.status, 404);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn invalid_requests_about_keys_say_what_to_do() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -117,7 +117,7 @@ async fn status(admin: &mut HttpClient, method: &str, condition: (&str, &str)) -
     answer.status.as_u16()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn conditions_take_lists_weak_tags_and_offsets() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -140,7 +140,7 @@ async fn conditions_take_lists_weak_tags_and_offsets() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn etag_of_a_deleted_topic_matches_nothing() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -155,7 +155,7 @@ async fn etag_of_a_deleted_topic_matches_nothing() {
     assert_eq!(status(&mut admin, "PUT", ("if-match", &old)).await, 412);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn repeated_change_with_an_id_gets_its_first_receipt() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -169,7 +169,7 @@ async fn repeated_change_with_an_id_gets_its_first_receipt() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn only_an_explicit_null_deletes_a_key() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;

@@ -3,12 +3,12 @@
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::http_client::{HttpClient, dial};
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
 const KNOWN: (&str, &str) = ("origin", "https://app.example.org");
 const FOREIGN: (&str, &str) = ("origin", "https://evil.example.org");
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unknown_origin_is_refused_even_with_valid_certificate() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -27,7 +27,7 @@ async fn unknown_origin_is_refused_even_with_valid_certificate() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn configured_and_own_origins_may_call() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -46,7 +46,7 @@ async fn configured_and_own_origins_may_call() {
     assert_eq!(answer.status, 200);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn preflight_request_needs_no_credentials() {
     let server = TestServer::start().await;
     let mut anonymous = HttpClient::connect(&server, None).await;
@@ -69,7 +69,7 @@ async fn preflight_request_needs_no_credentials() {
     assert_eq!(answer.status, 403);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn health_check_needs_no_host_header() {
     let server = TestServer::start().await;
     let address = server.gateway.address();
@@ -79,11 +79,11 @@ async fn health_check_needs_no_host_header() {
         ("GET /health HTTP/1.1", "200"),
         ("GET /v1/topics HTTP/1.0", "400"),
     ] {
-        let mut stream = within(dial(&server, address, None)).await.unwrap();
+        let mut stream = dial(&server, address, None).await.unwrap();
         let request = format!("{request}\r\n\r\n");
-        within(stream.write_all(request.as_bytes())).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = [0; 12];
-        within(stream.read_exact(&mut answer)).await.unwrap();
+        stream.read_exact(&mut answer).await.unwrap();
         assert!(answer.ends_with(status.as_bytes()), "{request}: {answer:?}");
     }
     let mut caller = HttpClient::connect(&server, None).await;
@@ -92,7 +92,7 @@ async fn health_check_needs_no_host_header() {
     assert_eq!(answer.status, 421);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn host_outside_certificate_is_refused() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;

@@ -7,7 +7,7 @@ use crate::contract;
 use crate::http_client::HttpClient;
 use crate::server::TestServer;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn every_described_operation_has_a_handler() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -22,7 +22,7 @@ async fn every_described_operation_has_a_handler() {
     }
 }
 
-#[test]
+#[quorate_tests::test]
 fn every_handler_is_described() {
     let described = contract::operations();
     let mut routes = Vec::new();
@@ -57,7 +57,7 @@ fn collect(directory: &Path, routes: &mut Vec<String>) {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn openapi_document_is_served() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -65,7 +65,7 @@ async fn openapi_document_is_served() {
     assert_eq!(&answer.json(), contract::document());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn close_does_not_wait_for_idle_connections() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -73,7 +73,7 @@ async fn close_does_not_wait_for_idle_connections() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn health_and_metrics_are_served() {
     let server = TestServer::start().await;
     let mut anonymous = HttpClient::connect(&server, None).await;

@@ -14,7 +14,7 @@ async fn topic(server: &TestServer) -> HttpClient {
     admin
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn records_are_read_back_as_published() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -52,7 +52,7 @@ async fn records_are_read_back_as_published() {
     assert_eq!(stats["topics"][0]["records"], 4);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn members_that_are_null_count_as_missing() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -72,7 +72,7 @@ async fn members_that_are_null_count_as_missing() {
     assert!(detail.contains("a header must be a string"), "{detail}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn repeated_idempotency_key_stores_records_once() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -102,7 +102,7 @@ async fn repeated_idempotency_key_stores_records_once() {
     assert_eq!(refused.status, 400);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn trace_context_of_request_is_added_to_records() {
     const THEIRS: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     const OWN: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -138,7 +138,7 @@ async fn trace_context_of_request_is_added_to_records() {
     assert_eq!([headers[2], headers[3]], [&json!({}), &json!({})]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn partial_failure_returns_207_and_total_failure_the_error() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -157,7 +157,7 @@ async fn partial_failure_returns_207_and_total_failure_the_error() {
     assert_eq!(none.json()["code"], "QRT-040B");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn record_is_stored_only_at_the_expected_end() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -170,7 +170,7 @@ async fn record_is_stored_only_at_the_expected_end() {
     assert_eq!(second.json()["outcome"], "not_applied");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn ack_level_is_selected_by_name() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -183,7 +183,7 @@ async fn ack_level_is_selected_by_name() {
     assert_eq!(refused.status, 400);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn publishing_creates_no_topic_but_finds_recreated_one() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -200,7 +200,7 @@ async fn publishing_creates_no_topic_but_finds_recreated_one() {
     assert_eq!(admin.post(RECORDS, body).await.status, 404);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn history_is_read_by_offset_time_last_n_and_cursor() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;
@@ -253,7 +253,7 @@ async fn history_is_read_by_offset_time_last_n_and_cursor() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn oldest_records_are_deleted() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;

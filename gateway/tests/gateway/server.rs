@@ -46,7 +46,7 @@ impl TestServer {
             .key_file(&config.tls.key_file);
         let client = match cluster {
             Some(client) => client,
-            None => within(client.into_future()).await.unwrap(),
+            None => client.await.unwrap(),
         };
         let host = Arc::new(TestHost(
             TrustDomain::parse("test").unwrap(),
@@ -65,7 +65,7 @@ impl TestServer {
             topics_in_memory: false,
             limits,
         };
-        let gateway = within(Gateway::start(settings, client, host)).await;
+        let gateway = Gateway::start(settings, client, host).await;
         Self {
             broker,
             gateway: gateway.unwrap(),
@@ -77,8 +77,8 @@ impl TestServer {
 impl TestServer {
     /// Stops the gateway, then the broker.
     pub(crate) async fn stop(self) {
-        within(self.gateway.close(PATIENCE)).await;
-        within(self.broker.drain(PATIENCE)).await;
+        self.gateway.close(PATIENCE).await;
+        self.broker.drain(PATIENCE).await;
     }
 }
 

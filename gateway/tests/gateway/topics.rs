@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::http_client::HttpClient;
 use crate::server::TestServer;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn compatibility_endpoints_return_exact_members() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -33,7 +33,7 @@ async fn compatibility_endpoints_return_exact_members() {
     assert_eq!(gone.json()["error"]["code"], "TOPIC_NOT_FOUND");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn repeated_put_is_idempotent_unless_settings_differ() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -63,7 +63,7 @@ async fn repeated_put_is_idempotent_unless_settings_differ() {
     assert_eq!(admin.get("/v1/topics/audit").await.status, 404);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn invalid_topic_settings_are_refused() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -83,7 +83,7 @@ async fn invalid_topic_settings_are_refused() {
     assert_eq!(admin.get("/v1/topics").await.json(), json!({"topics":[]}));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn patch_changes_only_the_named_settings() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -104,7 +104,7 @@ async fn patch_changes_only_the_named_settings() {
     assert_eq!(refused.await.status, 400);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn setting_may_be_a_whole_float_and_is_named_if_refused() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;

@@ -34,7 +34,7 @@ async fn settle(caller: &mut HttpClient, answers: Value) -> Value {
     settled.json()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn any_gateway_takes_the_answer_for_a_record() {
     let server = TestServer::start().await;
     let cluster = client(&server).await;
@@ -68,7 +68,7 @@ async fn any_gateway_takes_the_answer_for_a_record() {
     assert_eq!(described["partitions"][0]["lag"], 0, "{described}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn record_without_an_answer_is_delivered_again() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -82,7 +82,7 @@ async fn record_without_an_answer_is_delivered_again() {
     assert_eq!(settle(&mut admin, late).await["settled"], 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn take_returns_what_is_there_and_refuses_bad_limits() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -104,7 +104,7 @@ async fn take_returns_what_is_there_and_refuses_bad_limits() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn receipt_gives_no_right_to_a_topic() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -117,7 +117,7 @@ async fn receipt_gives_no_right_to_a_topic() {
     assert_eq!(settle(&mut admin, done).await["settled"], 1);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn receipt_holds_after_its_gateway_has_ended() {
     let server = TestServer::start().await;
     let giver = TestServer::in_front_of(Limits::default(), Some(client(&server).await)).await;
@@ -137,7 +137,7 @@ async fn receipt_holds_after_its_gateway_has_ended() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn settle_publishes_the_dead_letter_with_its_reason() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -168,7 +168,7 @@ async fn settle_publishes_the_dead_letter_with_its_reason() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn one_settle_answers_a_thousand_records() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -193,7 +193,7 @@ async fn one_settle_answers_a_thousand_records() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn mistaken_names_are_reported() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;

@@ -25,12 +25,12 @@ fn dir(cluster: &Cluster) -> PathBuf {
     dirs.find(own).unwrap().to_owned()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn directory_is_removed_with_the_cluster() {
-    let cluster = within(Cluster::start(1)).await.unwrap();
+    let cluster = Cluster::start(1).await.unwrap();
     let dir = dir(&cluster);
-    let client = within(cluster.client()).await.unwrap();
-    let receipt = within(client.publish("orders", "3 apples")).await.unwrap();
+    let client = cluster.client().await.unwrap();
+    let receipt = client.publish("orders", "3 apples").await.unwrap();
     assert_eq!(receipt.offset.unwrap().get(), 0);
     assert!(dir.exists());
     // The client stays connected, and in this runtime it cannot answer now.
@@ -38,17 +38,17 @@ async fn directory_is_removed_with_the_cluster() {
     assert!(!dir.exists(), "{} is left", dir.display());
 }
 
-#[test]
+#[quorate_tests::test]
 fn cluster_ends_without_waiting_for_a_silent_client() {
     // Below the 5 s for which a broker that stops gracefully waits for such a client.
     const END_TIME_MAX: Duration = Duration::from_secs(4);
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build().unwrap();
     let (cluster, _client, _orders) = runtime.block_on(async {
-        let cluster = within(Cluster::start(1)).await.unwrap();
-        let client = within(cluster.client()).await.unwrap();
-        within(client.publish("orders", "3 apples")).await.unwrap();
-        let orders = within(client.subscribe("orders")).await.unwrap();
+        let cluster = Cluster::start(1).await.unwrap();
+        let client = cluster.client().await.unwrap();
+        client.publish("orders", "3 apples").await.unwrap();
+        let orders = client.subscribe("orders").await.unwrap();
         (cluster, client, orders)
     });
     // Nothing drives the runtime from here on, so the client answers no packet.
@@ -62,28 +62,30 @@ fn cluster_ends_without_waiting_for_a_silent_client() {
         .expect("the cluster ends at once");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn killed_broker_comes_back_with_its_records() {
-    let mut cluster = within(Cluster::start(1)).await.unwrap();
-    let client = within(cluster.client()).await.unwrap();
-    within(client.publish("orders", "3 apples")).await.unwrap();
+    let mut cluster = Cluster::start(1).await.unwrap();
+    let client = cluster.client().await.unwrap();
+    client.publish("orders", "3 apples").await.unwrap();
     assert!(matches!(cluster.restart(1).await, Err(Error::Running(1))));
-    within(cluster.kill(1)).await.unwrap();
-    within(cluster.restart(1)).await.unwrap();
-    let mut orders = within(client.subscribe("orders").from(Start::Earliest))
+    cluster.kill(1).await.unwrap();
+    cluster.restart(1).await.unwrap();
+    let mut orders = client
+        .subscribe("orders")
+        .from(Start::Earliest)
         .await
         .unwrap();
-    let record = within(orders.next()).await.unwrap().unwrap();
+    let record = orders.next().await.unwrap().unwrap();
     assert_eq!(record.text(), Some("3 apples"));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn two_of_three_brokers_store_messages() {
-    let mut cluster = within(Cluster::start(3)).await.unwrap();
-    let client = within(cluster.client()).await.unwrap();
-    within(client.publish("orders", "3 apples")).await.unwrap();
-    within(cluster.kill(2)).await.unwrap();
-    within(client.publish("orders", "4 pears")).await.unwrap();
+    let mut cluster = Cluster::start(3).await.unwrap();
+    let client = cluster.client().await.unwrap();
+    client.publish("orders", "3 apples").await.unwrap();
+    cluster.kill(2).await.unwrap();
+    client.publish("orders", "4 pears").await.unwrap();
     assert_eq!(cluster.ids().collect::<Vec<_>>(), [1, 2, 3]);
     assert!(matches!(
         cluster.kill(4).await,
@@ -91,7 +93,7 @@ async fn two_of_three_brokers_store_messages() {
     ));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn wrong_settings_are_refused_by_name() {
     let cluster = Cluster::builder(1).set("limits.records", "1").await;
     let error = cluster.unwrap_err().to_string();

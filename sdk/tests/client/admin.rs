@@ -6,9 +6,9 @@ use quorate::{AckLevel, BrokerId, Client, Error, ErrorKind, Flush, Outcome, Part
 use quorate_protocol::Op;
 
 use crate::fake::FakeCluster;
-use crate::setup::{BrokerFiles, broker_and_client, within};
+use crate::setup::{BrokerFiles, broker_and_client};
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn topic_is_created_described_listed_and_deleted() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     let admin = client.admin();
@@ -18,42 +18,34 @@ async fn topic_is_created_described_listed_and_deleted() {
         .set("topic.retention_bytes", "1GiB")
         .dedup_window(Duration::from_secs(60))
         .ack(AckLevel::Leader);
-    let created = within(create.into_future()).await.unwrap();
+    let created = create.await.unwrap();
     assert!(created.created);
-    let described = within(admin.topic("audit")).await.unwrap();
+    let described = admin.topic("audit").await.unwrap();
     assert_eq!(described.partitions.len(), 3);
     assert_eq!(described.summary.id, created.id);
     assert_eq!(described.summary.settings.retention_bytes, 1 << 30);
     assert_eq!(described.summary.settings.flush, Flush::Batch);
     assert_eq!(described.summary.settings.ack, AckLevel::Leader);
 
-    let again = within(admin.create_topic("audit").into_future())
-        .await
-        .unwrap_err();
+    let again = admin.create_topic("audit").await.unwrap_err();
     assert_eq!(again.kind(), ErrorKind::AlreadyExists);
-    let fine = within(admin.create_topic("audit").if_not_exists().into_future())
-        .await
-        .unwrap();
+    let fine = admin.create_topic("audit").if_not_exists().await.unwrap();
     assert!(!fine.created);
 
     let names = |topics: Vec<quorate::TopicSummary>| -> Vec<String> {
         topics.into_iter().map(|topic| topic.name).collect()
     };
-    assert_eq!(names(within(admin.topics()).await.unwrap()), ["audit"]);
-    within(admin.delete_topic("audit").dry_run().into_future())
-        .await
-        .unwrap();
-    assert_eq!(names(within(admin.topics()).await.unwrap()), ["audit"]);
-    within(admin.delete_topic("audit").into_future())
-        .await
-        .unwrap();
-    assert!(within(admin.topics()).await.unwrap().is_empty());
+    assert_eq!(names(admin.topics().await.unwrap()), ["audit"]);
+    admin.delete_topic("audit").dry_run().await.unwrap();
+    assert_eq!(names(admin.topics().await.unwrap()), ["audit"]);
+    admin.delete_topic("audit").await.unwrap();
+    assert!(admin.topics().await.unwrap().is_empty());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn cluster_returns_its_name_brokers_and_the_principal() {
     let (setup, client) = broker_and_client(BrokerFiles::new()).await;
-    let cluster = within(client.admin().cluster()).await.unwrap();
+    let cluster = client.admin().cluster().await.unwrap();
     assert_eq!(cluster.name, "test");
     assert_eq!(cluster.principal, "spiffe://test/admin/admin");
     assert_eq!(cluster.brokers.len(), 1);
@@ -63,78 +55,58 @@ async fn cluster_returns_its_name_brokers_and_the_principal() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn producer_of_a_deleted_topic_fails_after_recreation() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
-    let producer = within(client.producer("orders").into_future())
-        .await
-        .unwrap();
-    within(within(producer.send("1")).await.unwrap())
-        .await
-        .unwrap();
-    within(client.admin().delete_topic("orders").into_future())
-        .await
-        .unwrap();
-    within(client.admin().create_topic("orders").into_future())
-        .await
-        .unwrap();
-    let error = within(within(producer.send("2")).await.unwrap())
-        .await
-        .unwrap_err();
+    let producer = client.producer("orders").await.unwrap();
+    producer.send("1").await.unwrap().await.unwrap();
+    client.admin().delete_topic("orders").await.unwrap();
+    client.admin().create_topic("orders").await.unwrap();
+    let error = producer.send("2").await.unwrap().await.unwrap_err();
     assert!(!error.is_retryable(), "{error:?}");
-    let receipt = within(client.publish("orders", "3").into_future())
-        .await
-        .unwrap();
+    let receipt = client.publish("orders", "3").await.unwrap();
     assert_eq!(receipt.offset.map(quorate::Offset::get), Some(0));
 }
 
 /// Deletes the topic and creates it again, as another program does.
 async fn recreate(client: &Client, topic: &str) {
     let admin = client.admin();
-    within(admin.delete_topic(topic).into_future())
-        .await
-        .unwrap();
-    within(admin.create_topic(topic).into_future())
-        .await
-        .unwrap();
+    admin.delete_topic(topic).await.unwrap();
+    admin.create_topic(topic).await.unwrap();
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn publish_succeeds_after_its_topic_was_recreated() {
     let files = BrokerFiles::new();
     let (setup, client) = broker_and_client(files.clone()).await;
     let other = files.client(setup.broker.client_address()).await;
     for round in 0..3 {
-        let published = within(client.publish("orders", "1").into_future()).await;
+        let published = client.publish("orders", "1").await;
         let offset = published.unwrap().offset.map(quorate::Offset::get);
         assert_eq!(offset, Some(0), "round {round}");
         recreate(&other, "orders").await;
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn handles_opened_after_a_recreation_use_the_new_topic() {
     let files = BrokerFiles::new();
     let (setup, client) = broker_and_client(files.clone()).await;
     let other = files.client(setup.broker.client_address()).await;
     for _ in 0..2 {
         // In each block, one kind of handle is the client's first use of the new topic.
-        let producer = within(client.producer("orders").into_future());
-        let sent = within(producer.await.unwrap().send("1")).await.unwrap();
-        assert_eq!(within(sent).await.unwrap().offset.unwrap().get(), 0);
+        let producer = client.producer("orders").into_future();
+        let sent = producer.await.unwrap().send("1").await.unwrap();
+        assert_eq!(sent.await.unwrap().offset.unwrap().get(), 0);
         recreate(&other, "orders").await;
-        within(other.publish("orders", "2").into_future())
-            .await
-            .unwrap();
+        other.publish("orders", "2").await.unwrap();
         let subscribe = client.subscribe("orders").from(Start::Earliest);
-        let mut subscription = within(subscribe.into_future()).await.unwrap();
-        let record = within(subscription.next()).await.unwrap().unwrap();
+        let mut subscription = subscribe.await.unwrap();
+        let record = subscription.next().await.unwrap().unwrap();
         assert_eq!(record.text(), Some("2"));
         recreate(&other, "orders").await;
-        within(other.publish("orders", "3").into_future())
-            .await
-            .unwrap();
-        let page = within(client.read("orders").into_future()).await.unwrap();
+        other.publish("orders", "3").await.unwrap();
+        let page = client.read("orders").await.unwrap();
         assert_eq!(page.records[0].text(), Some("3"));
         recreate(&other, "orders").await;
     }
@@ -144,7 +116,7 @@ async fn handles_opened_after_a_recreation_use_the_new_topic() {
 async fn client_without_answers(fakes: &FakeCluster, ops: &[Op]) -> Client {
     fakes.never_answer(ops);
     let client = fakes.builder().set("client.request_timeout_ms", "200");
-    within(client.into_future()).await.unwrap()
+    client.await.unwrap()
 }
 
 fn check_unknown_outcome(error: &Error, text: &str, look: &str) {
@@ -153,38 +125,38 @@ fn check_unknown_outcome(error: &Error, text: &str, look: &str) {
     assert!(error.help().unwrap().contains(look), "{error}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn change_is_unknown_when_no_answer_comes() {
     let fakes = FakeCluster::start(1).await;
     let ops = [Op::CREATE_TOPIC, Op::DELETE_TOPIC, Op::CLUSTER_CHANGE];
     let client = client_without_answers(&fakes, &ops).await;
     let (admin, broker) = (client.admin(), BrokerId::new(2));
     let look = "quorate topic describe audit";
-    let created = within(admin.create_topic("audit").into_future()).await;
+    let created = admin.create_topic("audit").await;
     check_unknown_outcome(&created.unwrap_err(), "may have been created", look);
     let repeated = admin.create_topic("audit").if_not_exists().into_future();
-    check_unknown_outcome(&within(repeated).await.unwrap_err(), "`audit`", look);
-    let deleted = within(admin.delete_topic("audit").into_future()).await;
+    check_unknown_outcome(&repeated.await.unwrap_err(), "`audit`", look);
+    let deleted = admin.delete_topic("audit").await;
     check_unknown_outcome(&deleted.unwrap_err(), "may have been deleted", look);
     let added = admin.add_broker(broker, "two", "two:4748").into_future();
-    let added = within(added).await.unwrap_err();
+    let added = added.await.unwrap_err();
     check_unknown_outcome(&added, "broker 2 may have", "quorate cluster status");
     let moved = admin.transfer("audit", PartitionId::new(0), broker);
-    let moved = within(moved.into_future()).await.unwrap_err();
+    let moved = moved.await.unwrap_err();
     check_unknown_outcome(&moved, "may lead audit/0", look);
-    let dry_run = within(admin.create_topic("audit").dry_run().into_future()).await;
+    let dry_run = admin.create_topic("audit").dry_run().await;
     assert_eq!(dry_run.unwrap_err().outcome(), Outcome::NotApplied);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn claim_of_a_name_is_unknown_when_no_answer_comes() {
     let fakes = FakeCluster::start(1).await;
     let client = client_without_answers(&fakes, &[Op::INIT_PRODUCER]).await;
     let named = client.producer("orders").name("till-7").into_future();
-    let error = within(named).await.unwrap_err();
+    let error = named.await.unwrap_err();
     check_unknown_outcome(&error, "`till-7` may have been fenced", "again");
-    let unnamed = within(client.producer("orders").into_future()).await;
+    let unnamed = client.producer("orders").await;
     assert_eq!(unnamed.unwrap_err().outcome(), Outcome::NotApplied);
-    let published = within(client.publish("orders", "1").into_future()).await;
+    let published = client.publish("orders", "1").await;
     assert_eq!(published.unwrap_err().outcome(), Outcome::NotApplied);
 }

@@ -10,20 +10,20 @@ use tracing::field::{Field, Visit};
 use tracing::{Metadata, Subscriber, span};
 
 use crate::fake::{FakeCluster, LeaderBehavior};
-use crate::setup::{BrokerFiles, broker_and_client, within};
+use crate::setup::{BrokerFiles, broker_and_client};
 
 const MESSAGES: u32 = 2000;
 
 /// Sends without waiting for receipts, and drops the producer.
 async fn send_without_closing(client: &Client, messages: u32) {
     let producer = client.producer("orders").batch_bytes_max(4096);
-    let producer = within(producer.into_future()).await.unwrap();
+    let producer = producer.await.unwrap();
     for n in 0..messages {
-        within(producer.send(n.to_string())).await.unwrap().detach();
+        producer.send(n.to_string()).await.unwrap().detach();
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn dropped_client_still_sends_accepted_messages() {
     let files = BrokerFiles::new();
     let (setup, reader) = broker_and_client(files.clone()).await;
@@ -32,22 +32,22 @@ async fn dropped_client_still_sends_accepted_messages() {
     send_without_closing(&client, MESSAGES).await;
     drop(client);
     let subscribe = reader.subscribe("orders").from(Start::Earliest);
-    let mut records = within(subscribe.into_future()).await.unwrap();
+    let mut records = subscribe.await.unwrap();
     for n in 0..MESSAGES {
-        let record = within(records.next()).await.unwrap().unwrap();
+        let record = records.next().await.unwrap().unwrap();
         assert_eq!(record.text(), Some(n.to_string().as_str()));
     }
     // After that the client ends, and the events with it.
-    while let Some(event) = within(events.next()).await {
+    while let Some(event) = events.next().await {
         assert!(!matches!(event, Event::DeliveryFailed { .. }), "{event:?}");
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn closing_counts_the_messages_of_dropped_producers() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     send_without_closing(&client, MESSAGES).await;
-    let report = within(client.close(Duration::from_secs(20))).await.unwrap();
+    let report = client.close(Duration::from_secs(20)).await.unwrap();
     assert_eq!(report.abandoned, 0);
     assert_eq!(client.stats().messages_acked, u64::from(MESSAGES));
 }
@@ -87,7 +87,7 @@ impl Visit for Messages<'_> {
     fn record_debug(&mut self, _: &Field, _: &dyn std::fmt::Debug) {}
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn lost_messages_are_reported_when_the_runtime_ends_first() {
     let fakes = FakeCluster::start(1).await;
     fakes.set_behavior(1, LeaderBehavior::Drop);
@@ -99,7 +99,7 @@ async fn lost_messages_are_reported_when_the_runtime_ends_first() {
             .build()
             .unwrap();
         let events = runtime.block_on(async {
-            let client = within(connecting).await.unwrap();
+            let client = connecting.await.unwrap();
             send_without_closing(&client, MESSAGES).await;
             client.events()
         });
@@ -111,7 +111,7 @@ async fn lost_messages_are_reported_when_the_runtime_ends_first() {
     let (mut events, warned) = program.join().unwrap();
     assert_eq!(warned, u64::from(MESSAGES));
     let mut lost = 0;
-    while let Some(event) = within(events.next()).await {
+    while let Some(event) = events.next().await {
         if let Event::DeliveryFailed {
             messages, error, ..
         } = event

@@ -7,20 +7,19 @@ use quorate::{
 };
 
 use crate::fake::{FakeCluster, LeaderBehavior, timed};
-use crate::setup::within;
 
 /// Shorter than any timeout of a connection.
 const SOON: Duration = Duration::from_millis(2500);
 
 async fn producer(client: &Client) -> Producer {
     let producer = client.producer("orders").batch_bytes_max(4096);
-    within(producer.into_future()).await.unwrap()
+    producer.await.unwrap()
 }
 
 async fn send(producer: &Producer, numbers: std::ops::Range<u32>) -> Vec<Delivery> {
     let mut deliveries = Vec::new();
     for n in numbers {
-        deliveries.push(within(producer.send(n.to_string())).await.unwrap());
+        deliveries.push(producer.send(n.to_string()).await.unwrap());
         tokio::task::yield_now().await;
     }
     deliveries
@@ -31,7 +30,7 @@ async fn send(producer: &Producer, numbers: std::ops::Range<u32>) -> Vec<Deliver
 async fn receipts(deliveries: Vec<Delivery>, from: u64) -> usize {
     let mut duplicates = 0;
     for (n, delivery) in (from..).zip(deliveries) {
-        let receipt = within(delivery).await.unwrap();
+        let receipt = delivery.await.unwrap();
         assert_eq!(receipt.offset.unwrap().get(), n);
         duplicates += usize::from(receipt.duplicate);
     }
@@ -47,7 +46,7 @@ async fn two_brokers_connected(fakes: &FakeCluster, client: &Client) {
                 events.next().await.unwrap();
             }
         };
-        within(connected).await;
+        connected.await;
     }
 }
 
@@ -62,14 +61,14 @@ fn distinct(fakes: &FakeCluster) -> usize {
 async fn texts(subscription: &mut Subscription, count: usize) -> Vec<(String, String)> {
     let mut texts = Vec::new();
     while texts.len() < count {
-        let record = within(subscription.next()).await.unwrap().unwrap();
+        let record = subscription.next().await.unwrap().unwrap();
         let text = record.text().unwrap().to_owned();
         texts.push((text, record.broker.to_string()));
     }
     texts
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn batches_in_flight_follow_the_leader_with_the_same_sequences() {
     let fakes = FakeCluster::start(3).await;
     fakes.set_behavior(1, LeaderBehavior::Drop);
@@ -87,14 +86,14 @@ async fn batches_in_flight_follow_the_leader_with_the_same_sequences() {
     let (old, new) = (fakes.received(1), fakes.received(2));
     assert_eq!(new[..old.len()], old);
     loop {
-        if let Some(Event::LeaderChanged { broker, term, .. }) = within(events.next()).await {
+        if let Some(Event::LeaderChanged { broker, term, .. }) = events.next().await {
             assert_eq!((broker, term.get()), (BrokerId::new(2), 2));
             break;
         }
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn batch_stored_without_an_ack_is_not_stored_twice() {
     let fakes = FakeCluster::start(3).await;
     fakes.set_behavior(1, LeaderBehavior::StoreSilently);
@@ -108,7 +107,7 @@ async fn batch_stored_without_an_ack_is_not_stored_twice() {
     assert_eq!(fakes.end(), 300);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn forgotten_producer_continues_under_a_new_id() {
     let fakes = FakeCluster::start(1).await;
     let client = fakes.client().await;
@@ -119,7 +118,7 @@ async fn forgotten_producer_continues_under_a_new_id() {
     assert_eq!(fakes.end(), 300);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn forgotten_producer_is_unsure_only_of_unanswered_batches() {
     let fakes = FakeCluster::start(3).await;
     let client = fakes.client().await;
@@ -131,7 +130,7 @@ async fn forgotten_producer_is_unsure_only_of_unanswered_batches() {
     two_brokers_connected(&fakes, &client).await;
     fakes.forget_producers(false);
     fakes.lead(3);
-    let error = within(unanswered).await.unwrap_err();
+    let error = unanswered.await.unwrap_err();
     assert_eq!(
         (error.code(), error.outcome()),
         (ErrorCode::UNKNOWN_PRODUCER, Outcome::Unknown)
@@ -140,20 +139,16 @@ async fn forgotten_producer_is_unsure_only_of_unanswered_batches() {
     assert_eq!(fakes.end(), 100);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn forgotten_producer_does_not_take_its_name_back() {
     let fakes = FakeCluster::start(1).await;
     let client = fakes.client().await;
-    let producer = within(client.producer("orders").name("till").into_future())
-        .await
-        .unwrap();
+    let producer = client.producer("orders").name("till").await.unwrap();
     receipts(send(&producer, 0..1).await, 0).await;
     fakes.forget_producers(false);
     receipts(send(&producer, 1..2).await, 1).await;
     fakes.forget_producers(true);
-    let error = within(send(&producer, 2..3).await.remove(0))
-        .await
-        .unwrap_err();
+    let error = send(&producer, 2..3).await.remove(0).await.unwrap_err();
     assert_eq!(
         (error.code(), error.outcome()),
         (ErrorCode::PRODUCER_FENCED, Outcome::NotApplied)
@@ -161,7 +156,7 @@ async fn forgotten_producer_does_not_take_its_name_back() {
     assert_eq!(fakes.end(), 2);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn producer_learns_of_a_new_leader_from_another_broker() {
     let mut fakes = FakeCluster::start(3).await;
     let client = fakes.client().await;
@@ -179,7 +174,7 @@ async fn producer_learns_of_a_new_leader_from_another_broker() {
     assert_eq!(fakes.end(), 500);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn producer_asks_another_broker_when_the_leader_is_late() {
     let mut fakes = FakeCluster::start(3).await;
     fakes.set_updates(false);
@@ -198,7 +193,7 @@ async fn producer_asks_another_broker_when_the_leader_is_late() {
     assert_eq!(fakes.end(), 500);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn circular_redirects_slow_down_and_recover() {
     let fakes = FakeCluster::start(3).await;
     for (from, to) in [(1, 2), (2, 3), (3, 1)] {
@@ -221,12 +216,12 @@ async fn circular_redirects_slow_down_and_recover() {
     assert_eq!((duplicates, fakes.end()), (0, 10));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscription_resumes_with_the_new_leader() {
     let mut fakes = FakeCluster::start(3).await;
     let client = fakes.client().await;
     let subscribe = client.subscribe("orders").from(Start::Earliest);
-    let mut subscription = within(subscribe.into_future()).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
     let producer = producer(&client).await;
     receipts(send(&producer, 0..200).await, 0).await;
     let before = texts(&mut subscription, 200).await;
@@ -243,7 +238,7 @@ async fn subscription_resumes_with_the_new_leader() {
     assert!(after.iter().all(|(_, broker)| broker == "broker-2"));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_moves_to_the_broker_that_a_leaving_one_names() {
     let fakes = FakeCluster::start(4).await;
     let client = fakes.client().await;
@@ -263,13 +258,13 @@ async fn client_moves_to_the_broker_that_a_leaving_one_names() {
     receipts(send(&producer, 20..30).await, 20).await;
     assert_eq!(fakes.received(preferred).first(), Some(&20));
     loop {
-        if let Some(Event::Draining { .. }) = within(events.next()).await {
+        if let Some(Event::Draining { .. }) = events.next().await {
             break;
         }
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn page_is_read_from_the_new_leader() {
     let mut fakes = FakeCluster::start(3).await;
     let client = fakes.client().await;
@@ -289,7 +284,7 @@ async fn page_is_read_from_the_new_leader() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn request_goes_to_another_broker_when_one_is_gone() {
     let mut fakes = FakeCluster::start(3).await;
     let client = fakes.client().await;
@@ -297,12 +292,12 @@ async fn request_goes_to_another_broker_when_one_is_gone() {
     receipts(send(&producer, 0..1).await, 0).await;
     two_brokers_connected(&fakes, &client).await;
     fakes.kill(1);
-    let topics = within(client.admin().topics()).await.unwrap();
+    let topics = client.admin().topics().await.unwrap();
     assert!(topics.is_empty());
     assert_ne!(fakes.asked().last(), Some(&1));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_with_a_producer_keeps_two_connections() {
     let fakes = FakeCluster::start(3).await;
     let client = fakes.client().await;

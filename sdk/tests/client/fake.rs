@@ -24,7 +24,7 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::task::TaskTracker;
 
 use crate::members::assign_out_of_order;
-use crate::setup::{BrokerFiles, within};
+use crate::setup::BrokerFiles;
 use crate::topic_details;
 
 const LIMITS: Limits = Limits {
@@ -238,7 +238,7 @@ impl FakeCluster {
                 // Ends all tasks at once, so that clients get no close frame.
                 runtime.shutdown_background();
             });
-            let address = within(address_sent).await.unwrap();
+            let address = address_sent.await.unwrap();
             fakes.advertise(id, address);
             fakes.threads.insert(id, (kill, thread));
         }
@@ -253,7 +253,7 @@ impl FakeCluster {
 
     /// A client that knows the address of the first broker.
     pub(crate) async fn client(&self) -> Client {
-        within(self.builder().into_future()).await.unwrap()
+        self.builder().await.unwrap()
     }
 
     pub(crate) fn builder(&self) -> ClientBuilder {
@@ -372,7 +372,7 @@ impl FakeCluster {
                 changes.changed().await.unwrap();
             }
         };
-        within(waiting).await;
+        waiting.await;
     }
 }
 

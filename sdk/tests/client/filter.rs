@@ -8,31 +8,31 @@ use quorate::{
 };
 
 use crate::fake::FakeCluster;
-use crate::setup::{BrokerFiles, broker_and_client, within};
+use crate::setup::{BrokerFiles, broker_and_client};
 
 /// Publishes a message for each number: every tenth with the key `ten`, every fourth with the header `type=refund`.
 async fn publish(client: &Client, numbers: std::ops::Range<u32>, compression: Compression) {
     let producer = client.producer("orders").compression(compression);
-    let producer = within(producer.into_future()).await.unwrap();
+    let producer = producer.await.unwrap();
     for n in numbers {
         let key = if n % 10 == 0 { "ten" } else { "other" };
         let kind = if n % 4 == 0 { "refund" } else { "order" };
         let text = format!("{n} {}", ".".repeat(200));
         let message = Message::new(text).key(key).header("type", kind);
-        within(producer.send(message)).await.unwrap().detach();
+        producer.send(message).await.unwrap().detach();
     }
-    within(producer.flush()).await.unwrap();
+    producer.flush().await.unwrap();
 }
 
 async fn open(subscribe: Subscribe) -> Subscription {
-    within(subscribe.into_future()).await.unwrap()
+    subscribe.await.unwrap()
 }
 
 /// The numbers of the next records. Each is the offset of its record.
 async fn numbers(subscription: &mut Subscription, count: usize) -> Vec<u32> {
     let mut numbers = Vec::new();
     while numbers.len() < count {
-        let Some(record) = within(subscription.next()).await else {
+        let Some(record) = subscription.next().await else {
             break;
         };
         let record = record.unwrap();
@@ -85,7 +85,7 @@ async fn check_ranges(client: &Client) {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn filter_selects_by_key_and_headers() {
     for compression in [Compression::None, Compression::Lz4] {
         let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
@@ -98,7 +98,7 @@ async fn filter_selects_by_key_and_headers() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn filter_works_with_a_broker_that_does_not_know_it() {
     for compression in [Compression::None, Compression::Lz4] {
         let fakes = FakeCluster::start(1).await;
@@ -108,7 +108,7 @@ async fn filter_works_with_a_broker_that_does_not_know_it() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn filtered_subscription_resumes_in_the_middle() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, 0..1000, Compression::None).await;
@@ -122,11 +122,11 @@ async fn filtered_subscription_resumes_in_the_middle() {
     assert_eq!(numbers(&mut rest, 50).await, every(10, 500..1000));
     publish(&client, 1000..1031, Compression::None).await;
     assert_eq!(numbers(&mut rest, 4).await, [1000, 1010, 1020, 1030]);
-    within(rest.seek(Start::Offset(11))).await.unwrap();
+    rest.seek(Start::Offset(11)).await.unwrap();
     assert_eq!(numbers(&mut rest, 2).await, [20, 30]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn filtered_subscription_survives_a_broker_restart() {
     let files = BrokerFiles::new().with_fixed_address();
     let broker = files.start().await;
@@ -136,13 +136,13 @@ async fn filtered_subscription_survives_a_broker_restart() {
     let subscribe = client.subscribe("orders").from(Start::Earliest);
     let mut subscription = open(subscribe.only_key("ten")).await;
     assert_eq!(numbers(&mut subscription, 20).await, every(10, 0..200));
-    within(broker.drain(Duration::from_secs(1))).await;
+    broker.drain(Duration::from_secs(1)).await;
     let _broker = files.start().await;
     publish(&client, 500..1000, Compression::None).await;
     assert_eq!(numbers(&mut subscription, 80).await, every(10, 200..1000));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn position_advances_although_no_record_matches() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, 0..1000, Compression::None).await;
@@ -151,7 +151,7 @@ async fn position_advances_although_no_record_matches() {
     let caught_up = subscription.caught_up();
     tokio::select! {
         record = subscription.next() => panic!("{record:?}"),
-        () = within(caught_up) => {}
+        () = caught_up => {}
     }
     assert_eq!(subscription.lag(), 0);
     assert_eq!(
@@ -167,7 +167,7 @@ async fn position_advances_although_no_record_matches() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn skipped_records_use_up_no_prefetch() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, 0..3000, Compression::None).await;
@@ -178,7 +178,7 @@ async fn skipped_records_use_up_no_prefetch() {
     assert_eq!(got, every(10, 0..3000));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn wrong_filter_is_refused_with_the_option() {
     let fakes = FakeCluster::start(1).await;
     let client = fakes.client().await;
@@ -208,7 +208,7 @@ async fn wrong_filter_is_refused_with_the_option() {
         ),
     ];
     for (subscribe, option, reason) in cases {
-        let error = within(subscribe.into_future()).await.unwrap_err();
+        let error = subscribe.await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{error}");
         let text = error.to_string();
         assert!(

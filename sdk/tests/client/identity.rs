@@ -5,7 +5,7 @@ use std::process::Command;
 
 use quorate::{Client, ClientBuilder};
 
-use crate::setup::{BrokerFiles, within};
+use crate::setup::BrokerFiles;
 
 /// Tells a copy of this program which context to connect with.
 const CONTEXT_OF_CHILD: &str = "TEST_CONTEXT";
@@ -20,7 +20,7 @@ fn in_memory(builder: ClientBuilder, trusted: &BrokerFiles, own: &BrokerFiles) -
     )
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn identity_in_memory_replaces_the_files() {
     let files = BrokerFiles::new();
     let broker = files.start().await;
@@ -31,33 +31,33 @@ async fn identity_in_memory_replaces_the_files() {
         .cert_file(&missing)
         .key_file(&missing);
     let builder = in_memory(builder, &files, &files);
-    let client = within(builder.into_future()).await.unwrap();
-    let receipt = within(client.publish("orders", "hello").into_future()).await;
+    let client = builder.await.unwrap();
+    let receipt = client.publish("orders", "hello").await;
     assert_eq!(receipt.unwrap().offset.unwrap().get(), 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn identity_in_memory_of_another_cluster_is_refused() {
     let (files, other) = (BrokerFiles::new(), BrokerFiles::named("other"));
     let broker = files.start().await;
     for (trusted, own) in [(&files, &other), (&other, &files)] {
         // The files of this builder would be accepted.
         let builder = in_memory(files.builder(broker.client_address()), trusted, own);
-        let error = within(builder.into_future()).await.unwrap_err();
+        let error = builder.await.unwrap_err();
         assert!(error.to_string().contains("certificate"), "{error}");
     }
 }
 
 /// Only the environment says where the contexts are, so the test runs again in a process of its own, which connects.
-#[tokio::test]
+#[quorate_tests::test]
 async fn named_context_connects_instead_of_the_selected() {
     if let Ok(context) = std::env::var(CONTEXT_OF_CHILD) {
-        let client = within(Client::from_context(&context).into_future()).await;
+        let client = Client::from_context(&context).await;
         let published = client.unwrap().publish("orders", "from the child");
-        within(published.into_future()).await.unwrap();
+        published.await.unwrap();
         return;
     }
-    let cluster = within(quorate_test::Cluster::start(1)).await.unwrap();
+    let cluster = quorate_test::Cluster::start(1).await.unwrap();
     let mut contexts = "current = 'dev'\n[contexts.dev.client]\nca_file = 'missing'\n".to_owned();
     contexts.push_str("[contexts.prod]\n");
     for (option, value) in cluster.options() {
@@ -83,9 +83,9 @@ async fn named_context_connects_instead_of_the_selected() {
         String::from_utf8_lossy(&child.stdout)
     );
 
-    let client = within(cluster.client()).await.unwrap();
+    let client = cluster.client().await.unwrap();
     let orders = client.subscribe("orders").from(quorate::Start::Earliest);
-    let mut orders = within(orders.into_future()).await.unwrap();
-    let record = within(orders.next()).await.unwrap().unwrap();
+    let mut orders = orders.await.unwrap();
+    let record = orders.next().await.unwrap().unwrap();
     assert_eq!(record.text(), Some("from the child"));
 }

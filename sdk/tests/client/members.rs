@@ -7,7 +7,6 @@ use quorate_protocol::{
 };
 
 use crate::fake::{FakeCluster, TOPIC};
-use crate::setup::within;
 
 /// Assigns a partition, and then again with an earlier term, which makes the member open another stream. Returns whether the
 /// member has finished this one.
@@ -40,12 +39,12 @@ pub(crate) async fn assign_out_of_order(
 }
 
 /// The broker would give the records that the member still holds to another one.
-#[tokio::test]
+#[quorate_tests::test]
 async fn member_that_reconnects_does_not_give_its_records_back() {
     let fakes = FakeCluster::start(1).await;
     let client = fakes.client().await;
     let joining = client.group("workers").topics(["orders"]);
-    let _group = within(joining.into_future()).await.unwrap();
+    let _group = joining.await.unwrap();
     fakes.until(|fakes| fakes.members_left().len() >= 2).await;
     assert_eq!(fakes.members_left()[..2], [false, false]);
 }

@@ -5,16 +5,14 @@ use std::time::Duration;
 use quorate::{Client, Cursor, End, ErrorKind, Page, Start};
 use quorate_tests::now;
 
-use crate::setup::{BrokerFiles, broker_and_client, within};
+use crate::setup::{BrokerFiles, broker_and_client};
 
 async fn publish(client: &Client, numbers: std::ops::Range<u32>) {
-    let producer = within(client.producer("orders").into_future())
-        .await
-        .unwrap();
+    let producer = client.producer("orders").await.unwrap();
     for n in numbers {
         producer.send(n.to_string()).await.unwrap().detach();
     }
-    within(producer.flush()).await.unwrap();
+    producer.flush().await.unwrap();
 }
 
 fn numbers(page: &Page) -> Vec<u32> {
@@ -22,20 +20,16 @@ fn numbers(page: &Page) -> Vec<u32> {
     texts.map(|text| text.parse().unwrap()).collect()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn consecutive_pages_have_every_record_once() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, 0..100).await;
-    let mut page = within(client.read("orders").limit(30).into_future())
-        .await
-        .unwrap();
+    let mut page = client.read("orders").limit(30).await.unwrap();
     let mut all = numbers(&page);
     let mut sizes = vec![page.records.len()];
     while let Some(next) = page.next {
         let next = next.to_string().parse().unwrap();
-        page = within(client.read("orders").after(next).limit(30).into_future())
-            .await
-            .unwrap();
+        page = client.read("orders").after(next).limit(30).await.unwrap();
         all.extend(numbers(&page));
         sizes.push(page.records.len());
     }
@@ -44,7 +38,7 @@ async fn consecutive_pages_have_every_record_once() {
     assert_eq!(page.tail.get(), 100);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn page_has_exactly_the_requested_range() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, 0..50).await;
@@ -62,26 +56,26 @@ async fn page_has_exactly_the_requested_range() {
         (read().offsets(100..), 100..100),
     ];
     for (at, (read, expected)) in cases.into_iter().enumerate() {
-        let page = within(read.into_future()).await.unwrap();
+        let page = read.await.unwrap();
         assert_eq!(numbers(&page), expected.collect::<Vec<_>>(), "case {at}");
         assert_eq!(page.next, None, "case {at}");
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn stream_of_pages_has_every_record_once() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, 0..100).await;
     let mut stream = client.read("orders").limit(7).stream();
     let mut count = 0;
-    while let Some(record) = within(stream.next()).await {
+    while let Some(record) = stream.next().await {
         assert_eq!(record.unwrap().offset.get(), count);
         count += 1;
     }
     assert_eq!(count, 100);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn stream_of_pages_continues_after_a_dropped_call() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, 0..10).await;
@@ -91,58 +85,48 @@ async fn stream_of_pages_continues_after_a_dropped_call() {
         let dropped = tokio::time::timeout(Duration::ZERO, stream.next()).await;
         let record = match dropped {
             Ok(record) => record,
-            Err(_) => within(stream.next()).await,
+            Err(_) => stream.next().await,
         };
         assert_eq!(record.unwrap().unwrap().offset.get(), expected);
     }
-    assert!(within(stream.next()).await.is_none());
+    assert!(stream.next().await.is_none());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn missing_topic_and_offset_are_errors() {
     let files = BrokerFiles::new().with_setting("limits.auto_create_partitions", "0");
     let (_broker, client) = broker_and_client(files).await;
-    let error = within(client.read("nothing").into_future())
-        .await
-        .unwrap_err();
+    let error = client.read("nothing").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::UnknownTopic);
     assert!(error.to_string().contains("nothing"), "{error}");
-    let error = within(client.publish("nothing", "x").into_future())
-        .await
-        .unwrap_err();
+    let error = client.publish("nothing", "x").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::UnknownTopic);
-    within(client.admin().create_topic("orders").into_future())
-        .await
-        .unwrap();
-    let error = within(client.read("orders").offsets(5..).into_future())
-        .await
-        .unwrap_err();
+    client.admin().create_topic("orders").await.unwrap();
+    let error = client.read("orders").offsets(5..).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::OffsetOutOfRange);
     assert!(error.offsets().is_some());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn cursor_of_a_deleted_topic_is_refused_by_the_next() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, 0..20).await;
-    let page = within(client.read("orders").limit(5).into_future()).await;
+    let page = client.read("orders").limit(5).await;
     let old = page.unwrap().next.unwrap().to_string();
     let admin = client.admin();
-    within(admin.delete_topic("orders").into_future())
-        .await
-        .unwrap();
+    admin.delete_topic("orders").await.unwrap();
     publish(&client, 0..20).await;
     let read = client.read("orders").set("read.cursor", &old);
-    let error = within(read.clone().into_future()).await.unwrap_err();
+    let error = read.clone().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TopicMismatch);
     assert!(error.to_string().contains("deleted and created again"));
     assert!(error.to_string().contains("`earliest`"), "{error}");
-    let anew = within(read.from(Start::Earliest).limit(5).into_future()).await;
+    let anew = read.from(Start::Earliest).limit(5).await;
     let next: Cursor = anew.unwrap().next.unwrap();
-    let page = within(client.read("orders").after(next).into_future()).await;
+    let page = client.read("orders").after(next).await;
     assert_eq!(numbers(&page.unwrap()), (5..20).collect::<Vec<_>>());
     // A cursor in the first version of the format has no topic id, and still works.
     let stored = client.read("orders").set("read.cursor", "c1-0-18");
-    let page = within(stored.into_future()).await.unwrap();
+    let page = stored.await.unwrap();
     assert_eq!(numbers(&page), [18, 19]);
 }

@@ -26,7 +26,7 @@ fn silent() -> (UdpSocket, SocketAddr) {
     (socket, address)
 }
 
-#[tokio::test(start_paused = true)]
+#[quorate_tests::test(start_paused = true)]
 async fn quiet_healthy_connection_stays_open() {
     let fakes = FakeCluster::start_here(1);
     let client = fakes.client().await;
@@ -43,7 +43,7 @@ async fn quiet_healthy_connection_stays_open() {
     assert_eq!(fakes.connections(), [1]);
 }
 
-#[tokio::test(start_paused = true)]
+#[quorate_tests::test(start_paused = true)]
 async fn refusing_server_does_not_stop_a_client() {
     let fakes = FakeCluster::start_here(2);
     fakes.refuse(1, true);
@@ -56,7 +56,7 @@ async fn refusing_server_does_not_stop_a_client() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[quorate_tests::test(start_paused = true)]
 async fn broker_that_refused_is_used_again() {
     let fakes = FakeCluster::start_here(2);
     fakes.refuse(1, true);
@@ -79,7 +79,7 @@ async fn broker_that_refused_is_used_again() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[quorate_tests::test(start_paused = true)]
 async fn subscription_survives_a_refusal_by_all_brokers() {
     let fakes = FakeCluster::start_here(1);
     let client = fakes.client().await;
@@ -98,7 +98,7 @@ async fn subscription_survives_a_refusal_by_all_brokers() {
 
 /// After an outage the client waits up to 10 seconds between two attempts to connect, longer than a request
 /// may take.
-#[tokio::test(start_paused = true)]
+#[quorate_tests::test(start_paused = true)]
 async fn request_after_a_long_outage_is_answered_in_time() {
     let fakes = FakeCluster::start_here(1);
     let client = fakes.client().await;
@@ -111,7 +111,7 @@ async fn request_after_a_long_outage_is_answered_in_time() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[quorate_tests::test(start_paused = true)]
 async fn subscription_ends_when_all_brokers_keep_refusing() {
     let fakes = FakeCluster::start_here(2);
     let client = fakes.client().await;
@@ -127,7 +127,7 @@ async fn subscription_ends_when_all_brokers_keep_refusing() {
     publish(&client, "a").await;
 }
 
-#[tokio::test(start_paused = true)]
+#[quorate_tests::test(start_paused = true)]
 async fn error_names_the_broker_that_cannot_be_reached() {
     let fakes = FakeCluster::start_here(2);
     let (_socket, address) = silent();
@@ -155,7 +155,7 @@ async fn error_names_the_broker_that_cannot_be_reached() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[quorate_tests::test(start_paused = true)]
 async fn identity_is_read_again_while_it_is_replaced() {
     let fakes = FakeCluster::start_here(1);
     let (old, new) = (

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use quorate::{Client, ErrorKind, State};
 
-use crate::setup::{BrokerFiles, within};
+use crate::setup::BrokerFiles;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn error_names_the_port_when_udp_gets_no_answer() {
     let files = BrokerFiles::new();
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -15,7 +15,7 @@ async fn error_names_the_port_when_udp_gets_no_answer() {
     let builder = files
         .builder(address)
         .connect_timeout(Duration::from_millis(300));
-    let error = within(builder.into_future()).await.unwrap_err();
+    let error = builder.await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Connect);
     let help = error.help().unwrap();
     assert!(
@@ -24,7 +24,7 @@ async fn error_names_the_port_when_udp_gets_no_answer() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_of_another_cluster_is_refused() {
     let files = BrokerFiles::new();
     let broker = files.start().await;
@@ -37,20 +37,20 @@ async fn client_of_another_cluster_is_refused() {
         .ca_file(&ours.ca_file)
         .cert_file(&ours.cert_file)
         .key_file(stranger.key_file.as_ref().unwrap());
-    let error = within(builder.into_future()).await.unwrap_err();
+    let error = builder.await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::IdentityFiles);
     let builder = Client::builder()
         .servers(&broker.client_address().to_string())
         .ca_file(&ours.ca_file)
         .cert_file(&stranger.cert_file)
         .key_file(stranger.key_file.as_ref().unwrap());
-    let error = within(builder.into_future()).await.unwrap_err();
+    let error = builder.await.unwrap_err();
     // The certificate belongs to the other cluster, so the client does not accept the broker either.
     assert_eq!(error.kind(), ErrorKind::Tls);
     assert!(error.to_string().contains("other"), "{error}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn certificate_of_an_unknown_authority_is_refused() {
     let files = BrokerFiles::new();
     let broker = files.start().await;
@@ -62,13 +62,13 @@ async fn certificate_of_an_unknown_authority_is_refused() {
         .ca_file(&files.certificates().admin.ca_file)
         .cert_file(&forged.cert_file)
         .key_file(forged.key_file.as_ref().unwrap());
-    let error = within(builder.into_future()).await.unwrap_err();
+    let error = builder.await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::IdentityRejected, "{error}");
     assert!(!error.is_retryable());
     assert!(error.help().unwrap().contains("quorate cert issue"));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn certificate_of_the_future_is_not_called_expired() {
     let files = BrokerFiles::new();
     let broker = files.start().await;
@@ -77,31 +77,24 @@ async fn certificate_of_the_future_is_not_called_expired() {
         .builder(broker.client_address())
         .cert_file(&early.cert_file)
         .key_file(early.key_file.unwrap());
-    let error = within(builder.into_future()).await.unwrap_err();
+    let error = builder.await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::CertificateExpired, "{error}");
     assert!(error.to_string().contains("not valid yet"), "{error}");
     assert!(error.to_string().contains("minutes ahead"), "{error}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_of_an_unknown_authority_is_not_accepted() {
     let files = BrokerFiles::new();
     let broker = files.start().await;
     let other = BrokerFiles::named("test");
-    let error = within(other.builder(broker.client_address()).into_future())
-        .await
-        .unwrap_err();
+    let error = other.builder(broker.client_address()).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Tls, "{error}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn error_names_an_unknown_option_or_missing_file() {
-    let error = within(
-        Client::builder()
-            .set("producer.lingr_us", "1")
-            .into_future(),
-    )
-    .await;
+    let error = Client::builder().set("producer.lingr_us", "1").await;
     assert!(
         error
             .unwrap_err()
@@ -112,36 +105,32 @@ async fn error_names_an_unknown_option_or_missing_file() {
     let files = BrokerFiles::new();
     let builder = files.builder("127.0.0.1:1".parse().unwrap());
     let missing = files.dir().join("nowhere.pem");
-    let error = within(builder.cert_file(&missing).into_future())
-        .await
-        .unwrap_err();
+    let error = builder.cert_file(&missing).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::IdentityFiles);
     assert!(error.to_string().contains("nowhere.pem"), "{error}");
 }
 
 #[cfg(unix)]
-#[tokio::test]
+#[quorate_tests::test]
 async fn private_key_that_other_users_can_read_is_refused() {
     use std::os::unix::fs::PermissionsExt as _;
     let files = BrokerFiles::new();
     let key = files.certificates().admin.key_file.clone().unwrap();
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).unwrap();
-    let error = within(files.builder("127.0.0.1:1".parse().unwrap()).into_future()).await;
+    let error = files.builder("127.0.0.1:1".parse().unwrap()).await;
     let error = error.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::IdentityFiles);
     assert!(error.help().unwrap().contains("chmod 600"));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn closed_client_refuses_to_publish() {
     let files = BrokerFiles::new();
     let broker = files.start().await;
     let client = files.client(broker.client_address()).await;
     assert_eq!(client.state(), State::Connected);
-    within(client.close(Duration::from_secs(5))).await.unwrap();
+    client.close(Duration::from_secs(5)).await.unwrap();
     assert_eq!(client.state(), State::Closed);
-    let error = within(client.publish("orders", "x").into_future())
-        .await
-        .unwrap_err();
+    let error = client.publish("orders", "x").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Closed);
 }

@@ -5,33 +5,27 @@ use std::time::Duration;
 use quorate::{ErrorKind, Outcome};
 use quorate_tests::PATIENCE;
 
-use crate::setup::{BrokerFiles, broker_and_client, within};
+use crate::setup::{BrokerFiles, broker_and_client};
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn request_times_out_and_its_late_reply_is_ignored() {
     let files = BrokerFiles::new();
     let (test_broker, client) = broker_and_client(files.clone()).await;
     for topic in ["prices", "replies"] {
         // Creates the topic, and waits until it has a leader.
-        within(client.publish(topic, "first").into_future())
-            .await
-            .unwrap();
+        client.publish(topic, "first").await.unwrap();
     }
-    let mut requests = within(client.subscribe("prices").into_future())
-        .await
-        .unwrap();
+    let mut requests = client.subscribe("prices").await.unwrap();
     // Longer than a test waits: only the deadline of the request can end it.
     let asker = files.builder(test_broker.broker.client_address());
     let asker = asker.request_timeout(PATIENCE);
-    let asker = within(asker.into_future()).await.unwrap();
-    let prices = within(asker.requester("replies").into_future())
-        .await
-        .unwrap();
+    let asker = asker.await.unwrap();
+    let prices = asker.requester("replies").await.unwrap();
 
     let unanswered = prices
         .request("prices", "apples")
         .timeout(Duration::from_secs(3));
-    let error = within(unanswered.into_future()).await.unwrap_err();
+    let error = unanswered.await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
     assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
     assert_eq!(error.topic(), Some("prices"));
@@ -43,6 +37,6 @@ async fn request_times_out_and_its_late_reply_is_ignored() {
         client.reply(&pears, "4.10").unwrap().await.unwrap();
     };
     let asked = prices.request("prices", "pears").into_future();
-    let (reply, ()) = within(async { tokio::join!(asked, answer_both) }).await;
+    let (reply, ()) = tokio::join!(asked, answer_both);
     assert_eq!(reply.unwrap().text(), Some("4.10"));
 }

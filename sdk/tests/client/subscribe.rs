@@ -7,20 +7,20 @@ use quorate::{
 };
 use quorate_tests::now;
 
-use crate::setup::{BrokerFiles, broker_and_client, within};
+use crate::setup::{BrokerFiles, broker_and_client};
 
 async fn publish(client: &Client, topic: &str, numbers: std::ops::Range<u32>) {
-    let producer = within(client.producer(topic).into_future()).await.unwrap();
+    let producer = client.producer(topic).await.unwrap();
     for n in numbers {
         producer.send(n.to_string()).await.unwrap().detach();
     }
-    within(producer.flush()).await.unwrap();
+    producer.flush().await.unwrap();
 }
 
 async fn numbers(subscription: &mut Subscription, count: usize) -> Vec<u32> {
     let mut numbers = Vec::new();
     while numbers.len() < count {
-        let Some(record) = within(subscription.next()).await else {
+        let Some(record) = subscription.next().await else {
             break;
         };
         numbers.push(record.unwrap().text().unwrap().parse().unwrap());
@@ -28,20 +28,18 @@ async fn numbers(subscription: &mut Subscription, count: usize) -> Vec<u32> {
     numbers
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn records_published_after_the_start_arrive() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, "orders", 0..10).await;
-    let mut latest = within(client.subscribe("orders").into_future())
-        .await
-        .unwrap();
+    let mut latest = client.subscribe("orders").await.unwrap();
     publish(&client, "orders", 10..20).await;
     assert_eq!(numbers(&mut latest, 10).await, (10..20).collect::<Vec<_>>());
     assert_eq!(latest.lag(), 0);
     assert_eq!(latest.position()[&PartitionId::new(0)], Offset::new(20));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscription_has_exactly_the_requested_range() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, "orders", 0..1000).await;
@@ -59,50 +57,48 @@ async fn subscription_has_exactly_the_requested_range() {
     ];
     for (from, until, expected) in cases {
         let subscribe = client.subscribe("orders").from(from).until(until);
-        let mut subscription = within(subscribe.into_future()).await.unwrap();
+        let mut subscription = subscribe.await.unwrap();
         let got = numbers(&mut subscription, usize::MAX).await;
         assert_eq!(got, expected.collect::<Vec<_>>(), "{from:?} {until:?}");
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscription_ends_at_a_time_without_a_later_record() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, "orders", 0..10).await;
     let end = now() + Duration::from_millis(700);
     let subscribe = client.subscribe("orders").from(Start::Earliest);
     let subscribe = subscribe.until(End::Time(end));
-    let mut ahead = within(subscribe.clone().into_future()).await.unwrap();
+    let mut ahead = subscribe.clone().await.unwrap();
     assert_eq!(numbers(&mut ahead, 11).await, (0..10).collect::<Vec<_>>());
     assert!(now() >= end);
-    let mut passed = within(subscribe.into_future()).await.unwrap();
+    let mut passed = subscribe.await.unwrap();
     assert_eq!(numbers(&mut passed, 11).await, (0..10).collect::<Vec<_>>());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscription_reads_more_than_its_prefetch() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
-    let producer = within(client.producer("orders").into_future())
-        .await
-        .unwrap();
+    let producer = client.producer("orders").await.unwrap();
     for n in 0..3_000u32 {
         let mut value = n.to_string().into_bytes();
         value.resize(1000, b' ');
-        within(producer.send(value)).await.unwrap().detach();
+        producer.send(value).await.unwrap().detach();
     }
-    within(producer.flush()).await.unwrap();
+    producer.flush().await.unwrap();
     let subscribe = client
         .subscribe("orders")
         .from(Start::Earliest)
         .prefetch_bytes(1 << 16);
-    let mut subscription = within(subscribe.into_future()).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
     for n in 0..3_000u32 {
-        let record = within(subscription.next()).await.unwrap().unwrap();
+        let record = subscription.next().await.unwrap().unwrap();
         assert_eq!(record.text().unwrap().trim(), n.to_string());
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn next_batch_is_empty_at_the_end() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, "orders", 0..100).await;
@@ -110,10 +106,10 @@ async fn next_batch_is_empty_at_the_end() {
         .subscribe("orders")
         .from(Start::Earliest)
         .until(End::Tail);
-    let mut subscription = within(subscribe.into_future()).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
     let mut count = 0;
     loop {
-        let batch = within(subscription.next_batch(30)).await.unwrap();
+        let batch = subscription.next_batch(30).await.unwrap();
         assert!(batch.len() <= 30);
         if batch.is_empty() {
             break;
@@ -123,12 +119,12 @@ async fn next_batch_is_empty_at_the_end() {
     assert_eq!(count, 100);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn caught_up_is_ready_when_every_record_was_read() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, "orders", 0..100).await;
     let subscribe = client.subscribe("orders").from(Start::Earliest);
-    let mut subscription = within(subscribe.into_future()).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
     let mut caught_up = Box::pin(subscription.caught_up());
     let mut taken = 0;
     loop {
@@ -144,88 +140,82 @@ async fn caught_up_is_ready_when_every_record_was_read() {
     assert_eq!(taken, 100);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn seek_moves_in_both_directions() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, "orders", 0..100).await;
     let subscribe = client.subscribe("orders").from(Start::Earliest);
-    let mut subscription = within(subscribe.into_future()).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
     assert_eq!(numbers(&mut subscription, 50).await.len(), 50);
-    within(subscription.seek(Start::Offset(10))).await.unwrap();
+    subscription.seek(Start::Offset(10)).await.unwrap();
     assert_eq!(numbers(&mut subscription, 2).await, [10, 11]);
-    within(subscription.seek(Start::Last(1))).await.unwrap();
+    subscription.seek(Start::Last(1)).await.unwrap();
     assert_eq!(numbers(&mut subscription, 1).await, [99]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscription_resumes_at_the_position_of_another() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     let create = client.admin().create_topic("orders").partitions(3);
-    within(create.into_future()).await.unwrap();
-    let producer = within(client.producer("orders").into_future())
-        .await
-        .unwrap();
+    create.await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
     for n in 0..300u32 {
         let message = Message::new(n.to_string()).partition(n % 3);
-        within(producer.send(message)).await.unwrap().detach();
+        producer.send(message).await.unwrap().detach();
     }
-    within(producer.flush()).await.unwrap();
+    producer.flush().await.unwrap();
     let whole = client
         .subscribe("orders")
         .from(Start::Earliest)
         .partitions([0, 2]);
-    let mut whole = within(whole.into_future()).await.unwrap();
+    let mut whole = whole.await.unwrap();
     let mut got = numbers(&mut whole, 70).await;
     let rest = client.subscribe("orders").resume(whole.position());
-    let mut rest = within(rest.into_future()).await.unwrap();
+    let mut rest = rest.await.unwrap();
     got.extend(numbers(&mut rest, 130).await);
     got.sort_unstable();
     let expected = (0..300).filter(|n| n % 3 != 1);
     assert_eq!(got, expected.collect::<Vec<_>>());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn ordered_subscription_merges_partitions_by_append_time() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     let create = client.admin().create_topic("orders").partitions(3);
-    within(create.into_future()).await.unwrap();
-    let producer = within(client.producer("orders").into_future())
-        .await
-        .unwrap();
+    create.await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
     for n in 0..300u32 {
         let message = Message::new(n.to_string()).partition(n * 7 % 3);
-        within(producer.send(message).await.unwrap()).await.unwrap();
+        producer.send(message).await.unwrap().await.unwrap();
     }
     let subscribe = client
         .subscribe("orders")
         .from(Start::Earliest)
         .ordered_within(Duration::from_millis(200));
-    let mut subscription = within(subscribe.into_future()).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
     let got = numbers(&mut subscription, 300).await;
     assert_eq!(got, (0..300).collect::<Vec<_>>());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscription_reads_each_partition_in_order() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     let create = client.admin().create_topic("orders").partitions(3);
-    within(create.into_future()).await.unwrap();
-    let producer = within(client.producer("orders").into_future())
-        .await
-        .unwrap();
+    create.await.unwrap();
+    let producer = client.producer("orders").await.unwrap();
     for n in 0..900u32 {
         let message = Message::new(n.to_string()).key((n % 10).to_string());
-        within(producer.send(message)).await.unwrap().detach();
+        producer.send(message).await.unwrap().detach();
     }
-    within(producer.flush()).await.unwrap();
+    producer.flush().await.unwrap();
     let subscribe = client
         .subscribe("orders")
         .from(Start::Earliest)
         .until(End::Tail);
-    let mut subscription = within(subscribe.into_future()).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
     let mut next = std::collections::BTreeMap::new();
     let mut count = 0;
-    while let Some(record) = within(subscription.next()).await {
+    while let Some(record) = subscription.next().await {
         let record = record.unwrap();
         let expected = next.entry(record.partition).or_insert(Offset::ZERO);
         assert_eq!(record.offset, *expected);
@@ -235,7 +225,7 @@ async fn subscription_reads_each_partition_in_order() {
     assert_eq!((count, next.len()), (900, 3));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn record_has_all_parts_of_the_published_message() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     let message = Message::new("value")
@@ -243,12 +233,10 @@ async fn record_has_all_parts_of_the_published_message() {
         .header("a", "1")
         .header("a", "2")
         .id(quorate::MessageId::hash("id"));
-    let receipt = within(client.publish("orders", message).into_future())
-        .await
-        .unwrap();
+    let receipt = client.publish("orders", message).await.unwrap();
     let subscribe = client.subscribe("orders").from(Start::Earliest);
-    let mut subscription = within(subscribe.into_future()).await.unwrap();
-    let record = within(subscription.next()).await.unwrap().unwrap();
+    let mut subscription = subscribe.await.unwrap();
+    let record = subscription.next().await.unwrap().unwrap();
     assert_eq!(record.key.as_deref(), Some(b"key".as_slice()));
     assert_eq!(record.headers.len(), 2);
     assert_eq!(record.id, Some(quorate::MessageId::hash("id")));
@@ -256,75 +244,68 @@ async fn record_has_all_parts_of_the_published_message() {
     assert_eq!(Some(record.term), receipt.term);
     assert_eq!(Some(record.timestamp), receipt.timestamp);
     assert!(!record.broker.is_empty());
-    within(
-        client
-            .publish("orders", Message::empty().key("key"))
-            .into_future(),
-    )
-    .await
-    .unwrap();
-    let gone = within(subscription.next()).await.unwrap().unwrap();
+    client
+        .publish("orders", Message::empty().key("key"))
+        .await
+        .unwrap();
+    let gone = subscription.next().await.unwrap().unwrap();
     assert_eq!(gone.value, None);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn position_is_kept_when_a_subscription_is_closed() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     publish(&client, "orders", 0..10).await;
     let subscribe = client.subscribe("orders").from(Start::Earliest);
-    let mut subscription = within(subscribe.into_future()).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
     assert_eq!(numbers(&mut subscription, 4).await.len(), 4);
     subscription.close();
     subscription.close();
     let resumed = client.subscribe("orders").resume(subscription.position());
-    let mut resumed = within(resumed.into_future()).await.unwrap();
+    let mut resumed = resumed.await.unwrap();
     assert_eq!(numbers(&mut resumed, 6).await, (4..10).collect::<Vec<_>>());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn position_resumes_partitions_that_had_no_record() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     let create = client.admin().create_topic("orders").partitions(3);
-    within(create.into_future()).await.unwrap();
+    create.await.unwrap();
     let send = async |n: u32, partition| {
         let message = Message::new(n.to_string()).partition(partition);
-        within(client.publish("orders", message).into_future())
-            .await
-            .unwrap();
+        client.publish("orders", message).await.unwrap();
     };
     send(1, 1).await;
     let subscribe = client.subscribe("orders").from(Start::Earliest);
-    let mut subscription = within(subscribe.into_future()).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
     let mut position = Position::of(&subscription);
-    let record = within(subscription.next()).await.unwrap().unwrap();
+    let record = subscription.next().await.unwrap().unwrap();
     position.advance(&record);
     let offsets = std::collections::BTreeMap::from([(record.partition, record.offset.next())]);
     drop(subscription);
     send(2, 2).await;
     let stored = position.to_string().parse().unwrap();
     let resumed = client.subscribe("orders").resume_at(stored);
-    let mut resumed = within(resumed.into_future()).await.unwrap();
+    let mut resumed = resumed.await.unwrap();
     assert_eq!(numbers(&mut resumed, 1).await, [2]);
     // The offsets include one partition, and the program names the others.
     let named = client.subscribe("orders").partitions([0, 1, 2]);
     let named = named.from(Start::Earliest).resume(offsets);
-    let mut named = within(named.into_future()).await.unwrap();
+    let mut named = named.await.unwrap();
     assert_eq!(numbers(&mut named, 1).await, [2]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn position_of_a_deleted_topic_is_refused_by_the_next() {
     let files = BrokerFiles::new();
     let (setup, client) = broker_and_client(files.clone()).await;
     publish(&client, "orders", 0..10).await;
     let subscribe = client.subscribe("orders").from(Start::Earliest);
-    let mut subscription = within(subscribe.into_future()).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
     assert_eq!(numbers(&mut subscription, 5).await.len(), 5);
     let (stored, offsets) = (Position::of(&subscription), subscription.position());
     let admin = client.admin();
-    within(admin.delete_topic("orders").into_future())
-        .await
-        .unwrap();
+    admin.delete_topic("orders").await.unwrap();
     publish(&client, "orders", 0..10).await;
     let other = files.client(setup.broker.client_address()).await;
     for refused in [
@@ -332,7 +313,7 @@ async fn position_of_a_deleted_topic_is_refused_by_the_next() {
         // The client remembers which topic it returned the offsets for.
         client.subscribe("orders").resume(offsets),
     ] {
-        let error = within(refused.into_future()).await.unwrap_err();
+        let error = refused.await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::TopicMismatch, "{error}");
         assert!(error.to_string().contains("`earliest`"), "{error}");
     }

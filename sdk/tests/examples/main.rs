@@ -88,7 +88,7 @@ async fn cluster_with(topic: &str, messages: Vec<Message>) -> (Cluster, Client) 
     (cluster, client)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn published_numbers_are_followed_and_read() {
     let (cluster, _client) = cluster_with("numbers", Vec::new()).await;
     assert_eq!(output(&cluster, "publish", &["numbers", "3"]).len(), 3);
@@ -98,7 +98,7 @@ async fn published_numbers_are_followed_and_read() {
     assert_eq!(following.lines(3), expected);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn groups_handle_their_records() {
     let keyed = |value: &str| Message::value_from(value).key("till-7");
     let (cluster, client) = cluster_with("sizes", vec![keyed("100"), keyed("200")]).await;
@@ -114,7 +114,7 @@ async fn groups_handle_their_records() {
     assert_eq!(sizes, ["100 px", "200 px", "300 px"]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn many_messages_have_one_report() {
     let (cluster, _client) = cluster_with("numbers", Vec::new()).await;
     let stored = output(&cluster, "batches", &["numbers", "5000"]);
@@ -125,7 +125,7 @@ async fn many_messages_have_one_report() {
     assert_eq!(counted, 5000, "{samples:?}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn repeated_order_is_stored_once() {
     let (cluster, _client) = cluster_with("orders", Vec::new()).await;
     assert_eq!(
@@ -134,7 +134,7 @@ async fn repeated_order_is_stored_once() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn position_in_a_file_continues_a_subscription() {
     let (cluster, client) = cluster_with("orders", vec!["3 apples".into()]).await;
     let dir = tempfile::tempdir().unwrap();
@@ -145,7 +145,7 @@ async fn position_in_a_file_continues_a_subscription() {
     assert_eq!(output(&cluster, "resume", &arguments), ["4 pears"]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn topic_is_created_changed_and_deleted() {
     let (cluster, _client) = cluster_with("orders", Vec::new()).await;
     let lines = output(&cluster, "admin", &["audit"]);
@@ -153,7 +153,7 @@ async fn topic_is_created_changed_and_deleted() {
     assert_eq!(lines.last().unwrap(), "audit is deleted");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn request_gets_its_reply() {
     let (cluster, _client) = cluster_with("orders", Vec::new()).await;
     assert_eq!(
@@ -162,7 +162,7 @@ async fn request_gets_its_reply() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn json_is_read_as_written() {
     let (cluster, _client) = cluster_with("orders", Vec::new()).await;
     assert_eq!(
@@ -171,7 +171,7 @@ async fn json_is_read_as_written() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn each_seat_is_reserved_once() {
     let (cluster, _client) = cluster_with("orders", Vec::new()).await;
     for seat in 1..=2 {
@@ -180,7 +180,7 @@ async fn each_seat_is_reserved_once() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn events_tell_that_a_broker_stops() {
     let (mut cluster, _client) = cluster_with("orders", Vec::new()).await;
     let mut events = Example::start(&cluster, "events", &[]);

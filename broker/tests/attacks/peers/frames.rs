@@ -81,7 +81,7 @@ impl Healthy {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn oversized_frame_ends_its_connection_unread() {
     let healthy = Healthy::start().await;
     for len in [8 * 1024 * 1024 + 64 * 1024 + 1 + 4, u32::MAX] {
@@ -92,7 +92,7 @@ async fn oversized_frame_ends_its_connection_unread() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn truncated_envelope_ends_its_connection() {
     let healthy = Healthy::start().await;
     let whole = envelope(0);
@@ -109,7 +109,7 @@ async fn truncated_envelope_ends_its_connection() {
     assert_eq!(healthy.end_of(&bytes, false).await.0, ErrorCode::MALFORMED);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn random_bytes_end_their_connection_undelivered() {
     let healthy = Healthy::start().await;
     for seed in 1..6 {
@@ -128,7 +128,7 @@ async fn random_bytes_end_their_connection_undelivered() {
     assert_eq!(healthy.one.partitions.count(), 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unexpected_frame_ends_its_connection() {
     let healthy = Healthy::start().await;
     let ping = Ping { nonce: 1 }.to_frame().to_vec();
@@ -147,7 +147,7 @@ async fn unexpected_frame_ends_its_connection() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn control_stream_accepts_only_requests() {
     let cluster = Cluster::of(2);
     let _node = cluster.start(1);
@@ -159,7 +159,7 @@ async fn control_stream_accepts_only_requests() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn first_frame_must_be_a_small_peer_hello() {
     let cluster = Cluster::of(2);
     let _node = cluster.start(1);
@@ -178,7 +178,7 @@ async fn first_frame_must_be_a_small_peer_hello() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn peer_has_one_stream_before_its_hello_and_four_after() {
     let cluster = Cluster::of(2);
     let _node = cluster.start(1);

@@ -12,7 +12,7 @@ use quorate_storage::SimulatedStorage;
 
 use crate::authority::{Authority, Identity};
 use crate::peers::world::{Cluster, Setup, ack, broker_identity, hello};
-use crate::world::{Refusal, dial_from, within};
+use crate::world::{Refusal, dial_from};
 
 /// Connects to broker 1 with a certificate that must be refused, and returns the refusal.
 async fn refusal_of(cluster: &Cluster, identity: Option<&Identity>) -> Refusal {
@@ -23,10 +23,10 @@ async fn refusal_of(cluster: &Cluster, identity: Option<&Identity>) -> Refusal {
             Err(error) => error,
         }
     };
-    Refusal::from(within(told).await)
+    Refusal::from(told.await)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn tls_refuses_peers_without_a_valid_certificate() {
     let cluster = Cluster::of(2);
     let _node = cluster.start(1);
@@ -43,7 +43,7 @@ async fn tls_refuses_peers_without_a_valid_certificate() {
     assert_eq!(refusal_of(&cluster, None).await, Refusal::Alert(116));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn only_brokers_of_this_cluster_are_accepted() {
     let cluster = Cluster::of(2);
     let _node = cluster.start(1);
@@ -62,20 +62,20 @@ async fn only_brokers_of_this_cluster_are_accepted() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn peer_with_another_application_protocol_is_refused() {
     let cluster = Cluster::of(2);
     let _node = cluster.start(1);
     let mut tls = cluster.tls(Some(&cluster.identity("spiffe://prod/broker/b2")));
     tls.alpn_protocols = vec![b"quorate/1".to_vec()];
-    let dialled = within(dial_from("127.0.0.1:0", cluster.address(1), tls)).await;
+    let dialled = dial_from("127.0.0.1:0", cluster.address(1), tls).await;
     let Err(error) = dialled else {
         panic!("the client plane is not here");
     };
     assert_eq!(Refusal::from(error), Refusal::Alert(120));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn dialled_broker_with_another_name_is_refused() {
     let cluster = Cluster::of(2);
     let node = cluster.start(1);
@@ -86,14 +86,14 @@ async fn dialled_broker_with_another_name_is_refused() {
     assert!(text.contains("spiffe://prod/broker/b3"), "{text}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn dialled_peer_needs_a_certificate_of_the_peer_authority() {
     let cluster = Cluster::of(2);
     let identity = broker_identity(&Authority::new(), "spiffe://prod/broker/b2");
     let server = cluster.server(2, &identity);
     let _node = cluster.start(1);
-    let incoming = within(server.accept()).await.unwrap();
-    let error = within(incoming.into_future()).await.unwrap_err();
+    let incoming = server.accept().await.unwrap();
+    let error = incoming.await.unwrap_err();
     assert_eq!(Refusal::from(error), Refusal::Alert(48));
 }
 
@@ -109,7 +109,7 @@ async fn reject(cluster: &Cluster, hello: &PeerHello) -> (ErrorCode, String) {
     (code, text)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unacceptable_peer_hello_is_refused_with_its_code() {
     let cluster = Cluster::of(3);
     let _node = cluster.start(1);
@@ -141,7 +141,7 @@ async fn unacceptable_peer_hello_is_refused_with_its_code() {
     cluster.raw_greeted(2, 1).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_outside_the_cluster_is_refused_and_reports_it() {
     let cluster = Cluster::of(3);
     let members = Some(cluster.members(&[1, 2]));
@@ -167,7 +167,7 @@ async fn broker_outside_the_cluster_is_refused_and_reports_it() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn older_process_with_the_same_id_is_fenced() {
     let cluster = Cluster::of(2);
     let _node = cluster.start(1);
@@ -188,7 +188,7 @@ async fn older_process_with_the_same_id_is_fenced() {
     assert!(newer.client.connection.close_reason().is_none());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn fenced_process_reports_the_second_one() {
     let cluster = Cluster::of(2);
     let _node = cluster.start(1);
@@ -215,7 +215,7 @@ async fn fenced_process_reports_the_second_one() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn peer_with_an_older_start_number_is_refused() {
     let cluster = Cluster::of(2);
     let _node = cluster.start(1);
@@ -236,7 +236,7 @@ async fn peer_with_an_older_start_number_is_refused() {
     assert!(text.contains("copy of its data directory"), "{text}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn refusal_of_an_unknown_directory_names_the_remedy() {
     let cluster = Cluster::of(2);
     let mut members = cluster.members(&[1, 2]);
@@ -264,7 +264,7 @@ async fn refusal_of_an_unknown_directory_names_the_remedy() {
     node.wait_until_up(2).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn accepted_peer_is_checked_against_the_newest_record() {
     let cluster = Cluster::of(2);
     let volume = Arc::new(SimulatedStorage::queued());
@@ -278,12 +278,9 @@ async fn accepted_peer_is_checked_against_the_newest_record() {
     let ids = Bounded::clipped([hello.incarnation]);
     raw.send(&PeerStarts { last: 1, ids }).await;
     // The record changes after the broker has stored the peer's start, and before its task continues.
-    within(async {
-        while !volume.run_one() {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
+    while !volume.run_one() {
+        tokio::task::yield_now().await;
+    }
     let mut members = cluster.members(&[1, 2]);
     members[1].storage = Some(StorageId::new(77));
     node.peers.set_members(members);
@@ -292,13 +289,13 @@ async fn accepted_peer_is_checked_against_the_newest_record() {
     assert!(text.contains("quorate cluster replace 2"), "{text}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn dialled_peer_is_checked_against_the_newest_record() {
     let cluster = Cluster::of(2);
     let server = cluster.server(2, &cluster.identity("spiffe://prod/broker/b2"));
     let node = cluster.start(1);
-    let connection = within(async { server.accept().await.unwrap().await.unwrap() }).await;
-    let (mut send, _receive) = within(connection.accept_bi()).await.unwrap();
+    let connection = server.accept().await.unwrap().await.unwrap();
+    let (mut send, _receive) = connection.accept_bi().await.unwrap();
     let mut members = cluster.members(&[1, 2]);
     members[1].storage = Some(StorageId::new(77));
     node.peers.set_members(members);
@@ -307,7 +304,7 @@ async fn dialled_peer_is_checked_against_the_newest_record() {
     assert!(refusal.contains("quorate cluster replace 2"), "{refusal}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn peer_without_a_timely_hello_is_disconnected() {
     let cluster = Cluster::of(2);
     let timings = Timings {

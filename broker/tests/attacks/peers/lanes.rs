@@ -52,7 +52,7 @@ async fn pair(cluster: &Cluster) -> (Node, Node) {
     (one, two)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn each_lane_keeps_the_order_of_10_000_messages() {
     let cluster = Cluster::of(2);
     let (one, two) = pair(&cluster).await;
@@ -91,7 +91,7 @@ async fn each_lane_keeps_the_order_of_10_000_messages() {
     assert_eq!(one.partitions.lost.load(Ordering::SeqCst), 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn batches_of_all_sizes_arrive_unchanged() {
     let cluster = Cluster::of(2);
     let (one, two) = pair(&cluster).await;
@@ -108,7 +108,7 @@ async fn batches_of_all_sizes_arrive_unchanged() {
     assert!(delivered == sent);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn peer_that_does_not_read_delays_no_other() {
     let cluster = Cluster::of(3);
     let (one, two) = pair(&cluster).await;
@@ -171,7 +171,7 @@ async fn peer_that_does_not_read_delays_no_other() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn messages_without_a_connection_are_reported_as_lost() {
     let cluster = Cluster::of(2);
     let one = cluster.start(1);
@@ -189,7 +189,7 @@ async fn messages_without_a_connection_are_reported_as_lost() {
     assert_eq!(number(&delivered[0].1), 2);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn lost_connection_is_reported_to_both_channels() {
     let cluster = Cluster::of(2);
     let (one, two) = pair(&cluster).await;
@@ -198,7 +198,7 @@ async fn lost_connection_is_reported_to_both_channels() {
     one.partitions.wait_for_loss().await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_may_send_1_mib_until_it_is_admitted() {
     let cluster = Cluster::of(2);
     let node = cluster.start(1);

@@ -9,9 +9,8 @@ use quorate_tests::PATIENCE;
 use tokio::sync::oneshot;
 
 use crate::peers::world::{Cluster, Setup, ack, number, numbered};
-use crate::world::within;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn restarted_peer_is_connected_in_both_directions() {
     let cluster = Cluster::of(2);
     let one = cluster.start(1);
@@ -46,7 +45,7 @@ async fn restarted_peer_is_connected_in_both_directions() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn killed_peer_is_down_and_reconnects_when_it_dials() {
     let cluster = Cluster::of(2);
     let timings = Timings {
@@ -82,7 +81,7 @@ async fn killed_peer_is_down_and_reconnects_when_it_dials() {
     two.wait_until_up(1).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn restarted_peer_replaces_dead_connections_at_once() {
     let cluster = Arc::new(Cluster::of(2));
     let never = 2 * PATIENCE;
@@ -117,7 +116,7 @@ async fn restarted_peer_replaces_dead_connections_at_once() {
             killed.await.unwrap();
         });
     });
-    within(is_up).await.unwrap();
+    is_up.await.unwrap();
     one.wait_until_up(2).await;
     kill.send(()).unwrap();
     process.join().unwrap();
@@ -140,10 +139,10 @@ async fn restarted_peer_replaces_dead_connections_at_once() {
             tokio::task::yield_now().await;
         }
     };
-    within(arrived).await;
+    arrived.await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn peer_that_does_not_answer_is_down() {
     let cluster = Cluster::of(2);
     let timings = Timings {
@@ -160,10 +159,10 @@ async fn peer_that_does_not_answer_is_down() {
         },
     );
     let mute = cluster.server(2, &cluster.identity("spiffe://prod/broker/b2"));
-    let connection = within(async { mute.accept().await.unwrap().await.unwrap() }).await;
-    let (mut send, mut receive) = within(connection.accept_bi()).await.unwrap();
+    let connection = mute.accept().await.unwrap().await.unwrap();
+    let (mut send, mut receive) = connection.accept_bi().await.unwrap();
     let mut some = [0; 100];
-    within(receive.read(&mut some)).await.unwrap();
+    receive.read(&mut some).await.unwrap();
     send.write_all(&ack(2).to_frame()).await.unwrap();
     one.wait_for(2, |state| state.state == Reach::Up).await;
     one.wait_for(2, |state| state.state == Reach::Suspect).await;
@@ -171,7 +170,7 @@ async fn peer_that_does_not_answer_is_down() {
     assert_eq!(state.refused, None);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn clock_offset_of_a_peer_is_measured_within_its_error() {
     let cluster = Cluster::of(2);
     let shift_us = -3_600_000_000;
@@ -193,7 +192,7 @@ async fn clock_offset_of_a_peer_is_measured_within_its_error() {
             tokio::task::yield_now().await;
         }
     };
-    let state = within(known).await;
+    let state = known.await;
     assert!(
         state.clock_offset_us.abs_diff(shift_us) <= state.clock_error_us + 1_000,
         "{state:?}"
@@ -201,7 +200,7 @@ async fn clock_offset_of_a_peer_is_measured_within_its_error() {
     assert!(state.rtt > Duration::ZERO);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn removed_peer_is_disconnected_and_leaves_no_task() {
     let cluster = Cluster::of(2);
     let one = cluster.start(1);
@@ -223,10 +222,10 @@ async fn removed_peer_is_disconnected_and_leaves_no_task() {
             tokio::task::yield_now().await;
         }
     };
-    within(quiet).await;
+    quiet.await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn peer_with_a_new_address_is_dialled_there() {
     let cluster = Cluster::of(3);
     let one = cluster.start_as(
@@ -255,13 +254,15 @@ async fn peer_with_a_new_address_is_dialled_there() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn all_tasks_end_with_the_broker() {
     let cluster = Cluster::of(3);
     let (one, two, three) = (cluster.start(1), cluster.start(2), cluster.start(3));
     one.wait_until_up(2).await;
     two.wait_until_up(3).await;
-    let stream = within(one.peers.open_snapshot(two.id, Channel::PARTITIONS))
+    let stream = one
+        .peers
+        .open_snapshot(two.id, Channel::PARTITIONS)
         .await
         .unwrap();
     for node in [one, two, three] {

@@ -9,7 +9,6 @@ use quorate_protocol::{BrokerId, ErrorCode, Op};
 use tokio::sync::Notify;
 
 use crate::peers::world::{Cluster, Node, PATIENCE, noise};
-use crate::world::within;
 
 /// Returns the body of each request. Does not answer `PEER_STATUS`, and refuses `PEER_TRANSFER`.
 #[derive(Debug, Default)]
@@ -43,7 +42,7 @@ async fn pair(cluster: &Cluster) -> (Node, Node, Arc<Notify>) {
     (one, two, asked)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn request_returns_the_answer_of_the_peer() {
     let cluster = Cluster::of(2);
     let (one, two, _) = pair(&cluster).await;
@@ -52,17 +51,17 @@ async fn request_returns_the_answer_of_the_peer() {
         let answer = one
             .peers
             .request(two.id, Op::PEER_FORWARD, body.clone(), PATIENCE);
-        assert_eq!(within(answer).await, Ok(body));
+        assert_eq!(answer.await, Ok(body));
     }
     let refused = one
         .peers
         .request(two.id, Op::PEER_TRANSFER, Bytes::new(), PATIENCE);
-    let error = within(refused).await.unwrap_err();
+    let error = refused.await.unwrap_err();
     assert_eq!(error.code, ErrorCode::NOT_LEADER);
     assert_eq!(error.detail, "broker 1 asked the wrong one");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn request_without_an_answer_ends_at_its_deadline() {
     let cluster = Cluster::of(2);
     let (one, two, _) = pair(&cluster).await;
@@ -70,16 +69,16 @@ async fn request_without_an_answer_ends_at_its_deadline() {
     let asked = one
         .peers
         .request(two.id, Op::PEER_STATUS, Bytes::new(), soon);
-    let error = within(asked).await.unwrap_err();
+    let error = asked.await.unwrap_err();
     assert_eq!((error.code, error.sent), (ErrorCode::TIMEOUT, true));
     // The stream stays usable.
     let answer = one
         .peers
         .request(two.id, Op::PEER_FORWARD, noise(2, 9), PATIENCE);
-    assert_eq!(within(answer).await, Ok(noise(2, 9)));
+    assert_eq!(answer.await, Ok(noise(2, 9)));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unsent_request_is_reported_as_not_applied() {
     let cluster = Cluster::of(2);
     let (one, two, _) = pair(&cluster).await;
@@ -87,7 +86,7 @@ async fn unsent_request_is_reported_as_not_applied() {
         let asked = one
             .peers
             .request(BrokerId::new(to), Op::PEER_FORWARD, body, PATIENCE);
-        async { within(asked).await.unwrap_err() }
+        async { asked.await.unwrap_err() }
     };
     let error = ask(9, Bytes::new()).await;
     assert_eq!((error.code, error.sent), (ErrorCode::NOT_MEMBER, false));
@@ -103,21 +102,21 @@ async fn unsent_request_is_reported_as_not_applied() {
     assert_eq!((error.code, error.sent), (ErrorCode::OVERLOADED, false));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn lost_connection_ends_its_requests() {
     let cluster = Cluster::of(2);
     let (one, two, asked) = pair(&cluster).await;
     let request = one
         .peers
         .request(two.id, Op::PEER_STATUS, Bytes::new(), PATIENCE);
-    within(asked.notified()).await;
+    asked.notified().await;
     two.end().await;
-    let error = within(request).await.unwrap_err();
+    let error = request.await.unwrap_err();
     assert_eq!((error.code, error.sent), (ErrorCode::TIMEOUT, true));
     assert!(error.detail.contains("was lost"), "{}", error.detail);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn peer_with_too_many_requests_is_refused() {
     let cluster = Cluster::of(2);
     let (one, two, _) = pair(&cluster).await;
@@ -130,7 +129,7 @@ async fn peer_with_too_many_requests_is_refused() {
     let late = one
         .peers
         .request(two.id, Op::PEER_FORWARD, Bytes::new(), PATIENCE);
-    let error = within(late).await.unwrap_err();
+    let error = late.await.unwrap_err();
     assert_eq!(error.code, ErrorCode::OVERLOADED);
     drop(hanging);
 }
@@ -146,7 +145,7 @@ impl RequestHandler for PeerHolder {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_ends_although_a_handler_holds_its_peers() {
     let cluster = Cluster::of(1);
     let one = cluster.start(1);

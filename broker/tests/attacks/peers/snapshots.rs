@@ -10,7 +10,6 @@ use quorate_protocol::{BrokerId, ErrorCode, Flags, FrameHeader, Kind, Message, S
 use tokio::sync::Notify;
 
 use crate::peers::world::{Cluster, Setup, noise};
-use crate::world::within;
 
 const CHUNK: usize = 1024 * 1024;
 const CHUNKS: u64 = 24;
@@ -58,13 +57,13 @@ impl SnapshotServer for Server {
 
 async fn receive(receiver: &mut FrameReceiver) {
     for number in 0..CHUNKS {
-        let frame = within(receiver.next()).await.unwrap().unwrap();
+        let frame = receiver.next().await.unwrap().unwrap();
         assert_eq!(frame.body, noise(number, CHUNK), "chunk {number}");
     }
-    assert!(within(receiver.next()).await.unwrap().is_none());
+    assert!(receiver.next().await.unwrap().is_none());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn transfer_completes_while_other_streams_are_unread() {
     let cluster = Cluster::of(2);
     let (one, two) = (cluster.start(1), cluster.start(2));
@@ -74,7 +73,9 @@ async fn transfer_completes_while_other_streams_are_unread() {
         .serve_snapshots(Channel::PARTITIONS, Arc::new(server));
     let mut streams = Vec::new();
     for _ in 0..3 {
-        let (mut sender, receiver) = within(one.peers.open_snapshot(two.id, Channel::PARTITIONS))
+        let (mut sender, receiver) = one
+            .peers
+            .open_snapshot(two.id, Channel::PARTITIONS)
             .await
             .unwrap();
         sender
@@ -86,11 +87,11 @@ async fn transfer_completes_while_other_streams_are_unread() {
     let (_, last) = streams.last_mut().unwrap();
     receive(last).await;
     streams.pop();
-    within(ended.notified()).await;
+    ended.notified().await;
     one.wait_until_up(2).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn idle_connection_is_closed_but_not_during_a_transfer() {
     let cluster = Cluster::of(2);
     let timings = Timings {
@@ -108,7 +109,9 @@ async fn idle_connection_is_closed_but_not_during_a_transfer() {
     let two = cluster.start(2);
     two.peers
         .serve_snapshots(Channel::PARTITIONS, Arc::new(Server::default()));
-    let (mut sender, mut receiver) = within(one.peers.open_snapshot(two.id, Channel::PARTITIONS))
+    let (mut sender, mut receiver) = one
+        .peers
+        .open_snapshot(two.id, Channel::PARTITIONS)
         .await
         .unwrap();
     sender
@@ -127,9 +130,11 @@ async fn idle_connection_is_closed_but_not_during_a_transfer() {
             tokio::task::yield_now().await;
         }
     };
-    within(closed).await;
+    closed.await;
     // The next transfer opens a new connection.
-    let (mut sender, mut receiver) = within(one.peers.open_snapshot(two.id, Channel::PARTITIONS))
+    let (mut sender, mut receiver) = one
+        .peers
+        .open_snapshot(two.id, Channel::PARTITIONS)
         .await
         .unwrap();
     sender
@@ -139,7 +144,7 @@ async fn idle_connection_is_closed_but_not_during_a_transfer() {
     receive(&mut receiver).await;
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn unreachable_or_refusing_peer_returns_an_error() {
     let cluster = Cluster::of(3);
     let timings = Timings {
@@ -153,12 +158,11 @@ async fn unreachable_or_refusing_peer_returns_an_error() {
             ..Setup::of(1)
         },
     );
-    let error = within(
-        one.peers
-            .open_snapshot(BrokerId::new(2), Channel::PARTITIONS),
-    )
-    .await
-    .unwrap_err();
+    let error = one
+        .peers
+        .open_snapshot(BrokerId::new(2), Channel::PARTITIONS)
+        .await
+        .unwrap_err();
     assert_eq!((error.code, error.sent), (ErrorCode::TIMEOUT, false));
     let members = Some(cluster.members(&[2, 3]));
     let _three = cluster.start_as(
@@ -168,51 +172,48 @@ async fn unreachable_or_refusing_peer_returns_an_error() {
             ..Setup::of(3)
         },
     );
-    let error = within(
-        one.peers
-            .open_snapshot(BrokerId::new(3), Channel::PARTITIONS),
-    )
-    .await
-    .unwrap_err();
+    let error = one
+        .peers
+        .open_snapshot(BrokerId::new(3), Channel::PARTITIONS)
+        .await
+        .unwrap_err();
     assert_eq!(error.code, ErrorCode::NOT_MEMBER);
-    let error = within(
-        one.peers
-            .open_snapshot(BrokerId::new(9), Channel::PARTITIONS),
-    )
-    .await
-    .unwrap_err();
+    let error = one
+        .peers
+        .open_snapshot(BrokerId::new(9), Channel::PARTITIONS)
+        .await
+        .unwrap_err();
     assert_eq!(error.code, ErrorCode::NOT_MEMBER);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn broker_without_snapshots_resets_the_stream() {
     let cluster = Cluster::of(2);
     let (one, _two) = (cluster.start(1), cluster.start(2));
-    let (mut sender, mut receiver) = within(
-        one.peers
-            .open_snapshot(BrokerId::new(2), Channel::PARTITIONS),
-    )
-    .await
-    .unwrap();
+    let (mut sender, mut receiver) = one
+        .peers
+        .open_snapshot(BrokerId::new(2), Channel::PARTITIONS)
+        .await
+        .unwrap();
     sender
         .send(SnapshotDone { bytes: 0 }.to_frame())
         .await
         .unwrap();
-    let error = within(receiver.next()).await.unwrap_err();
+    let error = receiver.next().await.unwrap_err();
     assert_eq!(error.code(), ErrorCode::LEADER_NOT_READY);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn each_channel_has_its_own_snapshot_server() {
     let cluster = Cluster::of(2);
     let (one, two) = (cluster.start(1), cluster.start(2));
     two.peers
         .serve_snapshots(Channel::METADATA, Arc::new(Server::default()));
     for (channel, served) in [(Channel::PARTITIONS, false), (Channel::METADATA, true)] {
-        let opened = within(one.peers.open_snapshot(two.id, channel)).await;
+        let opened = one.peers.open_snapshot(two.id, channel).await;
         let (mut sender, mut receiver) = opened.unwrap();
         let asked = sender.send(SnapshotDone { bytes: 0 }.to_frame()).await;
-        let first = within(receiver.next()).await;
+        let first = receiver.next().await;
         assert_eq!(matches!(first, Ok(Some(_))), served, "{asked:?} {first:?}");
     }
 }

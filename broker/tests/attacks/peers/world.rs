@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::authority::{Authority, Identity, Leaf};
-use crate::world::{Client, Refusal, ShiftedClock, dial_from, material, within};
+use crate::world::{Client, Refusal, ShiftedClock, dial_from, material};
 
 /// The CAs and the broker addresses of a cluster.
 pub(super) struct Cluster {
@@ -103,16 +103,13 @@ impl Recorder {
     }
 
     async fn wait_until(&self, holds: impl Fn() -> bool) {
-        within(async {
-            loop {
-                let changed = self.changed.notified();
-                if holds() {
-                    return;
-                }
-                changed.await;
+        loop {
+            let changed = self.changed.notified();
+            if holds() {
+                break;
             }
-        })
-        .await;
+            changed.await;
+        }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -296,7 +293,7 @@ impl Cluster {
     pub(super) async fn raw(&self, id: u16, to: u16) -> Raw {
         let identity = self.identity(&format!("spiffe://prod/broker/{}", name(id)));
         let dialling = dial_from("127.0.0.1:0", self.address(to), self.tls(Some(&identity)));
-        let client = within(dialling).await.unwrap();
+        let client = dialling.await.unwrap();
         let (send, receive) = client.connection.open_bi().await.unwrap();
         Raw {
             client,
@@ -321,7 +318,7 @@ impl Node {
         let id = BrokerId::new(id);
         let mut states = self.peers.states();
         let reached = states.wait_for(|states| states.get(&id).is_some_and(&wanted));
-        let states = within(reached).await.unwrap().clone();
+        let states = reached.await.unwrap().clone();
         states.get(&id).unwrap().clone()
     }
 
@@ -347,7 +344,7 @@ impl Node {
         stop.cancel();
         drop(peers);
         tracker.close();
-        within(tracker.wait()).await;
+        tracker.wait().await;
     }
 }
 
@@ -365,17 +362,17 @@ impl Raw {
 
     pub(super) async fn receive<M: Message>(&mut self) -> M {
         let mut header = [0; FRAME_HEADER_LEN];
-        within(self.receive.read_exact(&mut header)).await.unwrap();
+        self.receive.read_exact(&mut header).await.unwrap();
         let limits = transport::PeerConnection::LIMITS;
         let header = FrameHeader::parse(&header, &limits).unwrap();
         let mut body = vec![0; header.body_len_usize()];
-        within(self.receive.read_exact(&mut body)).await.unwrap();
+        self.receive.read_exact(&mut body).await.unwrap();
         M::decode_frame(&header, &body).unwrap()
     }
 
     /// Opens a stream and writes to it.
     pub(super) async fn open(&self, bytes: &[u8]) -> quinn::SendStream {
-        let (mut send, _) = within(self.client.connection.open_bi()).await.unwrap();
+        let (mut send, _) = self.client.connection.open_bi().await.unwrap();
         // Fails if the other side has already closed the connection.
         drop(send.write_all(bytes).await);
         send
@@ -383,7 +380,7 @@ impl Raw {
 
     /// Waits until the other side closes the connection. Returns the code and the text.
     pub(super) async fn closed(&self) -> (ErrorCode, String) {
-        let error = within(self.client.connection.closed()).await;
+        let error = self.client.connection.closed().await;
         match Refusal::from(error) {
             Refusal::Code(code, text) => (code, text),
             Refusal::Alert(alert) => panic!("alert {alert}"),

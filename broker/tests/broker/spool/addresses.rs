@@ -8,7 +8,6 @@ use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
 use crate::spool::{Station, TOPIC, all, message};
-use crate::world::within;
 
 /// Passes datagrams between a client and the broker, from the loopback address that `host` names. What the broker sends to an earlier
 /// address is lost. Counts the bytes for the broker.
@@ -37,7 +36,7 @@ async fn relay(
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn client_keeps_its_connection_when_its_address_changes() {
     let station = Station::new(4).await;
     let front = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -52,7 +51,7 @@ async fn client_keeps_its_connection_when_its_address_changes() {
         &carried,
     );
     let publishing = async {
-        let client = within(builder).await.unwrap();
+        let client = builder.await.unwrap();
         let mut events = client.events();
         let spool = client.spool(&station.dir, TOPIC).await.unwrap();
         for change in 0..10 {
@@ -62,18 +61,17 @@ async fn client_keeps_its_connection_when_its_address_changes() {
                 .await
                 .unwrap();
             // The address changes while batches are on their way.
-            within(
-                carried
-                    .subscribe()
-                    .wait_for(|bytes| *bytes > before + 10_000),
-            )
-            .await
-            .unwrap();
+            carried
+                .subscribe()
+                .wait_for(|bytes| *bytes > before + 10_000)
+                .await
+                .unwrap();
             host.send_replace(2 + change);
             spool.drain(PATIENCE).await.unwrap();
         }
         client.close(PATIENCE).await.unwrap();
-        while let Some(event) = within(events.next())
+        while let Some(event) = events
+            .next()
             .await
             .filter(|event| !matches!(event, Event::Closed))
         {

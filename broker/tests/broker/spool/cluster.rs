@@ -14,9 +14,9 @@ use crate::spool::{
     DirectoryCopy, Station, TOPIC, accept, all, exceptions, forward, message, number, records,
     sorted,
 };
-use crate::world::{Site, within};
+use crate::world::Site;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn messages_accepted_offline_are_stored_once() {
     let station = Station::new(4).await;
     let spool = station.offline().await.unwrap();
@@ -44,12 +44,16 @@ async fn messages_accepted_offline_are_stored_once() {
     assert!(station.numbers().await == all(0..42_000));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn partition_without_a_leader_is_forwarded_later() {
     let brokers = Brokers::new(3);
     let mut runs = brokers.start_cluster(3).await;
     let client = brokers.application(&runs).await;
-    within(client.admin().create_topic(TOPIC).partitions(3).replicas(3))
+    client
+        .admin()
+        .create_topic(TOPIC)
+        .partitions(3)
+        .replicas(3)
         .await
         .unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -65,7 +69,7 @@ async fn partition_without_a_leader_is_forwarded_later() {
     assert_eq!(sorted(&records(&client).await), all(0..200));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn known_message_ids_are_left_out() {
     let station = Station::new(1).await;
     let with_id = |number: u64| message(number).id(MessageId::new(number.into()));
@@ -94,21 +98,17 @@ fn rejected(dir: &Path) -> Vec<(u64, String)> {
         .collect()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn refused_messages_are_set_aside_with_their_reasons() {
     let station = Station::new(1).await;
-    within(station.admin.admin().delete_topic(TOPIC))
-        .await
-        .unwrap();
+    station.admin.admin().delete_topic(TOPIC).await.unwrap();
     let create = station
         .admin
         .admin()
         .create_topic(TOPIC)
         .partitions(2)
         .storage(Storage::Compacted);
-    within(create.set("topic.record_bytes_max", "1KiB"))
-        .await
-        .unwrap();
+    create.set("topic.record_bytes_max", "1KiB").await.unwrap();
     // Only the broker checks that a key is in its own partition.
     let elsewhere = 1 - partition_of_key(b"sensor-7", 2);
     let bad = BTreeMap::from([
@@ -147,7 +147,7 @@ async fn refused_messages_are_set_aside_with_their_reasons() {
     assert_eq!(station.numbers().await, good);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn full_file_of_rejected_messages_blocks_the_spool() {
     let station = Station::new(1).await;
     let spool = station.online().bytes_max(64 << 10).await.unwrap();
@@ -167,19 +167,15 @@ async fn full_file_of_rejected_messages_blocks_the_spool() {
     assert_eq!(station.numbers().await, [50]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn deleted_topic_blocks_until_it_is_created_again() {
     let station = Station::at(Site::with(&[("limits.auto_create_partitions", "4")]), 1).await;
-    within(station.admin.admin().delete_topic(TOPIC))
-        .await
-        .unwrap();
+    station.admin.admin().delete_topic(TOPIC).await.unwrap();
     // A new spool creates its topic.
     let spool = station.online().await.unwrap();
     spool.send_all((0..10).map(message)).await.unwrap();
     spool.drain(PATIENCE).await.unwrap();
-    within(station.admin.admin().delete_topic(TOPIC))
-        .await
-        .unwrap();
+    station.admin.admin().delete_topic(TOPIC).await.unwrap();
     spool.send_all((10..30).map(message)).await.unwrap();
     assert_eq!(
         spool.drain(PATIENCE).await.unwrap_err().kind(),
@@ -211,7 +207,7 @@ async fn restart(station: Station, meanwhile: impl FnOnce(&Path)) -> Station {
     let Station {
         site, broker, dir, ..
     } = station;
-    within(broker.drain(Duration::ZERO)).await;
+    broker.drain(Duration::ZERO).await;
     site.wait_for_files();
     meanwhile(&site.data_dir());
     let broker = site.start().await;
@@ -224,7 +220,7 @@ async fn restart(station: Station, meanwhile: impl FnOnce(&Path)) -> Station {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn messages_that_a_restored_cluster_lacks_are_counted() {
     let station = Station::new(2).await;
     forward(station.online(), 0..10).await;
@@ -244,12 +240,16 @@ async fn messages_that_a_restored_cluster_lacks_are_counted() {
     assert_eq!(station.numbers().await, [all(0..10), all(35..40)].concat());
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn added_partitions_repeat_nothing_and_keep_key_order() {
     let station = Station::new(2).await;
     station.forward_and_kill(station.client(), 0..500).await;
     accept(station.offline(), 500..1_000).await;
-    within(station.admin.admin().alter_topic(TOPIC).partitions(5))
+    station
+        .admin
+        .admin()
+        .alter_topic(TOPIC)
+        .partitions(5)
         .await
         .unwrap();
     assert_eq!(
@@ -270,7 +270,7 @@ async fn added_partitions_repeat_nothing_and_keep_key_order() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn rolled_back_directory_loses_no_new_message() {
     let station = Station::new(2).await;
     let spool = station.online().await.unwrap();
@@ -297,7 +297,7 @@ async fn rolled_back_directory_loses_no_new_message() {
     assert_eq!(numbers, all(10..240));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn copies_that_run_at_once_lose_no_message() {
     let station = Station::new(2).await;
     forward(station.online(), 0..10).await;
@@ -321,13 +321,13 @@ async fn copies_that_run_at_once_lose_no_message() {
     assert_eq!(numbers, all(0..210));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn spool_is_blocked_until_level_3_is_finalized() {
     let mut brokers = Brokers::new(1);
     brokers.set_newest_level(1, 2);
     let runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
-    within(client.admin().create_topic(TOPIC)).await.unwrap();
+    client.admin().create_topic(TOPIC).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let spool = client.spool(dir.path(), TOPIC).await.unwrap();
     spool.send_all((0..10).map(message)).await.unwrap();
@@ -341,7 +341,7 @@ async fn spool_is_blocked_until_level_3_is_finalized() {
     brokers.set_newest_level(1, 3);
     let runs = brokers.start_cluster(1).await;
     let client = brokers.application(&runs).await;
-    within(client.admin().finalize()).await.unwrap();
+    client.admin().finalize().await.unwrap();
     forward(client.spool(dir.path(), TOPIC), 0..0).await;
     assert_eq!(sorted(&records(&client).await), all(0..10));
 }

@@ -14,7 +14,6 @@ use crate::spool::simulated::SimulatedDirectory;
 use crate::spool::{
     DirectoryCopy, Station, TOPIC, accept, all, exceptions, forward, message, offline, sorted,
 };
-use crate::world::within;
 
 const SMALL: u64 = 64 << 10;
 
@@ -32,7 +31,7 @@ async fn fill(spool: &Spool, group: u64) -> (quorate::Error, u64) {
 
 /// Each process continues with the first message that the directory lacks, and ends after some changes of the volume. Every tenth
 /// forwards messages meanwhile.
-#[tokio::test]
+#[quorate_tests::test]
 async fn power_cuts_lose_and_repeat_no_message() {
     let cuts = std::env::var("SPOOL_CUTS").map_or(300, |cuts| cuts.parse().unwrap());
     let station = Station::new(4).await;
@@ -77,7 +76,7 @@ async fn power_cuts_lose_and_repeat_no_message() {
     assert!(station.numbers().await == all(0..status.accepted));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn power_cut_loses_only_the_unflushed_interval() {
     let station = Station::new(1).await;
     let (mut disk, mut next) = (SimulatedDirectory::new(), 0);
@@ -110,13 +109,13 @@ async fn power_cut_loses_only_the_unflushed_interval() {
     }
     let soon = Flush::Interval(Duration::from_millis(1));
     let spool = station.online().flush(soon).files(disk).await.unwrap();
-    let mut live = within(station.admin.subscribe(TOPIC)).await.unwrap();
+    let mut live = station.admin.subscribe(TOPIC).await.unwrap();
     spool.send(message(next)).await.unwrap();
-    within(live.next()).await.unwrap().unwrap();
+    live.next().await.unwrap().unwrap();
     assert_eq!(station.numbers().await, all(0..next + 1));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn full_spool_refuses_until_it_is_forwarded() {
     let station = Station::new(2).await;
     let opening = station.offline().bytes_max(SMALL);
@@ -144,7 +143,7 @@ async fn full_spool_refuses_until_it_is_forwarded() {
     assert_eq!(station.numbers().await, all(0..next * 4));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn full_disk_refuses_until_it_is_forwarded() {
     let (station, disk) = (Station::new(2).await, SimulatedDirectory::new());
     disk.volume.limit_space(Some(160_000));
@@ -158,7 +157,7 @@ async fn full_disk_refuses_until_it_is_forwarded() {
     assert_eq!(station.numbers().await, all(0..next + 500));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn full_spool_drops_and_counts_its_oldest_messages() {
     for (bytes_max, space) in [(SMALL, None), (4 * SMALL, Some(4 * SMALL))] {
         let (station, disk) = (Station::new(2).await, SimulatedDirectory::new());
@@ -178,7 +177,7 @@ async fn full_spool_drops_and_counts_its_oldest_messages() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn failed_flush_refuses_until_the_spool_is_reopened() {
     let (station, disk) = (Station::new(1).await, SimulatedDirectory::new());
     let spool = station.offline().files(disk.clone()).await.unwrap();
@@ -199,7 +198,7 @@ async fn failed_flush_refuses_until_the_spool_is_reopened() {
     assert_eq!(station.numbers().await, all(0..3));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn damage_of_any_file_is_skipped_and_counted_exactly() {
     let station = Station::new(2).await;
     let spool = station.offline().bytes_max(SMALL).await.unwrap();
@@ -249,7 +248,7 @@ async fn damage_of_any_file_is_skipped_and_counted_exactly() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn damage_after_forwarding_repeats_no_message() {
     let station = Station::new(4).await;
     accept(station.offline(), 0..100).await;
@@ -262,7 +261,7 @@ async fn damage_after_forwarding_repeats_no_message() {
     assert_eq!(station.numbers().await, all(0..300));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn lost_state_sends_all_files_again() {
     let station = Station::new(2).await;
     forward(station.online(), 0..10).await;
@@ -278,7 +277,7 @@ async fn lost_state_sends_all_files_again() {
     assert_eq!(sorted(&station.records().await), expected);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn directory_has_one_process_one_topic_and_one_version() {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("new/spool");
@@ -314,7 +313,7 @@ async fn directory_has_one_process_one_topic_and_one_version() {
     assert!(foreign.to_string().contains("would overwrite"), "{foreign}");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn spool_refuses_what_it_could_never_forward() {
     let dir = tempfile::tempdir().unwrap();
     let too_small = offline(dir.path()).bytes_max(SMALL - 1).await.unwrap_err();
@@ -352,7 +351,7 @@ async fn spool_refuses_what_it_could_never_forward() {
 }
 
 /// The directory was written by version 1 of the format: a cluster has stored message 0 and rejected message 1; two more wait.
-#[tokio::test]
+#[quorate_tests::test]
 async fn golden_directory_is_read_and_forwarded() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/broker/spool/golden/v1");
     let station = Station::new(2).await;

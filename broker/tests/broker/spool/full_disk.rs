@@ -10,7 +10,6 @@ use quorate_tests::PATIENCE;
 
 use crate::spool::simulated::SimulatedDirectory;
 use crate::spool::{Station, accept, all, exceptions, forward, message};
-use crate::world::within;
 
 const RESERVE: &str = "spool.reserve";
 
@@ -61,7 +60,7 @@ async fn recover(station: &Station, disk: &Arc<SimulatedDirectory>, next: u64) -
 }
 
 /// Without its reserve, the directory is as version 0.3 leaves it.
-#[tokio::test]
+#[quorate_tests::test]
 async fn state_of_many_partitions_is_saved_on_a_full_disk() {
     const PARTITIONS: u32 = 690;
     let station = Station::new(PARTITIONS).await;
@@ -85,7 +84,7 @@ async fn state_of_many_partitions_is_saved_on_a_full_disk() {
     assert_eq!(records(&patient).await.len() as u64, stored);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn rejected_messages_are_copied_on_a_full_disk() {
     // Half of the bytes are rejected: more than the reserve holds, and each message more than the least reserve.
     let mixed = |number: u64| match number % 100 {
@@ -110,7 +109,7 @@ async fn rejected_messages_are_copied_on_a_full_disk() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn oldest_messages_are_dropped_where_writes_are_copied() {
     for has_reserve in [true, false] {
         let (station, disk) = (Station::new(2).await, disk(true, 200_000));
@@ -133,7 +132,7 @@ async fn oldest_messages_are_dropped_where_writes_are_copied() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn refused_call_leaves_its_space_to_smaller_ones() {
     let (station, disk) = (Station::new(1).await, disk(false, 1 << 20));
     let opening = station.offline().files(disk.clone());
@@ -143,7 +142,7 @@ async fn refused_call_leaves_its_space_to_smaller_ones() {
     assert_eq!(spool.send(vec![1; 300_000]).await.unwrap(), 0);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn files_and_reserve_grow_with_the_spool() {
     let dir = tempfile::tempdir().unwrap();
     let spool = crate::spool::offline(dir.path()).await.unwrap();
@@ -159,7 +158,7 @@ async fn files_and_reserve_grow_with_the_spool() {
     assert_eq!(Spool::inspect(dir.path()).unwrap().waiting, 28);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn spool_that_cannot_save_says_why_until_it_can() {
     let (station, disk) = (Station::new(1).await, SimulatedDirectory::new());
     accept(station.offline().files(disk.clone()), 0..0).await;
@@ -174,10 +173,7 @@ async fn spool_that_cannot_save_says_why_until_it_can() {
         "{error}"
     );
     disk.volume.limit_space(None);
-    within(async {
-        while spool.status().await.unwrap().error.is_some() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    })
-    .await;
+    while spool.status().await.unwrap().error.is_some() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }

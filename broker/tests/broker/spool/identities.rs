@@ -15,7 +15,7 @@ use crate::renewal::issue;
 use crate::spool::{
     DirectoryCopy, Station, TOPIC, accept, all, exceptions, forward, message, sorted,
 };
-use crate::world::{Site, within};
+use crate::world::Site;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -35,7 +35,7 @@ async fn assert_blocked(spool: &Spool, kind: ErrorKind) {
     assert!(status.blocked && status.error.unwrap().kind() == kind);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn expired_certificate_blocks_until_it_is_replaced() {
     let station = Station::new(2).await;
     let identity = device(&station, "pump", 11);
@@ -52,49 +52,47 @@ async fn expired_certificate_blocks_until_it_is_replaced() {
     assert_eq!(station.numbers().await, all(0..2));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn denied_or_revoked_client_is_blocked_and_accepts() {
     let station = Station::new(2).await;
     let (admin, identity) = (station.admin.admin(), device(&station, "pump", 0));
     let opening = || station.client_of(&identity).spool(&station.dir, TOPIC);
-    within(admin.revoke("client/pump")).await.unwrap();
+    admin.revoke("client/pump").await.unwrap();
     let spool = opening().await.unwrap();
     spool.send(message(0)).await.unwrap();
     assert_blocked(&spool, ErrorKind::Revoked).await;
     spool.close().await.unwrap();
-    within(admin.undo_revocation("client/pump")).await.unwrap();
-    within(
-        admin
-            .change_access()
-            .remove(1)
-            .allow("client/pump", "see", TOPIC),
-    )
-    .await
-    .unwrap();
+    admin.undo_revocation("client/pump").await.unwrap();
+    admin
+        .change_access()
+        .remove(1)
+        .allow("client/pump", "see", TOPIC)
+        .await
+        .unwrap();
     let spool = opening().await.unwrap();
     spool.send(message(1)).await.unwrap();
     assert_blocked(&spool, ErrorKind::AuthorizationFailed).await;
-    within(admin.change_access().allow("client/pump", "publish", TOPIC))
+    admin
+        .change_access()
+        .allow("client/pump", "publish", TOPIC)
         .await
         .unwrap();
     spool.drain(PATIENCE).await.unwrap();
     assert_eq!(station.numbers().await, all(0..2));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn new_certificate_repeats_only_under_another_name() {
     let station = Station::new(2).await;
     let client = |name| station.client_of(&device(&station, name, 0));
-    within(
-        station
-            .admin
-            .admin()
-            .change_access()
-            .remove(1)
-            .allow("client/*", "publish", TOPIC),
-    )
-    .await
-    .unwrap();
+    station
+        .admin
+        .admin()
+        .change_access()
+        .remove(1)
+        .allow("client/*", "publish", TOPIC)
+        .await
+        .unwrap();
     station.forward_and_kill(client("pump"), 0..50).await;
     let status = forward(client("pump").spool(&station.dir, TOPIC), 50..60).await;
     assert_eq!(
@@ -110,7 +108,7 @@ async fn new_certificate_repeats_only_under_another_name() {
     assert_eq!(numbers, all(0..110));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn same_spool_number_of_two_principals_is_two_spools() {
     let station = Station::new(1).await;
     let [pump, valve] = ["pump", "valve"].map(|name| station.client_of(&device(&station, name, 0)));
@@ -124,20 +122,22 @@ async fn same_spool_number_of_two_principals_is_two_spools() {
     assert_eq!(station.numbers().await, all(0..210));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn stream_for_a_spool_of_another_principal_is_refused() {
     let station = Station::new(1).await;
-    let described = within(station.admin.admin().topic(TOPIC)).await.unwrap();
+    let described = station.admin.admin().topic(TOPIC).await.unwrap();
     let request = FindSpool {
         topic: described.summary.id,
         partition: PartitionId::new(0),
         spool: 7,
     };
-    let pump = within(station.client_of(&device(&station, "pump", 0)))
+    let pump = station
+        .client_of(&device(&station, "pump", 0))
         .await
         .unwrap()
         .admin();
-    let reply = within(pump.request(rpc::FIND_SPOOL.spec, request.to_bytes()))
+    let reply = pump
+        .request(rpc::FIND_SPOOL.spec, request.to_bytes())
         .await
         .unwrap();
     let params = ProduceParams {
@@ -151,7 +151,7 @@ async fn stream_for_a_spool_of_another_principal_is_refused() {
     assert_eq!(refused.code, ErrorCode::AUTHORIZATION_FAILED);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn other_cluster_blocks_until_it_is_chosen() {
     let (first, second) = (Station::new(2).await, Station::new(3).await);
     forward(first.online(), 0..10).await;
@@ -167,7 +167,7 @@ async fn other_cluster_blocks_until_it_is_chosen() {
     assert_eq!(second.numbers().await, all(10..20));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn move_without_waiting_messages_counts_the_loss() {
     let (first, second) = (Station::new(2).await, Station::new(3).await);
     forward(first.online(), 0..10).await;
@@ -188,7 +188,7 @@ async fn move_without_waiting_messages_counts_the_loss() {
     assert_eq!(second.numbers().await, all(10..20));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn spool_renews_its_certificate_after_a_tenth_of_its_life() {
     let site = Site::new();
     let site = site.with_setting("authority.dir", site.authorities().to_str().unwrap());

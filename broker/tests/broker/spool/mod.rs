@@ -20,7 +20,7 @@ use quorate_broker::Broker;
 use quorate_tests::PATIENCE;
 
 use crate::sdk::connect;
-use crate::world::{Site, within};
+use crate::world::Site;
 
 const TOPIC: &str = "readings";
 
@@ -57,7 +57,7 @@ impl Station {
             .admin()
             .create_topic(TOPIC)
             .partitions(partitions);
-        within(create).await.unwrap();
+        create.await.unwrap();
     }
 
     /// A client with the certificate in a directory.
@@ -105,7 +105,7 @@ impl Station {
     /// how many wait according to the directory.
     async fn forward_and_kill(&self, client: ClientBuilder, numbers: Range<u64>) -> u64 {
         accept(self.offline(), numbers).await;
-        let spool = within(client.spool(&self.dir, TOPIC)).await.unwrap();
+        let spool = client.spool(&self.dir, TOPIC).await.unwrap();
         spool.drain(PATIENCE).await.unwrap();
         let killed = DirectoryCopy::of(&self.dir);
         spool.close().await.unwrap();
@@ -164,9 +164,9 @@ async fn records(client: &Client) -> Vec<Record> {
         .subscribe(TOPIC)
         .from(Start::Earliest)
         .until(End::Tail);
-    let mut subscription = within(subscribe).await.unwrap();
+    let mut subscription = subscribe.await.unwrap();
     let mut records = Vec::new();
-    while let Some(record) = within(subscription.next()).await {
+    while let Some(record) = subscription.next().await {
         records.push(record.unwrap());
     }
     records
@@ -174,14 +174,14 @@ async fn records(client: &Client) -> Vec<Record> {
 
 /// Opens a spool, sends these messages, and closes it.
 async fn accept(opening: OpenSpool, numbers: Range<u64>) {
-    let spool = within(opening).await.unwrap();
+    let spool = opening.await.unwrap();
     spool.send_all(numbers.map(message)).await.unwrap();
     spool.close().await.unwrap();
 }
 
 /// The same, and forwards everything.
 async fn forward(opening: OpenSpool, numbers: Range<u64>) -> SpoolStatus {
-    let spool = within(opening).await.unwrap();
+    let spool = opening.await.unwrap();
     let before = spool.status().await.unwrap().lost_by_cluster;
     spool.send_all(numbers.map(message)).await.unwrap();
     let drained = spool.drain(PATIENCE).await;

@@ -77,7 +77,7 @@ async fn crashed_directory(station: &Station) -> (Files, u64) {
     (files, spool.status().await.unwrap().rejected)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn two_crashes_while_opening_change_nothing() {
     let station = Station::new(1).await;
     let (files, rejected) = crashed_directory(&station).await;
@@ -184,7 +184,7 @@ async fn drain_with_crashes(station: &Station, first: u64, stops: &[u64]) -> u64
     operations
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn two_crashes_while_draining_lose_and_repeat_nothing() {
     let station = Station::new(2).await;
     let operations = drain_with_crashes(&station, 0, &[]).await;

@@ -6,9 +6,9 @@ use serde_json::json;
 
 use crate::http_client::HttpClient;
 use crate::live::socket::Socket;
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn deleted_topic_ends_only_its_own_subscriptions() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -39,7 +39,7 @@ async fn deleted_topic_ends_only_its_own_subscriptions() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn recreated_topic_accepts_messages() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -54,7 +54,7 @@ async fn recreated_topic_accepts_messages() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn closing_gateway_notifies_subscribers() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -75,6 +75,6 @@ async fn closing_gateway_notifies_subscribers() {
         assert_eq!(socket.closed().await, 1001);
         drop(socket);
     };
-    within(async { tokio::join!(closing, leaving) }).await;
+    tokio::join!(closing, leaving);
     drop(broker);
 }

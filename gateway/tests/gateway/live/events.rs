@@ -1,7 +1,6 @@
 //! Server-sent events.
 
 use std::collections::VecDeque;
-use std::future::IntoFuture;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -18,7 +17,7 @@ use crate::contract;
 use crate::http_client::{HttpClient, dial};
 use crate::live::client_builder;
 use crate::live::order::publish_in_turn;
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
 const RECORDS: &str = "/v1/topics/orders/records";
 
@@ -53,10 +52,8 @@ impl Reader {
     async fn follow(server: &TestServer, path: &str, last: Option<&str>) -> Result<Self, u16> {
         let address = server.gateway.address();
         let identity = Some(&server.files.certificates.admin);
-        let stream = within(dial(server, address, identity)).await.unwrap();
-        let (mut sender, connection) = within(http1::handshake(TokioIo::new(stream)))
-            .await
-            .unwrap();
+        let stream = dial(server, address, identity).await.unwrap();
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { drop(connection.await) });
         let mut request = Request::get(path)
@@ -66,7 +63,7 @@ impl Reader {
             request = request.header("last-event-id", last);
         }
         let request = request.body(Body::empty()).unwrap();
-        let answer = within(sender.send_request(request)).await.unwrap();
+        let answer = sender.send_request(request).await.unwrap();
         if answer.status() != 200 {
             return Err(answer.status().as_u16());
         }
@@ -92,7 +89,7 @@ impl Reader {
 
     /// Receives a part of the stream; `None` at its end.
     async fn receive(&mut self) -> Option<()> {
-        let frame = within(self.body.frame()).await?.unwrap();
+        let frame = self.body.frame().await?.unwrap();
         let piece = frame.into_data().unwrap();
         self.text.push_str(std::str::from_utf8(&piece).unwrap());
         while let Some((block, rest)) = self.text.split_once("\n\n") {
@@ -133,7 +130,7 @@ async fn publish(admin: &mut HttpClient, values: std::ops::Range<u64>) {
     assert_eq!(published.status, 200);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn work_queue_is_a_stream_of_events() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -172,7 +169,7 @@ async fn work_queue_is_a_stream_of_events() {
     assert_eq!(refused.err(), Some(400), "no topics are named");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn reconnecting_reader_gets_each_record_once() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -211,7 +208,7 @@ async fn reconnecting_reader_gets_each_record_once() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn stream_starts_at_latest_and_ends_with_topic() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -238,7 +235,7 @@ async fn stream_starts_at_latest_and_ends_with_topic() {
     assert_eq!((reader.next().await, reader.retry), (None, None));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn reader_resumes_without_event_and_from_address() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -264,13 +261,13 @@ async fn reader_resumes_without_event_and_from_address() {
     assert_eq!(page.status, 400, "pages have a cursor");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn reader_is_told_to_return_after_an_outage() {
     let cluster = TestServer::start().await;
     let client = client_builder(&cluster).request_timeout(Duration::from_millis(500));
-    let client = within(client.into_future()).await.unwrap();
+    let client = client.await.unwrap();
     let server = TestServer::in_front_of(Limits::default(), Some(client)).await;
-    within(cluster.broker.drain(Duration::ZERO)).await;
+    cluster.broker.drain(Duration::ZERO).await;
     for last in [None, Some("0:0")] {
         let mut reader = Reader::open(&server, "", last).await.unwrap();
         for name in ["failed", "error"] {
@@ -282,7 +279,7 @@ async fn reader_is_told_to_return_after_an_outage() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn limit_refuses_new_readers_but_not_returning_ones() {
     let limits = Limits {
         subscribers_per_topic_max: Some(1),
@@ -301,7 +298,7 @@ async fn limit_refuses_new_readers_but_not_returning_ones() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn ordered_stream_merges_partitions_and_resumes() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -325,7 +322,7 @@ async fn ordered_stream_merges_partitions_and_resumes() {
     assert_eq!(page.status, 400, "a page has one partition");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn event_id_of_a_deleted_topic_is_refused() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;

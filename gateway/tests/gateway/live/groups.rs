@@ -45,7 +45,7 @@ async fn position(admin: &mut HttpClient) -> Value {
     group["partitions"][0].take()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn member_settles_records_on_a_websocket() {
     let (server, mut admin) = orders().await;
     let mut socket = Socket::admin(&server).await;
@@ -84,7 +84,7 @@ async fn member_settles_records_on_a_websocket() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn record_is_delivered_again_after_the_connection_ended() {
     let (server, _admin) = orders().await;
     let mut first = Socket::admin(&server).await;
@@ -106,7 +106,7 @@ async fn record_is_delivered_again_after_the_connection_ended() {
     assert_eq!((offset, attempt), (0, 2), "it has ended two connections");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn settle_with_an_unknown_receipt_has_no_effect() {
     let (server, mut admin) = orders().await;
     let mut socket = Socket::admin(&server).await;
@@ -124,7 +124,7 @@ async fn settle_with_an_unknown_receipt_has_no_effect() {
     assert_eq!(left.await["status"], "ok");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn member_is_told_that_its_group_was_deleted() {
     let (server, mut admin) = orders().await;
     let mut socket = Socket::admin(&server).await;

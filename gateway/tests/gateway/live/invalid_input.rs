@@ -11,7 +11,7 @@ use crate::http_client::HttpClient;
 use crate::live::socket::Socket;
 use crate::server::{TOKEN, TestServer};
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn upgrade_needs_credentials_and_known_origin() {
     let server = TestServer::start().await;
     let admin = Some(&server.files.certificates.admin);
@@ -59,7 +59,7 @@ async fn upgrade_needs_credentials_and_known_origin() {
     assert_eq!(answer.headers["upgrade"], "websocket");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn invalid_request_gets_error_and_keeps_connection() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -122,7 +122,7 @@ async fn invalid_request_gets_error_and_keeps_connection() {
     );
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn invalid_frame_closes_connection_with_its_close_code() {
     let limits = Limits {
         body_bytes_max: 10_000,
@@ -145,7 +145,7 @@ async fn invalid_frame_closes_connection_with_its_close_code() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn duplicate_and_excess_subscriptions_are_refused() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;

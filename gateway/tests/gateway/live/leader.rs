@@ -1,7 +1,5 @@
 //! Kills the broker that leads a topic, while clients use a gateway at another broker.
 
-use std::future::IntoFuture;
-
 use quorate::{Client, MessageId};
 use quorate_gateway::Limits;
 use quorate_tests::{Brokers, ClusterPlan};
@@ -9,7 +7,7 @@ use serde_json::json;
 
 use crate::http_client::HttpClient;
 use crate::live::socket::Socket;
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
 const COUNT: u64 = 3_000;
 const REQUESTS: u64 = 300;
@@ -20,7 +18,7 @@ async fn three_brokers() -> (Brokers, Client, u16, TestServer) {
     let brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client().await;
     let create = client.admin().create_topic("orders").replicas(3);
-    within(create.into_future()).await.unwrap();
+    create.await.unwrap();
     let leader = brokers.leader(&client, "orders", 0).await;
     let survivor = brokers.ids().into_iter().find(|id| *id != leader).unwrap();
     let at_survivor = brokers.client_at(survivor, &[]).await;
@@ -28,7 +26,7 @@ async fn three_brokers() -> (Brokers, Client, u16, TestServer) {
     (brokers, client, leader, server)
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscriber_gets_each_record_once_when_leader_is_killed() {
     let (mut brokers, client, leader, server) = three_brokers().await;
     let mut sockets = Vec::new();
@@ -39,20 +37,18 @@ async fn subscriber_gets_each_record_once_when_leader_is_killed() {
             .await;
         sockets.push(socket);
     }
-    let producer = within(client.producer("orders").into_future())
-        .await
-        .unwrap();
+    let producer = client.producer("orders").await.unwrap();
     let publish = async {
         for n in 0..COUNT {
             if n == COUNT / 3 {
-                within(producer.flush()).await.unwrap();
+                producer.flush().await.unwrap();
                 brokers.kill(leader).await;
             }
             let id = MessageId::hash(n.to_string());
             let message = quorate::Message::new(n.to_string()).id(id);
-            within(producer.send(message)).await.unwrap().detach();
+            producer.send(message).await.unwrap().detach();
         }
-        within(producer.flush()).await.unwrap();
+        producer.flush().await.unwrap();
     };
     let follow = async {
         for socket in &mut sockets {
@@ -69,7 +65,7 @@ async fn subscriber_gets_each_record_once_when_leader_is_killed() {
     tokio::join!(publish, follow);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn publishes_succeed_while_leader_is_killed() {
     let (mut brokers, _client, leader, server) = three_brokers().await;
     let mut admin = HttpClient::admin(&server).await;

@@ -11,15 +11,13 @@ mod slow_subscriber;
 pub(crate) mod socket;
 mod subscribe;
 
-use std::future::IntoFuture;
-
 use quorate::{Client, ClientBuilder};
 
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
 /// A native client of the server's broker.
 pub(crate) async fn client(server: &TestServer) -> Client {
-    within(client_builder(server).into_future()).await.unwrap()
+    client_builder(server).await.unwrap()
 }
 
 fn client_builder(server: &TestServer) -> ClientBuilder {

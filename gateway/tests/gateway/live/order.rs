@@ -27,7 +27,7 @@ pub(super) async fn publish_in_turn(admin: &mut HttpClient, numbers: Range<u32>)
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn events_of_all_partitions_come_in_the_order_of_time() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
@@ -59,7 +59,7 @@ async fn events_of_all_partitions_come_in_the_order_of_time() {
     assert_eq!(newest.next().await["msg"], "topic_deleted");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn event_of_a_topic_that_joins_afterwards_is_late() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;

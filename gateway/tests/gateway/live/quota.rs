@@ -1,6 +1,5 @@
 //! Event streams and WebSockets under a quota.
 
-use std::future::IntoFuture;
 use std::time::Duration;
 
 use quorate_tests::now;
@@ -9,17 +8,15 @@ use serde_json::json;
 use crate::live::client;
 use crate::live::events::Reader;
 use crate::live::socket::Socket;
-use crate::server::{TOKEN, TestServer, within};
+use crate::server::{TOKEN, TestServer};
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn streams_wait_for_the_rates_of_their_quota() {
     let server = TestServer::start().await;
     let admin = client(&server).await.admin();
-    within(admin.create_topic("orders").into_future())
-        .await
-        .unwrap();
+    admin.create_topic("orders").await.unwrap();
     let quota = admin.set_quota("admin/*").publish(100_000).deliver(200_000);
-    within(quota.into_future()).await.unwrap();
+    quota.await.unwrap();
     let mut socket = Socket::admin(&server).await;
     let began = now();
     for _ in 0..4 {
@@ -45,16 +42,12 @@ async fn streams_wait_for_the_rates_of_their_quota() {
     assert!(now() >= began + Duration::from_millis(150));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn streams_count_as_connections_of_their_quota() {
     let server = TestServer::start().await;
     let admin = client(&server).await.admin();
-    within(admin.create_topic("orders").into_future())
-        .await
-        .unwrap();
-    within(admin.set_quota("*").connections(3).into_future())
-        .await
-        .unwrap();
+    admin.create_topic("orders").await.unwrap();
+    admin.set_quota("*").connections(3).await.unwrap();
     let _reader = Reader::open(&server, "", None).await.unwrap();
     let bearer = format!("Authorization: Bearer {TOKEN}\r\n");
     let _third = Socket::open(&server, "/ws", None, &bearer).await.unwrap();

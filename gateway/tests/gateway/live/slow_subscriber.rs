@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::http_client::HttpClient;
 use crate::live::client;
 use crate::live::socket::Socket;
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
 /// More than the socket buffers at both ends of a connection can hold.
 const FLOOD: u64 = 4_000;
@@ -23,14 +23,12 @@ async fn flooded(server: &TestServer, policy: &str) -> (Socket, HttpClient) {
         .subscribe("orders", "slow", json!({"policy":policy}))
         .await;
     let client = client(server).await;
-    let producer = within(client.producer("orders").into_future())
-        .await
-        .unwrap();
+    let producer = client.producer("orders").await.unwrap();
     for _ in 0..FLOOD {
-        let sent = within(producer.send(vec![b'x'; VALUE_BYTES])).await;
+        let sent = producer.send(vec![b'x'; VALUE_BYTES]).await;
         sent.unwrap().detach();
     }
-    within(producer.flush()).await.unwrap();
+    producer.flush().await.unwrap();
     (socket, admin)
 }
 
@@ -53,13 +51,13 @@ async fn events(socket: &mut Socket, mut next: u64) -> (u64, Value) {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn slow_subscriber_is_disconnected_and_can_resume() {
     let server = TestServer::with(small_queue()).await;
     let (mut socket, mut admin) = flooded(&server, "disconnect").await;
     let cut_off =
         async { while admin.get("/topics").await.json()["topics"][0]["subscribers"] != 0 {} };
-    within(cut_off).await;
+    cut_off.await;
     let (next, error) = events(&mut socket, 0).await;
     assert_eq!(error["error"]["code"], "SLOW_CONSUMER", "{error}");
     assert_eq!(error["resume"], json!({"0":next}));
@@ -72,7 +70,7 @@ async fn slow_subscriber_is_disconnected_and_can_resume() {
     assert_eq!((next, &info["msg"]), (FLOOD, &json!("caught_up")));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn slow_subscriber_with_pause_policy_gets_all_records() {
     let server = TestServer::with(small_queue()).await;
     let (mut socket, _admin) = flooded(&server, "pause").await;
@@ -84,7 +82,7 @@ async fn slow_subscriber_with_pause_policy_gets_all_records() {
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscriber_with_skip_policy_is_notified_of_gaps() {
     let server = TestServer::with(small_queue()).await;
     let (mut socket, _admin) = flooded(&server, "skip_to_latest").await;

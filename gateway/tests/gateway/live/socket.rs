@@ -15,7 +15,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use crate::contract;
 use crate::http_client::dial;
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
 /// One connection to `/ws`.
 pub(crate) struct Socket {
@@ -38,14 +38,14 @@ impl Socket {
         headers: &str,
     ) -> Result<Self, String> {
         let address = server.gateway.address();
-        let stream = within(dial(server, address, identity)).await.unwrap();
-        let stream = within(upgrade(stream, address, path, headers)).await?;
+        let stream = dial(server, address, identity).await.unwrap();
+        let stream = upgrade(stream, address, path, headers).await?;
         let stream = WebSocketStream::from_raw_socket(stream, Role::Client, None).await;
         Ok(Self { stream })
     }
 
     pub(crate) async fn send(&mut self, message: Message) {
-        within(self.stream.send(message)).await.unwrap();
+        self.stream.send(message).await.unwrap();
     }
 
     /// Sends a request after checking it against the OpenAPI document.
@@ -87,7 +87,7 @@ impl Socket {
 
     pub(crate) async fn receive(&mut self) -> Message {
         loop {
-            match within(self.stream.next()).await.unwrap().unwrap() {
+            match self.stream.next().await.unwrap().unwrap() {
                 Message::Ping(_) | Message::Pong(_) => {}
                 message => return message,
             }

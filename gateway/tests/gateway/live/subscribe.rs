@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::http_client::HttpClient;
 use crate::live::client;
 use crate::live::socket::Socket;
-use crate::server::{TestServer, within};
+use crate::server::TestServer;
 
 const ID: &str = "018f3b1e-0000-7000-8000-000000000001";
 
@@ -22,7 +22,7 @@ fn members(value: &Value) -> Vec<&str> {
     members.collect()
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn published_message_reaches_subscriber() {
     let server = TestServer::start().await;
     topic(&server, "{}").await;
@@ -84,7 +84,7 @@ async fn published_message_reaches_subscriber() {
     assert_eq!(members(&pong), ["request_id", "ts", "type"]);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn history_precedes_caught_up_notice() {
     let server = TestServer::start().await;
     topic(&server, "{}").await;
@@ -127,24 +127,22 @@ async fn history_precedes_caught_up_notice() {
     assert_eq!(event.unwrap()["client_id"], "offset");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn each_record_arrives_once_from_history_to_live_events() {
     const COUNT: u64 = 6_000;
     let server = TestServer::start().await;
     topic(&server, r#"{"partitions":3}"#).await;
     let client = client(&server).await;
-    let producer = within(client.producer("orders").into_future())
-        .await
-        .unwrap();
+    let producer = client.producer("orders").await.unwrap();
     let publish = async {
         for n in 0..COUNT {
             let message = Message::new(n.to_string()).partition(u32::try_from(n % 3).unwrap());
-            within(producer.send(message)).await.unwrap().detach();
+            producer.send(message).await.unwrap().detach();
             if n % 100 == 0 {
-                within(producer.flush()).await.unwrap();
+                producer.flush().await.unwrap();
             }
         }
-        within(producer.flush()).await.unwrap();
+        producer.flush().await.unwrap();
     };
     let follow = async {
         let mut sockets = Vec::new();
@@ -171,7 +169,7 @@ async fn each_record_arrives_once_from_history_to_live_events() {
     tokio::join!(publish, follow);
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn subscription_to_one_partition_gets_bytes_as_base64() {
     let server = TestServer::start().await;
     topic(&server, r#"{"partitions":3}"#).await;
@@ -182,9 +180,7 @@ async fn subscription_to_one_partition_gets_bytes_as_base64() {
     let client = client(&server).await;
     for partition in [0, 1, 2, 1] {
         let message = Message::new(b"\xff\xfe".as_slice()).partition(partition);
-        within(client.publish("orders", message).into_future())
-            .await
-            .unwrap();
+        client.publish("orders", message).await.unwrap();
     }
     for offset in 0..2 {
         let event = socket.next().await;
@@ -198,7 +194,7 @@ async fn subscription_to_one_partition_gets_bytes_as_base64() {
     assert_eq!(socket.answer(subscribe).await["error"]["code"], "NOT_FOUND");
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn records_of_other_publishers_arrive_with_their_type() {
     let server = TestServer::start().await;
     let mut admin = topic(&server, "{}").await;
@@ -226,7 +222,7 @@ async fn records_of_other_publishers_arrive_with_their_type() {
     assert_eq!(kind(2), json!({"Content-Type":"application/geo+json"}));
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn cluster_counts_every_subscriber() {
     let server = TestServer::start().await;
     let mut admin = topic(&server, "{}").await;
@@ -242,11 +238,11 @@ async fn cluster_counts_every_subscriber() {
         let counted = async {
             while admin.get("/topics").await.json()["topics"][0]["subscribers"] != left {}
         };
-        within(counted).await;
+        counted.await;
     }
 }
 
-#[tokio::test]
+#[quorate_tests::test]
 async fn pattern_follows_topics_that_are_created_later() {
     let server = TestServer::start().await;
     let mut admin = topic(&server, r#"{"partitions":1}"#).await;
