@@ -1,7 +1,7 @@
 //! A method that [`Metadata`] offered in version 0.2. It delegates to the authorizer's policy.
 
 use crate::auth::Policy;
-use crate::metadata::Metadata;
+use crate::metadata::handle::Metadata;
 
 #[doc(hidden)]
 impl Metadata {
