@@ -14,10 +14,7 @@ const LEAVING: BrokerId = BrokerId::new(1);
 const TARGET: BrokerId = BrokerId::new(4);
 
 /// Four brokers that copy slowly. The first three have `orders`, with about 30 MB.
-async fn start(mut plan: ClusterPlan, settings: &[(&str, &str)]) -> (Brokers, Client) {
-    for id in 1..=3 {
-        ignore_free_space(&mut plan, id);
-    }
+async fn start(plan: ClusterPlan, settings: &[(&str, &str)]) -> (Brokers, Client) {
     let brokers = plan.start().await;
     let client = brokers.client().await;
     let admin = client.admin();
@@ -40,12 +37,6 @@ async fn start(mut plan: ClusterPlan, settings: &[(&str, &str)]) -> (Brokers, Cl
     })
     .await;
     (brokers, client)
-}
-
-/// For a broker on the machine's disk.
-fn ignore_free_space(plan: &mut ClusterPlan, id: u16) {
-    plan.set(id, "storage.disk_warn_percent", "2");
-    plan.set(id, "storage.disk_stop_percent", "1");
 }
 
 /// Resizes a file so that the disk has these free bytes.
@@ -187,9 +178,7 @@ async fn snapshot_is_paused_while_its_target_lacks_space() {
 
 #[quorate_tests::test]
 async fn removal_is_cancelled_under_a_new_metadata_leader() {
-    let mut plan = ClusterPlan::of(4);
-    ignore_free_space(&mut plan, 4);
-    let (mut brokers, client) = start(plan, &[]).await;
+    let (mut brokers, client) = start(ClusterPlan::of(4), &[]).await;
     let admin = client.admin();
     assert!(!admin.cancel_removal(LEAVING).await.unwrap().changed);
     admin.remove_broker(LEAVING).await.unwrap();

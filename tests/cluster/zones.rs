@@ -53,19 +53,9 @@ async fn every_topic_takes_messages_after_the_loss_of_any_zone() {
     wait_until_safe(&client).await;
     let names: Vec<_> = (0..topics).map(|number| format!("t{number}")).collect();
     for some in names.chunks(10) {
-        let create = |name: &String| {
-            client
-                .admin()
-                .create_topic(name)
-                .partitions(1)
-                .into_future()
-        };
-        let created = some
-            .iter()
-            .map(create)
-            .collect::<JoinSet<_>>()
-            .join_all()
-            .await;
+        let create = |name: &String| client.admin().create_topic(name).partitions(1);
+        let creations = some.iter().map(create).map(IntoFuture::into_future);
+        let created = creations.collect::<JoinSet<_>>().join_all().await;
         assert!(created.iter().all(Result::is_ok), "{created:?}");
     }
     let status = eventually("an even share of leaders", async || {

@@ -180,7 +180,7 @@ async fn admins_and_gateways_can_connect() {
     }
 }
 
-#[quorate_tests::test]
+#[tokio::test]
 async fn broker_with_an_unusable_certificate_does_not_start() {
     let (peer, client) = (Authority::new(), Authority::new());
     let good = broker_certificate(&peer);

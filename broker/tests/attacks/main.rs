@@ -1,7 +1,6 @@
 //! Invalid input from hostile or broken programs at the ports of a broker.
 #![expect(
     clippy::unwrap_used,
-    clippy::expect_used,
     clippy::panic,
     clippy::indexing_slicing,
     reason = "a failing test should stop where it fails"

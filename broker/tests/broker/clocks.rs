@@ -70,6 +70,10 @@ fn skewed(status: &ClusterStatus) -> Vec<u16> {
 }
 
 /// Makes a broker the leader of the only partition of `orders`.
+#[expect(
+    clippy::print_stderr,
+    reason = "a test that hangs shows why transfers were refused"
+)]
 async fn lead(client: &Client, broker: BrokerId) {
     let admin = client.admin();
     let what = format!("{broker} leads");
@@ -79,7 +83,8 @@ async fn lead(client: &Client, broker: BrokerId) {
             return Some(());
         }
         // A transfer is refused while the previous one is in progress.
-        if let Err(refusal) = admin.transfer("orders", PartitionId::new(0), broker).await {
+        let transfer = admin.transfer("orders", PartitionId::new(0), broker);
+        if let Err(refusal) = transfer.await {
             eprintln!("{refusal}");
         }
         None

@@ -65,12 +65,11 @@ async fn client_renews_its_certificate_when_it_is_due() {
     let dir = issue(&site, (Role::Client, "till"), (DAY * 9, DAY * 10));
     let before = not_after(&dir.join("cert.pem"));
     let connect = || {
-        let builder = Client::builder()
+        Client::builder()
             .servers(&format!("quorate://{}", broker.client_address()))
             .ca_file(dir.join("ca.pem"))
             .cert_file(dir.join("cert.pem"))
-            .key_file(dir.join("key.pem"));
-        builder
+            .key_file(dir.join("key.pem"))
     };
     let client = connect().await.unwrap();
     let mut events = client.events();

@@ -117,17 +117,11 @@ async fn release_deletes_only_for_identities_that_may_delete() {
         &refused,
         "may not delete a.ledger: no rule allows it; group.release needs",
     );
-    let refused = report
-        .admin()
-        .create_group("report")
-        .set("release", "true")
-        .await;
+    let create = report.admin().create_group("report");
+    let refused = create.set("release", "true").await;
     assert_denied(&refused.unwrap_err(), "group.release needs");
-    a.admin()
-        .create_group("workers")
-        .set("release", "true")
-        .await
-        .unwrap();
+    let create = a.admin().create_group("workers");
+    create.set("release", "true").await.unwrap();
     let skip = report.admin().reset_group("workers", Start::Latest);
     assert_denied(&skip.topic("a.jobs").await.unwrap_err(), "may not");
     let own = teams.work(&a, ("workers", "a.jobs"), RELEASE).await;

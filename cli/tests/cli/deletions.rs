@@ -35,6 +35,7 @@ fn records(home: &Home, topic: &str) -> u64 {
 }
 
 /// Waits for the first deletion in a topic that had 100 records. Returns how many are gone.
+#[expect(clippy::disallowed_methods, reason = "the pause between two checks")]
 fn deleted(home: &Home, topic: &str) -> u64 {
     loop {
         match records(home, topic) {

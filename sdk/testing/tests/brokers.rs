@@ -1,7 +1,6 @@
 //! What a test of an application does with a cluster.
 
 #![expect(
-    clippy::expect_used,
     clippy::unwrap_used,
     reason = "a failing test should stop where it fails"
 )]
