@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::internal::micros;
 use quorate_protocol::{BrokerId, BrokerState, BrokerStatus, ClusterStatusRequest, PeerFigures};
 use tokio_util::sync::CancellationToken;
 
@@ -195,7 +196,7 @@ impl Monitor {
                 let drained = topology
                     .brokers()
                     .get(&broker.id)
-                    .is_some_and(|one| one.draining);
+                    .is_some_and(|broker| broker.draining);
                 broker.state == BrokerState::UP
                     || (drained && broker.state == BrokerState::DRAINING)
             };
@@ -261,10 +262,6 @@ fn reasons_not_ready(metadata: &MetadataHealth) -> Vec<String> {
         ));
     }
     found
-}
-
-fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

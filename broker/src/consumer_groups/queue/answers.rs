@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::millis;
 use quorate_protocol::{
     Bounded, ErrorCode, FailedLoan, FailedRecord, LentRecord, LoansAnswered, MemberId, Offset,
     RangeSet, Settle, offset_runs, retry_wait,
@@ -29,10 +30,6 @@ struct ValidAnswers {
     extended: Vec<Offset>,
 }
 
-fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
 impl WorkQueue {
     /// Applies answers given by receipt; the reply uses stream number 0. Returns `None` if this
     /// broker cannot validate the receipts yet.
@@ -55,7 +52,7 @@ impl WorkQueue {
             .and_then(|leases| leases.assigned);
         match valid.done.is_empty() && valid.failed.is_empty() && valid.receipt_leases.is_empty() {
             true => self.answer(0, request, ErrorCode::OK),
-            false => self.settle_for(now, request, (id, key), &valid),
+            false => self.settle_for(now, request, id, key, &valid),
         }
         let Some(assigned) = assigned else {
             return Some(unused);
@@ -172,7 +169,8 @@ impl WorkQueue {
     pub(super) fn take_answers(
         &mut self,
         now: Duration,
-        (id, key): (MemberId, PartitionKey),
+        id: MemberId,
+        key: PartitionKey,
         settle: &Settle,
         checked: bool,
     ) -> u64 {
@@ -223,9 +221,7 @@ impl WorkQueue {
             aside: is_last && !is_passed_on,
             delay_ms: match is_last {
                 true => 0,
-                false => {
-                    delay_ms.unwrap_or_else(|| milliseconds(retry_wait(backoff, record.attempt)))
-                }
+                false => delay_ms.unwrap_or_else(|| millis(retry_wait(backoff, record.attempt))),
             },
             reason: reason.clone(),
         })
@@ -235,7 +231,8 @@ impl WorkQueue {
         &mut self,
         now: Duration,
         request: u64,
-        (id, key): (MemberId, PartitionKey),
+        id: MemberId,
+        key: PartitionKey,
         valid: &ValidAnswers,
     ) {
         let settled: RangeSet = valid.done.iter().map(|at| (*at, at.next())).collect();
@@ -249,13 +246,13 @@ impl WorkQueue {
             returned: Bounded::empty(),
             release: false,
         };
-        let mut freed = self.take_answers(now, (id, key), &settle, true);
+        let mut freed = self.take_answers(now, id, key, &settle, true);
         let wait = self.wait_from(now, 0);
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
         for (record, time) in &valid.receipt_leases {
-            let delay_ms = milliseconds(*time);
+            let delay_ms = millis(*time);
             freed += partition.lease_to_receipt(id, *record, now, RetryDelay { delay_ms, ..wait });
         }
         partition.requests.push((0, request));

@@ -121,7 +121,7 @@ impl QuietRun {
         Self {
             // A pause drops entries from memory, so both runs keep none there.
             sim: Sim::with_tail(seed, voters, 0),
-            rng: Rng(seed),
+            rng: Rng::new(seed),
             may_pause,
             one_way_cut: None,
             idle_ticks: 0,
@@ -172,7 +172,10 @@ impl QuietRun {
         let lanes = self.sim.lanes.iter_mut();
         for ((from, to, _), queue) in lanes.filter(|((_, to, _), _)| *to == id) {
             seen.extend(queue.iter().cloned());
-            let is_isolated = self.sim.silent.is_some_and(|one| one == *from || one == id);
+            let is_isolated = self
+                .sim
+                .silent
+                .is_some_and(|silent| silent == *from || silent == id);
             let arrives = !is_isolated && self.one_way_cut != Some((*from, *to));
             let messages = queue.drain(..).filter(|_| arrives);
             inputs.extend(messages.map(|message| Input::Peer(PeerEvent::Message(message))));

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use quorate_protocol::Offset;
+use quorate_protocol::internal::micros;
 
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::queue::partition::delayed_records::block_range;
@@ -16,10 +17,6 @@ use crate::partition::cursors::{CursorChange, GroupCursor};
 
 /// Minimum time between two writes of the blocks' due times.
 const DEFER_INTERVAL: Duration = Duration::from_secs(1);
-
-fn micros(wall: Duration) -> u64 {
-    u64::try_from(wall.as_micros()).unwrap_or(u64::MAX)
-}
 
 impl QueuePartition {
     /// Loads the persisted due times.
@@ -64,7 +61,8 @@ impl QueuePartition {
     /// Applies the delivery times that were read from `from` on. `wall` is the Unix time.
     pub(crate) fn times_read(
         &mut self,
-        (now, wall): (Duration, Duration),
+        now: Duration,
+        wall: Duration,
         from: Offset,
         read: TimesRead,
     ) {
@@ -80,7 +78,7 @@ impl QueuePartition {
             self.free.insert(start, end);
         }
         times.retain(|(_, due_us)| *due_us > micros(wall));
-        for run in times.chunk_by(|(one, _), (other, _)| one.next() == *other) {
+        for run in times.chunk_by(|(left, _), (right, _)| left.next() == *right) {
             let Some(((first, _), (last, _))) = run.first().zip(run.last()) else {
                 continue;
             };
