@@ -38,7 +38,8 @@ def breaks(
     present_lines = set(map(normalized, present))
     gained = defaultdict(list)
     for line in sorted(present_lines - released_lines.keys()):
-        gained[_subject(line)].append(line)
+        if not OWN_PATH.fullmatch(line):
+            gained[_subject(line)].append(line)
     messages = []
     for line, written in sorted(released_lines.items()):
         # An item may stop needing a Cargo feature.
