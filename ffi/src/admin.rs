@@ -223,10 +223,8 @@ pub unsafe extern "C" fn quorate_topic_describe(
         // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let details = call.query(async {
-            let description = call.admin.topic(topic).await?;
-            let window = call.admin.actual_dedup_window(&description).await;
-            let copy = call.admin.copy_of(topic).await?;
-            Ok(TopicDetailsView::new(&description, window).with_copy_of(copy))
+            let details = call.admin.topic_details(topic).await?;
+            Ok(TopicDetailsView::from(details))
         })?;
         write_json(out, &details)
     })

@@ -1,3 +1,5 @@
+//! A part of Quorate that is not meant for applications, which use the crate `quorate`.
+//!
 //! The formats of the wire and the disk: frames, messages, record batches, ids, error codes.
 //!
 //! Invariant: no I/O, no clock, no entropy. Bytes from outside give a value or an error, never a
@@ -27,6 +29,8 @@ mod group_settings;
 mod hello;
 mod history;
 mod ids;
+#[doc(hidden)]
+pub mod internal;
 mod join;
 mod kind;
 mod leases;
@@ -48,6 +52,7 @@ mod spelling;
 mod spool;
 mod stream;
 mod subscribe;
+mod tagged_reply;
 mod topic_settings;
 mod topology;
 mod varint;
@@ -165,6 +170,8 @@ pub use subscribe::{
     Audience, CreditGrant, End, Gap, GapReason, MarkTimes, Progress, ReadEnd, TimeMark,
     records_header,
 };
+#[doc(hidden)]
+pub use tagged_reply::{TaggedField, TaggedFields, TaggedReply, TopicOrigin};
 pub use topic_settings::{SettingKind, SettingUpdate, TopicSetting};
 pub use topology::{PartitionInfo, StorageMode, TopicInfo, TopicSettings};
 pub use varint::{put_varint, take_varint};

@@ -4,7 +4,6 @@
 #![forbid(unsafe_code)]
 
 mod admin;
-mod backoff;
 mod budget;
 mod client;
 mod client_handle;
@@ -45,6 +44,7 @@ mod stats;
 mod table;
 mod throttling;
 mod timers;
+mod topic_details;
 mod topology;
 
 pub use admin::{
@@ -103,3 +103,5 @@ pub use spool::{OpenSpool, RejectedMessage, Spool, SpoolMessages, SpoolStatus};
 pub use spool::{SpoolDirectory, SpoolFile};
 pub use stats::{CloseReport, LinkStats, Stats};
 pub use table::{OpenTable, Table};
+#[doc(hidden)]
+pub use topic_details::TopicDetails;

@@ -48,6 +48,7 @@ mod ring;
 mod sdk;
 mod spool;
 mod subscribe;
+mod tagged_fields;
 mod teams;
 mod threads;
 mod topic_changes;

@@ -53,13 +53,8 @@ async fn describe(
     caller: Caller,
     TopicPath(topic): TopicPath,
 ) -> Result<Json<TopicDetailsView>, Problem> {
-    let admin = app.admin_for(&caller);
-    let topic = admin.topic(&topic).await?;
-    let window = admin.actual_dedup_window(&topic).await;
-    let copy = admin.copy_of(&topic.summary.name).await?;
-    Ok(Json(
-        TopicDetailsView::new(&topic, window).with_copy_of(copy),
-    ))
+    let details = app.admin_for(&caller).topic_details(&topic).await?;
+    Ok(Json(TopicDetailsView::from(details)))
 }
 
 #[derive(Serialize)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::{
     AlteredTopic, BrokerId, CreatedTopic, DeletedRecords, Flush, PartitionDescription, Storage,
-    TopicDescription, TopicId, TopicSummary,
+    TopicDescription, TopicDetails, TopicId, TopicSummary,
 };
 use serde::Serialize;
 
@@ -136,6 +136,12 @@ impl TopicDetailsView {
         self.read_only = copy.as_ref().map(|copy| copy.read_only);
         self.copy_of = copy.map(|copy| copy.source.to_string());
         self
+    }
+}
+
+impl From<TopicDetails> for TopicDetailsView {
+    fn from(details: TopicDetails) -> Self {
+        Self::new(&details.description, details.actual_dedup_window).with_copy_of(details.copy)
     }
 }
 

@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use quorate_protocol::{ErrorClass, ErrorCode, Kind, Limits, Op, Outcome, rpc};
 
 /// The source files of messages, in the order of the document.
-const MESSAGES: [&str; 25] = [
+const MESSAGES: [&str; 26] = [
     "hello",
     "control",
+    "tagged_reply",
     "session",
     "certificate",
     "topology",

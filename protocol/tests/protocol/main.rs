@@ -11,5 +11,6 @@ mod document;
 mod golden;
 mod properties;
 mod samples;
+mod tagged_fields;
 mod versions;
 mod wire_types;

@@ -123,6 +123,20 @@ numbers! {
     SnapshotFileKind: u16, ClusterHealth: u16, BrokerState: u16, ClusterChangeKind: u16,
 }
 
+impl Sample for TaggedReply {
+    fn sample(source: &mut Source<'_>) -> Self {
+        let mut tagged = Self::new(Sample::sample(source));
+        tagged.fields.values = Sample::sample(source);
+        tagged
+    }
+}
+
+impl Sample for TopicOrigin {
+    fn sample(source: &mut Source<'_>) -> Self {
+        Self::new(Sample::sample(source))
+    }
+}
+
 impl Sample for PeerRetention {
     fn sample(source: &mut Source<'_>) -> Self {
         Self::new(Sample::sample(source))
@@ -485,6 +499,7 @@ wire_types! {
         HelloReject: "hello_reject",
         Request: "request",
         Reply: "reply",
+        TaggedReply: "tagged_reply",
         Ping: "ping",
         Pong: "pong",
         TopologyUpdate: "topology_update",
@@ -572,6 +587,7 @@ wire_types! {
         TopicList: "topic_list",
         DescribeTopic: "describe_topic",
         DedupWindow: "dedup_window",
+        TopicOrigin: "topic_origin",
         TopicDescription: "topic_description",
         ClusterStatusRequest: "cluster_status_request",
         ClusterStatus: "cluster_status",

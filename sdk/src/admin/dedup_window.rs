@@ -16,10 +16,33 @@ impl Admin {
     ///
     /// If this future is dropped, the requests are cancelled.
     pub async fn actual_dedup_window(&self, topic: &TopicDescription) -> Option<Duration> {
+        self.dedup_window_given(topic, None).await
+    }
+
+    /// Like [`actual_dedup_window`](Self::actual_dedup_window). `known` is the answer of a broker that leads all partitions.
+    pub(crate) async fn dedup_window_given(
+        &self,
+        topic: &TopicDescription,
+        known: Option<DedupWindow>,
+    ) -> Option<Duration> {
         let settings = &topic.summary.settings;
         if settings.dedup_ids_max == 0 {
             return Some(Duration::ZERO);
         }
+        let windows = match known {
+            Some(window) => vec![window],
+            None => self.windows_of_leaders(topic).await?,
+        };
+        let short = windows.iter().filter_map(|window| window.short_ms);
+        Some(
+            short
+                .map(Duration::from_millis)
+                .fold(settings.dedup_window, Duration::min),
+        )
+    }
+
+    /// `None` unless every leader answers.
+    async fn windows_of_leaders(&self, topic: &TopicDescription) -> Option<Vec<DedupWindow>> {
         let leaders = topic.partitions.iter().map(|partition| partition.leader);
         let leaders: BTreeSet<BrokerId> = leaders.collect::<Option<_>>()?;
         let core = &self.handle.core;
@@ -33,18 +56,7 @@ impl Admin {
                 .ok()
         };
         let asking = join_all(leaders.into_iter().map(ask));
-        let answers: Vec<Option<DedupWindow>> =
-            core.executor.timeout(ANSWER_LIMIT, asking).await.ok()?;
-        answers
-            .into_iter()
-            .try_fold(settings.dedup_window, |shortest, answer| {
-                Some(
-                    shortest.min(
-                        answer?
-                            .short_ms
-                            .map_or(Duration::MAX, Duration::from_millis),
-                    ),
-                )
-            })
+        let answers = core.executor.timeout(ANSWER_LIMIT, asking).await.ok()?;
+        answers.into_iter().collect()
     }
 }

@@ -79,7 +79,8 @@ impl Admin {
             start: StartPosition { kind: 0, value: 0 },
             dry_run,
         };
-        let sum = |answers: &[GroupChanged]| answers.iter().map(|one| one.redriven).sum::<u64>();
+        let sum =
+            |answers: &[GroupChanged]| answers.iter().map(|answer| answer.redriven).sum::<u64>();
         if dry_run {
             let count = |survey: Arc<Survey>| async move {
                 let (answers, failure) = self.change_everywhere(&survey, request).await;
@@ -116,7 +117,10 @@ impl Admin {
             asking.push(self.change_at(link.broker, rpc::CHANGE_GROUP, request));
         }
         let answers = join_all(asking).await;
-        let failure = answers.iter().find_map(|one| one.as_ref().err()).cloned();
+        let failure = answers
+            .iter()
+            .find_map(|answer| answer.as_ref().err())
+            .cloned();
         (answers.into_iter().flatten().collect(), failure)
     }
 
@@ -142,7 +146,7 @@ impl Admin {
             let message = format!("broker {broker} did not answer within {limit:?}");
             Err(Error::new(ErrorCode::TIMEOUT, message))
         });
-        let body = answer.map_err(|error| match sent.maybe_applied {
+        let (body, _) = answer.map_err(|error| match sent.maybe_applied {
             true => error.with_outcome(Outcome::Unknown),
             false => error,
         })?;

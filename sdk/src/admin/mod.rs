@@ -58,16 +58,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::internal::{Backoff, millis_u32};
 use quorate_protocol::{
-    Blob, Body, BrokerId, DescribeTopic, ErrorCode, Kind, ListTopics, Op, OpEffect, OpSpec,
-    Outcome, PartitionId, Reply, Request, Rpc, StreamOpen, StreamType,
-    TopicDescription as DescriptionBody, TopicId, TopicList, TopicName, rpc,
+    Blob, Body, BrokerId, DecodeError, DescribeTopic, ErrorCode, Kind, ListTopics, Op, OpEffect,
+    OpSpec, Outcome, PartitionId, Request, Rpc, StreamOpen, StreamType, TaggedFields, TaggedReply,
+    TopicId, TopicList, TopicName, rpc,
 };
 
-use crate::backoff::{Backoff, random};
 use crate::client_handle::ClientHandle;
-use crate::connection::{PRIORITY_ADMIN, answer, milliseconds};
+use crate::connection::{PRIORITY_ADMIN, answer};
 use crate::error::{Error, Result};
+use crate::random::random;
 use crate::retry::RETRY_MIN;
 use crate::timers::Timers;
 
@@ -136,8 +137,9 @@ impl Admin {
     /// The broker refuses it, or does not answer.
     #[doc(hidden)]
     pub async fn request(&self, op: OpSpec, body: Bytes) -> Result<Bytes> {
-        self.exchange(op, body, None, &mut None, &mut SendState::default())
-            .await
+        let mut sent = SendState::default();
+        let (body, _) = self.exchange(op, body, None, &mut None, &mut sent).await?;
+        Ok(body)
     }
 
     /// Returns all topics that this client may see, ordered by name.
@@ -160,21 +162,31 @@ impl Admin {
     /// The topic does not exist, no broker answers within `client.request_timeout_ms`, or this client is
     /// not authorized.
     pub async fn topic(&self, name: &str) -> Result<TopicDescription> {
+        let (description, _) = self.topic_with_fields(name).await?;
+        Ok(description)
+    }
+
+    /// Like [`topic`](Self::topic), with the tagged fields of the reply.
+    pub(crate) async fn topic_with_fields(
+        &self,
+        name: &str,
+    ) -> Result<(TopicDescription, TaggedFields)> {
         let question = DescribeTopic {
             name: valid(name)?.to_text(),
         };
-        let described: DescriptionBody = self
-            .ask(rpc::DESCRIBE_TOPIC, &question)
+        let (described, fields) = self
+            .ask_with_fields(rpc::DESCRIBE_TOPIC, &question)
             .await
             .map_err(|error| error.in_topic(name))?;
-        Ok(TopicDescription {
+        let description = TopicDescription {
             summary: TopicSummary::from(&described.summary),
             partitions: described
                 .partitions
                 .iter()
                 .map(PartitionDescription::from)
                 .collect(),
-        })
+        };
+        Ok((description, fields))
     }
 
     /// Returns the name and the brokers of the cluster, as this client's connection knows them. Waits for a
@@ -207,6 +219,16 @@ impl Admin {
         op: Rpc<Question, Answer>,
         question: &Question,
     ) -> Result<Answer> {
+        let (answer, _) = self.ask_with_fields(op, question).await?;
+        Ok(answer)
+    }
+
+    /// Like [`ask`](Self::ask), with the tagged fields of the reply.
+    async fn ask_with_fields<Question: Body, Answer: Body>(
+        &self,
+        op: Rpc<Question, Answer>,
+        question: &Question,
+    ) -> Result<(Answer, TaggedFields)> {
         let mut sent = SendState::default();
         let asked = self
             .ask_in_time(op, question, Repeat::Allowed, &mut sent)
@@ -224,6 +246,7 @@ impl Admin {
     ) -> Result<Answer> {
         let mut sent = SendState::default();
         let asked = self.ask_in_time(op, question, repeat, &mut sent).await;
+        let asked = asked.map(|(answer, _)| answer);
         asked.map_err(|error| match sent.maybe_applied {
             true => error.with_unknown_outcome(&lost_answer.maybe_done, &lost_answer.check_with),
             false => error,
@@ -236,19 +259,20 @@ impl Admin {
         question: &Question,
         repeat: Repeat,
         sent: &mut SendState,
-    ) -> Result<Answer> {
+    ) -> Result<(Answer, TaggedFields)> {
         let core = &self.handle.core;
         let limit = core.options.client.request_timeout;
         let _pending = core.pool.begin_request();
         let asking = self.ask_until_answered(op.spec, question.to_bytes(), repeat, sent);
-        let Ok(body) = self.handle.core.executor.timeout(limit, asking).await else {
+        let Ok(reply) = self.handle.core.executor.timeout(limit, asking).await else {
             let message = format!("no broker answered within {limit:?}");
             return Err(Error::new(ErrorCode::TIMEOUT, message));
         };
+        let (body, fields) = reply?;
         // The broker has carried out the request, because it sent an answer to it.
-        Answer::from_bytes(&body?).map_err(|error| {
-            Error::new(error.code(), error.to_string()).with_outcome(Outcome::Applied)
-        })
+        let answer = Answer::from_bytes(&body)
+            .map_err(|error| malformed(error).with_outcome(Outcome::Applied))?;
+        Ok((answer, fields))
     }
 
     async fn ask_until_answered(
@@ -257,7 +281,7 @@ impl Admin {
         question: Bytes,
         repeat: Repeat,
         sent: &mut SendState,
-    ) -> Result<Bytes> {
+    ) -> Result<(Bytes, TaggedFields)> {
         let core = &self.handle.core;
         let mut backoff = Backoff::new(RETRY_MIN, core.options.client.reconnect_max);
         let mut failed = None;
@@ -277,14 +301,14 @@ impl Admin {
                 Repeat::Forbidden => Ok(asked.await),
             };
             let error = match asked {
-                Ok(Ok(body)) => return Ok(body),
+                Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(error)) => error,
                 Err(_) => Error::new(ErrorCode::TIMEOUT, "no broker answered in time"),
             };
             if !error.is_retryable() || (sent.maybe_applied && repeat == Repeat::Forbidden) {
                 return Err(error);
             }
-            let wait = backoff.next(random());
+            let wait = backoff.full_jitter(random());
             self.handle
                 .core
                 .executor
@@ -315,11 +339,12 @@ impl Admin {
         let mut sent = SendState::default();
         let question = question.to_bytes();
         let exchange = self.exchange(op.spec, question, Some(broker), &mut asked, &mut sent);
-        let Ok(body) = self.handle.core.executor.timeout(limit, exchange).await else {
+        let Ok(reply) = self.handle.core.executor.timeout(limit, exchange).await else {
             let message = format!("broker {broker} did not answer in time");
             return Err(Error::new(ErrorCode::TIMEOUT, message));
         };
-        Answer::from_bytes(&body?).map_err(|error| Error::new(error.code(), error.to_string()))
+        let (body, _) = reply?;
+        Answer::from_bytes(&body).map_err(malformed)
     }
 
     /// Sends one request on a stream of its own, to `broker` if it is given.
@@ -330,7 +355,7 @@ impl Admin {
         broker: Option<BrokerId>,
         asked: &mut Option<BrokerId>,
         sent: &mut SendState,
-    ) -> Result<Bytes> {
+    ) -> Result<(Bytes, TaggedFields)> {
         let core = &self.handle.core;
         let limit = core.options.client.request_timeout;
         let (link, _slot) = core.pool.stream_slot(broker).await?;
@@ -340,13 +365,13 @@ impl Admin {
             topic: TopicId::new(0),
             partition: PartitionId::new(0),
             topology_epoch: core.topology.epoch(),
-            deadline_ms: milliseconds(limit),
+            deadline_ms: millis_u32(limit),
             on_behalf_of: core.caller.as_deref().cloned(),
             params: Blob::empty(),
         };
         let request = Request {
             correlation: 0,
-            deadline_ms: milliseconds(limit),
+            deadline_ms: millis_u32(limit),
             op: Op::new(op.code),
             body: Blob::new(question).map_err(|error| {
                 Error::invalid(format!("the request is too large: {error}")).with_help(
@@ -367,13 +392,22 @@ impl Admin {
             let answered = match frame.header.kind {
                 Kind::STREAM_ACCEPT => continue,
                 Kind::STREAM_REJECT => Err(link.rejection(&frame).error),
-                _ => answer(frame.decode::<Reply>()?),
+                _ => {
+                    let tagged =
+                        TaggedReply::decode(&frame.header, &frame.body).map_err(malformed)?;
+                    answer(tagged.reply).map(|body| (body, tagged.fields))
+                }
             };
             let known = !matches!(&answered, Err(error) if error.outcome() == Outcome::Unknown);
             sent.maybe_applied = earlier || !known;
             return answered;
         }
     }
+}
+
+/// The error for a reply that cannot be decoded.
+pub(crate) fn malformed(error: DecodeError) -> Error {
+    Error::new(error.code(), error.to_string())
 }
 
 /// How long one broker may take to answer before another one is asked.

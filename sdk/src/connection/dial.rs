@@ -13,7 +13,7 @@ use quorate_protocol::{
     Bounded, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
     FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS,
     FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, InstanceId, Kind,
-    Limits, PROTOCOL_VERSION, Text,
+    Limits, Message, PROTOCOL_VERSION, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;
 use tokio::sync::mpsc;
@@ -341,7 +341,10 @@ impl Dialer {
             instance_id: self.instance,
             cluster: Some(Text::clipped(&identity.trust_domain)),
             max_frame: BATCH_BYTES_MAX,
-            kinds: Bounded::clipped(KINDS.iter().map(|kind| (*kind, 1))),
+            kinds: Bounded::clipped(KINDS.iter().map(|kind| match *kind {
+                Kind::REPLY => (*kind, TaggedReply::VERSION),
+                _ => (*kind, 1),
+            })),
         }
     }
 

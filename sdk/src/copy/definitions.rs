@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate_protocol::internal::micros;
 use quorate_protocol::{
     Body, Bounded, CreateCopy, CreateTopic, DefinedGroup, ErrorCode, GroupSetting, ListCopies,
-    ListDefinedGroups, ListTopics, Offset, PromoteCopy, RestoreGroup, RevocationText, Rpc, Text,
-    TopicId, TopicSettings, rpc,
+    ListDefinedGroups, ListTopics, ListedCopy, Offset, PromoteCopy, RestoreGroup, RevocationText,
+    Rpc, Text, TopicId, TopicSettings, rpc,
 };
 
 use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, if_unknown, valid};
@@ -117,12 +118,7 @@ impl Copies {
         loop {
             let after = Text::clipped(copies.last().map_or(&after, |last| &last.name));
             let page = self.ask(rpc::LIST_COPIES, &ListCopies { after }).await?;
-            copies.extend(page.copies.iter().map(|copy| CopyOf {
-                name: copy.name.to_string(),
-                id: copy.id,
-                source: copy.source,
-                read_only: copy.read_only,
-            }));
+            copies.extend(page.copies.iter().map(CopyOf::listed));
             let has_last = copies
                 .last()
                 .zip(last)
@@ -260,7 +256,7 @@ impl Copies {
         let request = RevocationText {
             principal: text(principal, "principal")?,
             serial: text(serial.unwrap_or_default(), "serial number")?,
-            issued_until_us: u64::try_from(since.as_micros()).unwrap_or(u64::MAX),
+            issued_until_us: micros(since),
             banned,
         };
         let maybe_done = format!("the certificates of {principal} may have been revoked");
@@ -310,9 +306,20 @@ impl Admin {
     }
 }
 
+impl CopyOf {
+    pub(crate) fn listed(copy: &ListedCopy) -> Self {
+        Self {
+            name: copy.name.to_string(),
+            id: copy.id,
+            source: copy.source,
+            read_only: copy.read_only,
+        }
+    }
+}
+
 impl From<&DefinedGroup> for GroupDefinition {
     fn from(group: &DefinedGroup) -> Self {
-        let texts = |one: &GroupSetting| (one.name.to_string(), one.value.to_string());
+        let texts = |setting: &GroupSetting| (setting.name.to_string(), setting.value.to_string());
         let authors = [
             &group.creator,
             &group.release_author,

@@ -2,7 +2,6 @@
 
 #![expect(
     clippy::unwrap_used,
-    clippy::expect_used,
     clippy::indexing_slicing,
     clippy::panic,
     reason = "a failed step fails the test"
@@ -21,5 +20,7 @@ mod reading;
 mod recovery;
 mod refusal;
 mod requests;
+mod send_futures;
 mod setup;
 mod subscribe;
+mod topic_details;

@@ -31,12 +31,13 @@ fn body<B: Body + Debug + PartialEq>(bytes: &[u8]) {
 
 macro_rules! dispatch {
     ($header:ident, $bytes:ident, messages { $($message:ty,)+ } bodies { $($number:literal: $body:ty,)+ }) => {
-        match $header.kind {
-            $(kind if kind == <$message>::KIND => message::<$message>(&$header, $bytes),)+
-            kind => match kind.get() {
-                $($number => body::<$body>($bytes),)+
-                _ => {}
-            },
+        // A kind has one type for each of its versions.
+        $(if $header.kind == <$message>::KIND {
+            message::<$message>(&$header, $bytes);
+        })+
+        match $header.kind.get() {
+            $($number => body::<$body>($bytes),)+
+            _ => {}
         }
     };
 }
@@ -66,7 +67,7 @@ pub fn run(input: &[u8]) {
         Audience, MarkTimes, TimeMark, GroupJoin, GroupJoined, Assign, Recall, Unassign, Settle,
         Settled, Capacity, Claim, Lend, LoansAnswered, Missed, AssignTerm, Inherited,
         AssignDetails, Suspects, Announce, Demand, Throttled, ClusterIdentity,
-        CopyState, CopyStep, PositionPiece, Copied,
+        CopyState, CopyStep, PositionPiece, Copied, TaggedReply,
     } bodies {
         0x80: ProduceParams,
         0x81: SubscribeParams,
@@ -105,6 +106,7 @@ pub fn run(input: &[u8]) {
         0xA1: DeleteRecords,
         0xA2: FindNewest,
         0xD4: DedupWindow,
+        0x73: TopicOrigin,
         0xA3: NewestFound,
         0xA4: RecordsDeleted,
         0xA5: ListAccessRules,

@@ -47,6 +47,8 @@ pub(crate) struct SessionParams {
     pub(crate) batch_bytes_max: u32,
     /// The optional features that both sides have.
     pub(crate) features: u64,
+    /// Whether the client knows the version of replies that has tagged fields.
+    pub(crate) knows_tagged_fields: bool,
     /// When the connection ends.
     pub(crate) lifetime: Lifetime,
 }
@@ -139,6 +141,11 @@ impl Session {
     /// Whether the client has an optional feature.
     pub(crate) fn has_feature(&self, feature: u64) -> bool {
         self.params.features & feature != 0
+    }
+
+    /// Whether replies to the client may have tagged fields.
+    pub(crate) fn knows_tagged_fields(&self) -> bool {
+        self.params.knows_tagged_fields
     }
 
     /// Waits for the next stream that the client opens. Cancel-safe.

@@ -22,6 +22,6 @@ pub(crate) async fn serve(session: &Arc<Session>, stream: &mut Stream) -> Result
     };
     let request = Request::decode_frame(&frame.header, &frame.body)?;
     let reply = requests::answer(session, &request).await;
-    stream.send(&reply).await?;
+    stream.sender.send(reply.encode()).await?;
     stream.finish().await
 }

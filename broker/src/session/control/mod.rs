@@ -9,7 +9,7 @@ mod topology_updates;
 use std::sync::Arc;
 
 use quorate_protocol::{
-    Body, ErrorCode, GoAway, Kind, Message, MetadataRequest, Op, Ping, Pong, Reply, Request,
+    Body, ErrorCode, GoAway, Kind, Message, MetadataRequest, Op, Ping, Pong, Request, TaggedReply,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -31,8 +31,8 @@ pub(super) struct Control {
     /// Requests whose reply has not been sent.
     running: usize,
     /// Boxed, because a channel allocates 32 slots at once.
-    replies: mpsc::Receiver<Box<Reply>>,
-    reply: mpsc::Sender<Box<Reply>>,
+    replies: mpsc::Receiver<Box<TaggedReply>>,
+    reply: mpsc::Sender<Box<TaggedReply>>,
     go_away: watch::Receiver<Option<GoAway>>,
     topology: watch::Receiver<Arc<Topology>>,
     leaders: watch::Receiver<Arc<LeaderChanges>>,
@@ -46,7 +46,7 @@ pub(super) struct Control {
 /// What the control stream handles next.
 enum ControlEvent {
     Frame(Option<ReceivedFrame>),
-    Reply(Box<Reply>),
+    Reply(Box<TaggedReply>),
     Topology,
     Leaders,
     GoAway(GoAway),
@@ -108,7 +108,7 @@ impl Control {
             ControlEvent::Frame(None) => return Ok(Some(SessionEnd::ClosedByClient)),
             ControlEvent::Reply(reply) => {
                 self.running -= 1;
-                self.stream.send(&*reply).await?;
+                self.stream.sender.send(reply.encode()).await?;
             }
             ControlEvent::Topology => self.send_topology().await?,
             ControlEvent::Leaders => self.send_leaders().await?,

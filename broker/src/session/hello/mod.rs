@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_protocol::{
     ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
     FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
-    FEATURE_SPOOLS, Hello, HelloAck, HelloReject, HybridTime, Limits, Message, Text,
+    FEATURE_SPOOLS, Hello, HelloAck, HelloReject, HybridTime, Limits, Message, TaggedReply, Text,
 };
 
 use crate::auth::{Requester, Role};
@@ -219,6 +219,9 @@ async fn accept(
         program: printable(hello.client_name.as_str()).into(),
         batch_bytes_max,
         features: agreement.features,
+        knows_tagged_fields: agreement
+            .kinds
+            .contains(&(TaggedReply::KIND, TaggedReply::VERSION)),
         lifetime,
     };
     let ack = hello_ack(&service, &connection, agreement, &params);

@@ -10,7 +10,7 @@ const KINDS: [(Kind, u16); 26] = [
     (Kind::HELLO_ACK, 1),
     (Kind::HELLO_REJECT, 1),
     (Kind::REQUEST, 1),
-    (Kind::REPLY, 1),
+    (Kind::REPLY, 2),
     (Kind::PING, 1),
     (Kind::PONG, 1),
     (Kind::TOPOLOGY_UPDATE, 1),

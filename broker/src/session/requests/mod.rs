@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_protocol::{
     Access, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller, Op, OpEffect, Reply,
-    Request, Text,
+    Request, TaggedReply, Text,
 };
 
 use crate::metadata::HistoryEntry;
@@ -30,12 +30,25 @@ use crate::session::stream::deadline::limited;
 type ReplyBody = Result<Blob<1_000_000>, Refusal>;
 
 /// Executes a request and returns the reply, also for an error or a timeout.
-pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> Reply {
-    let outcome = match decode(session, request) {
-        Ok((session, wanted)) => run(&session, request, wanted).await,
-        Err(refusal) => Err(refusal),
+pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedReply {
+    let (session, wanted) = match decode(session, request) {
+        Ok(decoded) => decoded,
+        Err(refusal) => return TaggedReply::new(reply(request.correlation, Err(refusal))),
     };
-    reply(request.correlation, outcome)
+    let outcome = run(&session, request, &wanted).await;
+    let mut tagged = TaggedReply::new(reply(request.correlation, outcome));
+    // Only a successful request is known to be authorized.
+    if tagged.reply.code.is_ok() && session.knows_tagged_fields() {
+        add_fields(&session, &wanted, &mut tagged);
+    }
+    tagged
+}
+
+/// Adds the tagged fields of an operation. The permission of the operation must cover them.
+fn add_fields(session: &Session, request: &ClientRequest, reply: &mut TaggedReply) {
+    if let ClientRequest::DescribeTopic(wanted, _) = request {
+        topics::add_details(session, wanted, reply);
+    }
 }
 
 /// The reply frame for an outcome.
@@ -75,7 +88,7 @@ fn decode(
     Ok((session, wanted))
 }
 
-async fn run(session: &Arc<Session>, request: &Request, wanted: ClientRequest) -> ReplyBody {
+async fn run(session: &Arc<Session>, request: &Request, wanted: &ClientRequest) -> ReplyBody {
     let service = session.service();
     let spec = wanted.spec();
     let resource = wanted.resource();
@@ -86,8 +99,8 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: ClientRequest) -
         topic: resource.topic.or_else(by_id),
         group: resource.group,
     };
-    let change = audited::is_audited(&wanted).then(|| {
-        let mut change = audited::action(&wanted, access);
+    let change = audited::is_audited(wanted).then(|| {
+        let mut change = audited::action(wanted, access);
         if matches!(wanted, ClientRequest::JoinCluster(..)) {
             change.on = join::holder_of_token(session).unwrap_or_default();
         }
@@ -109,7 +122,7 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: ClientRequest) -
     };
     let executing = async {
         session.check(access)?;
-        let body = execute(&running, &wanted).await?;
+        let body = execute(&running, wanted).await?;
         Blob::new(body)
             .map_err(|_| invalid("the reply does not fit one frame: request fewer topics"))
     };
@@ -130,7 +143,7 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: ClientRequest) -
         .err()
         .map(|refusal| (refusal.code, refusal.detail.as_str()));
     let is_denied = failure.is_some_and(|(code, _)| code == ErrorCode::AUTHORIZATION_FAILED);
-    if let Some(action) = change.or_else(|| is_denied.then(|| audited::action(&wanted, access))) {
+    if let Some(action) = change.or_else(|| is_denied.then(|| audited::action(wanted, access))) {
         service
             .authorizer()
             .record(session.requester(), action, failure);

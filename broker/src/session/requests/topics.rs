@@ -5,8 +5,9 @@ use std::sync::Arc;
 use quorate_protocol::{
     Access, AlterTopic, Bounded, CopyList, CreateTopic, DedupWindow, DeleteRecords, DeleteTopic,
     DeletedRange, DescribeTopic, ErrorCode, ListCopies, MetadataReply, MetadataRequest,
-    PartitionId, Permission, RecordsDeleted, Start, Text, TopicAltered, TopicCreated, TopicDeleted,
-    TopicDescription, TopicList, TopicName, TopicPatterns, is_pattern, similar_names,
+    PartitionId, Permission, RecordsDeleted, Start, TaggedReply, Text, TopicAltered, TopicCreated,
+    TopicDeleted, TopicDescription, TopicList, TopicName, TopicOrigin, TopicPatterns, is_pattern,
+    similar_names,
 };
 
 use crate::metadata;
@@ -210,24 +211,50 @@ pub(super) async fn describe(
     Ok(metadata::describe::topic_description(topic, leaders))
 }
 
+/// Adds to the description of a topic what a client would otherwise ask for with LIST_COPIES and DESCRIBE_DEDUP_WINDOW.
+pub(super) fn add_details(session: &Session, wanted: &DescribeTopic, reply: &mut TaggedReply) {
+    let service = session.service();
+    let topology = service.topology();
+    let name = TopicName::try_from(wanted.name.as_str()).ok();
+    // The topic may have been deleted since it was described.
+    let Some(topic) = name.and_then(|name| topology.topic_named(&name)) else {
+        return;
+    };
+    let metadata = service.metadata();
+    let listed = metadata.list_copies("", |other| other.id == topic.id);
+    reply.add(&TopicOrigin::new(listed.copies.into_iter().next()));
+    let (window, led) = led_dedup_window(session, topic);
+    if led == topic.partitions.len() {
+        reply.add(&window);
+    }
+}
+
 pub(super) fn dedup_window(
     session: &Session,
     wanted: &DescribeTopic,
 ) -> Result<DedupWindow, Refusal> {
-    let service = session.service();
     let name = TopicName::try_from(wanted.name.as_str()).map_err(invalid)?;
-    let topology = service.topology();
+    let topology = session.service().topology();
     let topic = topology.topic_named(&name);
     let topic = topic.ok_or_else(|| unknown_topic(session, name.as_str()))?;
+    Ok(led_dedup_window(session, topic).0)
+}
+
+/// The window of the partitions that this broker leads, and their number.
+fn led_dedup_window(session: &Session, topic: &Topic) -> (DedupWindow, usize) {
+    let service = session.service();
     let held = (0..)
         .zip(&topic.partitions)
         .filter_map(|(number, _)| service.partition(topic.id, PartitionId::new(number)));
-    let led = held.filter(|partition| partition.is_ready_leader());
+    let led: Vec<_> = held
+        .filter(|partition| partition.is_ready_leader())
+        .collect();
     let shortest = led
+        .iter()
         .filter_map(|partition| partition.short_dedup_window(session.now_micros()))
         .min();
     let short_ms = shortest.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-    Ok(DedupWindow { short_ms })
+    (DedupWindow { short_ms }, led.len())
 }
 
 /// Fetches the newest offsets of these topics from their leaders.

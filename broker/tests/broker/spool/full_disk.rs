@@ -9,7 +9,7 @@ use quorate_storage::Crash;
 use quorate_tests::PATIENCE;
 
 use crate::spool::simulated::SimulatedDirectory;
-use crate::spool::{Station, accept, all, exceptions, forward, message};
+use crate::spool::{Station, accept, all, exceptions, forward, message, records};
 
 const RESERVE: &str = "spool.reserve";
 

@@ -28,10 +28,8 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Exit, Failure> {
     let description = settings
         .with_client(async |client| {
-            let described = client.admin().topic(name).await?;
-            let window = client.admin().actual_dedup_window(&described).await;
-            let copy = client.admin().copy_of(name).await?;
-            Ok(TopicDetailsView::new(&described, window).with_copy_of(copy))
+            let details = client.admin().topic_details(name).await?;
+            Ok(TopicDetailsView::from(details))
         })
         .await?;
     if output.is_json() {

@@ -1,0 +1,126 @@
+//! Optional tagged fields of replies. They let a reply grow without a new operation, because the layout of its body never changes.
+//!
+//! Invariant: a tag keeps its type forever, and a receiver ignores tags that it does not know.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::admin::DedupWindow;
+use crate::bounded::{Blob, Bounded};
+use crate::control::Reply;
+use crate::copy::ListedCopy;
+use crate::frame::{Flags, FrameHeader};
+use crate::message::{Body, DecodeError, Message, bodies, messages};
+
+/// The limit for the body and the values of the fields together. It is the limit of the body alone, which leaves enough of a frame
+/// for the rest of the reply.
+const CONTENT_BYTES_MAX: usize = 1_000_000;
+
+/// A value that can accompany a reply.
+pub trait TaggedField: Body {
+    /// Identifies the field among those of all operations.
+    const TAG: u16;
+}
+
+impl TaggedField for TopicOrigin {
+    const TAG: u16 = 1;
+}
+
+impl TaggedField for DedupWindow {
+    const TAG: u16 = 2;
+}
+
+/// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaggedReply {
+    /// All of version 1.
+    pub reply: Reply,
+    /// What follows it.
+    pub fields: TaggedFields,
+}
+
+/// The tagged fields of one reply.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaggedFields {
+    /// The tag and the encoded value of each field.
+    pub values: Bounded<(u16, Blob<1_000_000>), 64>,
+}
+
+/// Whether a topic was created as a copy.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicOrigin {
+    /// `None` for an ordinary topic.
+    pub copy: Option<ListedCopy>,
+}
+
+impl TaggedReply {
+    /// A reply without fields.
+    pub fn new(reply: Reply) -> Self {
+        let fields = TaggedFields::default();
+        Self { reply, fields }
+    }
+
+    /// Adds a field, unless the frame is full. A receiver must work without any field, because an older broker sends none.
+    pub fn add<F: TaggedField>(&mut self, field: &F) {
+        let values = &mut self.fields.values;
+        let lengths = values.iter().map(|(_, value)| value.as_bytes().len());
+        let used = self.reply.body.as_bytes().len() + lengths.sum::<usize>();
+        if let Ok(value) = field.to_blob()
+            && used + value.as_bytes().len() <= CONTENT_BYTES_MAX
+        {
+            let earlier = std::mem::take(values).into_iter();
+            *values = Bounded::clipped(earlier.chain([(F::TAG, value)]));
+        }
+    }
+
+    /// Encodes the frame: in version 1 if there are no fields. Version 2 is not critical, so that it can also be decoded as a
+    /// [`Reply`].
+    pub fn encode(&self) -> Bytes {
+        match self.fields.values.is_empty() {
+            true => self.reply.to_frame(),
+            false => self.to_frame_with(Flags::NONE),
+        }
+    }
+
+    /// Decodes a frame of either version.
+    ///
+    /// # Errors
+    /// As for [`Message::decode_frame`].
+    pub fn decode(header: &FrameHeader, body: &[u8]) -> Result<Self, DecodeError> {
+        match header.version {
+            Reply::VERSION => Reply::decode_frame(header, body).map(Self::new),
+            _ => Self::decode_frame(header, body),
+        }
+    }
+}
+
+impl TaggedFields {
+    /// Returns the first field with the tag of `F`; `None` if the broker has sent none.
+    ///
+    /// # Errors
+    /// The value does not have the layout of `F`.
+    pub fn get<F: TaggedField>(&self) -> Result<Option<F>, DecodeError> {
+        let found = self.values.iter().find(|(tag, _)| *tag == F::TAG);
+        found
+            .map(|(_, value)| F::from_bytes(value.as_bytes()))
+            .transpose()
+    }
+}
+
+impl TopicOrigin {
+    /// The origin of a copy, or with `None` that of an ordinary topic.
+    pub const fn new(copy: Option<ListedCopy>) -> Self {
+        Self { copy }
+    }
+}
+
+messages! {
+    TaggedReply: REPLY v 2,
+}
+
+bodies! {
+    TopicOrigin,
+}
