@@ -83,12 +83,25 @@ impl<T: DeserializeOwned> JsonBody<T> {
                 "the body has the Content-Encoding `{encoding}`: send it without compression"
             )));
         }
-        let reading = receive(body, budget, bytes_max);
-        let received = tokio::time::timeout(ARRIVAL_TIMEOUT, reading)
-            .await
-            .map_err(|_| Problem::slow("the body did not arrive within 30 s"))??;
-        parse(&received.bytes)
+        parse(&receive_in_time(body, budget, bytes_max).await?.bytes)
     }
+}
+
+/// Reads the body of a request whose route has none.
+pub(crate) async fn read_unexpected(body: Body, budget: &BodyBudget) -> Result<Bytes, Problem> {
+    Ok(receive_in_time(body, budget, DOCUMENT_BYTES_MAX)
+        .await?
+        .bytes)
+}
+
+async fn receive_in_time(
+    body: Body,
+    budget: &BodyBudget,
+    bytes_max: usize,
+) -> Result<ReceivedBody, Problem> {
+    tokio::time::timeout(ARRIVAL_TIMEOUT, receive(body, budget, bytes_max))
+        .await
+        .map_err(|_| Problem::slow("the body did not arrive within 30 s"))?
 }
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {

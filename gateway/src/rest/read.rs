@@ -34,6 +34,7 @@ pub(super) fn routes() -> Routes {
             Guard::request(rpc::DELETE_RECORDS),
             delete,
         )
+        .with_dry_run_query()
 }
 
 #[derive(Debug, Deserialize)]

@@ -30,6 +30,7 @@ pub(super) fn routes() -> Routes {
             create,
         )
         .patch("/v1/topics/{name}", Guard::request(rpc::ALTER_TOPIC), alter)
+        .with_dry_run_query()
         .delete(
             "/v1/topics/{name}",
             Guard::request(rpc::DELETE_TOPIC),

@@ -1,6 +1,7 @@
 //! The route table, and the layers that a request passes before its handler runs.
 
 mod authenticate;
+mod dry_run;
 mod guard;
 pub(crate) mod quota;
 pub(crate) mod request_log;
@@ -13,6 +14,7 @@ use axum::{Router, middleware};
 
 use crate::app::App;
 use crate::response::sse;
+use crate::routes::dry_run::refuse_unnoticed;
 use crate::routes::guard::{Resource, enforce};
 use crate::routes::signature::Documented;
 
@@ -28,6 +30,7 @@ struct Route {
     guard: Guard,
     handler: MethodRouter<App>,
     sends_events: bool,
+    has_dry_run_query: bool,
     /// The method and the signature of the handler, if the route is in the OpenAPI document.
     documented: Option<(&'static str, signature::Signature)>,
 }
@@ -77,9 +80,15 @@ impl Routes {
             guard,
             handler: on(method, handler),
             sends_events: false,
+            has_dry_run_query: false,
             documented: None,
         });
         self
+    }
+
+    /// Declares that the handler of the last route reads `dry_run` from the query string.
+    pub(crate) fn with_dry_run_query(self) -> Self {
+        self.with_last(|route| route.has_dry_run_query = true)
     }
 
     fn with_last(mut self, change: impl FnOnce(&mut Route)) -> Self {
@@ -102,8 +111,10 @@ impl Routes {
                 Resource::in_path(route.path),
                 route.sends_events,
             );
+            let dry_runs = (app.clone(), route.has_dry_run_query);
             let mut handler = route
                 .handler
+                .route_layer(middleware::from_fn_with_state(dry_runs, refuse_unnoticed))
                 .route_layer(middleware::from_fn_with_state(guard, enforce));
             if route.sends_events {
                 handler = handler.route_layer(middleware::from_fn(sse::report_failure));

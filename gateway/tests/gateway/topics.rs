@@ -84,6 +84,58 @@ async fn invalid_topic_settings_are_refused() {
 }
 
 #[quorate_tests::test]
+async fn dry_run_that_a_route_would_not_notice_is_refused() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    admin.put("/v1/topics/audit", "{}").await;
+    admin.put("/v1/groups/audit", "{}").await;
+    let before = admin.get("/v1/topics").await.json();
+    let (json, lower) = (
+        [("content-type", "application/json")],
+        r#"{"retention_time_ms":7}"#,
+    );
+    for (method, path, body, status) in [
+        ("DELETE", "topics/audit?dry_run=true", "", 400),
+        ("DELETE", "topics/audit", r#"{"dry_run":true}"#, 400),
+        (
+            "DELETE",
+            "topics/audit/records?before=latest",
+            r#"{"dry_run":true}"#,
+            400,
+        ),
+        (
+            "DELETE",
+            "topics/audit/records?before=latest&dry_run=true",
+            "",
+            200,
+        ),
+        ("PATCH", "topics/audit?dryRun=true", lower, 400),
+        ("PATCH", "topics/audit?dry-run", lower, 400),
+        ("PATCH", "topics/audit?dry_run=true", lower, 200),
+        (
+            "PATCH",
+            "groups/audit?dry_run=true",
+            r#"{"release":true}"#,
+            400,
+        ),
+        (
+            "POST",
+            "groups/audit/reset?dry_run=true",
+            r#"{"to":"latest","topic":"audit"}"#,
+            400,
+        ),
+        ("DELETE", "groups/audit?dry_run=1", "", 400),
+        ("DELETE", "groups/audit?dry_run=false&other=1", "{}", 200),
+    ] {
+        let answer = admin
+            .with_headers(method, &format!("/v1/{path}"), &json, body)
+            .await;
+        assert_eq!(answer.status, status, "{method} {path}: {answer:?}");
+    }
+    assert_eq!(admin.get("/v1/topics").await.json(), before);
+}
+
+#[quorate_tests::test]
 async fn patch_changes_only_the_named_settings() {
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
