@@ -124,6 +124,7 @@ fn messages_that_the_cluster_lacks_end_with_status_3() {
     let _dev = cluster(&home);
     let recreate = || {
         assert_says(&run(&home, "topic delete readings -y"), 0, &[]);
+        assert_says(&run(&home, "spool drain out"), 1, &["QRT-040A"]);
         assert_says(&run(&home, "topic create readings"), 0, &[]);
     };
     for line in ["pub readings a --spool out", "pub readings b --spool out"] {

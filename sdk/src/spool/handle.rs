@@ -194,7 +194,7 @@ impl Spool {
     /// [`SpoolStatus`] counts. A blocked spool tries again at once.
     ///
     /// If nothing waits and the spool has not reached its topic since it was opened, this makes one attempt to find out whether the
-    /// topic still has the forwarded messages. A failure of that attempt is an error only after `to_this_cluster`.
+    /// topic still has the forwarded messages. That no broker answers is then an error only after `to_this_cluster`.
     ///
     /// If this future is dropped, forwarding goes on.
     ///
@@ -221,7 +221,9 @@ impl Spool {
         let is_blocked =
             |ledger: &SpoolLedger| ledger.failed_attempt > attempts && ledger.is_blocked();
         let is_checking = |ledger: &SpoolLedger| {
-            ledger.check == PositionCheck::Wanted && ledger.failed_attempt == 0
+            // The cause of an earlier refusal may have been removed.
+            let is_repeated = ledger.failed_attempt <= attempts && ledger.refused_check().is_some();
+            is_repeated || (ledger.check == PositionCheck::Wanted && ledger.failed_attempt == 0)
         };
         let decided = shared.until(|ledger| {
             !(ledger.waits_below(end) || is_checking(ledger)) || is_blocked(ledger)
@@ -231,7 +233,10 @@ impl Spool {
         let ledger = shared.ledger.borrow().clone();
         let waiting = end.saturating_sub(ledger.state.from);
         let error = match (ended, ledger.obstacle()) {
-            _ if !ledger.waits_below(end) => return self.report_loss(reported_lost),
+            _ if !ledger.waits_below(end) => match ledger.refused_check() {
+                Some(error) => error,
+                None => return self.report_loss(reported_lost),
+            },
             (Ok(None), _) => Error::closed("spool"),
             (Ok(Some(())), Some(error)) => error,
             (_, cause) => {

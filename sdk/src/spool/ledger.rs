@@ -126,8 +126,18 @@ impl SpoolLedger {
 
     /// Why the spool does not forward.
     pub(super) fn obstacle(&self) -> Option<Error> {
-        let waits = self.waits_below(self.accepted);
-        let saved = self.state.obstacle.as_ref().filter(|_| waits)?;
+        self.last_failure()
+            .filter(|_| self.waits_below(self.accepted))
+    }
+
+    /// Why the check that `drain` has asked for cannot succeed until someone acts: for example, the topic is deleted.
+    pub(super) fn refused_check(&self) -> Option<Error> {
+        self.last_failure()
+            .filter(|error| self.check == PositionCheck::Wanted && blocks(error))
+    }
+
+    fn last_failure(&self) -> Option<Error> {
+        let saved = self.state.obstacle.as_ref()?;
         Some(Error::new(saved.code, &saved.message).with_help(&saved.help))
     }
 
