@@ -72,6 +72,8 @@ fn lower_retention_counts_the_newest_segment() {
         bare.objects()[0]["effects"][0].as_str().unwrap(),
         "deletes 100 records",
     );
+    let both = "topic set aged --set topic.retention_time_ms=1 --ack leader --dry-run";
+    assert_says(&run(&home, both).stdout, "deletes 100 records");
     let later = run(&home, "topic set large --retention-bytes 1MiB --dry-run").stdout;
     assert_says(
         &later,

@@ -85,7 +85,15 @@ impl Arguments {
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let changes = arguments.changes();
+    let mut changes = arguments.changes();
+    // As in `topic create`, an option wins over `--set`, and a later `--set` over an earlier one.
+    for (name, value) in invocation.overrides.iter().rev() {
+        if let Some(name) = name.strip_prefix("topic.")
+            && changes.iter().all(|(changed, _)| *changed != name)
+        {
+            changes.push((name, value.clone()));
+        }
+    }
     if changes.is_empty() {
         return Err(Failure::usage("no setting to change was given")
             .with_help("for example --retention-time 30d; all options: quorate topic set --help"));
@@ -99,7 +107,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 
 async fn set(
     arguments: &Arguments,
-    changes: &[(&'static str, String)],
+    changes: &[(&str, String)],
     settings: &Settings,
     output: &Output,
 ) -> Result<Exit, Failure> {
@@ -122,7 +130,7 @@ async fn set(
 
 async fn alter(
     name: &str,
-    changes: &[(&'static str, String)],
+    changes: &[(&str, String)],
     dry_run: bool,
     settings: &Settings,
 ) -> Result<AlteredTopic, Failure> {
