@@ -1,7 +1,7 @@
 //! Runs the steps of a start that verify the configuration and files, without their effects. A broker with this configuration may be
 //! running meanwhile.
 
-use quorate_storage::StateLog;
+use quorate_storage::{Access, StateLog};
 
 use crate::certificates::files::check_listeners_fit;
 use crate::config::Config;
@@ -12,6 +12,7 @@ use crate::lifecycle::error::StartError;
 use crate::lifecycle::sockets::{CLIENTS, PEERS, bind};
 use crate::lifecycle::tls::load_tls;
 use crate::metadata::MetadataStartError;
+use crate::replication::journal_dir;
 use crate::transport::BindError;
 
 /// Loads the files in `[tls]` as a start does, and checks that they fit the listeners. Issues and renews no certificate.
@@ -56,7 +57,21 @@ pub fn check_data_dir(
     let (data, fresh) = open_data(config, mode, &dry)?;
     let start = starting_point(config, mode, fresh, &dry)?;
     for name in STATE_LOGS {
-        StateLog::open_at(&dry.storage, &data.state_log(name, !fresh))?;
+        let location = data.state_log(name, !fresh);
+        StateLog::open_at(&dry.storage, &location)?;
+        // A start writes nothing there, but the broker stops at its first small write if it cannot.
+        let path = journal_dir(&location);
+        let created = dry.storage.exists(&path).and_then(|exists| match exists {
+            true => dry
+                .storage
+                .open(&path.join("new"), Access::CreateNew)
+                .map(drop),
+            false => Ok(()),
+        });
+        created.map_err(|error| StartError::Storage {
+            path,
+            error: error.to_string(),
+        })?;
     }
     match start.origin.is_none() && start.seeds.iter().all(|seed| seed.id == config.node.id) {
         true => Err(MetadataStartError::NoPeers.into()),

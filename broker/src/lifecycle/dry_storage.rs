@@ -96,7 +96,8 @@ impl Storage for DryStorage {
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
         match self.disk.exists(path)? {
-            true => check_writable(path)?,
+            // Closing this descriptor does not release the lock of a running broker, which belongs to another one.
+            true => drop(self.disk.open(path, Access::Write)?),
             false => self.check_entry(path)?,
         }
         Ok(Box::new(()))

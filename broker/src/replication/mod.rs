@@ -59,6 +59,7 @@ pub use recovery::recover;
 pub use service::{Environment, Replication};
 pub use shard::halt::Halt;
 pub use shard_files::StateLogOpenError;
+pub(crate) use shard_files::journal_dir;
 pub use status::{GroupStatus, Inspection, MemberProgress};
 pub use ticket::{GroupError, Responder, Ticket};
 

@@ -24,6 +24,13 @@ pub(super) struct ShardFiles {
     pub(super) journal_dir: PathBuf,
 }
 
+/// The directory of the journal that belongs to a state log.
+pub(crate) fn journal_dir(location: &StateLogLocation) -> PathBuf {
+    let mut dir = location.path.clone().into_os_string();
+    dir.push("-journal");
+    dir.into()
+}
+
 impl ShardFiles {
     /// Blocks on disk I/O. `now` helps to give a new journal an id that no other has.
     pub(super) fn open(
@@ -37,9 +44,7 @@ impl ShardFiles {
                 what: "state log",
                 source: Box::new(source),
             })?;
-        let mut journal_dir = location.path.clone().into_os_string();
-        journal_dir.push("-journal");
-        let journal_dir = PathBuf::from(journal_dir);
+        let journal_dir = journal_dir(location);
         // The state log has the random id of this start.
         let unique = states.values().fold(now, |id, hard| id ^ hard.vote.get());
         let saved = states.get(&Journal::RECORD).copied();

@@ -166,11 +166,11 @@ mod tests {
         }
         let emptied = check_member(&running, &running).unwrap_err();
         assert!(emptied.contains("has lost its data"), "{emptied}");
-        let mut member = running.clone();
+        let mut member = running;
         member.peers.push(quorate_broker::config::PeerSeed {
             id: quorate::BrokerId::new(2),
             name: "broker-2".to_owned(),
-            address: taken_address.clone(),
+            address: taken_address,
         });
         let renamed = check_member(&member, &config(("node.name", "other"))).unwrap_err();
         assert!(renamed.contains("node.name"), "{renamed}");

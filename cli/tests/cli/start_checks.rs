@@ -271,7 +271,15 @@ const OTHER_FILES: &[Input] = &[
         &[],
         Some("founding"),
     ),
-    (|home| write(home, "data/level", "text"), &[], Some("data")),
+    (|home| write(home, "data/level", "text"), &[], None),
+    (
+        |home| {
+            remove(home, "data/lock");
+            fs::create_dir(home.path("data/lock")).unwrap();
+        },
+        &[],
+        Some("lock"),
+    ),
     (
         |home| remove(home, "data/state/partitions"),
         &[],

@@ -326,7 +326,10 @@ fn panic_of_the_shard_outside_a_replica_poisons_the_volume() {
         let fails = Arc::clone(&started);
         let environment = Environment {
             storage: Arc::new(SimulatedStorage::inline()),
-            now: Arc::new(move || fails.get().map_or(time(1), |()| panic!("planted"))),
+            now: Arc::new(move || {
+                assert!(fails.get().is_none(), "planted");
+                time(1)
+            }),
             tracker: TaskTracker::new(),
             state_log: PathBuf::from("/state.log").into(),
             peers: None,
