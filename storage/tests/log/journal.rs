@@ -226,7 +226,8 @@ fn after_large_power_cut() -> (Arc<SimulatedStorage>, Vec<Vec<Entry>>) {
 }
 
 fn assert_restored(storage: &Arc<dyn Storage>, acked: &[Vec<Entry>], what: &str) {
-    let reopened = Shard::open_sized(storage, LOGS, LARGE_SEGMENT).expect(what);
+    let reopened = Shard::open_sized(storage, LOGS, LARGE_SEGMENT);
+    let reopened = reopened.unwrap_or_else(|error| panic!("{what}: {error}"));
     reopened.assert_has(acked, what);
 }
 

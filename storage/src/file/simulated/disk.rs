@@ -342,9 +342,17 @@ impl Disk {
             return Err(io::ErrorKind::NotFound.into());
         }
         let dir = plain(path);
+        // The removal of a directory is never durable before that of its files, which would otherwise be kept for ever.
+        let own = self.pending.iter().filter(|change| change.dir == dir);
+        let removed: BTreeSet<_> = own
+            .filter_map(|change| match change.set.as_slice() {
+                [(path, None)] if !self.names.contains_key(path) => Some(path.clone()),
+                _ => None,
+            })
+            .collect();
         let (now, later) = std::mem::take(&mut self.pending)
             .into_iter()
-            .partition::<Vec<_>, _>(|change| change.dir == dir);
+            .partition::<Vec<_>, _>(|change| change.dir == dir || removed.contains(&change.dir));
         self.pending = later;
         for change in now {
             set(&mut self.durable, change.set);
@@ -481,6 +489,19 @@ mod tests {
         assert!(disk.by_id(id).is_some());
         disk.close(id);
         assert!(disk.by_id(id).is_none());
+    }
+
+    #[test]
+    fn files_of_a_removed_directory_are_freed() {
+        let (mut disk, dir, file) = (Disk::default(), Path::new("d"), Path::new("d/f"));
+        disk.create_dir(dir).unwrap();
+        disk.create(file).unwrap();
+        disk.sync_dir(dir).unwrap();
+        disk.remove(file).unwrap();
+        disk.remove_dir(dir).unwrap();
+        disk.inodes.values_mut().for_each(|inode| inode.opened = 0);
+        disk.sync_dir(Path::new(".")).unwrap();
+        assert!(disk.inodes.is_empty() && disk.pending.is_empty());
     }
 
     #[test]
