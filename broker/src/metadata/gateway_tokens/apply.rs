@@ -18,4 +18,3 @@ impl State {
         Ok(Effect::Applied { epoch })
     }
 }
-

@@ -16,4 +16,3 @@ impl State {
         Ok(Effect::Applied { epoch })
     }
 }
-

@@ -14,4 +14,3 @@ impl State {
         Ok(Effect::Applied { epoch })
     }
 }
-

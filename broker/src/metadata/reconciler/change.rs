@@ -279,8 +279,9 @@ fn describe_effect(command: &PlanCommand, checked: &CheckedCommand) -> String {
                 name(id)
             ),
             fewer => format!(
-                "{} is removed with its replicas; too few brokers remain to replace them, so {fewer} of the \
-                 partitions have fewer replicas afterwards",
+                "moves or gives up {} of {}; it is removed when that is done. Too few brokers remain to replace them all, so \
+                 {fewer} of the partitions have fewer replicas afterwards",
+                counted(moved, "replica"),
                 name(id)
             ),
         },

@@ -86,4 +86,3 @@ impl State {
         revocation
     }
 }
-
