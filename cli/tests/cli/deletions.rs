@@ -30,7 +30,7 @@ fn fill(home: &Home, topic: &str, records: usize, bytes: usize) {
 
 fn records(home: &Home, topic: &str) -> u64 {
     let described = home.json(&["topic", "describe", topic]);
-    let offset = |name| described["partitions"][0][name].as_u64().unwrap();
+    let offset = |name| described["partition_list"][0][name].as_u64().unwrap();
     offset("high_watermark") - offset("start_offset")
 }
 

@@ -175,7 +175,7 @@ const CERTIFICATES: &[Input] = &[
     (
         |home| write(home, "tls/key.pem", "text"),
         &[],
-        Some("tls.key_file"),
+        Some("tls/key.pem cannot be used"),
     ),
     (|home| set_key_mode(home, 0o644), &[], Some("has mode")),
     (
@@ -319,8 +319,9 @@ fn assert_same_verdicts(inputs: &[Input]) {
         let check = home.run(&[&SERVE[..], &["--check"], &set].concat());
         assert_eq!(files(&home), before, "row {row}");
         let doctor = home.run(&[&["doctor", "--config", "quorate.toml"][..], &set].concat());
-        // The checks of a client follow, and fail without a context.
-        let (doctor, _) = doctor.stdout.split_once("FAIL  settings").unwrap();
+        // The checks of a client follow, which have no context.
+        let (doctor, _) = doctor.stdout.split_once("  settings  ").unwrap();
+        let (doctor, _) = doctor.rsplit_once('\n').unwrap();
         let failed = start(&home, &set);
         let Some(error) = error else {
             assert_eq!(

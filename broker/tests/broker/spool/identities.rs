@@ -172,10 +172,12 @@ async fn move_without_waiting_messages_counts_the_loss() {
     let (first, second) = (Station::new(2).await, Station::new(3).await);
     forward(first.online(), 0..10).await;
     let opening = || second.client().spool(&first.dir, TOPIC);
-    // Nothing waits, so neither another cluster nor a missing one is an error.
-    for opening in [opening(), first.offline()] {
-        assert_eq!(exceptions(&forward(opening, 0..0).await), [0; 5]);
-    }
+    // Nothing waits, so a missing cluster is no error. Another cluster is one, because it lacks the messages.
+    assert_eq!(exceptions(&forward(first.offline(), 0..0).await), [0; 5]);
+    let spool = opening().await.unwrap();
+    let refused = spool.drain(PATIENCE).await.unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::WRONG_CLUSTER);
+    spool.close().await.unwrap();
     let spool = first.offline().to_this_cluster().await.unwrap();
     spool.drain(Duration::from_millis(1)).await.unwrap_err();
     spool.close().await.unwrap();
