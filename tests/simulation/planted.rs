@@ -77,7 +77,7 @@ const CORE: &[Planted] = &[
         right: "next.append(write)?;",
         wrong: "if PLANTED {
             *generations = newer;
-            save(newer.record())?;
+            save(newer.into())?;
         }
         next.append(write)?;",
     },
