@@ -13,6 +13,7 @@ mod mirror;
 mod point;
 mod progress;
 mod restore;
+mod revocations;
 mod source;
 mod store;
 mod target;

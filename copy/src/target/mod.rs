@@ -10,7 +10,8 @@ use quorate_protocol::{Offset, TopicId};
 
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::point::{AccessPoint, GroupPoint, RulePoint, TopicPoint};
+use crate::point::{AccessPoint, GroupPoint, RevocationPoint, RulePoint, TopicPoint};
+use crate::revocations;
 pub use topic::TargetTopic;
 
 /// The cluster that receives copies. Every change may be repeated.
@@ -75,18 +76,9 @@ impl TargetCluster {
     /// # Errors
     /// The cluster refuses a change.
     pub async fn apply_access(&self, access: &AccessPoint, replace: bool) -> Result<bool> {
-        let (admin, copies) = (self.client.admin(), self.client.copies());
+        self.add_revocations(&access.revocations).await?;
+        let admin = self.client.admin();
         let present = AccessPoint::of(&self.client).await?;
-        for new in access
-            .revocations
-            .iter()
-            .filter(|revocation| !present.revocations.contains(revocation))
-        {
-            let (serial, until) = (new.serial.as_deref(), clock::time_of(new.issued_until_us));
-            copies
-                .restore_revocation(&new.principal, serial, until, new.banned)
-                .await?;
-        }
         let same_rules = has_same(&present.rules, &access.rules);
         if !replace {
             return Ok(same_rules && has_same(&present.quotas, &access.quotas));
@@ -115,6 +107,23 @@ impl TargetCluster {
                 .await?;
         }
         Ok(true)
+    }
+
+    /// Unites `wanted` with the revocations of the cluster. Writes nothing if it has them all.
+    pub(crate) async fn add_revocations(&self, wanted: &[RevocationPoint]) -> Result<()> {
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let present = self.client.admin().revocations().await?.into_iter();
+        let present: Vec<_> = present.map(revocations::point_of).collect();
+        let copies = self.client.copies();
+        for new in revocations::missing(&present, wanted) {
+            let (serial, until) = (new.serial.as_deref(), clock::time_of(new.issued_until_us));
+            copies
+                .restore_revocation(&new.principal, serial, until, new.banned)
+                .await?;
+        }
+        Ok(())
     }
 
     async fn replace_rules(&self, wanted: &[RulePoint]) -> Result<()> {
