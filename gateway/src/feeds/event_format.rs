@@ -8,13 +8,15 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::request::json::{CONTENT_TYPE, JSON};
+use crate::request::json::{CONTENT_TYPE, JSON, is_json_type};
 
 /// The format of encoded records. A topic has a separate feed for each format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum EventFormat {
     /// Events of a WebSocket.
     Socket,
+    /// Events of a WebSocket with values and headers exactly as they are stored.
+    RawSocket,
     /// Server-sent events.
     Stream,
 }
@@ -40,6 +42,9 @@ pub(crate) struct EventObject<'a> {
     /// sent before this one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     late: bool,
+    /// Only if true: the record has no value. Its payload is null, like that of the JSON `null`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tombstone: bool,
 }
 
 #[derive(Serialize)]
@@ -63,14 +68,17 @@ enum Payload<'a> {
 }
 
 impl EventFormat {
-    /// Encodes a record. For [`EventFormat::Socket`] the JSON object lacks its closing brace, so
-    /// that each subscriber can append its own fields.
+    pub(crate) const ALL: [Self; 3] = [Self::Socket, Self::RawSocket, Self::Stream];
+
+    /// Encodes a record. For a WebSocket the JSON object lacks its closing brace, so that each
+    /// subscriber can append its own fields.
     pub(crate) fn encode(self, record: &Record) -> Vec<u8> {
         // Serializing strings, numbers and raw JSON cannot fail.
         match self {
             Self::Stream => serde_json::to_vec(&RecordView(record)).unwrap_or_default(),
-            Self::Socket => {
-                let mut text = serde_json::to_vec(&event(record)).unwrap_or_default();
+            Self::Socket | Self::RawSocket => {
+                let event = event(record, self == Self::RawSocket);
+                let mut text = serde_json::to_vec(&event).unwrap_or_default();
                 text.pop();
                 text
             }
@@ -78,8 +86,15 @@ impl EventFormat {
     }
 }
 
-fn event(record: &Record) -> EventObject<'_> {
-    let payload = payload(record);
+fn event(record: &Record, is_raw: bool) -> EventObject<'_> {
+    let payload = payload(record, is_raw);
+    // Another spelling stays among the headers, because it may say more than "JSON".
+    let omits_type = match payload {
+        _ if is_raw => false,
+        Payload::Json(None) => true,
+        Payload::Json(Some(_)) => record.headers.get(CONTENT_TYPE) == Some(JSON.as_bytes()),
+        Payload::Text(_) | Payload::Bytes(_) => false,
+    };
     let key = record.key.as_deref();
     let text = key.and_then(|key| std::str::from_utf8(key).ok());
     EventObject {
@@ -92,8 +107,9 @@ fn event(record: &Record) -> EventObject<'_> {
         key_base64: key
             .filter(|_| text.is_none())
             .map(|key| STANDARD.encode(key)),
-        headers: headers(record, matches!(payload, Payload::Json(_))),
+        headers: headers(record, omits_type),
         late: record.late,
+        tombstone: record.value.is_none(),
         message: EventMessage {
             id: record.id.map(|id| id.to_string()),
             payload,
@@ -102,12 +118,15 @@ fn event(record: &Record) -> EventObject<'_> {
 }
 
 /// The value as JSON if its content type says so and it is valid; otherwise as a string, or as
-/// base64 if it is not UTF-8.
-fn payload(record: &Record) -> Payload<'_> {
+/// base64 if it is not UTF-8. A raw value is never JSON.
+fn payload(record: &Record, is_raw: bool) -> Payload<'_> {
     let Some(value) = record.value.as_deref() else {
         return Payload::Json(None);
     };
-    let says_json = record.headers.get(CONTENT_TYPE) == Some(JSON.as_bytes());
+    let says_json = !is_raw
+        && record.headers.iter().any(|(name, value)| {
+            name.eq_ignore_ascii_case(CONTENT_TYPE) && value.is_some_and(|kind| is_json_type(kind))
+        });
     let json = || serde_json::from_slice::<&RawValue>(value).ok();
     match (says_json.then(json).flatten(), std::str::from_utf8(value)) {
         (Some(json), _) => Payload::Json(Some(json)),
@@ -116,14 +135,14 @@ fn payload(record: &Record) -> Payload<'_> {
     }
 }
 
-/// The publisher's headers, without the content type if the payload is JSON.
-fn headers(record: &Record, is_json: bool) -> Option<Value> {
+/// The publisher's headers.
+fn headers(record: &Record, omits_type: bool) -> Option<Value> {
     if record.headers.is_empty() {
         return None;
     }
     let mut headers = serde_json::to_value(HeadersView(&record.headers)).ok()?;
     let members = headers.as_object_mut()?;
-    if is_json {
+    if omits_type {
         members.remove(CONTENT_TYPE);
     }
     (!members.is_empty()).then_some(headers)

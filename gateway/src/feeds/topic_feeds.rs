@@ -159,8 +159,7 @@ impl TopicFeeds {
             let slot = feeds_by_topic.get(&(topic.to_owned(), format))?;
             Some(slot.get()?.listeners())
         };
-        let formats = [EventFormat::Socket, EventFormat::Stream];
-        formats.into_iter().filter_map(in_format).sum()
+        EventFormat::ALL.into_iter().filter_map(in_format).sum()
     }
 
     async fn feed(

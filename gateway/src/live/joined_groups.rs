@@ -4,16 +4,15 @@
 //! Memory is bounded: a group sends no further record while the client has too many unsettled ones.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
-use futures_core::Stream;
 use quorate::{Error, ErrorCode, Group, GroupRecord};
 
-use crate::feeds::event_format::EventFormat;
 use crate::live::frame;
 use crate::live::frame::Opcode;
 use crate::live::reply_writer::ReplyWriter;
+use crate::live::request::{GroupDelivery, Join};
 use crate::problem::Problem;
 use crate::request::settlement::Settle;
 
@@ -32,10 +31,21 @@ struct JoinedGroup {
     group: Group,
     /// The names and patterns of its topics.
     topics: Vec<String>,
+    delivery: GroupDelivery,
     /// The unsettled records, by the number in their receipt.
     records: BTreeMap<u64, GroupRecord>,
     bytes: usize,
     ended: bool,
+}
+
+impl JoinedGroup {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<GroupRecord, Error>>> {
+        // Both futures are cancel-safe.
+        match self.delivery.one_per_partition {
+            true => pin!(self.group.next_independent()).poll(cx),
+            false => pin!(self.group.next()).poll(cx),
+        }
+    }
 }
 
 /// All groups that a WebSocket has joined.
@@ -73,10 +83,11 @@ impl JoinedGroups {
         Ok(())
     }
 
-    pub(super) fn add(&mut self, group: Group, topics: Vec<String>) {
+    pub(super) fn add(&mut self, group: Group, request: Join) {
         self.all.push(JoinedGroup {
             group,
-            topics,
+            topics: request.topics,
+            delivery: request.delivery,
             records: BTreeMap::new(),
             bytes: 0,
             ended: false,
@@ -115,10 +126,10 @@ impl JoinedGroups {
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, out: &mut Vec<u8>, bytes_max: usize) {
         for joined in &mut self.all {
             while out.len() < bytes_max && joined.bytes < UNSETTLED_BYTES_MAX {
-                match Pin::new(&mut joined.group).poll_next(cx) {
+                match joined.poll_next(cx) {
                     Poll::Ready(Some(Ok(record))) => {
                         self.last_receipt += 1;
-                        write_event(out, joined.group.name(), &record, self.last_receipt);
+                        write_event(out, joined, &record, self.last_receipt);
                         joined.bytes += bytes(&record);
                         joined.records.insert(self.last_receipt, record);
                     }
@@ -212,9 +223,10 @@ impl JoinedGroups {
 }
 
 /// Writes a record as an event, with the receipt by which the client settles it.
-fn write_event(out: &mut Vec<u8>, group: &str, record: &GroupRecord, receipt: u64) {
-    let mut event = EventFormat::Socket.encode(record);
+fn write_event(out: &mut Vec<u8>, joined: &JoinedGroup, record: &GroupRecord, receipt: u64) {
+    let mut event = joined.delivery.format.encode(record);
     // Names of groups need no escaping.
+    let group = joined.group.name();
     let attempt = record.attempt();
     let id = record.derived_id(0);
     let topic_id = record.place().topic_id;

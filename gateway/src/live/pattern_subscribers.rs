@@ -29,6 +29,7 @@ pub(super) fn is_pattern(topic: &str) -> bool {
 pub(super) struct PatternSubscriber {
     pub(super) writer: SocketEventWriter,
     subscription: TopicsSubscription,
+    format: EventFormat,
     /// Ready once the client has all history. None after that, and without history.
     caught_up: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
@@ -38,12 +39,14 @@ impl PatternSubscriber {
         writer: SocketEventWriter,
         subscription: TopicsSubscription,
         start: Start,
+        format: EventFormat,
     ) -> Self {
         let has_history = start != Start::Latest;
         let caught_up = has_history.then(|| Box::pin(subscription.caught_up()) as _);
         Self {
             writer,
             subscription,
+            format,
             caught_up,
         }
     }
@@ -124,7 +127,7 @@ impl PatternSubscribers {
             while out.len() < bytes_max {
                 match Pin::new(&mut subscriber.subscription).poll_next(cx) {
                     Poll::Ready(Some(Ok(record))) => {
-                        let event = EventFormat::Socket.encode(&record);
+                        let event = subscriber.format.encode(&record);
                         let writer = &subscriber.writer;
                         writer.write_event(out, &event, &Positions::default());
                     }

@@ -5,13 +5,13 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use quorate::{Client, Error, Group, MessageId, Receipt};
 use quorate_protocol::{Access, Permission};
 
 use crate::app::App;
 use crate::clients::producer_cache::is_outdated;
-use crate::feeds::event_format::EventFormat;
 use crate::feeds::follower::{FollowStart, Follower};
 use crate::feeds::notifier::Notifier;
 use crate::host::Caller;
@@ -30,6 +30,9 @@ const PENDING_MAX: usize = 1_024;
 /// How many bytes of records wait for a slow client of a pattern.
 const PATTERN_PREFETCH: &str = "1MiB";
 
+/// How long the reply to a join waits to learn whether its topics exist.
+const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(2);
+
 type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The requests of one WebSocket that are in progress.
@@ -41,7 +44,8 @@ pub(super) struct PendingRequests {
 }
 
 enum Started {
-    Joined(Box<Group>, Vec<String>),
+    /// With a warning for each topic that does not exist.
+    Joined(Box<Group>, Join, Vec<String>),
     Subscribed(Box<Subscriber>),
     SubscribedAll(Box<PatternSubscriber>),
     Accepted(MessageId, BoxedFuture<Result<Receipt, Error>>),
@@ -191,9 +195,9 @@ impl PendingRequests {
                     replies.ack(out, id, &subscriber.writer.subscription);
                     subscribers.patterns.add(*subscriber);
                 }
-                Ok(Started::Joined(group, topics)) => {
-                    replies.joined(out, id, &group);
-                    subscribers.groups.add(*group, topics);
+                Ok(Started::Joined(group, request, warnings)) => {
+                    replies.joined(out, id, &group, warnings);
+                    subscribers.groups.add(*group, request);
                 }
                 Ok(Started::Accepted(message, receipt)) => self.publishing.push(PendingPublish {
                     request: id.take(),
@@ -234,7 +238,7 @@ async fn subscribe(
     writer: SocketEventWriter,
 ) -> Result<Started, Problem> {
     let start = FollowStart::At(request.start, request.partitions);
-    let topic = (request.topic.as_str(), EventFormat::Socket);
+    let topic = (request.topic.as_str(), request.format);
     let order = request.ordered_within;
     let follower = Follower::start(app.feeds(), topic, start, order, &notifier).await?;
     Ok(Started::Subscribed(Box::new(Subscriber {
@@ -254,7 +258,7 @@ async fn subscribe_all(
     let subscribe = subscribe.set("subscribe.prefetch_bytes", PATTERN_PREFETCH);
     let subscribe = subscribe.ordered_within(request.ordered_within.unwrap_or_default());
     let subscription = subscribe.from(request.start).await?;
-    let subscriber = PatternSubscriber::new(writer, subscription, request.start);
+    let subscriber = PatternSubscriber::new(writer, subscription, request.start, request.format);
     Ok(Started::SubscribedAll(Box::new(subscriber)))
 }
 
@@ -264,7 +268,10 @@ async fn join(client: Client, request: Join) -> Result<Started, Problem> {
         joining = joining.from(from);
     }
     let group = joining.in_flight_max(request.max).await?;
-    Ok(Started::Joined(Box::new(group), request.topics))
+    let missing = tokio::time::timeout(LOOK_UP_TIME_MAX, group.missing_topics()).await;
+    let missing = missing.unwrap_or_default();
+    let warnings = missing.iter().map(ToString::to_string).collect();
+    Ok(Started::Joined(Box::new(group), request, warnings))
 }
 
 /// Accepts a message, which fixes its order among the messages of this connection.

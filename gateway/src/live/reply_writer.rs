@@ -109,6 +109,9 @@ pub(crate) struct GroupAck {
     /// caller.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     inherited: Vec<InheritedView>,
+    /// One for each topic of a join that does not exist.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -211,17 +214,25 @@ impl ReplyWriter {
         let content = GroupAck {
             status: "ok",
             inherited: Vec::new(),
+            warnings: Vec::new(),
         };
         self.write(out, "ack", id, GroupContent { group, content }, self.now());
     }
 
     /// Confirms that a group was joined, with the settings that the member inherits from it.
-    pub(super) fn joined(self, out: &mut Vec<u8>, id: &RequestId, group: &Group) {
+    pub(super) fn joined(
+        self,
+        out: &mut Vec<u8>,
+        id: &RequestId,
+        group: &Group,
+        warnings: Vec<String>,
+    ) {
         let inherited = group.inherited().iter().map(InheritedView::from).collect();
         let group = Some(group.name());
         let content = GroupAck {
             status: "ok",
             inherited,
+            warnings,
         };
         self.write(out, "ack", id, GroupContent { group, content }, self.now());
     }

@@ -6,13 +6,14 @@ use quorate::{AckLevel, Message, MessageId, Start};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::feeds::event_format::EventFormat;
 use crate::feeds::ordered_reader::order_wait;
 use crate::live::pattern_subscribers::is_pattern;
 use crate::request::json::{
     BYTE_ORDER_MARK, CONTENT_TYPE, JSON, compact, is_shallow, null_as_default, present,
     time_to_live,
 };
-use crate::request::message::{RecordHeaders, with_ttl};
+use crate::request::message::{RecordHeaders, with_key, with_ttl, with_value};
 use crate::request::settlement::{Nack, Reject, Settle};
 
 /// The longest client id and request id, in bytes.
@@ -47,6 +48,7 @@ pub(super) struct Subscribe {
     pub(super) policy: SlowPolicy,
     /// `None`: partitions are not ordered by time.
     pub(super) ordered_within: Option<Duration>,
+    pub(super) format: EventFormat,
 }
 
 /// What happens to a subscriber that does not keep up.
@@ -82,6 +84,15 @@ pub(super) struct Join {
     pub(super) from: Option<Start>,
     /// How many records may be unsettled.
     pub(super) max: usize,
+    pub(super) delivery: GroupDelivery,
+}
+
+/// How a member gets the records of its group.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct GroupDelivery {
+    pub(super) format: EventFormat,
+    /// In partition order, a record is sent only after the answer for the one before it.
+    pub(super) one_per_partition: bool,
 }
 
 /// Why a request is invalid, as a sentence.
@@ -112,6 +123,9 @@ pub(crate) struct RequestFields {
     /// Orders the events of all partitions by time, and waits at most this many milliseconds, up to
     /// 60,000, for a partition whose leader does not respond. Default 0: no order.
     ordered_within_ms: Option<u64>,
+    /// Events have the value exactly as it is stored, as a string or in base64 and never as JSON,
+    /// and all headers. Default: false.
+    raw: Option<bool>,
     ack: Option<AckField>,
     message: Option<MessageFields>,
     group: Option<String>,
@@ -120,6 +134,9 @@ pub(crate) struct RequestFields {
     topics: Vec<String>,
     /// The maximum number of unsettled records, 1 to 1,000. Default: 100.
     max: Option<usize>,
+    /// In a group with partition order, sends a record only after the answer for the one before it
+    /// in its partition, so that no record overtakes a failed one. Default: false.
+    one_per_partition: Option<bool>,
     /// Records to redeliver.
     #[serde(default, deserialize_with = "null_as_default")]
     nack: Vec<Nack>,
@@ -147,18 +164,25 @@ enum AckField {
     Receipts(Vec<String>),
 }
 
+/// Has one of payload, value and value_base64.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(extend("required" = ["payload"])))]
 struct MessageFields {
     /// A message whose id was published before is not stored again.
     #[cfg_attr(test, schemars(extend("format" = "uuid")))]
     id: Option<String>,
-    /// Any JSON value.
+    /// Any JSON value, which is stored as JSON: also a string, and null.
     #[serde(default, deserialize_with = "present")]
     payload: Option<Box<RawValue>>,
+    /// A string is stored as its text, any other value as compact JSON. null publishes a tombstone.
+    #[serde(default, deserialize_with = "present")]
+    value: Option<Option<Box<RawValue>>>,
+    /// Any bytes.
+    #[serde(alias = "payload_base64")]
+    value_base64: Option<String>,
     key: Option<String>,
+    key_base64: Option<String>,
     /// Subscriptions, consumer groups and key lookups do not return the message after this many
     /// milliseconds, counted by the gateway's clock. Stored as the header quorate-expires.
     #[serde(default, deserialize_with = "time_to_live")]
@@ -226,6 +250,13 @@ impl RequestFields {
         Ok(id)
     }
 
+    fn format(&self) -> EventFormat {
+        match self.raw {
+            Some(true) => EventFormat::RawSocket,
+            Some(false) | None => EventFormat::Socket,
+        }
+    }
+
     fn subscribe(mut self) -> Result<Subscribe, InvalidReason> {
         let start = match (&self.from, self.last_n) {
             (Some(_), Some(_)) => {
@@ -254,6 +285,7 @@ impl RequestFields {
             topic,
             client_id: self.client_id()?,
             start,
+            format: self.format(),
             partitions: self.partitions,
             policy: self.policy.unwrap_or_default(),
             ordered_within,
@@ -276,6 +308,10 @@ impl RequestFields {
         Ok(Join {
             group: self.group()?,
             from: from.map_err(|wrong| format!("from: {wrong}"))?,
+            delivery: GroupDelivery {
+                format: self.format(),
+                one_per_partition: self.one_per_partition == Some(true),
+            },
             topics: self.topics,
             max,
         })
@@ -298,17 +334,14 @@ impl RequestFields {
     fn publish(mut self) -> Result<Publish, InvalidReason> {
         let topic = self.topic()?;
         let fields = self.message.ok_or("message is missing")?;
-        let payload = fields.payload.ok_or("message.payload is missing")?;
+        let message = fields.content()?;
         let id = fields.id.map(|id| id.parse()).transpose();
         let ack = match self.ack {
             None => None,
             Some(AckField::Level(level)) => Some(level.parse()),
             Some(AckField::Receipts(_)) => return Err("ack must be a level, not a list".to_owned()),
         };
-        let mut message = Message::new(compact(payload.get())).header(CONTENT_TYPE, JSON);
-        if let Some(key) = fields.key {
-            message = message.key(key);
-        }
+        let message = with_key(message, fields.key, fields.key_base64.as_deref())?;
         let message = with_ttl(message, fields.ttl_ms)?;
         Ok(Publish {
             topic,
@@ -321,6 +354,28 @@ impl RequestFields {
                 .add_to(message)
                 .map_err(|wrong| format!("message.headers: {wrong}"))?,
         })
+    }
+}
+
+impl MessageFields {
+    /// A message with only the value and its content type.
+    fn content(&self) -> Result<Message, InvalidReason> {
+        let encoded = self.value_base64.as_deref();
+        match (&self.payload, self.value.is_some() || encoded.is_some()) {
+            (Some(payload), false) => {
+                Ok(Message::new(compact(payload.get())).header(CONTENT_TYPE, JSON))
+            }
+            (None, true) => {
+                let value = self.value.as_ref().and_then(Option::as_deref);
+                with_value(value, encoded, &self.headers)
+            }
+            (Some(_), true) => {
+                Err("give `payload`, `value` or `value_base64`, not several".to_owned())
+            }
+            (None, false) => {
+                Err("message.payload is missing; or give `value` or `value_base64`".to_owned())
+            }
+        }
     }
 }
 
@@ -449,6 +504,14 @@ mod tests {
             (
                 r#"{"type":"publish","topic":"t","message":{"payload":1},"ack":"all"}"#,
                 "ack: `all` is none of",
+            ),
+            (
+                r#"{"type":"publish","topic":"t","message":{"payload":1,"value":null}}"#,
+                "not several",
+            ),
+            (
+                r#"{"type":"publish","topic":"t","message":{"payload_base64":"?"}}"#,
+                "invalid base64",
             ),
             (r#"{"type":"join","topics":["t"]}"#, "group is missing"),
             (

@@ -14,6 +14,17 @@ pub(crate) const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// The deepest nesting that is accepted.
 const DEPTH_MAX: usize = 64;
 
+/// Whether a content type is `application/json` or ends with `+json` (RFC 6839), in any case and
+/// with any parameters.
+pub(crate) fn is_json_type(content_type: &[u8]) -> bool {
+    let media_type = content_type.split(|byte| *byte == b';').next();
+    let media_type = media_type.unwrap_or_default().trim_ascii();
+    media_type.eq_ignore_ascii_case(JSON.as_bytes())
+        || media_type
+            .last_chunk::<5>()
+            .is_some_and(|suffix| suffix.eq_ignore_ascii_case(b"+json"))
+}
+
 /// Deserializes an optional field. Many serializers write `null` for a field that is not set.
 pub(crate) fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
     value: D,
@@ -118,5 +129,24 @@ mod tests {
         let text = format!("[\"{}\", \"\\\"{}\"]", "[".repeat(200), "{".repeat(200));
         assert!(is_shallow(text.as_bytes()));
         assert!(is_shallow("[1],".repeat(1_000).as_bytes()));
+    }
+
+    #[test]
+    fn usual_spellings_of_the_json_type_are_known() {
+        for (content_type, is_json) in [
+            ("application/json", true),
+            (" Application/JSON ; charset=utf-8", true),
+            ("application/cloudevents+json;charset=UTF-8", true),
+            ("application/json-seq", false),
+            ("application/jsonl", false),
+            ("text/plain; of=application/ld+json", false),
+            ("", false),
+        ] {
+            assert_eq!(
+                is_json_type(content_type.as_bytes()),
+                is_json,
+                "{content_type}"
+            );
+        }
     }
 }

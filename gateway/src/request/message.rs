@@ -146,18 +146,9 @@ impl RecordFields {
                     .to_owned(),
             );
         }
-        let value = self.value.flatten();
-        let is_json = value.as_ref().is_some_and(|value| !is_text(value));
-        let value = match (value, self.value_base64.flatten()) {
-            (Some(_), Some(_)) => return Err("give `value` or `value_base64`, not both".to_owned()),
-            (Some(value), None) => Some(text_or_json(&value)?),
-            (None, encoded) => encoded.map(|encoded| decode(&encoded)).transpose()?,
-        };
-        let key = match (self.key, self.key_base64) {
-            (Some(_), Some(_)) => return Err("give `key` or `key_base64`, not both".to_owned()),
-            (Some(key), None) => Some(Bytes::from(key)),
-            (None, encoded) => encoded.map(|encoded| decode(&encoded)).transpose()?,
-        };
+        let (value, encoded) = (self.value.flatten(), self.value_base64.flatten());
+        let message = with_value(value.as_deref(), encoded.as_deref(), &self.headers)?;
+        let mut message = with_key(message, self.key, self.key_base64.as_deref())?;
         let id = match self.id {
             Some(id) => {
                 let parsed = id.parse::<MessageId>();
@@ -167,10 +158,6 @@ impl RecordFields {
                 .idempotency_key
                 .map(|key| MessageId::named(key, at.to_string().as_bytes())),
         };
-        let mut message = value.map_or_else(Message::empty, Message::new);
-        if let Some(key) = key {
-            message = message.key(key);
-        }
         if let Some(id) = id {
             message = message.id(id);
         }
@@ -179,9 +166,6 @@ impl RecordFields {
         }
         if let Some(offset) = self.expect_end {
             message = message.expect_end(offset);
-        }
-        if is_json && !self.headers.contains(CONTENT_TYPE) {
-            message = message.header(CONTENT_TYPE, JSON);
         }
         if let Some(context) = &defaults.traceparent
             && !self.headers.contains(TRACEPARENT)
@@ -230,6 +214,39 @@ impl RecordHeaderValue {
     }
 }
 
+/// The message of `value` or `value_base64`, and a tombstone without either. A string is stored as
+/// its text. Other JSON gets its content type, unless `headers` has one.
+pub(crate) fn with_value(
+    value: Option<&RawValue>,
+    encoded: Option<&str>,
+    headers: &RecordHeaders,
+) -> Result<Message, String> {
+    Ok(match (value.map(RawValue::get), encoded) {
+        (Some(_), Some(_)) => return Err("give `value` or `value_base64`, not both".to_owned()),
+        (Some(text), None) if text.starts_with('"') => {
+            Message::new(serde_json::from_str::<String>(text).map_err(|error| error.to_string())?)
+        }
+        (Some(json), None) if headers.contains(CONTENT_TYPE) => Message::new(compact(json)),
+        (Some(json), None) => Message::new(compact(json)).header(CONTENT_TYPE, JSON),
+        (None, Some(encoded)) => Message::new(decode(encoded)?),
+        (None, None) => Message::empty(),
+    })
+}
+
+/// Gives a message its `key` or `key_base64`, if there is one.
+pub(crate) fn with_key(
+    message: Message,
+    key: Option<String>,
+    encoded: Option<&str>,
+) -> Result<Message, String> {
+    match (key, encoded) {
+        (Some(_), Some(_)) => Err("give `key` or `key_base64`, not both".to_owned()),
+        (Some(key), None) => Ok(message.key(key)),
+        (None, Some(encoded)) => Ok(message.key(decode(encoded)?)),
+        (None, None) => Ok(message),
+    }
+}
+
 /// Lets a message expire this many milliseconds from now.
 pub(crate) fn with_ttl(message: Message, ttl_ms: Option<u64>) -> Result<Message, String> {
     match ttl_ms {
@@ -241,20 +258,6 @@ pub(crate) fn with_ttl(message: Message, ttl_ms: Option<u64>) -> Result<Message,
             "`ttl_ms` is {millis}; it must be from 1 to {TTL_MS_MAX}, or left out for a message that does not expire"
         )),
     }
-}
-
-/// The text of a string; the compact JSON of any other value.
-fn text_or_json(value: &RawValue) -> Result<Bytes, String> {
-    let raw = value.get();
-    if is_text(value) {
-        let text = serde_json::from_str::<String>(raw).map_err(|error| error.to_string())?;
-        return Ok(Bytes::from(text));
-    }
-    Ok(Bytes::from(compact(raw)))
-}
-
-fn is_text(value: &RawValue) -> bool {
-    value.get().starts_with('"')
 }
 
 fn decode(text: &str) -> Result<Bytes, String> {

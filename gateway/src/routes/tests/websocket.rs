@@ -17,10 +17,10 @@ use crate::live::request::RequestFields;
 use crate::routes::tests::schemas::Schemas;
 
 const REQUESTS: [&str; 7] = [
-    "type=subscribe request_id? topic client_id last_n? from? partitions? policy? ordered_within_ms?",
+    "type=subscribe request_id? topic client_id last_n? from? partitions? policy? ordered_within_ms? raw?",
     "type=unsubscribe request_id? topic client_id",
     "type=publish request_id? topic ack:string? message",
-    "type=join request_id? group topics from? max?",
+    "type=join request_id? group topics from? max? one_per_partition? raw?",
     "type=leave request_id? group",
     "type=settle request_id? ack:array? nack? reject? extend?",
     "type=ping request_id?",
@@ -29,13 +29,13 @@ const REQUESTS: [&str; 7] = [
 const MESSAGES: [&str; 11] = [
     "type=ack request_id? topic status=ok client_id ts",
     "type=ack request_id? topic status=ok id partition offset term level duplicate ts",
-    "type=event topic client_id partition offset key? key_base64? headers? message ts late?",
+    "type=event topic client_id partition offset key? key_base64? headers? message ts late? tombstone?",
     "type=error request_id? error qrt retryable outcome topic? client_id? resume? group? ts",
     "type=info msg=caught_up|topic_deleted|draining topic client_id ts",
     "type=info msg=gap topic client_id partition from to reason ts",
-    "type=ack request_id? group? status=ok inherited? ts",
+    "type=ack request_id? group? status=ok inherited? warnings? ts",
     "type=event topic partition offset key? key_base64? headers? message ts group attempt \
-     derived_id topic_id receipt",
+     derived_id topic_id receipt tombstone?",
     "type=info msg=gap topic group partition from to reason ts",
     "type=info msg=draining group ts",
     "type=pong request_id? ts",

@@ -138,3 +138,30 @@ async fn member_is_told_that_its_group_was_deleted() {
     );
     join(&mut socket, 1).await;
 }
+
+#[quorate_tests::test]
+async fn one_per_partition_lets_no_record_overtake_a_retry() {
+    let (server, _admin) = orders().await;
+    let mut socket = Socket::admin(&server).await;
+    let topics = ["orders", "odrers"];
+    let join = json!({"type":"join","group":"billing","topics":topics,"one_per_partition":true});
+    let joined = socket.answer(join).await;
+    let warning = joined["warnings"][0].as_str().unwrap();
+    assert!(warning.contains("no topic odrers"), "{warning}");
+    let mut deliveries = Vec::new();
+    while deliveries.len() < 4 {
+        let message = socket.next().await;
+        if message["type"] == "ack" {
+            continue;
+        }
+        let delivery = json!([message["offset"], message["attempt"]]);
+        let receipt = &message["receipt"];
+        let settle = match delivery == json!([1, 1]) {
+            true => json!({"type":"settle","nack":[{"receipt":receipt,"delay_ms":0}]}),
+            false => json!({"type":"settle","ack":[receipt]}),
+        };
+        socket.ask(settle).await;
+        deliveries.push(delivery);
+    }
+    assert_eq!(json!(deliveries), json!([[0, 1], [1, 1], [1, 2], [2, 1]]));
+}

@@ -274,3 +274,42 @@ async fn pattern_follows_topics_that_are_created_later() {
     let pong = socket.answer(json!({"type":"ping"})).await;
     assert_eq!(pong["type"], "pong", "no events come any more");
 }
+
+#[quorate_tests::test]
+async fn text_bytes_tombstones_and_json_pass_a_websocket() {
+    let server = TestServer::start().await;
+    topic(&server, "{}").await;
+    let mut writer = Socket::admin(&server).await;
+    let typed = |name: &str, kind: &str| json!({"value":"[1, 2]","headers":{name:kind}});
+    for message in [
+        json!({"value":"3 apples"}),
+        json!({"value_base64":"/wA=","key_base64":"/g=="}),
+        json!({"value":null,"key":"k"}),
+        json!({"payload":null}),
+        typed("content-type", "application/json"),
+        typed("Content-Type", "application/json"),
+        typed("content-type", "application/ld+json; charset=utf-8"),
+    ] {
+        let publish = json!({"type":"publish","topic":"orders","message":message});
+        assert_eq!(writer.answer(publish).await["type"], "ack");
+    }
+    for (topic, raw) in [("orders", false), ("orders", true), ("order*", true)] {
+        let mut reader = Socket::admin(&server).await;
+        let options = json!({"from":"earliest","raw":raw});
+        reader.subscribe(topic, "a", options).await;
+        assert_eq!(reader.next().await["message"]["payload"], "3 apples");
+        let bytes = reader.next().await;
+        assert_eq!(bytes["message"]["payload_base64"], "/wA=");
+        assert_eq!(bytes["key_base64"], "/g==");
+        assert_eq!(reader.next().await["tombstone"], true);
+        let null = reader.next().await;
+        assert_eq!(null.get("tombstone"), None);
+        assert_eq!(null["message"]["payload"].is_null(), !raw);
+        for has_header in [raw, true, true] {
+            let event = reader.next().await;
+            let payload = if raw { json!("[1, 2]") } else { json!([1, 2]) };
+            assert_eq!(event["message"]["payload"], payload, "{event}");
+            assert_eq!(event.get("headers").is_some(), has_header, "{event}");
+        }
+    }
+}
