@@ -33,6 +33,16 @@ pub(crate) enum FollowStart {
     Resume(LastEventId),
 }
 
+impl FollowStart {
+    /// Whether partitions that are added to the topic are followed too.
+    const fn follows_added(&self) -> bool {
+        match self {
+            Self::At(_, partitions) => partitions.is_empty(),
+            Self::Resume(last) => last.next.follows_added(),
+        }
+    }
+}
+
 /// A range of offsets whose records are missing; `to` is exclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MissingRange {
@@ -110,10 +120,13 @@ impl Follower {
             );
             return Err(Problem::of(ErrorCode::TOPIC_MISMATCH, detail));
         }
+        let follows_added = start.follows_added();
         if let Some(wait) = ordered_within {
-            return Self::start_ordered(feeds, (listener, format), start, wait).await;
+            let mut follower = Self::start_ordered(feeds, (listener, format), start, wait).await?;
+            follower.next.follow_added(follows_added);
+            return Ok(follower);
         }
-        let (next, reader) = match start {
+        let (mut next, reader) = match start {
             FollowStart::At(Start::Latest, partitions) => {
                 (feeds.tails(&listener.feed, &partitions).await?, None)
             }
@@ -128,6 +141,7 @@ impl Follower {
                 (next.min(&reader.position()), Some(reader))
             }
         };
+        next.follow_added(follows_added);
         let mut follower = Self {
             feeds: Arc::clone(feeds),
             format,

@@ -15,6 +15,9 @@ const NOT_FOLLOWED: u64 = u64::MAX;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Positions {
     next: Vec<u64>,
+    /// Whether the partitions after the last one of `next` are followed too, from offset 0. They
+    /// were added to the topic later.
+    follows_added: bool,
 }
 
 impl Positions {
@@ -24,6 +27,20 @@ impl Positions {
             positions.set(partition.get(), offset.get());
         }
         positions
+    }
+
+    /// Sets whether partitions that are added to the topic are followed too.
+    pub(crate) const fn follow_added(&mut self, follows_added: bool) {
+        self.follows_added = follows_added;
+    }
+
+    pub(crate) const fn follows_added(&self) -> bool {
+        self.follows_added
+    }
+
+    fn get(&self, at: usize) -> u64 {
+        let beyond = if self.follows_added { 0 } else { NOT_FOLLOWED };
+        self.next.get(at).copied().unwrap_or(beyond)
     }
 
     fn set(&mut self, partition: u32, offset: u64) {
@@ -40,7 +57,11 @@ impl Positions {
     /// not taken before, or `None` if there is none.
     #[inline]
     pub(crate) fn take(&mut self, partition: u32, from: u64, to: u64) -> Option<u64> {
-        let next = self.next.get_mut(index(partition))?;
+        let at = index(partition);
+        if self.follows_added && at >= self.next.len() {
+            self.next.resize(at + 1, 0);
+        }
+        let next = self.next.get_mut(at)?;
         if *next >= to {
             return None;
         }
@@ -51,8 +72,7 @@ impl Positions {
 
     /// Whether any record of a partition before offset `to` has not been taken yet.
     pub(crate) fn wants(&self, partition: u32, to: u64) -> bool {
-        let next = self.next.get(index(partition));
-        next.is_some_and(|next| *next < to)
+        self.get(index(partition)) < to
     }
 
     /// The smaller offset of both in each partition.
@@ -76,8 +96,8 @@ impl Positions {
 
     /// Whether no followed partition is behind `other`.
     pub(crate) fn is_at_or_after(&self, other: &Self) -> bool {
-        let mut both = self.next.iter().zip(&other.next);
-        both.all(|(next, other)| next >= other)
+        let mut others = other.next.iter().enumerate();
+        others.all(|(at, other)| self.get(at) >= *other)
     }
 
     /// The followed partitions with their next offsets.
@@ -198,5 +218,16 @@ mod tests {
             at("1:5").is_at_or_after(&at("0:9,1:5")),
             "a partition that is not followed is ignored"
         );
+    }
+
+    #[test]
+    fn added_partition_is_followed_from_its_first_record() {
+        let mut positions = at("0:5");
+        positions.follow_added(true);
+        assert!(positions.wants(2, 1));
+        assert!(positions.is_at_or_after(&at("0:5,1:0")));
+        assert!(!positions.is_at_or_after(&at("0:5,1:1")));
+        assert_eq!(positions.take(2, 0, 1), Some(0));
+        assert_eq!(positions.to_string(), "0:5,1:0,2:1");
     }
 }

@@ -191,7 +191,9 @@ impl TopicFeeds {
         let subscribe = self.client.subscribe(topic).from(Start::Latest);
         let records = subscribe.on_truncated(OnTruncated::Earliest).await?;
         let position = Position::of(&records);
-        let ring = EventRing::new(Positions::new(position.offsets()));
+        let mut begin = Positions::new(position.offsets());
+        begin.follow_added(true);
+        let ring = EventRing::new(begin);
         let name = Arc::from(described.summary.name.as_str());
         let feed = TopicFeed::new(name, position.topic(), ring);
         let feed = Arc::new(feed);

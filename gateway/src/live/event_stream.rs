@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 
 use crate::app::App;
 use crate::feeds::event_format::EventFormat;
-use crate::feeds::event_id::EventId;
+use crate::feeds::event_id::{EventId, LastEventId};
 use crate::feeds::feed::FeedEnd;
 use crate::feeds::follower::{EventWriter, FollowStart, Follower, MissingRange};
 use crate::feeds::notifier::Notifier;
@@ -100,8 +100,12 @@ fn follow_start(headers: &HeaderMap, range: ReadRange) -> Result<FollowStart, Pr
     let header = header.map(|last| String::from_utf8_lossy(last.as_bytes()));
     let last = header.as_deref().or(range.last_event_id.as_deref());
     if let Some(last) = last.filter(|last| !last.is_empty()) {
-        let position = last.parse().map(FollowStart::Resume);
-        return position.map_err(Problem::invalid);
+        let mut last: LastEventId = last.parse().map_err(Problem::invalid)?;
+        // An id does not say whether its stream had all partitions. A repeated address does.
+        let repeats_address = range.from.is_some() || range.last_n.is_some();
+        last.next
+            .follow_added(repeats_address && range.partition.is_none());
+        return Ok(FollowStart::Resume(last));
     }
     let start = match (range.from, range.last_n) {
         (Some(_), Some(_)) => {

@@ -339,3 +339,29 @@ async fn event_id_of_a_deleted_topic_is_refused() {
         assert_eq!(resumed.err(), Some(409));
     }
 }
+
+#[quorate_tests::test]
+async fn stream_follows_partitions_that_are_added() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    admin.put("/v1/topics/orders", "{}").await;
+    let mut live = Reader::open(&server, "", None).await.unwrap();
+    admin
+        .post(RECORDS, r#"{"records":[{"value":"old"}]}"#)
+        .await;
+    let last = live.next().await.unwrap().id;
+    let grown = admin.patch("/v1/topics/orders", r#"{"partitions":2}"#);
+    assert_eq!(grown.await.status, 200);
+    let client = client_builder(&server).await.unwrap();
+    let message = quorate::Message::new("added").partition(1);
+    client.publish("orders", message).await.unwrap();
+    assert_eq!(live.next().await.unwrap().data["value"], "added");
+    let resumed = Reader::open(&server, "?from=latest", Some(&last)).await;
+    assert_eq!(
+        resumed.unwrap().next().await.unwrap().data["value"],
+        "added"
+    );
+    // The id alone names the partitions.
+    let resumed = Reader::open(&server, "", Some(&last)).await;
+    assert_eq!(resumed.unwrap().next().await.unwrap().name, "caught_up");
+}
