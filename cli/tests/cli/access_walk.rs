@@ -627,3 +627,47 @@ async fn revoked_caller_learns_why_and_is_audited() {
         );
     }
 }
+
+#[quorate_tests::test]
+async fn hidden_topic_gets_the_answer_of_a_missing_one() {
+    let (walk, _broker) = start().await;
+    let admin = walk.admin.admin();
+    admin.create_topic("other").await.unwrap();
+    let caller = HttpsCaller::new(walk.gateway, &walk.issue("client/other/worker"));
+    let settings = r#"{"dead_letter":"other"}"#;
+    assert_eq!(caller.request("PUT /v1/groups/own", settings).await.0, 201);
+    let answers = async || {
+        let mut answers = Vec::new();
+        for (request, body) in [
+            (
+                "GET /v1/groups/own/effects?of=reset&to=latest&topic=hidden",
+                "",
+            ),
+            ("GET /v1/groups/own/aside?topic=hidden", ""),
+            (
+                "POST /v1/groups/own/reset",
+                r#"{"to":"latest","topic":"hidden","dry_run":true}"#,
+            ),
+            (
+                "POST /v1/groups/own/redrive",
+                r#"{"topic":"hidden","dry_run":true}"#,
+            ),
+            (
+                "POST /v1/groups/own/redrive",
+                r#"{"dead_letters":true,"dry_run":true}"#,
+            ),
+            ("POST /v1/groups/own/drop", r#"{"records":["hidden/0@0"]}"#),
+            ("POST /v1/groups/own/take", r#"{"topics":["hidden"]}"#),
+        ] {
+            let answer = caller.request(request, body).await;
+            assert_eq!(answer.0, 403, "{request} {body}: {}", answer.1);
+            answers.push(answer);
+        }
+        answers
+    };
+    let missing = answers().await;
+    for topic in ["hidden", "quorate.redrives.other"] {
+        admin.create_topic(topic).await.unwrap();
+    }
+    assert_eq!(answers().await, missing);
+}

@@ -10,6 +10,7 @@ use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::parameters::{GroupPath, QueryParameters};
+use crate::rest::groups::{RESET, changing, named};
 use crate::routes::{Guard, Routes};
 
 pub(super) fn routes() -> Routes {
@@ -73,14 +74,11 @@ async fn effects(
                 .parse()
                 .map_err(|problem| Problem::invalid(format!("`to`: {problem}")))?;
             let mut reset = admin.reset_group(&group, to).dry_run();
-            match topic.as_deref() {
-                Some("") => {
-                    return Err(Problem::invalid(
-                        "`topic` is empty: leave it out for all topics",
-                    ));
-                }
-                Some(topic) => reset = reset.topic(topic),
-                None => {}
+            if let Some(topic) = named(topic.as_deref())? {
+                // The topic is looked up with the broker's rights, which would reveal whether it
+                // exists.
+                app.authorize(&caller, RESET, changing(&group, Some(topic)))?;
+                reset = reset.topic(topic);
             }
             admin.effects_of_reset(&group, &reset.await?).await
         }

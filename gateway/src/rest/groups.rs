@@ -24,7 +24,7 @@ use crate::response::json_response::JsonResponse;
 use crate::routes::{Guard, Routes};
 
 /// Action names in the audit log.
-const RESET: &str = "group.reset";
+pub(super) const RESET: &str = "group.reset";
 const REDRIVE: &str = "group.redrive";
 
 pub(super) fn routes() -> Routes {
@@ -187,6 +187,12 @@ async fn list_parked(
     QueryParameters(wanted): QueryParameters<ParkedQuery>,
 ) -> Result<JsonResponse<AsideView<'static>>, Problem> {
     let topic = named(wanted.topic.as_deref())?;
+    if let Some(topic) = topic {
+        // The topic is looked up with the broker's rights, which would reveal whether it exists.
+        let spec = rpc::LIST_PARKED.spec;
+        let access = Access::to(spec.permission).in_group(&group).on(topic);
+        app.authorize(&caller, spec.audit_name, access)?;
+    }
     let after = wanted
         .after
         .map(|after| address("after", &after))
@@ -295,7 +301,7 @@ async fn reset(
 }
 
 /// The access needed to change a consumer group in one topic, or in all.
-const fn changing<'a>(group: &'a str, topic: Option<&'a str>) -> Access<'a> {
+pub(super) const fn changing<'a>(group: &'a str, topic: Option<&'a str>) -> Access<'a> {
     Access {
         topic,
         ..Access::to(Permission::ManageGroup).in_group(group)
@@ -303,7 +309,7 @@ const fn changing<'a>(group: &'a str, topic: Option<&'a str>) -> Access<'a> {
 }
 
 /// The topic that a request names; `None`: all topics of the group.
-fn named(topic: Option<&str>) -> Result<Option<&str>, Problem> {
+pub(super) fn named(topic: Option<&str>) -> Result<Option<&str>, Problem> {
     match topic {
         Some("") => Err(Problem::invalid(
             "`topic` is empty: leave it out for all topics of the group",

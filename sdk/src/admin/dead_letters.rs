@@ -159,7 +159,18 @@ impl RedriveDeadLetters {
     }
 
     async fn topic(&self, name: &str) -> Result<Option<Arc<TopicInfo>>> {
-        match self.admin.handle.core.topic_now(name, false).await {
+        let core = &self.admin.handle.core;
+        let found = match core.caller {
+            // The topology is looked up with the broker's rights, and a caller of its gateway may
+            // not be allowed to know whether the topic exists.
+            Some(_) => self.admin.topic(name).await.map(drop),
+            None => Ok(()),
+        };
+        let found = match found {
+            Ok(()) => core.topic_now(name, false).await,
+            Err(error) => Err(error),
+        };
+        match found {
             Err(error) if error.code() == ErrorCode::UNKNOWN_TOPIC => Ok(None),
             found => found.map(Some),
         }
