@@ -68,8 +68,9 @@ pub(super) struct Take {
     /// The lease time: a record that is not settled within it is redelivered.
     #[cfg_attr(test, schemars(extend("default" = HOLD_DEFAULT_MS), range(min = HOLD_MIN_MS, max = HOLD_MAX_MS)))]
     pub(super) hold_ms: Option<u64>,
-    /// `key` keeps the records of each key in order.
-    #[cfg_attr(test, schemars(extend("enum" = ["none", "key"], "default" = "none")))]
+    /// `key` keeps the records of each key in order. Default: the order of the group; `none` for a
+    /// new one.
+    #[cfg_attr(test, schemars(extend("enum" = ["none", "key"])))]
     pub(super) order: Option<String>,
 }
 

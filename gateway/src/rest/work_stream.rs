@@ -40,8 +40,9 @@ pub(super) struct StreamParameters {
     /// The lease time: a record that is not settled within it is redelivered.
     #[cfg_attr(test, schemars(extend("default" = super::work::HOLD_DEFAULT_MS), range(min = super::work::HOLD_MIN_MS, max = super::work::HOLD_MAX_MS)))]
     hold_ms: Option<u64>,
-    /// `key` keeps the records of each key in order.
-    #[cfg_attr(test, schemars(extend("enum" = ["none", "key"], "default" = "none")))]
+    /// `key` keeps the records of each key in order. Default: the order of the group; `none` for a
+    /// new one.
+    #[cfg_attr(test, schemars(extend("enum" = ["none", "key"])))]
     order: Option<String>,
 }
 

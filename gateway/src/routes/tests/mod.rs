@@ -3,6 +3,7 @@
 
 mod doc_comment;
 mod openapi;
+mod operation_ids;
 pub(super) mod query;
 pub(super) mod schemas;
 mod settings;

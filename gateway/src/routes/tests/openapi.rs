@@ -10,7 +10,7 @@ use crate::routes::Guard;
 use crate::routes::signature::{HandlerTypes, Signature};
 use crate::routes::tests::doc_comment::DocComment;
 use crate::routes::tests::schemas::Schemas;
-use crate::routes::tests::websocket;
+use crate::routes::tests::{operation_ids, websocket};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
 const JSON: &str = "application/json";
@@ -39,6 +39,7 @@ fn document() -> Value {
         if let Some((method, signature)) = route.documented {
             paths[route.path][method] =
                 operation(route.path, route.guard, &signature, &mut schemas);
+            paths[route.path][method]["operationId"] = operation_ids::of(method, route.path).into();
         }
     }
     json!({

@@ -217,9 +217,19 @@ impl Simplifier<'_> {
                 remove_null(property);
             }
             *property = self.simplify(property.take());
+            describe_default(property);
         }
         // The tests that validate responses then notice a field that is not described.
         schema.insert("additionalProperties".to_owned(), false.into());
+    }
+}
+
+/// Moves the default of a field into its description. openapi-typescript makes a field with a default
+/// required.
+fn describe_default(property: &mut Value) {
+    if let Some(default) = property.as_object_mut().unwrap().remove("default") {
+        let text = property["description"].as_str().unwrap_or_default();
+        property["description"] = format!("{text} Default: {default}.").trim_start().into();
     }
 }
 

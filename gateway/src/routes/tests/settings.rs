@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::fs;
 
 use quorate::GroupSettings;
-use quorate_protocol::TopicSetting;
+use quorate_protocol::{SettingKind, TopicSetting};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
@@ -42,7 +42,16 @@ impl JsonSchema for TopicSettingsBody {
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         let property = |setting: &TopicSetting| {
-            let schema = json!({"type": ["integer", "string"], "description": setting.about});
+            let mut schema = match setting.kind {
+                SettingKind::Count | SettingKind::Size | SettingKind::Duration => {
+                    json!({"type": ["integer", "string"]})
+                }
+                SettingKind::Level => {
+                    json!({"type": "string", "enum": ["quorum", "leader", "none"]})
+                }
+                SettingKind::Storage | SettingKind::Flush => json!({"type": "string"}),
+            };
+            schema["description"] = setting.about.into();
             (setting.name.to_owned(), schema)
         };
         let properties: Map<_, _> = TopicSetting::ALL.iter().map(property).collect();
