@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use quorate_protocol::internal::SplitMix;
 
+use super::pages::Pages;
 use crate::file::DirEntry;
 use crate::layout::in_memory;
 
@@ -27,15 +28,15 @@ pub enum Crash {
 /// A change of a file that is not synced yet.
 #[derive(Clone, Debug)]
 pub(crate) enum FileChange {
-    Write(u64, Vec<u8>),
+    Write(u64, Pages),
     SetLen(u64),
 }
 
 /// The bytes of a file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inode {
-    pub(crate) data: Vec<u8>,
-    durable: Vec<u8>,
+    pub(crate) data: Pages,
+    durable: Pages,
     pending: Vec<FileChange>,
     /// Number of open handles.
     opened: usize,
@@ -43,20 +44,18 @@ pub(crate) struct Inode {
 
 impl Inode {
     pub(crate) fn read(&self, buffer: &mut [u8], position: u64) -> usize {
-        let at = usize::try_from(position).unwrap_or(usize::MAX);
-        let rest = self.data.get(at..).unwrap_or_default();
-        let count = rest.len().min(buffer.len());
-        if let (Some(to), Some(from)) = (buffer.get_mut(..count), rest.get(..count)) {
-            to.copy_from_slice(from);
+        let mut count = 0;
+        for part in self.data.parts(in_memory(position), buffer.len()) {
+            let free = buffer.split_at_mut(count).1;
+            free.split_at_mut(part.len()).0.copy_from_slice(part);
+            count += part.len();
         }
         count
     }
 
     /// Up to `len` of the bytes that the device has.
-    pub(crate) fn read_durable(&self, position: u64, len: usize) -> &[u8] {
-        let at = usize::try_from(position).unwrap_or(usize::MAX);
-        let rest = self.durable.get(at..).unwrap_or_default();
-        rest.get(..len).unwrap_or(rest)
+    pub(crate) fn read_durable(&self, position: u64, len: usize) -> Vec<u8> {
+        self.durable.read(in_memory(position), len)
     }
 
     pub(crate) fn growth(&self, position: u64, len: usize) -> usize {
@@ -81,7 +80,7 @@ impl Inode {
     pub(crate) fn evict(&mut self) {
         let len = self.data.len();
         self.data.clone_from(&self.durable);
-        self.data.resize(len, 0);
+        self.data.resize(len);
     }
 
     /// Drops unsynced changes, as a failed write-back does: the pages become clean, but their bytes never
@@ -109,17 +108,24 @@ impl Inode {
 }
 
 impl FileChange {
-    fn apply_to(&self, bytes: &mut Vec<u8>) {
+    fn apply_to(&self, bytes: &mut Pages) {
         match self {
-            Self::SetLen(len) => bytes.resize(usize::try_from(*len).unwrap_or(usize::MAX), 0),
-            Self::Write(position, new) => put(bytes, *position, new),
+            Self::SetLen(len) => bytes.resize(in_memory(*len)),
+            Self::Write(position, new) => {
+                let mut at = in_memory(*position);
+                bytes.resize(bytes.len().max(at + new.len()));
+                for part in new.parts(0, new.len()) {
+                    bytes.write(at, part);
+                    at += part.len();
+                }
+            }
         }
     }
 
     /// Applies the part of the change that survives a crash: any subset of the blocks of a write, or all or
     /// nothing of a change of length. Independent coins would never leave a long run of blocks, so half of the
     /// writes keep all blocks up to one, and lose either that block or all from there on.
-    fn survive_in(&self, bytes: &mut Vec<u8>, draw: &mut CoinFlips) {
+    fn survive_in(&self, bytes: &mut Pages, draw: &mut CoinFlips) {
         let Self::Write(position, new) = self else {
             if draw.coin() {
                 self.apply_to(bytes);
@@ -127,6 +133,7 @@ impl FileChange {
             return;
         };
         let mut at = *position;
+        let new = new.read(0, new.len());
         let mut rest = new.as_slice();
         let first_lost = draw.coin().then(|| draw.below(new.len() / BLOCK + 2));
         let keeps_later = draw.coin();
@@ -139,28 +146,13 @@ impl FileChange {
                 None => draw.coin(),
             };
             if survives {
-                put(bytes, at, part);
+                bytes.write(in_memory(at), part);
             }
             block += 1;
             at = at.saturating_add(part.len() as u64);
             rest = later;
         }
     }
-}
-
-fn put(bytes: &mut Vec<u8>, position: u64, new: &[u8]) {
-    let at = usize::try_from(position).unwrap_or(usize::MAX);
-    let end = at.saturating_add(new.len());
-    if bytes.len() < end {
-        // Unlike `resize`, this is quick in an unoptimised build too.
-        bytes.extend_from_slice(&vec![0; end - bytes.len()]);
-    }
-    bytes
-        .split_at_mut(end)
-        .0
-        .split_at_mut(at)
-        .1
-        .copy_from_slice(new);
 }
 
 /// Pseudo-random coin flips from a seed.
@@ -237,7 +229,9 @@ impl Disk {
     pub(crate) fn close(&mut self, id: u64) {
         if let Some(inode) = self.inodes.get_mut(&id) {
             inode.opened = inode.opened.saturating_sub(1);
-            self.drop_unreachable();
+            if !self.names.values().any(|node| node.file() == Some(id)) {
+                self.drop_unreachable();
+            }
         }
     }
 
@@ -323,7 +317,12 @@ impl Disk {
             return Err(io::ErrorKind::NotFound.into());
         }
         let dir = plain(path);
-        let inside = self.names.iter().filter(|(name, _)| parent(name) == dir);
+        // Paths are ordered by their components, so all that is below a directory follows it.
+        let inside = self
+            .names
+            .range(dir.clone()..)
+            .take_while(|(name, _)| name.starts_with(&dir))
+            .filter(|(name, _)| name.parent() == Some(&dir));
         Ok(inside
             .map(|(name, node)| DirEntry {
                 name: name
@@ -354,10 +353,12 @@ impl Disk {
             .into_iter()
             .partition::<Vec<_>, _>(|change| change.dir == dir || removed.contains(&change.dir));
         self.pending = later;
-        for change in now {
-            set(&mut self.durable, change.set);
+        if !now.is_empty() {
+            for change in now {
+                set(&mut self.durable, change.set);
+            }
+            self.drop_unreachable();
         }
-        self.drop_unreachable();
         Ok(())
     }
 
@@ -368,7 +369,9 @@ impl Disk {
         };
         self.next_id = self.next_id.max(id);
         let inode = self.inodes.entry(id).or_default();
-        (inode.data, inode.durable) = (bytes.to_vec(), bytes.to_vec());
+        inode.data = Pages::default();
+        inode.data.write(0, bytes);
+        inode.durable.clone_from(&inode.data);
         inode.pending.clear();
         self.names.insert(plain(path), InodeRef::File(id));
         self.durable.insert(plain(path), InodeRef::File(id));

@@ -6,6 +6,7 @@
 mod disk;
 mod extents;
 mod faults;
+mod pages;
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,6 +20,7 @@ pub use self::disk::Crash;
 use self::disk::{Disk, FileChange, Inode};
 use self::extents::VolumeExtents;
 use self::faults::Faults;
+use self::pages::Pages;
 use super::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
 
 /// A simulated volume in memory.
@@ -139,7 +141,7 @@ impl SimulatedStorage {
     #[must_use]
     pub fn contents(&self, path: &Path) -> Option<Vec<u8>> {
         let inner = self.inner.lock();
-        inner.disk.inode(path).map(|inode| inode.data.clone())
+        Some(inner.disk.inode(path)?.data.read(0, usize::MAX))
     }
 
     /// After the next successful sync of a file, the kernel drops its pages: bytes that an earlier sync failed to write are gone.
@@ -239,7 +241,7 @@ impl Storage for SimulatedStorage {
     fn read_from_device(&self, path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>> {
         let inner = self.inner.lock();
         let inode = inner.disk.inode(path).ok_or(io::ErrorKind::NotFound)?;
-        Ok(inode.read_durable(position, len).to_vec())
+        Ok(inode.read_durable(position, len))
     }
 
     fn boot_id(&self) -> io::Result<BootId> {
@@ -331,9 +333,9 @@ impl File for MemoryFile {
     }
 
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        let mut bytes = Vec::with_capacity(slices.iter().map(|slice| slice.len()).sum());
+        let mut bytes = Pages::default();
         for slice in slices {
-            bytes.extend_from_slice(slice);
+            bytes.write(bytes.len(), slice);
         }
         self.with(|faults, inode| {
             faults.change()?;
@@ -342,7 +344,7 @@ impl File for MemoryFile {
                 None => inode.growth(position, bytes.len()),
             };
             let missing = needed.saturating_sub(faults.grow(needed));
-            bytes.truncate(bytes.len().saturating_sub(missing));
+            bytes.resize(bytes.len().saturating_sub(missing));
             if let Some(extents) = &mut faults.extents {
                 let written = position..position.saturating_add(bytes.len() as u64);
                 let freed = extents.of(self.inode, inode.data.len()).write(written);
