@@ -25,8 +25,7 @@ pub(crate) struct Path {
     /// The unit of the count.
     pub(crate) unit: &'static str,
     pub(crate) units_per_round: u32,
-    /// Enough rounds that timers, which fire more often on a slow machine, are negligible: they
-    /// take up to 40,000 instructions.
+    /// Enough rounds that work which is done once for many of them counts with its average.
     pub(crate) rounds: u32,
     pub(crate) run: fn(u64) -> Outcome<()>,
 }
