@@ -9,18 +9,39 @@ use quorate::ErrorCode;
 
 use crate::abi::{QUORATE_OK, quorate_status_t};
 use crate::failure::Failure;
+use crate::threads;
 
 /// Runs the body of a call. A failure is stored as this thread's last error, and its status is
 /// returned.
 #[inline]
 pub(crate) fn guard<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, quorate_status_t> {
-    match catch_unwind(AssertUnwindSafe(work)) {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(failure)) => Err(failure.store()),
-        Err(_) => {
-            let text = "the library panicked; please report this defect";
-            Err(Failure::new(ErrorCode::INTERNAL, text).store())
+    let result = match threads::is_exiting() {
+        false => stop_panics(work),
+        true => run_for_exiting_thread(work),
+    };
+    result.map_err(|failure| failure.store())
+}
+
+#[inline]
+fn stop_panics<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
+        let text = "the library panicked; please report this defect";
+        Err(Failure::new(ErrorCode::INTERNAL, text))
+    })
+}
+
+/// Runs the body of a call on a new thread, which has the thread-local values that the caller lacks.
+#[cold]
+fn run_for_exiting_thread<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    let (mut work, mut result) = (Some(work), None);
+    let ran = threads::run_on_new_thread(&mut || result = work.take().map(stop_panics));
+    match (ran, result) {
+        (_, Some(result)) => result,
+        (Err(error), None) => {
+            let text = format!("cannot start a thread for a call of an exiting thread: {error}");
+            Err(Failure::new(ErrorCode::INTERNAL, text))
         }
+        (Ok(()), None) => unreachable!("a thread that has ended has run the call"),
     }
 }
 

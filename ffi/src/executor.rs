@@ -1,7 +1,9 @@
 //! The library's thread: one per client. Other threads wait here for its results.
 
-use std::sync::Arc;
-use std::thread::{JoinHandle, ThreadId};
+use std::sync::{Arc, Condvar, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::{ErrorCode, Outcome};
@@ -10,7 +12,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::boundary::Wait;
 use crate::failure::Failure;
-use crate::fork;
+use crate::threads::ExecutorId;
+use crate::{fork, threads};
+
+/// How long closing waits for the lookup of a host name, which cannot be cancelled.
+const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The thread that serves a client's connections. It ends when this value is dropped.
 #[derive(Debug)]
@@ -18,7 +24,7 @@ pub(crate) struct Executor {
     handle: Handle,
     stop: CancellationToken,
     thread: Mutex<Option<JoinHandle<()>>>,
-    id: ThreadId,
+    id: ExecutorId,
 }
 
 impl Executor {
@@ -27,34 +33,41 @@ impl Executor {
             let text = format!("cannot start the library's thread: {error}");
             Failure::new(ErrorCode::INTERNAL, text)
         };
+        let id = ExecutorId::new();
+        // The runtime's threads for files and host names inherit the signal mask of its main
+        // thread, because the client starts them only from tasks.
         let runtime = Builder::new_current_thread()
             .enable_all()
+            .thread_name("quorate-io")
+            .on_thread_start(move || threads::set_owner(Some(id)))
             .build()
             .map_err(failed)?;
         let handle = runtime.handle().clone();
         let stop = CancellationToken::new();
         let stopped = stop.clone();
-        let thread = std::thread::Builder::new()
-            .name("quorate".to_owned())
-            .spawn(move || runtime.block_on(stopped.cancelled()))
-            .map_err(failed)?;
-        fork::add_thread(thread.thread().id(), handle.clone());
+        let serve = move || {
+            runtime.block_on(stopped.cancelled());
+            runtime.shutdown_timeout(LOOKUP_WAIT_MAX);
+        };
+        let thread = threads::spawn(id, serve).map_err(failed)?;
+        fork::add_thread(id, handle.clone());
         Ok(Arc::new(Self {
             handle,
             stop,
-            id: thread.thread().id(),
+            id,
             thread: Mutex::new(Some(thread)),
         }))
     }
 
     /// Whether the current thread is the library's own, which must not wait for itself.
     pub(crate) fn is_library_thread(&self) -> bool {
-        std::thread::current().id() == self.id
+        threads::owner() == Some(self.id)
     }
 
-    /// Refuses a call that waits if it comes from a callback, which runs on the library's thread.
+    /// Refuses a call that waits if it comes from a callback, which runs on the thread of this
+    /// client or of another one.
     pub(crate) fn refuse_in_callback(&self) -> Result<(), Failure> {
-        match self.is_library_thread() {
+        match threads::owner().is_some() {
             true => Err(Failure::would_block(
                 "this call may wait, so it must not be called from a callback",
             )),
@@ -91,10 +104,10 @@ impl Executor {
                 failure = timeout(wait) => Err(failure),
             }
         };
-        match self.is_library_thread() {
-            // On the library's thread, `work` is polled once; it must not wait.
-            true => poll_once(limited),
-            false => self.handle.block_on(limited),
+        let _runtime = self.enter();
+        match wait {
+            Wait::Try => poll_once(limited),
+            _ => block_on(limited),
         }
     }
 }
@@ -115,10 +128,54 @@ async fn timeout(wait: Wait) -> Failure {
 
 /// The result of a future that must be ready at its first poll.
 fn poll_once<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    let mut context = Context::from_waker(Waker::noop());
     match std::pin::pin!(work).poll(&mut context) {
-        std::task::Poll::Ready(done) => done,
-        std::task::Poll::Pending => Err(Failure::would_block("this call would have to wait")),
+        Poll::Ready(done) => done,
+        Poll::Pending => Err(Failure::would_block("this call would have to wait")),
+    }
+}
+
+/// Polls a future on the current thread until it is ready. tokio's `block_on` needs a thread-local
+/// value that may be destroyed before the program's own `thread_local` objects are.
+fn block_on<T>(work: impl Future<Output = T>) -> T {
+    let sleeper = Arc::new(SleepingCaller::default());
+    let waker = Waker::from(Arc::clone(&sleeper));
+    let mut work = std::pin::pin!(work);
+    loop {
+        match work.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(done) => return done,
+            Poll::Pending => sleeper.sleep(),
+        }
+    }
+}
+
+/// A thread of the program that waits in a call.
+#[derive(Default)]
+#[expect(
+    clippy::disallowed_types,
+    reason = "parking_lot lists waiting threads in a global table, which a forked child would inherit"
+)]
+struct SleepingCaller {
+    is_woken: std::sync::Mutex<bool>,
+    woken: Condvar,
+}
+
+impl SleepingCaller {
+    fn sleep(&self) {
+        let is_woken = self.is_woken.lock().unwrap_or_else(PoisonError::into_inner);
+        let woken = self.woken.wait_while(is_woken, |is_woken| !*is_woken);
+        *woken.unwrap_or_else(PoisonError::into_inner) = false;
+    }
+}
+
+impl Wake for SleepingCaller {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        *self.is_woken.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.woken.notify_one();
     }
 }
 

@@ -38,4 +38,5 @@ pub mod spool;
 pub mod status;
 pub mod strings;
 pub mod table;
+mod threads;
 mod topic_reader;

@@ -6,10 +6,10 @@ use parking_lot::Mutex;
 use quorate::ClientBuilder;
 
 use crate::abi::{quorate_config_t, quorate_status_t};
-use crate::boundary;
 use crate::boundary::guard;
 use crate::failure::Failure;
 use crate::handle::{Kind, Table};
+use crate::{boundary, fork};
 
 pub(crate) static CONFIGS: Table<quorate_config_t, Mutex<Settings>> = Table::new(Kind::Config);
 
@@ -23,7 +23,7 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn new() -> Self {
         Self {
-            builder: quorate::Client::builder(),
+            builder: quorate::Client::builder().open_lock_files_with(fork::open_lock_file),
             options: Vec::new(),
         }
     }

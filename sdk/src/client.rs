@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::admin::Admin;
 use crate::client_handle::ClientHandle;
-use crate::config::{IdentityTexts, Options};
+use crate::config::{IdentityTexts, OpenLockFile, Options};
 use crate::connection::Environment;
 use crate::consumer::{Subscribe, SubscribeTopics};
 use crate::copy::Copies;
@@ -401,6 +401,14 @@ impl ClientBuilder {
     #[doc(hidden)]
     pub fn environment(mut self, environment: Environment) -> Self {
         self.environment = environment;
+        self
+    }
+
+    /// Opens the lock files of spools with this function, so that the C library can close them in a forked
+    /// child. Not part of the stable interface.
+    #[doc(hidden)]
+    pub fn open_lock_files_with(mut self, open: OpenLockFile) -> Self {
+        self.options.spool.open_lock_file = Some(open);
         self
     }
 

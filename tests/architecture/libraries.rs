@@ -91,7 +91,7 @@ const HOMES: [(&[&str], &[&str]); 17] = [
             "sdk/testing/src/",
         ],
     ),
-    (&["libc"], &["ffi/src/fork.rs"]),
+    (&["libc"], &["ffi/src/fork.rs", "ffi/src/threads.rs"]),
     (
         &["clap", "clap_complete", "indicatif", "comfy_table"],
         &["cli/src/"],
@@ -101,7 +101,7 @@ const HOMES: [(&[&str], &[&str]); 17] = [
         &["thread::spawn", "thread::Builder", "spawn_blocking"],
         &[
             "storage/src/file/",
-            "ffi/src/executor.rs",
+            "ffi/src/threads.rs",
             "copy/src/task.rs",
             "sdk/src/spool/directory.rs",
             "cli/src/server/gateway/",

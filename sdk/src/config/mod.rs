@@ -20,7 +20,7 @@ pub(crate) use group::GroupOptions;
 pub(crate) use identity_text::{IdentityText, IdentityTexts};
 pub(crate) use producer::ProducerOptions;
 pub(crate) use read::ReadOptions;
-pub(crate) use spool::SpoolOptions;
+pub(crate) use spool::{OpenLockFile, SpoolOptions};
 pub(crate) use subscribe::SubscribeOptions;
 pub(crate) use topic::TopicOptions;
 

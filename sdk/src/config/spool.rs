@@ -1,5 +1,9 @@
 //! Section `spool`: the size of a spool, and when its files are flushed.
 
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::ops::Deref;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::config::option_key::OptionKey;
@@ -18,12 +22,17 @@ pub enum WhenFull {
     DropOldest,
 }
 
+/// Opens the lock file of a spool. The file is closed when the result is dropped.
+pub(crate) type OpenLockFile =
+    fn(&OpenOptions, &Path) -> io::Result<Box<dyn Deref<Target = File> + Send + Sync>>;
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SpoolOptions {
     pub(crate) bytes_max: u64,
     pub(crate) when_full: WhenFull,
     pub(crate) full_timeout: Duration,
     pub(crate) flush: Flush,
+    pub(crate) open_lock_file: Option<OpenLockFile>,
 }
 
 impl Default for SpoolOptions {
@@ -33,6 +42,7 @@ impl Default for SpoolOptions {
             when_full: WhenFull::Wait,
             full_timeout: Duration::from_secs(30),
             flush: Flush::Batch,
+            open_lock_file: None,
         }
     }
 }

@@ -59,9 +59,9 @@ impl OpenSpool {
     fn new(options: Options, path: PathBuf, topic: &str) -> Self {
         Self {
             client: None,
+            directory: Directory::with_lock_file(path, options.spool.open_lock_file),
             options,
             environment: None,
-            directory: Directory::on_disk(path),
             topic: topic.to_owned(),
             to_this_cluster: false,
             error: None,

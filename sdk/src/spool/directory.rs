@@ -5,6 +5,7 @@
 use std::fmt::{Debug, Display};
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
+use std::ops::Deref;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use quorate_protocol::ErrorCode;
 use tokio::runtime::Handle;
 
+use crate::config::OpenLockFile;
 use crate::error::{Error, Result};
 
 /// The directory of a spool, for simulators. Not part of the stable interface.
@@ -67,10 +69,15 @@ pub(super) struct Directory {
 
 impl Directory {
     pub(super) fn on_disk(path: PathBuf) -> Self {
+        Self::with_lock_file(path, None)
+    }
+
+    /// A directory on the disk whose lock file is opened by this function, if there is one.
+    pub(super) fn with_lock_file(path: PathBuf, open: Option<OpenLockFile>) -> Self {
         // The process may change its working directory later.
         let absolute = std::path::absolute(&path).unwrap_or_else(|_| path.clone());
         Self {
-            files: Arc::new(DiskDirectory(absolute)),
+            files: Arc::new(DiskDirectory(absolute, open)),
             path: Arc::from(path),
         }
     }
@@ -99,7 +106,9 @@ impl Directory {
         if !self.files.blocks() {
             return work();
         }
-        let done = executor.spawn_blocking(work).await;
+        // A new thread inherits the signal mask of the one that starts it, which must not be the caller's.
+        let started = executor.spawn(async { tokio::task::spawn_blocking(work).await });
+        let done = started.await.and_then(|done| done);
         done.unwrap_or_else(|_| Err(Error::closed("spool's runtime")))
     }
 }
@@ -113,14 +122,13 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 }
 
 #[derive(Debug)]
-struct DiskDirectory(PathBuf);
+struct DiskDirectory(PathBuf, Option<OpenLockFile>);
 
-impl DiskDirectory {
-    fn open_file(&self, name: &str, for_writing: bool) -> io::Result<File> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(for_writing).create(for_writing);
-        options.mode(0o600).open(self.0.join(name))
-    }
+fn open_options(for_writing: bool) -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(for_writing).create(for_writing);
+    options.mode(0o600);
+    options
 }
 
 impl SpoolDirectory for DiskDirectory {
@@ -133,7 +141,11 @@ impl SpoolDirectory for DiskDirectory {
         for parent in self.0.ancestors().skip(1).take(missing) {
             File::open(parent)?.sync_all()?;
         }
-        let file = self.open_file("lock", true)?;
+        let (options, path) = (open_options(true), self.0.join("lock"));
+        let file = match self.1 {
+            Some(open) => open(&options, &path)?,
+            None => Box::new(Arc::new(options.open(path)?)),
+        };
         match file.try_lock() {
             Ok(()) => Ok(Box::new(DirectoryLock(file, std::process::id()))),
             Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
@@ -157,7 +169,8 @@ impl SpoolDirectory for DiskDirectory {
     }
 
     fn open(&self, name: &str, for_writing: bool) -> io::Result<Box<dyn SpoolFile>> {
-        Ok(Box::new(DiskFile(self.open_file(name, for_writing)?)))
+        let file = open_options(for_writing).open(self.0.join(name))?;
+        Ok(Box::new(DiskFile(file)))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -174,10 +187,10 @@ impl SpoolDirectory for DiskDirectory {
 }
 
 /// The locked file, and the process that has locked it.
-struct DirectoryLock(File, u32);
+struct DirectoryLock(Box<dyn Deref<Target = File> + Send + Sync>, u32);
 
 impl Drop for DirectoryLock {
-    /// Closing the file is not enough: a forked child has it open too.
+    /// Closing the file is not enough: a forked child may have it open too.
     fn drop(&mut self) {
         if self.1 == std::process::id()
             && let Err(error) = self.0.unlock()
