@@ -72,6 +72,10 @@ wire_code! {
         UNPIN = 23,
         /// Keep a broker whose removal is not complete. Needs feature level 4.
         CANCEL_REMOVAL = 24,
+        /// Refuse publishers, consumer groups and new topics. Needs feature level 4.
+        FENCE = 25,
+        /// Accept them again.
+        LIFT_FENCE = 26,
     }
 }
 

@@ -9,7 +9,7 @@ use crate::bounded::{Blob, Bounded, Text};
 use crate::consumer_group::GroupSetting;
 use crate::frame::{Flags, FrameHeader};
 use crate::group_position::{GroupPosition, PositionError};
-use crate::ids::{Offset, Term, TopicId};
+use crate::ids::{ClusterId, Offset, Term, TopicId};
 use crate::kind::Kind;
 use crate::message::{bodies, messages};
 
@@ -69,6 +69,64 @@ pub struct ListedCopy {
     pub source: TopicId,
     /// It was not promoted.
     pub read_only: bool,
+}
+
+/// Asks to store up to when read-only copies are complete. Needs feature level 4.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MarkCopies {
+    /// Ids of the copies. Those that were promoted or deleted are ignored.
+    pub copies: Bounded<TopicId, 1000>,
+    /// It replaces their earlier marks.
+    pub mark: CopyMark,
+}
+
+/// Up to when a copy is complete.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyMark {
+    /// The copy has the records and positions that its source had at this time of the source's cluster, in microseconds since the
+    /// Unix epoch.
+    pub complete_until_us: u64,
+    /// The cluster that a mirror has read; `None` for a restore.
+    pub mirrored_from: Option<ClusterId>,
+}
+
+/// A tagged field of the replies that describe copies. Brokers send it from feature level 4 on.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyMarks {
+    /// The marks of the copies in the reply, by their ids. A copy that was never complete has none.
+    pub marks: Bounded<(TopicId, CopyMark), 1000>,
+    /// The cluster is fenced.
+    pub fenced: bool,
+}
+
+impl MarkCopies {
+    /// The most copies in one request.
+    pub const COPIES_MAX: usize = 1000;
+
+    /// A request for these copies.
+    pub const fn new(copies: Bounded<TopicId, 1000>, mark: CopyMark) -> Self {
+        Self { copies, mark }
+    }
+}
+
+impl CopyMark {
+    /// A mark with these fields.
+    pub const fn new(complete_until_us: u64, mirrored_from: Option<ClusterId>) -> Self {
+        Self {
+            complete_until_us,
+            mirrored_from,
+        }
+    }
+}
+
+impl CopyMarks {
+    /// A field with these values.
+    pub const fn new(marks: Bounded<(TopicId, CopyMark), 1000>, fenced: bool) -> Self {
+        Self { marks, fenced }
+    }
 }
 
 /// Asks for the consumer groups as the metadata has them.
@@ -179,6 +237,8 @@ bodies! {
     CopyPromoted,
     ListCopies,
     CopyList,
+    MarkCopies,
+    CopyMarks,
     ListDefinedGroups,
     DefinedGroups,
     RestoreGroup,

@@ -93,9 +93,10 @@ pub use consumer_group::{
 };
 pub use control::{ForCaller, GoAway, GoAwayReason, Ping, Pong, Reply, Request, TopologyUpdate};
 pub use copy::{
-    COPY_BATCH_EXTRA_BYTES, Copied, CopyList, CopyPromoted, CopyState, CopyStateParams, CopyStep,
-    CreateCopy, DefinedGroup, DefinedGroups, ListCopies, ListDefinedGroups, ListedCopy,
-    PositionPiece, PositionPieces, PromoteCopy, RestoreGroup, copy_batch_prefix,
+    COPY_BATCH_EXTRA_BYTES, Copied, CopyList, CopyMark, CopyMarks, CopyPromoted, CopyState,
+    CopyStateParams, CopyStep, CreateCopy, DefinedGroup, DefinedGroups, ListCopies,
+    ListDefinedGroups, ListedCopy, MarkCopies, PositionPiece, PositionPieces, PromoteCopy,
+    RestoreGroup, copy_batch_prefix,
 };
 pub use debug::{DebugPart, DebugText, GetDebugReport};
 pub use error_code::{ErrorClass, ErrorCode, ErrorInfo, Outcome, ParseCodeError};
@@ -136,7 +137,7 @@ pub use leases::{
 };
 pub use message::{Body, DecodeError, Message};
 pub use name::{NameError, TopicName};
-pub use operation::{ClientRequest, Op, OpEffect, OpSpec, Rpc, rpc};
+pub use operation::{AddedRequest, ClientRequest, Op, OpEffect, OpSpec, Rpc, rpc};
 pub use partitioning::partition_of_key;
 pub use pattern::{TopicPatterns, is_pattern, matches_pattern};
 pub use peer::{

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::admin::DedupWindow;
 use crate::bounded::{Blob, Bounded};
 use crate::control::Reply;
-use crate::copy::ListedCopy;
+use crate::copy::{CopyMarks, ListedCopy};
 use crate::frame::{Flags, FrameHeader};
 use crate::message::{Body, DecodeError, Message, bodies, messages};
 
@@ -28,6 +28,10 @@ impl TaggedField for TopicOrigin {
 
 impl TaggedField for DedupWindow {
     const TAG: u16 = 2;
+}
+
+impl TaggedField for CopyMarks {
+    const TAG: u16 = 8;
 }
 
 /// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.

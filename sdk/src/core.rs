@@ -337,11 +337,11 @@ impl Core {
             return Ok(topic);
         }
         let message = format!(
-            "the topic `{name}` was deleted and created again: {what} belongs to the earlier topic; \
-             start at `earliest` instead"
+            "the topic `{name}` was deleted and created again, or is a copy from a mirror or a restore: {what} belongs to the \
+             earlier topic; start at `earliest` instead, or in a copy at the same offsets, up to the ends at its promotion"
         );
         Err(Error::new(ErrorCode::TOPIC_MISMATCH, message)
-            .with_help(format!("quorate read {name} --from earliest")))
+            .with_help(format!("quorate read {name} --from earliest; `quorate topic describe {name}` shows `copy_of` and the ends of a copy")))
     }
 
     /// Merges a broker's answer into the topology. Returns the topic if the answer has it.

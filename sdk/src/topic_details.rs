@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_protocol::TopicOrigin;
+use quorate_protocol::{CopyMarks, TopicOrigin};
 
 use crate::admin::{Admin, TopicDescription, malformed};
 use crate::copy::CopyOf;
@@ -18,6 +18,8 @@ pub struct TopicDetails {
     pub actual_dedup_window: Option<Duration>,
     /// What the topic is a copy of; `None` for an ordinary topic.
     pub copy: Option<CopyOf>,
+    /// Up to when that copy is complete; `None` for an ordinary topic, and below feature level 4.
+    pub marks: Option<CopyMarks>,
 }
 
 impl Admin {
@@ -41,6 +43,7 @@ impl Admin {
             description,
             actual_dedup_window,
             copy,
+            marks: fields.get().map_err(malformed)?,
         })
     }
 }

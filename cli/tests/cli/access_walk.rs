@@ -112,6 +112,15 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
         _ => Op::CHANGE_GROUP,
     };
     let zeros = (0..256).map(|length| Bytes::from(vec![0; length]));
+    let is_added = |zeros: &Bytes| {
+        matches!(
+            quorate_protocol::AddedRequest::decode(op, zeros),
+            Ok(Some(_))
+        )
+    };
+    if let Some(zeros) = zeros.clone().find(is_added) {
+        return (op, zeros);
+    }
     let mut decoded =
         zeros.filter_map(|zeros| Some((ClientRequest::decode(op, &zeros).ok()??, zeros)));
     let (request, zeros) = decoded.next().unwrap();

@@ -5,8 +5,8 @@ mod topic;
 use std::num::NonZeroU32;
 
 use quorate::Client;
-use quorate::copy::{GroupDefinition, TopicDefinition};
-use quorate_protocol::{Offset, TopicId};
+use quorate::copy::{CopyMark, GroupDefinition, TopicDefinition};
+use quorate_protocol::{ErrorCode, Offset, TopicId};
 
 use crate::clock;
 use crate::error::{Error, Result};
@@ -196,6 +196,28 @@ impl TargetCluster {
             partitions.collect(),
             topic.settings.is_compacted(),
         ))
+    }
+
+    /// Stores that restored copies have the records and positions of their source at this time of the source's cluster. A cluster
+    /// below feature level 4 stores nothing.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    #[doc(hidden)]
+    pub async fn mark_complete(&self, copies: &[TopicId], until_us: u64) -> Result<()> {
+        let too_old = [
+            ErrorCode::FEATURE_NOT_FINALIZED,
+            ErrorCode::UNSUPPORTED_VERSION,
+        ];
+        match self
+            .client
+            .copies()
+            .mark(copies, CopyMark::new(until_us, None))
+            .await
+        {
+            Err(error) if !too_old.contains(&error.code()) => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     /// Lets clients publish to a copy. Returns the ends of its partitions.

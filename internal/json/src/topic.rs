@@ -1,6 +1,6 @@
 //! Topics and their partitions.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use quorate::{
     AlteredTopic, BrokerId, CreatedTopic, DeletedRecords, Flush, PartitionDescription, Storage,
@@ -116,6 +116,12 @@ pub struct TopicDetailsView {
     /// Of a copy: whether it refuses publishers, because it was not promoted yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only: Option<bool>,
+    /// Of a copy, from feature level 4 on: whether its mirror or restore has ever completed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub was_complete: Option<bool>,
+    /// Of a copy that was complete: it has what its source had at this time, by the clock of the source's cluster (RFC 3339).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub complete_until: Option<String>,
 }
 
 impl TopicDetailsView {
@@ -127,6 +133,8 @@ impl TopicDetailsView {
             dedup_window_actual_ms: actual_window.map(millis),
             copy_of: None,
             read_only: None,
+            was_complete: None,
+            complete_until: None,
         }
     }
 
@@ -141,7 +149,18 @@ impl TopicDetailsView {
 
 impl From<TopicDetails> for TopicDetailsView {
     fn from(details: TopicDetails) -> Self {
-        Self::new(&details.description, details.actual_dedup_window).with_copy_of(details.copy)
+        let mark = details
+            .marks
+            .map(|field| field.marks.first().map(|(_, mark)| *mark));
+        let until = mark
+            .flatten()
+            .map(|mark| UNIX_EPOCH + Duration::from_micros(mark.complete_until_us));
+        Self {
+            was_complete: mark.map(|mark| mark.is_some()),
+            complete_until: until.map(crate::timestamp),
+            ..Self::new(&details.description, details.actual_dedup_window)
+                .with_copy_of(details.copy)
+        }
     }
 }
 

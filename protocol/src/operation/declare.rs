@@ -66,14 +66,17 @@ impl<Request, Reply> fmt::Debug for Rpc<Request, Reply> {
     }
 }
 
-/// Defines `Op`, the module `rpc` and `ClientRequest`. The `others` have no handler among the requests of clients.
+/// Defines `Op`, the module `rpc`, and the enums of the requests of clients. The `others` have no handler among the requests of clients.
 macro_rules! operations {
     (
-        clients {$(
-            $(#[$doc:meta])*
-            $name:ident = $code:literal: $variant:ident($request:ty) -> $reply:ty,
-                $effect:ident, $permission:ident, $audit_name:literal, |$body:ident| $resource:expr;
-        )+}
+        $(
+            $(#[$enum_attribute:meta])*
+            enum $enum_name:ident {$(
+                $(#[$doc:meta])*
+                $name:ident = $code:literal: $variant:ident($request:ty) -> $reply:ty,
+                    $effect:ident, $permission:ident, $audit_name:literal, |$body:ident| $resource:expr;
+            )+}
+        )+;
         others {$(
             $(#[$other_doc:meta])*
             $other:ident = $other_code:literal;
@@ -82,7 +85,7 @@ macro_rules! operations {
         $crate::wire_code::wire_code! {
             /// The operation that a request asks for.
             Op(u16) {
-                $($(#[$doc])* $name = $code,)+
+                $($($(#[$doc])* $name = $code,)+)+
                 $($(#[$other_doc])* $other = $other_code,)+
             }
         }
@@ -98,7 +101,7 @@ macro_rules! operations {
         pub mod rpc {
             use super::*;
 
-            $(
+            $($(
                 $(#[$doc])*
                 pub const $name: $crate::operation::declare::Rpc<$request, $reply> =
                     $crate::operation::declare::Rpc::new($crate::operation::declare::OpSpec {
@@ -107,20 +110,21 @@ macro_rules! operations {
                         permission: $crate::permission::Permission::$permission,
                         audit_name: $audit_name,
                     });
-            )+
+            )+)+
 
             /// All of them.
-            pub const ALL: &[$crate::operation::declare::OpSpec] = &[$($name.spec),+];
+            pub const ALL: &[$crate::operation::declare::OpSpec] = &[$($($name.spec,)+)+];
         }
 
-        /// A decoded request of a client, with its operation.
+        $(
+        $(#[$enum_attribute])*
         #[derive(Clone, Debug)]
-        pub enum ClientRequest {
+        pub enum $enum_name {
             $($(#[$doc])* $variant($request, $crate::operation::declare::Rpc<$request, $reply>),)+
         }
 
-        impl ClientRequest {
-            /// Decodes the body of a request. `None`: clients have no such operation.
+        impl $enum_name {
+            /// Decodes the body of a request. `None`: the operation has no variant here.
             ///
             /// # Errors
             /// The body does not have the layout of the operation.
@@ -145,6 +149,7 @@ macro_rules! operations {
                 }
             }
         }
+        )+
     };
 }
 

@@ -10,7 +10,8 @@ use crate::{
 };
 
 operations! {
-    clients {
+    /// A decoded request of a client, with its operation. This enum is exhaustive, so new operations belong to [`AddedRequest`].
+    enum ClientRequest {
         /// The topics and brokers. Later changes of the requested topics are pushed.
         METADATA = 1: Metadata(session::MetadataRequest) -> session::MetadataReply,
             Read, Connect, "metadata", |r| only_topic(&r.topics);
@@ -192,6 +193,13 @@ operations! {
         RESTORE_REVOCATION = 112: RestoreRevocation(revocation::RevocationText) -> revocation::RevocationText,
             Change, ManageCluster, "certificate.revoke", |_r| Resource::NONE;
     }
+    /// A decoded request of a client whose operation was added after version 0.3.
+    #[non_exhaustive]
+    enum AddedRequest {
+        /// Store up to when read-only copies are complete.
+        MARK_COPIES = 113: MarkCopies(copy::MarkCopies) -> cluster::ClusterChanged,
+            Write, ManageCluster, "topic.mark_copies", |_r| Resource::NONE;
+    };
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its callers.
         FOR_CALLER = 4;

@@ -137,6 +137,24 @@ impl Sample for TopicOrigin {
     }
 }
 
+impl Sample for MarkCopies {
+    fn sample(source: &mut Source<'_>) -> Self {
+        Self::new(Sample::sample(source), Sample::sample(source))
+    }
+}
+
+impl Sample for CopyMark {
+    fn sample(source: &mut Source<'_>) -> Self {
+        Self::new(Sample::sample(source), Sample::sample(source))
+    }
+}
+
+impl Sample for CopyMarks {
+    fn sample(source: &mut Source<'_>) -> Self {
+        Self::new(Sample::sample(source), Sample::sample(source))
+    }
+}
+
 impl Sample for PeerRetention {
     fn sample(source: &mut Source<'_>) -> Self {
         Self::new(Sample::sample(source))
@@ -575,6 +593,8 @@ wire_types! {
         CopyPromoted: "copy_promoted",
         ListCopies: "list_copies",
         CopyList: "copy_list",
+        MarkCopies: "mark_copies",
+        CopyMarks: "copy_marks",
         ListDefinedGroups: "list_defined_groups",
         DefinedGroups: "defined_groups",
         RestoreGroup: "restore_group",

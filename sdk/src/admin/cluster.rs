@@ -349,6 +349,18 @@ impl Admin {
         ChangeCluster::of_broker(self, ClusterChangeKind::RELOAD, broker)
     }
 
+    /// Makes the cluster refuse publishers, consumer groups and new topics with `ReadOnlyTopic`, because another one takes over.
+    /// Administrators, readers and mirrors keep working. A broker obeys once it has the change, and then its
+    /// [status](Self::cluster_status_at) has the alarm `fenced`. Needs feature level 4.
+    pub fn fence(&self) -> ChangeCluster {
+        ChangeCluster::of_broker(self, ClusterChangeKind::FENCE, BrokerId::new(0))
+    }
+
+    /// Ends a [fence](Self::fence).
+    pub fn lift_fence(&self) -> ChangeCluster {
+        ChangeCluster::of_broker(self, ClusterChangeKind::LIFT_FENCE, BrokerId::new(0))
+    }
+
     /// Enables the features of the newest version that all brokers run.
     pub fn finalize(&self) -> ChangeCluster {
         ChangeCluster::of_broker(self, ClusterChangeKind::FINALIZE, BrokerId::new(0))
@@ -444,6 +456,9 @@ impl ChangeCluster {
         let changed: ChangedBody = changed.map_err(|error| match self.body.kind {
             ClusterChangeKind::CANCEL_REMOVAL => {
                 if_unknown_before("0.4", error, "way to cancel a removal")
+            }
+            ClusterChangeKind::FENCE | ClusterChangeKind::LIFT_FENCE => {
+                if_unknown_before("0.4", error, "fence")
             }
             _ => if_unknown(error, "cordons, pins or cancelled moves"),
         })?;

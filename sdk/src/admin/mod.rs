@@ -224,7 +224,7 @@ impl Admin {
     }
 
     /// Like [`ask`](Self::ask), with the tagged fields of the reply.
-    async fn ask_with_fields<Question: Body, Answer: Body>(
+    pub(crate) async fn ask_with_fields<Question: Body, Answer: Body>(
         &self,
         op: Rpc<Question, Answer>,
         question: &Question,

@@ -7,12 +7,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_protocol::internal::micros;
 use quorate_protocol::{
-    Body, Bounded, CreateCopy, CreateTopic, DefinedGroup, ErrorCode, GroupSetting, ListCopies,
-    ListDefinedGroups, ListTopics, ListedCopy, Offset, PromoteCopy, RestoreGroup, RevocationText,
-    Rpc, Text, TopicId, TopicSettings, rpc,
+    Body, Bounded, CopyMark, CopyMarks, CreateCopy, CreateTopic, DefinedGroup, ErrorCode,
+    GroupSetting, ListCopies, ListDefinedGroups, ListTopics, ListedCopy, MarkCopies, Offset,
+    PromoteCopy, RestoreGroup, RevocationText, Rpc, Text, TopicId, TopicSettings, rpc,
 };
 
-use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, if_unknown, valid};
+use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, if_unknown, malformed, valid};
 use crate::client_handle::ClientHandle;
 use crate::copy::partition::StoredPartition;
 use crate::error::{Error, Result};
@@ -55,6 +55,18 @@ pub struct CopyOf {
     pub source: TopicId,
     /// It was not promoted yet.
     pub read_only: bool,
+}
+
+/// The copies of a cluster, and what decides whether it can take over.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct CopyInventory {
+    /// As from [`Copies::list`].
+    pub copies: Vec<CopyOf>,
+    /// By the id of the copy; one that was never complete has none. `None` below feature level 4, which stores no marks.
+    pub marks: Option<BTreeMap<TopicId, CopyMark>>,
+    /// The cluster is [fenced](Admin::fence).
+    pub fenced: bool,
 }
 
 /// What is needed to create a consumer group again.
@@ -109,22 +121,55 @@ impl Copies {
     /// # Errors
     /// No broker answers, or it is older than 0.3 (`UnsupportedVersion`).
     pub async fn list(&self) -> Result<Vec<CopyOf>> {
+        Ok(self.inventory().await?.copies)
+    }
+
+    /// The copies with their marks.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// As for [`Self::list`].
+    pub async fn inventory(&self) -> Result<CopyInventory> {
         self.list_between(String::new(), None).await
     }
 
+    /// Stores up to when the read-only copies with these ids are complete.
+    ///
+    /// If this future is dropped, the change may still be made.
+    ///
+    /// # Errors
+    /// The cluster is below feature level 4 (`FeatureNotFinalized`, or `UnsupportedVersion`), or this client is no administrator.
+    pub async fn mark(&self, copies: &[TopicId], mark: CopyMark) -> Result<()> {
+        for page in copies.chunks(MarkCopies::COPIES_MAX) {
+            let request = MarkCopies::new(Bounded::clipped(page.iter().copied()), mark);
+            let maybe_done = "the copies may have been marked as complete".to_owned();
+            self.change(rpc::MARK_COPIES, &request, maybe_done).await?;
+        }
+        Ok(())
+    }
+
     /// The copies after a name, at least up to `last`.
-    async fn list_between(&self, after: String, last: Option<&str>) -> Result<Vec<CopyOf>> {
-        let mut copies: Vec<CopyOf> = Vec::new();
+    async fn list_between(&self, after: String, last: Option<&str>) -> Result<CopyInventory> {
+        let (admin, mut inventory) = (Admin::new(&self.handle), CopyInventory::default());
         loop {
+            let copies = &mut inventory.copies;
             let after = Text::clipped(copies.last().map_or(&after, |last| &last.name));
-            let page = self.ask(rpc::LIST_COPIES, &ListCopies { after }).await?;
+            let answer = admin
+                .ask_with_fields(rpc::LIST_COPIES, &ListCopies { after })
+                .await;
+            let (page, fields) = answer.map_err(|error| if_unknown(error, "copies of topics"))?;
+            if let Some(field) = fields.get::<CopyMarks>().map_err(malformed)? {
+                inventory.fenced = field.fenced;
+                inventory.marks.get_or_insert_default().extend(field.marks);
+            }
             copies.extend(page.copies.iter().map(CopyOf::listed));
             let has_last = copies
                 .last()
                 .zip(last)
                 .is_some_and(|(copy, last)| *copy.name >= *last);
             if !page.more || has_last {
-                return Ok(copies);
+                return Ok(inventory);
             }
         }
     }
@@ -301,7 +346,7 @@ impl Admin {
             .await;
         match copies {
             Err(error) if error.code() == ErrorCode::UNSUPPORTED_VERSION => Ok(None),
-            copies => Ok(copies?.into_iter().find(|copy| copy.name == topic)),
+            copies => Ok(copies?.copies.into_iter().find(|copy| copy.name == topic)),
         }
     }
 }

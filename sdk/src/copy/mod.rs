@@ -26,10 +26,10 @@ mod definitions;
 mod partition;
 mod writer;
 
-pub use definitions::{Copies, CopyOf, GroupDefinition, TopicDefinition};
+pub use definitions::{Copies, CopyInventory, CopyOf, GroupDefinition, TopicDefinition};
 pub use partition::{PartitionState, StoredPage, StoredPartition};
 pub use quorate_protocol::{
-    BatchError, FailedPosition, GroupPosition, ParkedReason, PositionError, RecordBatch,
+    BatchError, CopyMark, FailedPosition, GroupPosition, ParkedReason, PositionError, RecordBatch,
     TopicSettings as StoredSettings,
 };
 pub use writer::CopyWriter;

@@ -111,8 +111,13 @@ impl StoredPartition {
         self.state_by(true, false).await
     }
 
-    /// Waits until the partition is not read-only, and returns its end.
-    pub(super) async fn promoted(self) -> Result<Offset> {
+    /// Waits until the partition of a copy is not read-only, and returns the end that it had at its promotion.
+    ///
+    /// The future may be dropped at any time.
+    ///
+    /// # Errors
+    /// As for [`Self::state`].
+    pub async fn promoted(self) -> Result<Offset> {
         Ok(self.state_by(false, true).await?.end)
     }
 

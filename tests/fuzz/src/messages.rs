@@ -200,6 +200,8 @@ pub fn run(input: &[u8]) {
         0xF7: CopyPromoted,
         0xF8: ListCopies,
         0xF9: CopyList,
+        0x60: MarkCopies,
+        0x61: CopyMarks,
         0xFA: ListDefinedGroups,
         0xFB: DefinedGroups,
         0xFC: RestoreGroup,

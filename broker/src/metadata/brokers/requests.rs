@@ -30,6 +30,10 @@ impl Metadata {
         if change.kind == ClusterChangeKind::RELOAD {
             return self.reload(change.broker, change.dry_run).await;
         }
+        if let ClusterChangeKind::FENCE | ClusterChangeKind::LIFT_FENCE = change.kind {
+            let fenced = change.kind == ClusterChangeKind::FENCE;
+            return self.change_fence(fenced, change.dry_run).await;
+        }
         if let Some(changed) = self.steer_balancer(change).await? {
             return Ok(changed);
         }

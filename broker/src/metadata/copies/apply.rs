@@ -1,9 +1,10 @@
-//! Applies the commands that create and promote copies of topics.
+//! Applies the commands that create, mark and promote copies of topics.
 
 use std::sync::Arc;
 
 use quorate_protocol::{ErrorCode, TopicId};
 
+use crate::metadata::copies::marks::MarkCommand;
 use crate::metadata::error::MetadataError;
 use crate::metadata::placement::conditions::BrokerConditions;
 use crate::metadata::state::apply::State;
@@ -13,6 +14,8 @@ use crate::partition::TopicCopy;
 
 /// The feature level from which brokers know copies.
 pub(crate) const COPY_LEVEL: u16 = 3;
+/// The feature level from which brokers know the marks of copies, and the fence.
+pub(crate) const STANDBY_LEVEL: u16 = 4;
 
 impl State {
     pub(in crate::metadata) fn create_copy(
@@ -37,6 +40,27 @@ impl State {
             );
         }
         Ok(effect)
+    }
+
+    /// A promoted copy keeps the mark that it had at its promotion.
+    pub(in crate::metadata) fn mark_copies(
+        &mut self,
+        command: &MarkCommand,
+    ) -> Result<Effect, MetadataError> {
+        if self.feature_level < STANDBY_LEVEL {
+            return Err(MetadataError::needs_higher_level(self.feature_level));
+        }
+        for id in &command.copies {
+            if self
+                .topology
+                .copies
+                .get(id)
+                .is_some_and(|copy| !copy.promoted)
+            {
+                self.copy_marks.insert(*id, command.mark);
+            }
+        }
+        Ok(self.unchanged())
     }
 
     pub(in crate::metadata) fn promote_copy(

@@ -1,12 +1,14 @@
-//! Creates, lists and promotes copies of topics, and restores the consumer groups of their source.
+//! Creates, marks, lists and promotes copies of topics, and restores the consumer groups of their source.
 
 use quorate_protocol::{
-    Bounded, CopyList, CopyPromoted, CreateCopy, DefinedGroup, DefinedGroups, ErrorCode, GroupSet,
-    GroupSetting, GroupSettings, ListedCopy, PromoteCopy, RestoreGroup, Text, TopicCreated,
+    Bounded, ClusterChanged, CopyList, CopyMarks, CopyPromoted, CreateCopy, DefinedGroup,
+    DefinedGroups, ErrorCode, GroupSet, GroupSetting, GroupSettings, ListedCopy, MarkCopies,
+    PromoteCopy, RestoreGroup, Text, TopicCreated,
 };
 
 use crate::metadata::consumer_groups::state::{ConsumerGroup, GroupCommand, unknown_group};
-use crate::metadata::copies::apply::COPY_LEVEL;
+use crate::metadata::copies::apply::{COPY_LEVEL, STANDBY_LEVEL};
+use crate::metadata::copies::marks::MarkCommand;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;
@@ -59,6 +61,33 @@ impl Metadata {
         self.propose(Command::PromoteCopy(topic.id)).await?;
         let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         Ok(CopyPromoted { partitions })
+    }
+
+    /// Stores up to when copies are complete.
+    pub(crate) async fn mark_copies(
+        &self,
+        request: &MarkCopies,
+    ) -> Result<ClusterChanged, MetadataError> {
+        self.require_feature_level(STANDBY_LEVEL).await?;
+        let command = MarkCommand {
+            copies: request.copies.to_vec(),
+            mark: request.mark,
+        };
+        self.propose(Command::MarkCopies(command)).await?;
+        Ok(ClusterChanged {
+            changed: true,
+            detail: Text::default(),
+        })
+    }
+
+    /// The marks of these copies; `None` at a feature level that stores none.
+    pub(crate) fn copy_marks(&self, copies: &[ListedCopy]) -> Option<CopyMarks> {
+        let state = self.shared.applied.state.read();
+        let marks = copies
+            .iter()
+            .filter_map(|copy| Some((copy.id, *state.copy_marks.get(&copy.id)?)));
+        let marks = CopyMarks::new(Bounded::clipped(marks), state.topology.fenced);
+        (state.feature_level >= STANDBY_LEVEL).then_some(marks)
     }
 
     /// One page of the copies that pass a filter.

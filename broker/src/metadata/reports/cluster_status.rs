@@ -10,6 +10,7 @@ use quorate_protocol::{
 };
 
 use crate::clock::{Clock, offset_of};
+use crate::metadata::copies::fence::FENCED;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reports::alarms::{
     CLOCK_SKEW_US_MAX, THREAD_BUSY, alarm, clock_skew, few_replicas, own_alarms, slow_link,
@@ -133,6 +134,8 @@ impl StatusBuilder<'_> {
         let registry = self.leaders.registry();
         let clock = self.clock;
         let mut alarms = own_alarms(own_id, &self.local_status, &self.topology, registry, clock);
+        // First, so that a list that is cut short has it.
+        alarms.splice(..0, self.topology.fence_alarm());
         let up = |id: &BrokerId| states.get(id).is_some_and(|peer| peer.state == Reach::Up);
         alarms.extend(self.leaders.alarms_of(up));
         for (id, peer) in states.iter() {
@@ -263,7 +266,7 @@ fn health(
     };
     let has_fault = alarms
         .iter()
-        .any(|alarm| alarm.code.as_str() != THREAD_BUSY);
+        .any(|alarm| ![THREAD_BUSY, FENCED].contains(&alarm.code.as_str()));
     if totals.leaderless > 0 || metadata_leader.is_none() {
         ClusterHealth::DOWN
     } else if totals.under_replicated > 0 || !brokers.iter().all(whole) || has_fault {

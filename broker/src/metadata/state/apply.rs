@@ -9,6 +9,7 @@ use std::sync::Arc;
 use quorate_protocol::{BrokerId, ErrorCode, FEATURE_LEVELS, GroupId, GroupTag, ReplicaId};
 
 use crate::metadata::access::trial::AccessTrial;
+use crate::metadata::copies::marks::Marks;
 use crate::metadata::error::MetadataError;
 use crate::metadata::history::state::History;
 use crate::metadata::join_tokens::state::JoinTokens;
@@ -57,6 +58,7 @@ pub(crate) struct State {
     pub(crate) last_issued_us: u64,
     pub(crate) access_trial: Option<AccessTrial>,
     pub(crate) history: History,
+    pub(crate) copy_marks: Marks,
     /// The first voters of group 0.
     pub(crate) initial_voters: Vec<ReplicaId>,
     pub(crate) next_group: u32,
@@ -77,6 +79,7 @@ impl Default for State {
             last_issued_us: 0,
             access_trial: None,
             history: History::default(),
+            copy_marks: Marks::new(),
             initial_voters: Vec::new(),
             next_group: 1,
             next_replica: FIRST_REPLICA,
@@ -170,6 +173,8 @@ impl State {
             }
             Command::CreateCopy { source, topic } => self.create_copy(source, *topic, conditions),
             Command::PromoteCopy(id) => self.promote_copy(id),
+            Command::MarkCopies(command) => self.mark_copies(&command),
+            Command::SetFence(fenced) => self.set_fence(fenced),
             Command::DeleteTopic { name } => self.delete_topic(&name),
             Command::ReplicasCreated { broker, replicas } => {
                 Ok(self.mark_created(broker, &replicas))

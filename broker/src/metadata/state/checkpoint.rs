@@ -15,6 +15,7 @@ use crate::metadata::balancer::state::Balancing;
 use crate::metadata::consumer_groups::state::{
     decode_groups, decode_later_fields, encode_groups, encode_later_fields,
 };
+use crate::metadata::copies::marks::{decode_marks, encode_marks};
 use crate::metadata::gateway_tokens::state::GatewayTokens;
 use crate::metadata::history::state::History;
 use crate::metadata::join_tokens::state::JoinTokens;
@@ -63,6 +64,10 @@ const COPIES: u8 = 13;
 const ZONES: u8 = 14;
 /// The settings of the balancer, cordons, pins and the reasons of moves. Feature level 3.
 const BALANCING: u8 = 15;
+/// Up to when copies are complete. Feature level 4.
+const COPY_MARKS: u8 = 16;
+/// Has no fields: the cluster is fenced. Feature level 4.
+const FENCE: u8 = 17;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -159,6 +164,10 @@ fn encode_parts(writer: &mut Writer, state: &State) {
         writer.u8(PRODUCER_RANGES);
         state.producers.encode_ranges(writer);
     }
+    encode_later_parts(writer, state);
+}
+
+fn encode_later_parts(writer: &mut Writer, state: &State) {
     encode_copies(writer, &state.topology.copies);
     if !state.topology.zones.is_empty() {
         writer.u8(ZONES);
@@ -167,6 +176,13 @@ fn encode_parts(writer: &mut Writer, state: &State) {
     if *state.topology.balancing != Balancing::default() {
         writer.u8(BALANCING);
         state.topology.balancing.encode(writer);
+    }
+    if !state.copy_marks.is_empty() {
+        writer.u8(COPY_MARKS);
+        encode_marks(writer, &state.copy_marks);
+    }
+    if state.topology.fenced {
+        writer.u8(FENCE);
     }
     writer.u8(END_OF_PARTS);
 }
@@ -321,6 +337,14 @@ fn decode_later_parts(
     }
     if part == BALANCING {
         Arc::make_mut(&mut state.topology).balancing = Arc::new(Balancing::decode(reader)?);
+        part = reader.u8()?;
+    }
+    if part == COPY_MARKS {
+        state.copy_marks = decode_marks(reader)?;
+        part = reader.u8()?;
+    }
+    if part == FENCE {
+        Arc::make_mut(&mut state.topology).fenced = true;
         part = reader.u8()?;
     }
     match part {

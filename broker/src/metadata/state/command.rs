@@ -15,6 +15,7 @@ use crate::metadata::access::trial::TrialCommand;
 use crate::metadata::balancer::command::BalanceCommand;
 use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::consumer_groups::state::GroupCommand;
+use crate::metadata::copies::marks::MarkCommand;
 use crate::metadata::gateway_tokens::state::GatewayCommand;
 use crate::metadata::history::state::HistoryEntry;
 use crate::metadata::join_tokens::state::JoinTokenCommand;
@@ -57,6 +58,8 @@ const GATEWAY: u8 = 27;
 const CREATE_COPY: u8 = 30;
 const PROMOTE_COPY: u8 = 31;
 const BALANCE: u8 = 34;
+const MARK_COPIES: u8 = 35;
+const SET_FENCE: u8 = 36;
 
 /// Identifies a command. A command that is sent again keeps its id, so it is applied once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,6 +133,10 @@ pub(crate) enum Command {
     CreateCopy { source: TopicId, topic: Box<Self> },
     /// Ends the read-only state of a copy. Needs feature level 3.
     PromoteCopy(TopicId),
+    /// Stores up to when copies are complete. Needs feature level 4.
+    MarkCopies(MarkCommand),
+    /// Fences the cluster, or lifts the fence. Needs feature level 4.
+    SetFence(bool),
     /// Deletes a topic.
     DeleteTopic { name: TopicName },
     /// A broker reports that it has created these replicas.
@@ -220,6 +227,8 @@ impl Command {
             Self::DeleteTopic { .. } => DELETE_TOPIC,
             Self::CreateCopy { .. } => CREATE_COPY,
             Self::PromoteCopy(_) => PROMOTE_COPY,
+            Self::MarkCopies(_) => MARK_COPIES,
+            Self::SetFence(_) => SET_FENCE,
             Self::ReplicasCreated { .. } => REPLICAS_CREATED,
             Self::ReplicasRemoved { .. } => REPLICAS_REMOVED,
             Self::AllocateProducerIds { .. } => ALLOCATE_PRODUCER_IDS,
@@ -274,6 +283,8 @@ impl Command {
                 topic.encode_fields(writer);
             }
             Self::PromoteCopy(id) => writer.u128(id.get()),
+            Self::MarkCopies(change) => change.encode(writer),
+            Self::SetFence(fenced) => writer.u8(u8::from(*fenced)),
             Self::DeleteTopic { name } => writer.text(name.as_str()),
             Self::ReplicasCreated { broker, replicas }
             | Self::ReplicasRemoved { broker, replicas } => {
@@ -392,6 +403,8 @@ impl Command {
             },
             CREATE_COPY => Self::decode_copy(reader)?,
             PROMOTE_COPY => Self::PromoteCopy(TopicId::new(reader.u128()?)),
+            MARK_COPIES => Self::MarkCopies(MarkCommand::decode(reader)?),
+            SET_FENCE => Self::SetFence(reader.flag()?),
             DELETE_TOPIC => Self::DeleteTopic {
                 name: decode_name(reader)?,
             },

@@ -34,6 +34,8 @@ pub struct Topology {
     pub(in crate::metadata) default_replicas: BTreeSet<TopicId>,
     /// The topics that were created as copies. Feature level 3.
     pub(in crate::metadata) copies: Arc<TopicCopies>,
+    /// Another cluster takes over, so clients may change nothing. Feature level 4.
+    pub(in crate::metadata) fenced: bool,
     pub(in crate::metadata) consumer_groups: BTreeMap<String, Arc<ConsumerGroup>>,
     pub(in crate::metadata) balancing: Arc<Balancing>,
     pub(in crate::metadata) access_rules: Arc<AccessRules>,

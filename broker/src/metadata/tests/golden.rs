@@ -506,6 +506,68 @@ fn copies_have_stable_bytes() {
 }
 
 #[test]
+fn marks_and_fence_have_stable_bytes_and_need_level_4() {
+    use quorate_protocol::{ClusterId, CopyMark};
+
+    use crate::metadata::copies::marks::MarkCommand;
+
+    let (id, name) = (TopicId::new(15 << 90), TopicName::try_from("copy").unwrap());
+    let mut state = state_of_level_1();
+    state.apply(Command::RaiseLevel { level: 3 }).unwrap();
+    let topic = Box::new(Command::CreateTopic {
+        id,
+        name: name.clone(),
+        partitions: 1,
+        replicas: 1,
+        settings: capped(),
+        segment_bytes: ByteSize::new(1 << 30),
+    });
+    let source = TopicId::new(16 << 90);
+    state.apply(Command::CreateCopy { source, topic }).unwrap();
+    let mark = |until_us| CopyMark::new(until_us, Some(ClusterId::new(17 << 90)));
+    let marking = |until_us| {
+        Command::MarkCopies(MarkCommand {
+            copies: vec![id, source],
+            mark: mark(until_us),
+        })
+    };
+    let commands = [
+        ("mark_copies", marking(7 << 40)),
+        ("set_fence", Command::SetFence(true)),
+    ];
+    for (_, command) in &commands {
+        state.apply(command.clone()).unwrap_err();
+    }
+    state.apply(Command::RaiseLevel { level: 4 }).unwrap();
+    for (file, command) in commands {
+        let logged = logged(62, command.clone());
+        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+        assert_eq!(stored(&format!("command.{file}"), &bytes), bytes);
+        assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+        state.apply(command).unwrap();
+    }
+    let bytes = checkpoint::encode(&state);
+    assert!(stored("checkpoint.v2.standby", &bytes) == bytes);
+    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+
+    state.apply(Command::PromoteCopy(id)).unwrap();
+    state.apply(marking(8 << 40)).unwrap();
+    assert_eq!(state.copy_marks, [(id, mark(7 << 40))].into());
+    state.apply(Command::DeleteTopic { name }).unwrap();
+    assert!(state.copy_marks.is_empty());
+
+    let copies = vec![id; quorate_protocol::MarkCopies::COPIES_MAX + 1];
+    let long = logged(
+        62,
+        Command::MarkCopies(MarkCommand {
+            copies,
+            mark: mark(0),
+        }),
+    );
+    LoggedCommand::decode(&LoggedCommand::encode(long.command_id, &long.command)).unwrap_err();
+}
+
+#[test]
 fn unsupported_level_is_refused_with_advice() {
     let logged = logged(40, Command::RaiseLevel { level: 5 });
     let bytes = LoggedCommand::encode(logged.command_id, &logged.command);

@@ -134,6 +134,7 @@ impl State {
             deleted.holders.extend(holders);
         }
         self.forget_partitions(&topic.partitions);
+        self.copy_marks.remove(&topic.id);
         let epoch = self.update_topology(|topology| {
             topology.names.remove(name);
             topology.topics.remove(&topic.id);

@@ -26,6 +26,7 @@ impl Metadata {
             if self.topology().topic_named(&name).is_some() {
                 continue;
             }
+            self.check_fence()?;
             let request = CreateTopic {
                 name: name.to_text(),
                 partitions,

@@ -82,7 +82,7 @@ impl Session {
         self.may(topology, Permission::Describe, topic.name.as_str())
     }
 
-    /// Resolves when the client's certificate is revoked, or the access rules forbid something that
+    /// Resolves when the client's certificate is revoked, or the access rules or a fence forbid something that
     /// an open stream does. In the second case the client reconnects, and only the forbidden
     /// streams are refused.
     pub(crate) async fn access_withdrawn(&self) -> Refusal {
@@ -105,6 +105,12 @@ impl Session {
             if !self.granted().0.lock().iter().all(allowed) {
                 let detail = "the access rules have changed: connect again";
                 return Refusal::new(ErrorCode::SESSION_EXPIRED, detail);
+            }
+            let is_member = |grant: &Grant| grant.group.is_some();
+            if let Err(fenced) = self.service().metadata().check_fence()
+                && self.granted().0.lock().iter().any(is_member)
+            {
+                return Refusal::new(ErrorCode::SESSION_EXPIRED, fenced.detail);
             }
             changed.await;
         }

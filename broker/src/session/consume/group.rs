@@ -61,6 +61,9 @@ pub(crate) async fn serve(
     let join = GroupJoin::decode_frame(&frame.header, &frame.body)?;
     // Otherwise the stream would keep this memory until it ends.
     drop(frame);
+    if let Err(fenced) = session.service().metadata().check_fence() {
+        return end(stream, &fenced.into()).await;
+    }
     let mut topics = join.topics.iter();
     let checked = topics.try_for_each(|topic| session.check_stream(consume.on(topic.as_str())));
     if let Err(refusal) = checked.and_then(|()| check_new_group(session, group, &join)) {

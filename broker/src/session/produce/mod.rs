@@ -402,6 +402,8 @@ impl ProduceStream<'_> {
         if self.session.service().refuses_publishing() {
             return Err(failed(ErrorCode::DISK_FULL, "the broker's disk is full"));
         }
+        let unfenced = self.session.service().metadata().check_fence();
+        unfenced.map_err(|error| failed(error.code, &error.detail))?;
         Ok(draft)
     }
 

@@ -159,7 +159,9 @@ fn describe_token(request: &ClientRequest, action: &mut AuditedAction) {
 fn cluster_change(wanted: &ClusterChange) -> (String, String) {
     let broker = format!("broker/{}", wanted.broker);
     let to = match wanted.kind {
-        ClusterChangeKind::FINALIZE => return (String::new(), String::new()),
+        ClusterChangeKind::FINALIZE | ClusterChangeKind::FENCE | ClusterChangeKind::LIFT_FENCE => {
+            return (String::new(), String::new());
+        }
         ClusterChangeKind::CANCEL_MOVE | ClusterChangeKind::UNPIN => {
             return (
                 wanted.topic.to_string(),

@@ -16,10 +16,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_protocol::{
-    Access, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller, Op, OpEffect, Reply,
-    Request, TaggedReply, Text,
+    Access, AddedRequest, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller, Op,
+    OpEffect, OpSpec, Reply, Request, Resource, TaggedReply, Text,
 };
 
+use crate::audit::AuditedAction;
+use crate::auth::Role;
 use crate::metadata::HistoryEntry;
 use crate::session::connection::Session;
 use crate::session::consume::newest;
@@ -28,6 +30,48 @@ use crate::session::stream::Refusal;
 use crate::session::stream::deadline::limited;
 
 type ReplyBody = Result<Blob<1_000_000>, Refusal>;
+
+/// A request of any operation.
+enum DecodedRequest {
+    Client(Box<ClientRequest>),
+    Added(AddedRequest),
+}
+
+impl DecodedRequest {
+    fn of(op: Op, body: &[u8]) -> Result<Option<Self>, DecodeError> {
+        Ok(match ClientRequest::decode(op, body)? {
+            Some(request) => Some(Self::Client(Box::new(request))),
+            None => AddedRequest::decode(op, body)?.map(Self::Added),
+        })
+    }
+
+    fn row(&self) -> (OpSpec, Resource<'_>) {
+        match self {
+            Self::Client(request) => (request.spec(), request.resource()),
+            Self::Added(request) => (request.spec(), request.resource()),
+        }
+    }
+
+    fn is_audited(&self) -> bool {
+        match self {
+            Self::Client(request) => audited::is_audited(request),
+            Self::Added(request) => request.spec().effect == OpEffect::Change,
+        }
+    }
+
+    fn action(&self, session: &Session, access: Access<'_>) -> AuditedAction {
+        match self {
+            Self::Client(request) => {
+                let mut action = audited::action(request, access);
+                if matches!(**request, ClientRequest::JoinCluster(..)) {
+                    action.on = join::holder_of_token(session).unwrap_or_default();
+                }
+                action
+            }
+            Self::Added(request) => AuditedAction::new(request.spec().audit_name, access),
+        }
+    }
+}
 
 /// Executes a request and returns the reply, also for an error or a timeout.
 pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedReply {
@@ -38,8 +82,11 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
     let outcome = run(&session, request, &wanted).await;
     let mut tagged = TaggedReply::new(reply(request.correlation, outcome));
     // Only a successful request is known to be authorized.
-    if tagged.reply.code.is_ok() && session.knows_tagged_fields() {
-        add_fields(&session, &wanted, &mut tagged);
+    if tagged.reply.code.is_ok()
+        && session.knows_tagged_fields()
+        && let DecodedRequest::Client(wanted) = &wanted
+    {
+        add_fields(&session, wanted, &mut tagged);
     }
     tagged
 }
@@ -48,6 +95,9 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
 fn add_fields(session: &Session, request: &ClientRequest, reply: &mut TaggedReply) {
     if let ClientRequest::DescribeTopic(wanted, _) = request {
         topics::add_details(session, wanted, reply);
+    }
+    if let ClientRequest::ListCopies(..) = request {
+        topics::add_marks(session, reply);
     }
 }
 
@@ -70,7 +120,7 @@ pub(super) fn reply(correlation: u64, outcome: ReplyBody) -> Reply {
 fn decode(
     session: &Arc<Session>,
     request: &Request,
-) -> Result<(Arc<Session>, ClientRequest), Refusal> {
+) -> Result<(Arc<Session>, DecodedRequest), Refusal> {
     let malformed = |error: DecodeError| Refusal::new(error.code(), error.to_string());
     let (session, op, body) = match request.op {
         Op::FOR_CALLER => {
@@ -83,15 +133,14 @@ fn decode(
         }
         op => (Arc::clone(session), op, request.body.clone()),
     };
-    let wanted = ClientRequest::decode(op, body.as_bytes()).map_err(malformed)?;
+    let wanted = DecodedRequest::of(op, body.as_bytes()).map_err(malformed)?;
     let wanted = wanted.ok_or_else(|| invalid(format!("unknown request {op:?}")))?;
     Ok((session, wanted))
 }
 
-async fn run(session: &Arc<Session>, request: &Request, wanted: &ClientRequest) -> ReplyBody {
+async fn run(session: &Arc<Session>, request: &Request, wanted: &DecodedRequest) -> ReplyBody {
     let service = session.service();
-    let spec = wanted.spec();
-    let resource = wanted.resource();
+    let (spec, resource) = wanted.row();
     let topology = service.topology();
     let by_id = || Some(topology.topic(resource.topic_id?)?.name.as_str());
     let access = Access {
@@ -99,13 +148,7 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: &ClientRequest) 
         topic: resource.topic.or_else(by_id),
         group: resource.group,
     };
-    let change = audited::is_audited(wanted).then(|| {
-        let mut change = audited::action(wanted, access);
-        if matches!(wanted, ClientRequest::JoinCluster(..)) {
-            change.on = join::holder_of_token(session).unwrap_or_default();
-        }
-        change
-    });
+    let change = wanted.is_audited().then(|| wanted.action(session, access));
     let running = Running {
         session,
         number: request.correlation,
@@ -122,7 +165,13 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: &ClientRequest) 
     };
     let executing = async {
         session.check(access)?;
-        let body = execute(&running, wanted).await?;
+        let body = match wanted {
+            DecodedRequest::Client(wanted) => {
+                check_fence(session, wanted)?;
+                execute(&running, wanted).await?
+            }
+            DecodedRequest::Added(wanted) => execute_added(&running, wanted).await?,
+        };
         Blob::new(body)
             .map_err(|_| invalid("the reply does not fit one frame: request fewer topics"))
     };
@@ -143,12 +192,35 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: &ClientRequest) 
         .err()
         .map(|refusal| (refusal.code, refusal.detail.as_str()));
     let is_denied = failure.is_some_and(|(code, _)| code == ErrorCode::AUTHORIZATION_FAILED);
-    if let Some(action) = change.or_else(|| is_denied.then(|| audited::action(wanted, access))) {
+    if let Some(action) = change.or_else(|| is_denied.then(|| wanted.action(session, access))) {
         service
             .authorizer()
             .record(session.requester(), action, failure);
     }
     outcome
+}
+
+/// Refuses the requests that a fence forbids.
+fn check_fence(session: &Session, request: &ClientRequest) -> Result<(), Refusal> {
+    use ClientRequest as R;
+    let is_forbidden = match request {
+        // A new topic would take the name that the failback needs.
+        R::CreateTopic(..) | R::SettleLoans(..) | R::AnswerLeases(..) | R::FindSpool(..) => true,
+        // This cluster does not learn what the other one revokes, and the other one would accept the new certificate.
+        R::RenewCertificate(..) | R::JoinCluster(..) => session.identity().role() != Role::Admin,
+        _ => false,
+    };
+    match is_forbidden {
+        true => Ok(session.service().metadata().check_fence()?),
+        false => Ok(()),
+    }
+}
+
+async fn execute_added(at: &Running<'_>, request: &AddedRequest) -> Result<Bytes, Refusal> {
+    Ok(match request {
+        AddedRequest::MarkCopies(r, rpc) => rpc.reply(&at.metadata.mark_copies(r).await?),
+        other => return Err(invalid(format!("unknown request {}", other.spec().code))),
+    })
 }
 
 async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes, Refusal> {

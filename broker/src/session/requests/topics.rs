@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use quorate_protocol::{
-    Access, AlterTopic, Bounded, CopyList, CreateTopic, DedupWindow, DeleteRecords, DeleteTopic,
-    DeletedRange, DescribeTopic, ErrorCode, ListCopies, MetadataReply, MetadataRequest,
-    PartitionId, Permission, RecordsDeleted, Start, TaggedReply, Text, TopicAltered, TopicCreated,
-    TopicDeleted, TopicDescription, TopicList, TopicName, TopicOrigin, TopicPatterns, is_pattern,
-    similar_names,
+    Access, AlterTopic, Body, Bounded, CopyList, CreateTopic, DedupWindow, DeleteRecords,
+    DeleteTopic, DeletedRange, DescribeTopic, ErrorCode, ListCopies, MetadataReply,
+    MetadataRequest, PartitionId, Permission, RecordsDeleted, Start, TaggedReply, Text,
+    TopicAltered, TopicCreated, TopicDeleted, TopicDescription, TopicList, TopicName, TopicOrigin,
+    TopicPatterns, is_pattern, similar_names,
 };
 
 use crate::metadata;
@@ -222,10 +222,25 @@ pub(super) fn add_details(session: &Session, wanted: &DescribeTopic, reply: &mut
     };
     let metadata = service.metadata();
     let listed = metadata.list_copies("", |other| other.id == topic.id);
+    if let Some(marks) = metadata
+        .copy_marks(&listed.copies)
+        .filter(|_| !listed.copies.is_empty())
+    {
+        reply.add(&marks);
+    }
     reply.add(&TopicOrigin::new(listed.copies.into_iter().next()));
     let (window, led) = led_dedup_window(session, topic);
     if led == topic.partitions.len() {
         reply.add(&window);
+    }
+}
+
+pub(super) fn add_marks(session: &Session, reply: &mut TaggedReply) {
+    // The page in the reply, because a copy may have been created or deleted since.
+    let listed = CopyList::from_bytes(reply.reply.body.as_bytes()).ok();
+    let metadata = session.service().metadata();
+    if let Some(marks) = listed.and_then(|listed| metadata.copy_marks(&listed.copies)) {
+        reply.add(&marks);
     }
 }
 

@@ -5,6 +5,7 @@ mod balance_report;
 mod change;
 mod create;
 mod drain_zone;
+mod fence;
 mod history;
 mod init;
 mod recover;
@@ -59,6 +60,8 @@ pub(crate) enum Command {
     Restart(restart::Arguments),
     /// Reload the configuration and certificates of one broker or all
     Reload(reload::Arguments),
+    /// Refuse publishers and consumer groups, because a standby takes over; exit status 3 if a broker does not confirm it
+    Fence(fence::Arguments),
     /// Enable the features of the newest version that all brokers support
     Finalize(change::Finalize),
 }
@@ -77,6 +80,7 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
         Command::History(arguments) => return history::run(arguments, invocation),
         Command::Restart(arguments) => return restart::run(arguments, invocation),
         Command::Reload(arguments) => return reload::run(arguments, invocation),
+        Command::Fence(arguments) => return fence::run(&arguments, invocation),
         Command::Drain(of) => Change::Drain(of),
         Command::Undrain(of) => Change::Undrain(of),
         Command::Balance(arguments) => return balance::run(arguments, invocation),

@@ -1,13 +1,27 @@
 //! `quorate topic describe NAME`: shows the settings and partitions of a topic.
 
-use quorate::TopicSettings;
+use futures_util::{StreamExt, stream};
+use quorate::{Client, TopicDetails, TopicSettings};
 use quorate_json::{PartitionView, TopicDetailsView};
+use serde::Serialize;
 
 use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;
+
+/// Partitions that are asked for the end at their promotion at the same time.
+const ASKED_MAX: usize = 16;
+
+#[derive(Serialize)]
+struct DescribeOutput {
+    #[serde(flatten)]
+    details: TopicDetailsView,
+    /// Of a promoted copy: for each partition, the offset below which it has the records of its source. Null if that is not known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    promoted_ends: Option<Vec<Option<u64>>>,
+}
 
 /// Arguments of `topic describe`.
 #[derive(Debug, clap::Args)]
@@ -29,7 +43,10 @@ async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Ex
     let description = settings
         .with_client(async |client| {
             let details = client.admin().topic_details(name).await?;
-            Ok(TopicDetailsView::from(details))
+            Ok(DescribeOutput {
+                promoted_ends: promoted_ends(client, &details).await?,
+                details: TopicDetailsView::from(details),
+            })
         })
         .await?;
     if output.is_json() {
@@ -40,7 +57,69 @@ async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Ex
     Ok(Exit::Done)
 }
 
-fn print(details: &TopicDetailsView, output: &Output) -> Result<(), Failure> {
+/// Only the leader of a partition reports its end, and only to an administrator.
+async fn promoted_ends(
+    client: &Client,
+    details: &TopicDetails,
+) -> Result<Option<Vec<Option<u64>>>, Failure> {
+    let Some(copy) = details.copy.as_ref().filter(|copy| !copy.read_only) else {
+        return Ok(None);
+    };
+    let principal = client.admin().cluster().await?.principal;
+    let role = principal
+        .strip_prefix("spiffe://")
+        .map_or(principal.split('/').next(), |path| path.split('/').nth(1));
+    let ends = details
+        .description
+        .partitions
+        .iter()
+        .map(|partition| async move {
+            partition.leader.filter(|_| role == Some("admin"))?;
+            let stored = client
+                .copies()
+                .partition(&copy.name, copy.id, partition.partition.get());
+            let end = stored.promoted().await;
+            let end = end.inspect_err(
+                |error| tracing::warn!(%error, "cannot ask for the end at the promotion"),
+            );
+            Some(end.ok()?.get())
+        });
+    Ok(Some(stream::iter(ends).buffered(ASKED_MAX).collect().await))
+}
+
+/// The lines that only a copy has.
+fn copy_lines(described: &DescribeOutput) -> Vec<(&'static str, String)> {
+    let details = &described.details;
+    let Some(source) = &details.copy_of else {
+        return Vec::new();
+    };
+    let state = match details.read_only {
+        Some(true) => "read-only until `quorate topic promote`",
+        _ => "promoted",
+    };
+    let until = match (&details.complete_until, details.was_complete) {
+        (Some(time), _) => time.as_str(),
+        (None, Some(_)) => "never (no mirror or restore has reported the copy as complete)",
+        (None, None) => "unknown (stored from feature level 4 on)",
+    };
+    let mut lines = vec![
+        ("copy_of", format!("{source} ({state})")),
+        ("complete_until", until.to_owned()),
+    ];
+    if let Some(ends) = &described.promoted_ends {
+        let text =
+            |end: &Option<u64>| end.map_or_else(|| "unknown".to_owned(), |end| end.to_string());
+        let mut text = ends.iter().map(text).collect::<Vec<_>>().join(", ");
+        if ends.contains(&None) {
+            text.push_str(" (an end needs a leader, and the rights of an administrator)");
+        }
+        lines.push(("promoted_ends", text));
+    }
+    lines
+}
+
+fn print(described: &DescribeOutput, output: &Output) -> Result<(), Failure> {
+    let details = &described.details;
     let description = &details.description;
     let window = match (description.dedup_window_ms, details.dedup_window_actual_ms) {
         (set, Some(actual)) if actual < set => {
@@ -71,15 +150,7 @@ fn print(details: &TopicDetailsView, output: &Output) -> Result<(), Failure> {
         ("record_bytes_max", description.record_bytes_max.to_string()),
     ];
     output.line(&summary.name)?;
-    let copy = details.copy_of.as_ref().map(|source| {
-        let state = if details.read_only == Some(true) {
-            "read-only until `quorate topic promote`"
-        } else {
-            "promoted"
-        };
-        ("copy_of", format!("{source} ({state})"))
-    });
-    for (name, value) in settings.into_iter().chain(copy) {
+    for (name, value) in settings.into_iter().chain(copy_lines(described)) {
         output.line(format_args!("  {name:<18} {value}"))?;
     }
     let head = [

@@ -1,7 +1,9 @@
 //! `quorate topic promote PATTERN...`: lets clients publish to the copies that a mirror or a restore has written.
 
+use std::time::SystemTime;
+
 use futures_util::{StreamExt, stream};
-use quorate::copy::CopyOf;
+use quorate::copy::{CopyInventory, CopyOf};
 use quorate::{Client, ErrorCode, Storage};
 use quorate_copy::clock;
 use quorate_protocol::{TopicPatterns, matches_pattern};
@@ -36,8 +38,10 @@ struct PromoteOutput<'a> {
     topic: &'a str,
     /// False for a dry run, and for a topic that was promoted before.
     promoted: bool,
-    /// For each partition, the offset below which it has the records of its source. Null for a topic that was promoted before.
-    ends: Option<Vec<u64>>,
+    /// For each partition, the offset below which it has the records of its source.
+    ends: Vec<u64>,
+    /// The copy has what its source had at this time. Null if it never was complete, or if the cluster does not store that.
+    complete_until: Option<String>,
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
@@ -59,7 +63,8 @@ async fn promote(
     options: &ChangeOptions,
     output: &Output,
 ) -> Result<Exit, Failure> {
-    let mut copies = client.copies().list().await?;
+    let inventory = client.copies().inventory().await?;
+    let mut copies = inventory.copies.clone();
     copies.retain(|copy| patterns.match_topic(&copy.name));
     let is_unused = |pattern: &&String| {
         !copies
@@ -76,17 +81,11 @@ async fn promote(
             "name the standby with --context; `quorate topic describe` shows `copy_of` for a copy",
         ));
     }
-    let read_only = copies.iter().filter(|copy| copy.read_only);
-    let checks = stream::iter(read_only).map(|copy| expiring(client, copy));
-    let expiring: Vec<_> = checks.buffered(TOPICS_MAX).collect().await;
-    for warning in expiring.iter().flatten() {
-        output.remark(
-            warning,
-            "to keep them, first raise the limit with `quorate topic set NAME --retention-time TIME` or --retention-bytes",
-        );
-    }
-    let asks = expiring.iter().any(Option::is_some) && !options.yes && !options.dry_run;
-    if asks && !output.confirm("promote the topics, so that retention deletes these records?")? {
+    let read_only: Vec<_> = copies.iter().filter(|copy| copy.read_only).collect();
+    let question = warn(client, &read_only, &inventory, output).await;
+    if let Some(question) = question.filter(|_| !options.yes && !options.dry_run)
+        && !output.confirm(question)?
+    {
         return Err(Failure::silent(Exit::Failed));
     }
     let promotions = stream::iter(&copies)
@@ -95,7 +94,13 @@ async fn promote(
     let mut failed = 0;
     while let Some((copy, ends)) = promotions.next().await {
         match ends {
-            Ok(ends) => print(copy, ends, options.dry_run, output)?,
+            Ok(ends) => print(
+                copy,
+                ends,
+                complete_until(&inventory, copy),
+                options.dry_run,
+                output,
+            )?,
             Err(error) => {
                 failed += 1;
                 output.failure(&error.into());
@@ -107,6 +112,66 @@ async fn promote(
         all if all == copies.len() => Exit::Failed,
         _ => Exit::Partly,
     })
+}
+
+fn complete_until(inventory: &CopyInventory, copy: &CopyOf) -> Option<SystemTime> {
+    let mark = inventory.marks.as_ref()?.get(&copy.id)?;
+    Some(clock::time_of(mark.complete_until_us))
+}
+
+/// Prints what speaks against the promotion of these copies. Returns the question, if the operator has to decide.
+async fn warn(
+    client: &Client,
+    copies: &[&CopyOf],
+    inventory: &CopyInventory,
+    output: &Output,
+) -> Option<&'static str> {
+    if inventory.fenced {
+        output.remark(
+            "the cluster is fenced, so the topics refuse publishers also after their promotion",
+            "run `quorate cluster fence --lift`",
+        );
+    }
+    let unmarked = copies
+        .iter()
+        .filter(|copy| complete_until(inventory, copy).is_none());
+    let mut has_unfinished = false;
+    for CopyOf { name, .. } in unmarked {
+        if inventory.marks.is_none() {
+            output.remark(
+                "the cluster does not store whether its copies are complete",
+                "check the output of the mirror or restore; after `quorate cluster finalize` to feature level 4, it is stored",
+            );
+            break;
+        }
+        has_unfinished = true;
+        output.remark(
+            &format!(
+                "{name} was never complete, so it may lack records and the positions of groups"
+            ),
+            "let its mirror or restore finish first; a promoted copy cannot be continued",
+        );
+    }
+    let checks = stream::iter(copies).map(|copy| expiring(client, copy));
+    let expiring: Vec<_> = checks.buffered(TOPICS_MAX).collect().await;
+    for warning in expiring.iter().flatten() {
+        output.remark(
+            warning,
+            "to keep them, first raise the limit with `quorate topic set NAME --retention-time TIME` or --retention-bytes",
+        );
+    }
+    question(has_unfinished, expiring.iter().any(Option::is_some))
+}
+
+const fn question(has_unfinished: bool, has_expiring: bool) -> Option<&'static str> {
+    match (has_unfinished, has_expiring) {
+        (true, true) => {
+            Some("promote copies that were never complete, and let retention delete these records?")
+        }
+        (true, false) => Some("promote copies that were never complete?"),
+        (false, true) => Some("promote the topics, so that retention deletes these records?"),
+        (false, false) => None,
+    }
 }
 
 /// A warning if retention would delete records of a copy at once, or if that is unknown. A partition that does not answer does not
@@ -162,35 +227,49 @@ async fn beyond_retention(client: &Client, copy: &CopyOf) -> quorate::Result<Opt
 
 async fn ends(client: &Client, copy: &CopyOf, dry_run: bool) -> quorate::Result<Vec<u64>> {
     if dry_run {
-        let partitions = client.admin().topic(&copy.name).await?.partitions;
-        return Ok(partitions
-            .iter()
-            .map(|partition| partition.high_watermark.get())
-            .collect());
+        let mut ends = Vec::new();
+        for partition in client.admin().topic(&copy.name).await?.partitions {
+            let stored = client
+                .copies()
+                .partition(&copy.name, copy.id, partition.partition.get());
+            ends.push(match copy.read_only {
+                true => partition.high_watermark.get(),
+                false => stored.promoted().await?.get(),
+            });
+        }
+        return Ok(ends);
     }
     // Also for a promoted topic, which waits for partitions that had no leader.
     let ends = client.copies().promote(&copy.name, copy.id).await?;
     Ok(ends.iter().map(|end| end.get()).collect())
 }
 
-fn print(copy: &CopyOf, ends: Vec<u64>, dry_run: bool, output: &Output) -> Result<(), Failure> {
+fn print(
+    copy: &CopyOf,
+    ends: Vec<u64>,
+    until: Option<SystemTime>,
+    dry_run: bool,
+    output: &Output,
+) -> Result<(), Failure> {
     let topic = &copy.name;
     if output.is_json() {
         return output.object(&PromoteOutput {
             topic,
             promoted: copy.read_only && !dry_run,
-            ends: copy.read_only.then_some(ends),
+            ends,
+            complete_until: until.map(quorate_json::timestamp),
         });
     }
     let ends: Vec<_> = ends.iter().map(ToString::to_string).collect();
     let ends = ends.join(", ");
-    match (copy.read_only, dry_run) {
-        (false, _) => output.line(format_args!("{topic} was promoted before")),
-        (true, true) => output.line(format_args!(
-            "{topic} would be promoted; its partitions end at {ends}"
-        )),
-        (true, false) => output.line(format_args!(
-            "{topic} promoted; its partitions end at {ends}"
-        )),
-    }
+    let what = match (copy.read_only, dry_run) {
+        (false, _) => "was promoted before; its partitions ended",
+        (true, true) => "would be promoted; its partitions end",
+        (true, false) => "promoted; its partitions end",
+    };
+    let until = until.map(|time| format!("; complete until {}", quorate_json::timestamp(time)));
+    output.line(format_args!(
+        "{topic} {what} at {ends}{}",
+        until.unwrap_or_default()
+    ))
 }

@@ -1,0 +1,72 @@
+//! The fence of a cluster from which another one takes over. It refuses what clients would change, and leaves administrators,
+//! readers and mirrors alone.
+
+use quorate_protocol::{Alarm, ClusterChanged, ErrorCode, Text};
+
+use crate::metadata::copies::apply::STANDBY_LEVEL;
+use crate::metadata::error::MetadataError;
+use crate::metadata::handle::Metadata;
+use crate::metadata::state::apply::State;
+use crate::metadata::state::command::Command;
+use crate::metadata::state::effect::Effect;
+use crate::metadata::state::topology::Topology;
+
+/// The code of the alarm. The cluster stays healthy with it, so that it can be repaired and restarted before a failback.
+pub(crate) const FENCED: &str = "fenced";
+
+impl State {
+    pub(in crate::metadata) fn set_fence(&mut self, fenced: bool) -> Result<Effect, MetadataError> {
+        if self.feature_level < STANDBY_LEVEL {
+            return Err(MetadataError::needs_higher_level(self.feature_level));
+        }
+        if self.topology.fenced == fenced {
+            return Ok(self.unchanged());
+        }
+        let epoch = self.update_topology(|topology| topology.fenced = fenced);
+        Ok(Effect::Applied { epoch })
+    }
+}
+
+impl Topology {
+    pub(in crate::metadata) fn fence_alarm(&self) -> Option<Alarm> {
+        self.fenced.then(|| Alarm {
+            code: Text::clipped(FENCED),
+            broker: None,
+            text: Text::clipped(
+                "the cluster is fenced, and refuses publishers and consumer groups until `quorate cluster fence --lift`",
+            ),
+        })
+    }
+}
+
+impl Metadata {
+    /// Refuses a change of a client while the cluster is fenced.
+    pub(crate) fn check_fence(&self) -> Result<(), MetadataError> {
+        match self.shared.applied.topology.borrow().fenced {
+            false => Ok(()),
+            true => Err(MetadataError::new(
+                ErrorCode::READ_ONLY_TOPIC,
+                "the cluster is fenced: use the cluster that has taken over, or run `quorate cluster fence --lift`".to_owned(),
+            )),
+        }
+    }
+
+    pub(in crate::metadata) async fn change_fence(
+        &self,
+        fenced: bool,
+        dry_run: bool,
+    ) -> Result<ClusterChanged, MetadataError> {
+        self.require_feature_level(STANDBY_LEVEL).await?;
+        self.shared.proposer.catch_up().await?;
+        let changed = self.topology().fenced != fenced;
+        if changed && !dry_run {
+            self.propose_and_apply(Command::SetFence(fenced)).await?;
+        }
+        let detail = match fenced {
+            true => "the cluster is fenced, and refuses publishers, consumer groups and new topics",
+            false => "the cluster is not fenced",
+        };
+        let detail = Text::clipped(detail);
+        Ok(ClusterChanged { changed, detail })
+    }
+}
