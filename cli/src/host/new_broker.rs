@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf, absolute};
 use std::{fs, io};
 
 use quorate_broker::InitMode;
+use quorate_protocol::internal::shell_word;
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -163,7 +164,10 @@ impl BrokerDirectories {
 pub(crate) fn next_step(config: &str, runs: bool, gateway: Option<&str>) -> String {
     let start = match runs {
         true => "it runs as the service quorate; its log: journalctl -u quorate".to_owned(),
-        false => format!("start it with: quorate serve --config {config} --init"),
+        false => format!(
+            "start it with: quorate serve --config {} --init",
+            shell_word(config)
+        ),
     };
     match gateway {
         Some(url) => format!("{start}\ndashboard: {url}; to log in: quorate gateway login"),

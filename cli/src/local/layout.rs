@@ -8,6 +8,7 @@ use std::{env, fs, io};
 
 use quorate::Client;
 use quorate_certs::{Authority, BrokerRequest, InitRequest, IssueRequest, Role};
+use quorate_protocol::internal::shell_word;
 use toml::{Table, Value};
 
 use crate::failure::Failure;
@@ -431,7 +432,7 @@ fn make_temporary_directory() -> Result<PathBuf, Failure> {
     let shown = parent.display();
     Err(
         Failure::usage(format!("{shown} has too many old development clusters"))
-            .with_help(format!("rm -r {shown}/quorate-dev-*")),
+            .with_help(format!("rm -r {}/quorate-dev-*", shell_word(&shown))),
     )
 }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use quorate::SpoolStatus;
+use quorate_protocol::internal::shell_word;
 
 use crate::output::Output;
 use crate::output::encoding::counted;
@@ -50,7 +51,7 @@ pub(crate) fn warn_of_exceptions(
     {
         if count > earlier {
             let messages = counted(count - earlier, "message");
-            let help = format!("quorate spool status {}", directory.display());
+            let help = format!("quorate spool status {}", shell_word(directory.display()));
             output.remark(&format!("{name}: {messages} {meaning}"), &help);
         }
     }
@@ -82,6 +83,6 @@ pub(crate) fn warn_of_waiting(output: &Output, directory: &Path, status: &SpoolS
     });
     output.remark(
         &format!("not in the topic {topic} yet: {messages} waiting in the spool {directory}{reason}"),
-        &format!("do not publish them again; {first}the next `pub --spool` forwards them, and so does `quorate spool drain {directory}`"),
+        &format!("do not publish them again; {first}the next `pub --spool` forwards them, and so does `quorate spool drain {}`", shell_word(&directory)),
     );
 }

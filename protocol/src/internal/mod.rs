@@ -6,6 +6,7 @@ mod backoff;
 mod durations;
 mod fields;
 mod hex;
+mod shell;
 mod split_mix;
 mod token_bucket;
 
@@ -13,6 +14,7 @@ pub use backoff::Backoff;
 pub use durations::{micros, micros_of, millis, millis_u32};
 pub use fields::{FieldReader, FieldWriter};
 pub use hex::hex;
+pub use shell::shell_word;
 pub use split_mix::{SplitMix, mix_bits, split_mix};
 pub use token_bucket::{TokenBucket, TokenRate};
 

@@ -6,6 +6,8 @@
 
 use std::ops::RangeInclusive;
 use std::path::Path;
+
+use quorate_protocol::internal::shell_word;
 use std::time::Duration;
 
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
@@ -105,10 +107,12 @@ pub fn renewal_help(role: &str, cert_file: Option<&Path>) -> String {
         .filter(|directory| directory.join("client-ca.pem").exists());
     let command = format!(
         "quorate cert renew --cert-file {} --ca-dir {}",
-        cert_file.unwrap_or_else(|| Path::new("FILE")).display(),
-        issuer
-            .unwrap_or_else(|| Path::new("/etc/quorate/authority"))
-            .display()
+        shell_word(cert_file.unwrap_or_else(|| Path::new("FILE")).display()),
+        shell_word(
+            issuer
+                .unwrap_or_else(|| Path::new("/etc/quorate/authority"))
+                .display()
+        )
     );
     match role {
         "admin" => format!(

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
+use quorate_protocol::internal::shell_word;
 use quorate_protocol::{ErrorCode, MessageId, RecordDraft};
 
 use crate::error::{Error, Result};
@@ -132,7 +133,8 @@ impl SpoolStore {
             "{path}: the topic does not accept the next message, and the file rejected is full"
         );
         Err(Error::new(ErrorCode::SPOOL_FULL, message).with_help(format!(
-            "`quorate spool rejected {path}` shows the messages and the reasons; then move or delete that file"
+            "`quorate spool rejected {}` shows the messages and the reasons; then move or delete that file",
+ shell_word(&path)
         )))
     }
 }

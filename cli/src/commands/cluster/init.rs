@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use quorate_broker::Environment;
+use quorate_protocol::internal::shell_word;
 use serde::Serialize;
 
 use crate::failure::{Exit, Failure};
@@ -62,7 +63,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     output.line(format_args!(
         "created the data directory of {name}: {data_dir}"
     ))?;
-    let file = arguments.config.display();
+    let file = shell_word(arguments.config.display());
     output.note(format_args!("start it with: quorate serve --config {file}"));
     if !others.is_empty() {
         let others = others.join(", ");

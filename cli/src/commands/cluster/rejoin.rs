@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_broker::config::Config;
 use quorate_broker::{Environment, InitMode};
+use quorate_protocol::internal::shell_word;
 use serde::Serialize;
 
 use crate::client::settings::{PrivateKey, Settings, Target};
@@ -93,7 +94,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         ),
         false => output.note(format_args!(
             "start it with: quorate serve --config {}",
-            file.display()
+            shell_word(file.display())
         )),
     }
     Ok(Exit::Done)

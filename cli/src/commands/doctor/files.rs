@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_certs::{CertificateReport, Identity, KeyFileError, Role};
+use quorate_protocol::internal::shell_word;
 
 use crate::client::settings::Settings;
 use crate::output::check::Check;
@@ -120,7 +121,7 @@ fn key(certificate: Option<&Path>, key: Option<&Path>) -> Check {
     let shown = key.display();
     if let Err(error) = quorate_certs::check_key_file(key) {
         let help = match error {
-            KeyFileError::ReadableByOthers { .. } => format!("chmod 600 {shown}"),
+            KeyFileError::ReadableByOthers { .. } => format!("chmod 600 {}", shell_word(&shown)),
             _ => "use the key.pem next to the certificate".to_owned(),
         };
         return Check::fail(name, error.to_string()).with_help(help);

@@ -8,6 +8,7 @@ use quorate_broker::auth::TrustDomain;
 use quorate_broker::config::{Config, GatewayConfig};
 use quorate_certs::InspectError;
 use quorate_gateway::GatewayCertificate;
+use quorate_protocol::internal::shell_word;
 use rustix::fs::Access;
 
 use crate::failure::Failure;
@@ -105,6 +106,7 @@ pub(crate) fn check_for_service(config: &Config, output: &Output) -> Result<(), 
             let message = format!(
                 "`{key}` {path} cannot be read by user {user}, the owner of the data directory"
             );
+            let path = shell_word(path);
             return Err(Failure::identity(message)
                 .with_help(format!("chown root:{group} {path} && chmod 640 {path}")));
         }
