@@ -28,8 +28,8 @@ impl BackupWriter {
     ///
     /// # Errors
     /// The store cannot be written, has another writer, or holds a damaged backup or that of another cluster.
-    pub async fn open(store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Self> {
-        let lock = WriteLock::take(&store).await?;
+    pub async fn open(mut store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Self> {
+        let lock = WriteLock::take(&mut store).await?;
         match load(store, cluster, cluster_id).await {
             Ok((backup, previous, oldest_stored)) => Ok(Self {
                 backup,

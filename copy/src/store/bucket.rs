@@ -1,19 +1,22 @@
 //! A backup in an S3-compatible store.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path;
 use object_store::{
-    BackoffConfig, ClientOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
+    BackoffConfig, ClientOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, UpdateVersion,
 };
 
 use crate::error::{Error, Result};
-use crate::store::files::{check_size, number_of};
-use crate::store::s3_options::S3Options;
+use crate::store::credentials::{Credentials, causes, is_key};
+use crate::store::files::{Stored, check_size, number_of};
+use crate::store::profile::Profile;
+use crate::store::s3_options::{S3Credentials, S3Options};
 
 /// How long one request may take: a file of 8 MiB at 70 KiB/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -33,7 +36,9 @@ pub(super) struct Bucket {
     name: String,
     prefix: Path,
     /// Servers repeat parts of a request in their errors.
-    secrets: Vec<String>,
+    credentials: Arc<Credentials>,
+    /// Whether the server has refused an `If-Match` that was true.
+    lacks_if_match: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for Bucket {
@@ -52,54 +57,58 @@ impl Bucket {
                 "write s3://BUCKET/PREFIX, and give the keys in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             ));
         };
+        let options = &with_profile(options)?;
         check(options)?;
         let plain = (options.endpoint.iter()).any(|url| url.starts_with("http://"));
         // Without TLS, a machine that has no CA certificates works too.
-        let http = ClientOptions::new()
-            .with_timeout(REQUEST_TIMEOUT)
-            .with_no_system_certificates(plain);
-        let mut builder = AmazonS3Builder::new()
-            .with_client_options(http.with_allow_http(plain))
+        let http = |certificates: bool| {
+            ClientOptions::new()
+                .with_timeout(REQUEST_TIMEOUT)
+                .with_no_system_certificates(!certificates)
+                .with_allow_http(plain)
+        };
+        let builder = AmazonS3Builder::new()
             .with_bucket_name(name)
             .with_region(options.region.as_deref().unwrap_or("us-east-1"))
-            .with_disable_bulk_delete(true)
             .with_retry(RETRIES);
-        let mut secrets = Vec::new();
-        if let Some(endpoint) = &options.endpoint {
-            builder = builder.with_endpoint(endpoint);
-        }
-        if let Some((id, secret)) = &options.keys {
-            builder = builder
-                .with_access_key_id(id)
-                .with_secret_access_key(secret);
-            secrets.push(secret.clone());
-        }
-        if let Some(token) = &options.session_token {
-            builder = builder.with_token(token);
-            secrets.push(token.clone());
-        }
-        let client = builder.build().map_err(|error| {
+        let refused = |error: object_store::Error| {
             Error::refused(
                 format!("cannot set up the client for S3: {}", causes(&error)),
                 "check the endpoint, and that this machine has CA certificates; SSL_CERT_FILE names a file with them",
             )
-        })?;
+        };
+        let for_keys = builder
+            .clone()
+            .with_client_options(http(keys_need_tls(options)));
+        let credentials = Arc::new(Credentials::new(options, for_keys).map_err(refused)?);
+        let mut builder = builder
+            .with_client_options(http(!plain))
+            .with_credentials(Arc::<Credentials>::clone(&credentials))
+            // Object Lock requires a checksum. The signature needs the same hash, so it costs nothing.
+            .with_checksum_algorithm(Checksum::SHA256)
+            .with_disable_bulk_delete(true);
+        if let Some(endpoint) = &options.endpoint {
+            builder = builder.with_endpoint(endpoint);
+        }
         Ok(Self {
-            client: Arc::new(client),
+            client: Arc::new(builder.build().map_err(refused)?),
             name: name.to_owned(),
             prefix,
-            secrets,
+            credentials,
+            lacks_if_match: Arc::default(),
         })
     }
 
-    pub(super) async fn get(&self, name: &str) -> Result<Option<Bytes>> {
+    pub(super) async fn read(&self, name: &str) -> Result<Option<Stored>> {
         let failed = |error| self.failed("read", name, &error);
         let found = match self.client.get(&self.path(name)).await {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
             other => other.map_err(failed)?,
         };
         check_size(name, found.meta.size)?;
-        found.bytes().await.map(Some).map_err(failed)
+        let version = found.meta.e_tag.clone();
+        let bytes = found.bytes().await.map_err(failed)?;
+        Ok(Some(Stored { bytes, version }))
     }
 
     pub(super) async fn put(&self, name: &str, bytes: Bytes, replace: bool) -> Result<bool> {
@@ -107,15 +116,47 @@ impl Bucket {
             true => PutMode::Overwrite,
             false => PutMode::Create,
         };
+        match self.send(name, bytes, mode).await? {
+            Ok(()) => Ok(true),
+            Err(object_store::Error::AlreadyExists { .. }) if !replace => Ok(false),
+            Err(error) => Err(self.failed("write", name, &error)),
+        }
+    }
+
+    /// Replaces a file if it still has this ETag, and returns whether it has.
+    pub(super) async fn update(&self, name: &str, version: &str, bytes: Bytes) -> Result<bool> {
+        if !self.lacks_if_match.load(Ordering::Relaxed) {
+            let mode = PutMode::Update(UpdateVersion {
+                e_tag: Some(version.to_owned()),
+                version: None,
+            });
+            match self.send(name, bytes.clone(), mode).await? {
+                Ok(()) => return Ok(true),
+                Err(object_store::Error::Precondition { .. }) => {}
+                Err(error) if causes(&error).contains("NotImplemented") => {}
+                Err(error) => return Err(self.failed("write", name, &error)),
+            }
+            let stored = self.read(name).await?;
+            if stored.is_none_or(|stored| stored.version.as_deref() != Some(version)) {
+                return Ok(false);
+            }
+            tracing::info!("the server does not support If-Match; files are replaced without it");
+            self.lacks_if_match.store(true, Ordering::Relaxed);
+        }
+        self.put(name, bytes, true).await
+    }
+
+    async fn send(
+        &self,
+        name: &str,
+        bytes: Bytes,
+        mode: PutMode,
+    ) -> Result<object_store::Result<()>> {
         let (client, path) = (Arc::clone(&self.client), self.path(name));
         // The signature includes a hash of the content, so the request gets another thread.
         let runtime = tokio::runtime::Handle::current();
         let request = async move { client.put_opts(&path, bytes.into(), mode.into()).await };
-        match crate::task::blocking(move || Ok(runtime.block_on(request))).await? {
-            Ok(_) => Ok(true),
-            Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
-            Err(error) => Err(self.failed("write", name, &error)),
-        }
+        crate::task::blocking(move || Ok(runtime.block_on(request).map(drop))).await
     }
 
     pub(super) async fn delete(&self, name: &str) -> Result<()> {
@@ -141,23 +182,58 @@ impl Bucket {
     }
 
     fn failed(&self, verb: &str, name: &str, error: &object_store::Error) -> Error {
-        let hide = |text: String, secret: &String| text.replace(secret, "(secret)");
-        let cause = self.secrets.iter().fold(causes(error), hide);
-        let cause = error_response(&cause).unwrap_or(cause);
-        let cause: String = cause.replace('\n', " ").chars().take(600).collect();
+        let cause = self.credentials.hide(causes(error));
+        let cause = match (
+            error_response(&cause),
+            cause.contains("cannot get the keys"),
+        ) {
+            (Some(response), true) => format!("cannot get the keys for S3: {response}"),
+            (response, _) => response.unwrap_or(cause),
+        };
+        let cause: String = cause
+            .replace(char::is_control, " ")
+            .chars()
+            .take(600)
+            .collect();
         let path = self.path(name);
         Error::store(format!("{verb} s3://{}/{path}", self.name), cause)
     }
 }
 
-/// The text of an error, with its innermost cause.
-fn causes(error: &(dyn std::error::Error + 'static)) -> String {
-    let text = error.to_string();
-    let innermost = std::iter::successors(Some(error), |error| error.source()).last();
-    match innermost.map(ToString::to_string) {
-        Some(cause) if !text.contains(&cause) => format!("{text}: {cause}"),
-        _ => text,
+/// The options, with the region and the endpoint of their profile as defaults.
+fn with_profile(options: &S3Options) -> Result<S3Options> {
+    let mut options = options.clone();
+    if let Some(S3Credentials::Profile {
+        name,
+        credentials_file,
+        config_file,
+    }) = &options.credentials
+    {
+        let refused = |message: String| {
+            let help = "name a profile that has aws_access_key_id and aws_secret_access_key; `aws configure export-credentials` prints the keys of any other";
+            Error::refused(message, help)
+        };
+        let profile = Profile::read(name, credentials_file, config_file).map_err(refused)?;
+        profile.keys().map_err(refused)?;
+        options.region = options.region.or_else(|| profile.get("region"));
+        options.endpoint = options.endpoint.or_else(|| profile.get("endpoint_url"));
     }
+    Ok(options)
+}
+
+/// The URL that is asked for keys, unless it is Amazon's default.
+fn keys_url(options: &S3Options) -> Option<&String> {
+    match &options.credentials {
+        Some(S3Credentials::WebIdentity { endpoint, .. }) => endpoint.as_ref(),
+        Some(S3Credentials::Container { url, .. }) => Some(url),
+        None if options.keys.is_none() => options.metadata_endpoint.as_ref(),
+        _ => None,
+    }
+}
+
+fn keys_need_tls(options: &S3Options) -> bool {
+    let is_web_identity = matches!(options.credentials, Some(S3Credentials::WebIdentity { .. }));
+    keys_url(options).map_or(is_web_identity, |url| url.starts_with("https://"))
 }
 
 /// The code and the message of an error response in XML.
@@ -176,15 +252,14 @@ fn is_word(text: &str, punctuation: &str) -> bool {
 
 /// Refuses options with which no request can be built, or which would ask for keys elsewhere.
 fn check(options: &S3Options) -> Result<()> {
-    if options.keys.is_none() && !options.instance_role {
+    if options.keys.is_none() && options.credentials.is_none() && !options.instance_role {
         return Err(Error::refused(
             "there are no keys for S3",
-            "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use --s3-instance-role on a machine with a role",
+            "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use --s3-profile, --s3-web-identity, --s3-container-role or --s3-instance-role",
         ));
     }
     let keys = options.keys.iter().flat_map(|(id, secret)| [id, secret]);
-    let printable = |text: &String| !text.is_empty() && text.chars().all(|c| c.is_ascii_graphic());
-    if !keys.chain(&options.session_token).all(printable) {
+    if !keys.chain(&options.session_token).all(|key| is_key(key)) {
         return Err(Error::refused(
             "a key for S3 is empty, or has a space or a control character",
             "check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN",
@@ -200,6 +275,14 @@ fn check(options: &S3Options) -> Result<()> {
         return Err(Error::refused(
             "the endpoint for S3 is invalid",
             "write https://HOST[:PORT] or http://HOST[:PORT], without keys",
+        ));
+    }
+    // The query of a container's URL may have any characters that a URL can have.
+    let is_url = |url: &String| is_key(url) && url.split('?').next().is_some_and(is_endpoint);
+    if !keys_url(options).is_none_or(is_url) {
+        return Err(Error::refused(
+            "the URL that is to be asked for the keys for S3 is invalid",
+            "write https://HOST[:PORT][/PATH] or http://HOST[:PORT][/PATH] in its variable",
         ));
     }
     Ok(())

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::error::{Error, Result};
-use crate::store::files::{LEASE, check_size, number_of};
+use crate::store::files::{LEASE, Stored, check_size, number_of};
 use crate::task::blocking;
 
 #[derive(Clone, Debug)]
@@ -17,6 +17,10 @@ pub(super) struct Directory(PathBuf);
 impl Directory {
     pub(super) const fn new(path: PathBuf) -> Self {
         Self(path)
+    }
+
+    pub(super) fn absolute(&self) -> Option<PathBuf> {
+        std::path::absolute(&self.0).ok()
     }
 
     /// Creates the directory and locks it; `None` if its file system cannot lock directories.
@@ -36,14 +40,17 @@ impl Directory {
         .await
     }
 
-    pub(super) async fn get(&self, name: &str) -> Result<Option<Bytes>> {
+    pub(super) async fn read(&self, name: &str) -> Result<Option<Stored>> {
         let (path, name) = (self.0.join(name), name.to_owned());
         blocking(move || {
             if let Some(found) = if_exists(fs::metadata(&path)).map_err(failed("read", &path))? {
                 check_size(&name, found.len())?;
             }
             let bytes = if_exists(fs::read(&path)).map_err(failed("read", &path))?;
-            Ok(bytes.map(Bytes::from))
+            Ok(bytes.map(|bytes| Stored {
+                bytes: bytes.into(),
+                version: None,
+            }))
         })
         .await
     }

@@ -1,5 +1,7 @@
 //! Names and sizes of files, which are the same in a directory and in a bucket.
 
+use bytes::Bytes;
+
 use crate::error::{Error, Result};
 
 /// The file with the lease of the writer.
@@ -7,6 +9,14 @@ pub(super) const LEASE: &str = "writer";
 
 /// No file of a backup is larger, so a larger one is not read into memory.
 const FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
+
+/// A file as it was read.
+#[derive(Debug)]
+pub(super) struct Stored {
+    pub(super) bytes: Bytes,
+    /// The ETag, with which a bucket can replace the file only if it is unchanged.
+    pub(super) version: Option<String>,
+}
 
 /// The number in the name of a data file or of a point.
 pub(super) fn number_of(file_name: &str) -> Option<u64> {

@@ -2,26 +2,48 @@
 
 #[cfg(feature = "s3")]
 mod bucket;
+mod cipher;
+#[cfg(feature = "s3")]
+mod credentials;
 mod directory;
 mod files;
+mod keys;
+mod lease;
+mod location;
 mod lock;
+#[cfg(feature = "s3")]
+mod profile;
 mod s3_options;
 
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::internal::shell_word;
 
 use crate::error::{Error, Result};
+pub(crate) use cipher::Cipher;
 use directory::Directory;
-use files::check_size;
+use files::{Stored, check_size};
+pub use keys::{Identity, Recipient};
+use lease::Lease;
+use location::Location;
 pub(crate) use lock::WriteLock;
-pub use s3_options::S3Options;
+pub use s3_options::{S3Credentials, S3Options};
+
+/// How often a file is sent while the store answers with a conflict although the file is absent.
+const CONFLICTS_MAX: u32 = 5;
+const CONFLICT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The files of one backup.
 #[derive(Clone, Debug)]
 pub struct Store {
     location: String,
     backend: Backend,
+    cipher: Cipher,
+    /// The lease of the writer that uses this store.
+    lease: Option<Arc<Lease>>,
 }
 
 #[derive(Clone, Debug)]
@@ -46,33 +68,62 @@ impl Store {
     /// The store at `location`: a path, or `s3://BUCKET/PREFIX`. Nothing is read yet.
     ///
     /// # Errors
-    /// The location is invalid, or a bucket has no keys.
+    /// The location is invalid or looks like a path on another machine, or a bucket has no keys.
     pub fn at(location: &str, s3: &S3Options) -> Result<Self> {
-        let help = "name a directory, or s3://BUCKET/PREFIX";
-        match location.split_once("://") {
-            None if location.is_empty() => Err(Error::refused("the location is empty", help)),
-            None if location.starts_with("s3:") => Err(Error::refused(
-                format!("{location} lacks the two slashes after s3:"),
-                help,
-            )),
-            None => Ok(Self::directory(location)),
-            Some(("s3", path)) => Ok(Self {
-                backend: Self::bucket(path, s3)?,
-                location: location.to_owned(),
-            }),
-            Some((scheme, _)) => Err(Error::refused(
-                format!("a backup cannot be kept at a {scheme}:// address"),
-                help,
-            )),
+        match Location::of(location)? {
+            Location::Directory => Ok(Self::directory(location)),
+            Location::Bucket(path) => Ok(Self::new(location.to_owned(), Self::bucket(path, s3)?)),
         }
     }
 
     /// The store in this directory. A writer creates it.
     pub fn directory(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
+        Self::new(
+            path.display().to_string(),
+            Backend::Directory(Directory::new(path)),
+        )
+    }
+
+    fn new(location: String, backend: Backend) -> Self {
         Self {
-            location: path.display().to_string(),
-            backend: Backend::Directory(Directory::new(path)),
+            location,
+            backend,
+            cipher: Cipher::default(),
+            lease: None,
+        }
+    }
+
+    /// The same store, whose new files only these recipients can decrypt.
+    ///
+    /// # Errors
+    /// There are no recipients or too many, or only some of them are post-quantum.
+    #[doc(hidden)]
+    pub fn with_recipients(mut self, recipients: Vec<Recipient>) -> Result<Self> {
+        self.cipher.encrypt_for(recipients)?;
+        Ok(self)
+    }
+
+    /// The same store, whose encrypted files are read with these keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_identities(mut self, identities: Vec<Identity>) -> Self {
+        self.cipher.decrypt_with(identities);
+        self
+    }
+
+    pub(crate) const fn cipher(&self) -> &Cipher {
+        &self.cipher
+    }
+
+    /// The absolute path, if the store is a directory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn local_path(&self) -> Option<PathBuf> {
+        match &self.backend {
+            Backend::Directory(directory) => directory.absolute(),
+            #[cfg(feature = "s3")]
+            Backend::Bucket(_) => None,
         }
     }
 
@@ -97,21 +148,83 @@ impl Store {
 
     /// The content of a file; `None` if it does not exist.
     pub(crate) async fn get(&self, name: &str) -> Result<Option<Bytes>> {
-        on_backend!(self.get(name))
+        Ok(self.read(name).await?.map(|stored| stored.bytes))
+    }
+
+    async fn read(&self, name: &str) -> Result<Option<Stored>> {
+        on_backend!(self.read(name))
     }
 
     /// Writes a new file durably and in one step.
     pub(crate) async fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
-        // A request that was repeated after a lost answer finds its own file.
-        if self.put(name, bytes.clone(), false).await? || self.get(name).await? == Some(bytes) {
-            return Ok(());
+        self.check_lease().await?;
+        match self.swap(name, None, bytes).await? {
+            true => Ok(()),
+            false => Err(self.conflict(name).await),
         }
-        Err(Error::second_writer(&self.location))
     }
 
     /// Writes a file durably and in one step, whether or not it exists.
     pub(crate) async fn replace(&self, name: &str, bytes: Bytes) -> Result<()> {
-        self.put(name, bytes, true).await.map(drop)
+        let Some(lease) = &self.lease else {
+            return self.put(name, bytes, true).await.map(drop);
+        };
+        // In this order, `seen` is no state that a successor has written, wherever this process freezes.
+        let seen = self.read(name).await?;
+        lease.confirm(self).await?;
+        match self.swap(name, seen.as_ref(), bytes).await? {
+            true => Ok(()),
+            false => Err(self.conflict(name).await),
+        }
+    }
+
+    /// Writes a file if it is still as it was `seen`, and returns whether it has the new content.
+    /// Only a bucket can make that a condition for a file that exists.
+    async fn swap(&self, name: &str, seen: Option<&Stored>, bytes: Bytes) -> Result<bool> {
+        check_size(name, bytes.len() as u64)?;
+        for attempt in 1..=CONFLICTS_MAX {
+            let version = seen.and_then(|seen| seen.version.as_deref());
+            let written = match (&self.backend, version) {
+                #[cfg(feature = "s3")]
+                (Backend::Bucket(bucket), Some(version)) => {
+                    bucket.update(name, version, bytes.clone()).await?
+                }
+                _ => self.put(name, bytes.clone(), seen.is_some()).await?,
+            };
+            if written {
+                return Ok(true);
+            }
+            match self.get(name).await? {
+                // S3 answers 409 while another request for the same name is under way.
+                None if seen.is_none() => tokio::time::sleep(CONFLICT_PAUSE * attempt).await,
+                // A request that was repeated after a lost answer finds its own content.
+                found => return Ok(found == Some(bytes)),
+            }
+        }
+        let cause = format!("the store has answered {CONFLICTS_MAX} times with a conflict");
+        Err(Error::store(
+            format!("write {name} in {}", self.location),
+            cause,
+        ))
+    }
+
+    async fn check_lease(&self) -> Result<()> {
+        match &self.lease {
+            Some(lease) => lease.check(self).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The error for a file that another request has written. While this writer holds the lease,
+    /// that was a late one of an earlier round or writer, and the next round can continue after it.
+    async fn conflict(&self, name: &str) -> Error {
+        let Some(lease) = &self.lease else {
+            return Error::second_writer(&self.location);
+        };
+        lease.confirm(self).await.err().unwrap_or_else(|| {
+            let action = format!("write {name} in {}", self.location);
+            Error::store(action, "a late request has written it meanwhile")
+        })
     }
 
     /// Returns `false` if the file exists and is not to be replaced.
@@ -122,6 +235,7 @@ impl Store {
 
     /// Deletes a file, if it exists.
     pub(crate) async fn delete(&self, name: &str) -> Result<()> {
+        self.check_lease().await?;
         on_backend!(self.delete(name))
     }
 
@@ -146,8 +260,9 @@ impl Store {
         found.map_or(Ok(()), |name| {
             Err(Error::refused(
                 format!(
-                    "{} is no backup, and already contains {name}",
-                    self.location
+                    "{} is no backup, and already contains {}",
+                    self.location,
+                    shell_word(name)
                 ),
                 "name a new or empty directory",
             ))

@@ -1,0 +1,353 @@
+//! Encrypts the parts of a backup that the store must not see.
+//!
+//! A writer draws one key when it starts, and age encrypts that key for the recipients. Each block
+//! carries the result, so it needs no other file. An age file for each block would cost a key
+//! agreement for each, and a backup of `--follow` has very many small ones.
+
+use std::collections::HashMap;
+use std::io::{Read, Write};
+use std::sync::Arc;
+
+use age::{DecryptError, Decryptor, Encryptor};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::error::{Error, Result};
+use crate::store::keys::{Identity, Recipient};
+
+/// Each recipient adds about 100 bytes to a block, and a post-quantum one 1,600.
+const RECIPIENTS_MAX: usize = 16;
+/// How many keys of writers a reader remembers. Files are read in about the order of their writing.
+const REMEMBERED_MAX: usize = 256;
+const KEY_LEN: usize = 32;
+
+/// The keys with which the files of one store are written and read.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Cipher {
+    sealer: Option<Arc<Sealer>>,
+    opener: Option<Arc<Opener>>,
+}
+
+#[derive(Debug)]
+struct Sealer {
+    /// The labels of the recipients, in order and each once.
+    recipients: Vec<String>,
+    key: LessSafeKey,
+    /// `key` as an age file.
+    wrapped: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Opener {
+    identities: Vec<Identity>,
+    remembered: Mutex<HashMap<Vec<u8>, Arc<LessSafeKey>>>,
+}
+
+impl Cipher {
+    pub(super) fn encrypt_for(&mut self, mut recipients: Vec<Recipient>) -> Result<()> {
+        recipients.sort_by(|one, other| one.label.cmp(&other.label));
+        recipients.dedup_by(|one, other| one.label == other.label);
+        if !(1..=RECIPIENTS_MAX).contains(&recipients.len()) {
+            return Err(Error::refused(
+                format!(
+                    "there are {} recipients, and a backup can have 1 to {RECIPIENTS_MAX}",
+                    recipients.len()
+                ),
+                "name one key for each place in which a private key is kept",
+            ));
+        }
+        let keys = (recipients.iter()).map(|recipient| &*recipient.key as &dyn age::Recipient);
+        // Valid keys of the two supported types fail in no other way.
+        let encryptor = Encryptor::with_recipients(keys).map_err(|_| {
+            Error::refused(
+                "post-quantum recipients (age1pq1) cannot be mixed with others",
+                "name keys of one type",
+            )
+        })?;
+        let secret: [u8; KEY_LEN] = random()?;
+        let wrapped = encryptor.wrap_output(Vec::new()).and_then(|mut file| {
+            file.write_all(&secret)?;
+            file.finish()
+        });
+        self.sealer = Some(Arc::new(Sealer {
+            recipients: recipients.into_iter().map(|key| key.label).collect(),
+            key: key_of(&secret)?,
+            wrapped: wrapped.map_err(|error| Error::store("encrypt a key", error))?,
+        }));
+        Ok(())
+    }
+
+    pub(super) fn decrypt_with(&mut self, identities: Vec<Identity>) {
+        self.opener = Some(Arc::new(Opener {
+            identities,
+            remembered: Mutex::default(),
+        }));
+    }
+
+    /// Whether new files are encrypted.
+    pub(crate) const fn encrypts(&self) -> bool {
+        self.sealer.is_some()
+    }
+
+    /// Whether there is a private key.
+    pub(crate) const fn decrypts(&self) -> bool {
+        self.opener.is_some()
+    }
+
+    /// The recipients of new files, as `backup.json` names them.
+    pub(crate) fn recipients(&self) -> &[String] {
+        self.sealer
+            .as_ref()
+            .map_or(&[], |sealer| &sealer.recipients)
+    }
+
+    /// Refuses to add files to a backup that has other recipients. A point needs earlier files, so
+    /// a recipient of only some files could restore nothing.
+    pub(crate) fn check_writer(&self, location: &str, stored: &[String]) -> Result<()> {
+        let (message, help) = match (stored, self.recipients()) {
+            (stored, given) if stored == given => return Ok(()),
+            ([], _) => (
+                "is not encrypted".to_owned(),
+                "choose an empty destination for an encrypted backup",
+            ),
+            (_, []) => (
+                format!("is encrypted for {}", listed(stored)),
+                "name the same public keys with --recipient",
+            ),
+            (_, given) => (
+                format!(
+                    "is encrypted for {}, not for {}",
+                    listed(stored),
+                    listed(given)
+                ),
+                "name the same public keys with --recipient, or choose an empty destination for the new ones",
+            ),
+        };
+        let message = format!("the backup in {location} {message}");
+        Err(Error::refused(message, help))
+    }
+
+    /// Refuses to read the records of a backup for which there is no private key.
+    pub(crate) fn check_reader(&self, location: &str, stored: &[String]) -> Result<()> {
+        let identities = self.opener.iter().flat_map(|opener| &opener.identities);
+        let given: Vec<String> = identities.map(|key| key.label.clone()).collect();
+        if stored.is_empty() || given.iter().any(|label| stored.contains(label)) {
+            return Ok(());
+        }
+        let mut message = format!(
+            "the backup in {location} is encrypted for {}",
+            listed(stored)
+        );
+        if !given.is_empty() {
+            message += &format!(", and --identity is the key of {}", listed(&given));
+        }
+        Err(needs_key(message))
+    }
+
+    /// The ciphertext and its tag, then the nonce, the encrypted key, and the length of that.
+    pub(crate) fn seal(&self, mut block: Vec<u8>) -> Result<Vec<u8>> {
+        let failed = |cause: &str| Error::store("encrypt a file of the backup", cause);
+        let sealer = (self.sealer.as_ref()).ok_or_else(|| failed("there is no recipient"))?;
+        let length =
+            u32::try_from(sealer.wrapped.len()).map_err(|_| failed("its key is too long"))?;
+        block.reserve_exact(AES_256_GCM.tag_len() + NONCE_LEN + sealer.wrapped.len() + 4);
+        // Random nonces are safe for 2^32 blocks of one key: a hundred a second for more than a year.
+        let nonce: [u8; NONCE_LEN] = random()?;
+        (sealer.key)
+            .seal_in_place_append_tag(
+                Nonce::assume_unique_for_key(nonce),
+                Aad::empty(),
+                &mut block,
+            )
+            .map_err(|_| failed("the cipher has failed"))?;
+        block.extend_from_slice(&nonce);
+        block.extend_from_slice(&sealer.wrapped);
+        block.extend_from_slice(&length.to_le_bytes());
+        Ok(block)
+    }
+
+    /// Decrypts a block of the file `name`.
+    pub(crate) fn open(&self, name: &str, block: Bytes) -> Result<Bytes> {
+        let opener =
+            (self.opener.as_ref()).ok_or_else(|| needs_key(format!("{name} is encrypted")))?;
+        let (length, nonce, wrapped) = parts(&block).ok_or_else(|| undecryptable(name))?;
+        let key = opener.key(name, wrapped)?;
+        let mut block = Vec::from(block);
+        block.truncate(length);
+        let plain = key.open_in_place(nonce, Aad::empty(), &mut block);
+        let length = plain.map_err(|_| undecryptable(name))?.len();
+        block.truncate(length);
+        Ok(block.into())
+    }
+}
+
+impl Opener {
+    fn key(&self, name: &str, wrapped: &[u8]) -> Result<Arc<LessSafeKey>> {
+        if let Some(key) = self.remembered.lock().get(wrapped) {
+            return Ok(Arc::clone(key));
+        }
+        let identities =
+            (self.identities.iter()).map(|identity| &*identity.key as &dyn age::Identity);
+        let mut file =
+            match Decryptor::new_buffered(wrapped).and_then(|file| file.decrypt(identities)) {
+                Ok(file) => file,
+                Err(DecryptError::NoMatchingKeys) => {
+                    return Err(needs_key(format!("{name} is encrypted for another key")));
+                }
+                Err(_) => return Err(undecryptable(name)),
+            };
+        let mut secret = [0; KEY_LEN];
+        file.read_exact(&mut secret)
+            .map_err(|_| undecryptable(name))?;
+        let key = Arc::new(key_of(&secret)?);
+        let mut remembered = self.remembered.lock();
+        if remembered.len() >= REMEMBERED_MAX {
+            remembered.clear();
+        }
+        remembered.insert(wrapped.to_vec(), Arc::clone(&key));
+        Ok(key)
+    }
+}
+
+/// The length of the ciphertext with its tag, the nonce, and the encrypted key.
+fn parts(block: &[u8]) -> Option<(usize, Nonce, &[u8])> {
+    let (rest, length) = block.split_last_chunk::<4>()?;
+    let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
+    let (rest, wrapped) = rest.split_at_checked(rest.len().checked_sub(length)?)?;
+    let (ciphertext, nonce) = rest.split_last_chunk::<NONCE_LEN>()?;
+    Some((
+        ciphertext.len(),
+        Nonce::assume_unique_for_key(*nonce),
+        wrapped,
+    ))
+}
+
+fn key_of(secret: &[u8; KEY_LEN]) -> Result<LessSafeKey> {
+    let key = UnboundKey::new(&AES_256_GCM, secret).map(LessSafeKey::new);
+    key.map_err(|error| Error::store("set up the cipher", error))
+}
+
+pub(super) fn random<const N: usize>() -> Result<[u8; N]> {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|error| Error::store("draw random bytes", error))?;
+    Ok(bytes)
+}
+
+/// The labels may come from the store, so they are escaped.
+fn listed(labels: &[String]) -> String {
+    labels.join(", ").escape_debug().to_string()
+}
+
+fn needs_key(message: String) -> Error {
+    Error::refused(
+        message,
+        "name the file with a recipient's private key with --identity; `age-keygen -y FILE` prints the public key of such a file",
+    )
+}
+
+fn undecryptable(name: &str) -> Error {
+    Error::damaged(name, "is damaged: it cannot be decrypted")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::keys::generate;
+
+    fn writer(recipients: &[&Recipient]) -> Result<Cipher> {
+        let mut cipher = Cipher::default();
+        cipher.encrypt_for(recipients.iter().copied().cloned().collect())?;
+        Ok(cipher)
+    }
+
+    fn reader(identity: &Identity) -> Cipher {
+        let mut cipher = Cipher::default();
+        cipher.decrypt_with(vec![identity.clone()]);
+        cipher
+    }
+
+    #[test]
+    fn each_recipient_opens_a_block_and_nobody_else() {
+        for post_quantum in [false, true] {
+            let [one, two, other] = [(); 3].map(|()| generate(post_quantum));
+            let writer = writer(&[&one.0, &two.0]).unwrap();
+            let block = Bytes::from(writer.seal(b"record".to_vec()).unwrap());
+            assert_ne!(block[..6], writer.seal(b"record".to_vec()).unwrap()[..6]);
+            for identity in [&one.1, &two.1] {
+                reader(identity)
+                    .check_reader("b", writer.recipients())
+                    .unwrap();
+                assert_eq!(reader(identity).open("f", block.clone()).unwrap(), "record");
+            }
+            for cipher in [&reader(&other.1), &writer] {
+                assert!(cipher.check_reader("b", writer.recipients()).is_err());
+                let opened = cipher.open("f", block.clone());
+                assert!(matches!(opened, Err(Error::Refused { .. })));
+            }
+        }
+    }
+
+    #[test]
+    fn changed_or_shortened_block_is_damaged() {
+        let (recipient, identity) = generate(false);
+        let block = writer(&[&recipient])
+            .unwrap()
+            .seal(b"record".to_vec())
+            .unwrap();
+        let reader = reader(&identity);
+        // In the ciphertext, the tag, the nonce, the encrypted key, and its length.
+        for index in [0, 6, 22, 34, block.len() - 5, block.len() - 1] {
+            let mut changed = block.clone();
+            changed[index] ^= 1;
+            for bytes in [changed, block[..index].to_vec()] {
+                let opened = reader.open("f", bytes.into());
+                assert!(matches!(opened, Err(Error::Damaged { .. })), "{index}");
+            }
+        }
+    }
+
+    #[test]
+    fn writer_needs_exactly_the_recipients_of_the_backup() {
+        let [(one, _), (two, _)] = [(); 2].map(|()| generate(false));
+        let both = writer(&[&one, &two]).unwrap();
+        let check = |cipher: &Cipher| cipher.check_writer("b", both.recipients());
+        check(&writer(&[&two, &one, &two]).unwrap()).unwrap();
+        assert!(check(&writer(&[&one]).unwrap()).is_err());
+        assert!(check(&Cipher::default()).is_err());
+        assert!(both.check_writer("b", &[]).is_err());
+        let mixed = writer(&[&one, &generate(true).0]).unwrap_err();
+        assert!(mixed.to_string().contains("cannot be mixed"));
+    }
+
+    #[test]
+    fn recipients_and_remembered_keys_are_bounded() {
+        let (recipient, identity) = generate(false);
+        let named = |count: usize| -> Vec<Recipient> {
+            let labels = (0..count).map(|number| number.to_string());
+            labels
+                .map(|label| Recipient {
+                    label,
+                    ..recipient.clone()
+                })
+                .collect()
+        };
+        Cipher::default()
+            .encrypt_for(named(RECIPIENTS_MAX))
+            .unwrap();
+        assert!(
+            Cipher::default()
+                .encrypt_for(named(RECIPIENTS_MAX + 1))
+                .is_err()
+        );
+
+        let reader = reader(&identity);
+        let remembered = &reader.opener.as_ref().unwrap().remembered;
+        let key = Arc::new(key_of(&[0; KEY_LEN]).unwrap());
+        let full = (0..REMEMBERED_MAX).map(|length| (vec![0; length], Arc::clone(&key)));
+        remembered.lock().extend(full);
+        let block = writer(&[&recipient]).unwrap().seal(Vec::new()).unwrap();
+        reader.open("f", block.into()).unwrap();
+        assert_eq!(remembered.lock().len(), 1);
+    }
+}

@@ -1,0 +1,141 @@
+//! The public and private keys of age.
+
+// The library prefers its post-quantum keys, but most installed versions of `age-keygen` make X25519 keys only.
+#![expect(deprecated, reason = "X25519 recipients are what most users have")]
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use age::{pq, x25519};
+
+use crate::error::Error;
+
+/// How many characters of each end of a public key name it. They hold more than 64 bits of it.
+const LABEL_END: usize = 12;
+
+/// A public key, for which a backup is encrypted.
+#[derive(Clone)]
+pub struct Recipient {
+    pub(super) key: Arc<dyn age::Recipient + Send + Sync>,
+    pub(super) label: String,
+}
+
+/// A private key, which decrypts a backup.
+#[derive(Clone)]
+pub struct Identity {
+    pub(super) key: Arc<dyn age::Identity + Send + Sync>,
+    /// The label of its public key.
+    pub(super) label: String,
+}
+
+impl FromStr for Recipient {
+    type Err = Error;
+
+    /// The error does not repeat the text, which may be a secret.
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let text = text.to_ascii_lowercase();
+        let key: Arc<dyn age::Recipient + Send + Sync> = if let Ok(key) =
+            text.parse::<x25519::Recipient>()
+        {
+            Arc::new(key)
+        } else if let Ok(key) = text.parse::<pq::Recipient>() {
+            Arc::new(key)
+        } else {
+            return Err(Error::refused(
+                format!("expected a public key of age, and found {}", kind_of(&text)),
+                "`age-keygen -y FILE` prints the public key of an identity file; it begins with age1",
+            ));
+        };
+        Ok(Self {
+            key,
+            label: label(&text),
+        })
+    }
+}
+
+impl FromStr for Identity {
+    type Err = Error;
+
+    /// The error does not repeat the text, which may be a secret.
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let text = text.to_ascii_uppercase();
+        if let Ok(key) = text.parse::<x25519::Identity>() {
+            return Ok(Self {
+                label: label(&key.to_public().to_string()),
+                key: Arc::new(key),
+            });
+        }
+        if let Ok(key) = text.parse::<pq::Identity>() {
+            return Ok(Self {
+                label: label(&key.to_public().to_string()),
+                key: Arc::new(key),
+            });
+        }
+        let found = kind_of(&text.to_ascii_lowercase());
+        Err(Error::refused(
+            format!("expected a private key of age, and found {found}"),
+            "name the file that `age-keygen -o FILE` has written; its key begins with AGE-SECRET-KEY-",
+        ))
+    }
+}
+
+impl fmt::Debug for Recipient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Recipient({})", self.label)
+    }
+}
+
+impl fmt::Debug for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Identity({})", self.label)
+    }
+}
+
+/// Both ends of a public key: a person recognizes it, and the store cannot encrypt for it.
+fn label(key: &str) -> String {
+    let first: String = key.chars().take(LABEL_END).collect();
+    let last: String = key.chars().skip(key.len() - LABEL_END).collect();
+    format!("{first}...{last}")
+}
+
+/// What a text in lower case is, if it is not the expected kind of key.
+fn kind_of(text: &str) -> &'static str {
+    let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| text.starts_with(prefix));
+    let upper = text.to_ascii_uppercase();
+    if upper.parse::<x25519::Identity>().is_ok() || upper.parse::<pq::Identity>().is_ok() {
+        "a private key"
+    } else if text.parse::<x25519::Recipient>().is_ok() || text.parse::<pq::Recipient>().is_ok() {
+        "a public key"
+    } else if has_prefix(&[
+        "age-plugin-",
+        "age1yubikey1",
+        "age1se1",
+        "age1tpm1",
+        "age1tag",
+    ]) {
+        "a key of a plugin, which is not supported"
+    } else if has_prefix(&["age1", "age-secret-key-"]) {
+        "a key that is incomplete or mistyped"
+    } else if has_prefix(&["ssh-", "ecdsa-", "sk-"]) {
+        "an SSH key, which is not supported"
+    } else {
+        "other text"
+    }
+}
+
+/// A new pair of keys.
+#[cfg(test)]
+pub(crate) fn generate(post_quantum: bool) -> (Recipient, Identity) {
+    use age::secrecy::ExposeSecret;
+
+    let (public, private) = if post_quantum {
+        let key = pq::Identity::generate();
+        (key.to_public().to_string(), key.to_string())
+    } else {
+        let key = x25519::Identity::generate();
+        (key.to_public().to_string(), key.to_string())
+    };
+    let identity = private.expose_secret().parse().unwrap();
+    (public.parse().unwrap(), identity)
+}
