@@ -51,3 +51,28 @@ tests:
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 9m, exp_samples: [{labels: '{}', value: 0}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 11m, exp_samples: [{labels: '{}', value: 1}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 16m, exp_samples: [{labels: '{}', value: 2}]}
+  - name: a missed scrape raises no alert
+    interval: 1m
+    input_series:
+      - {series: 'quorate_group_aside_records_total{job="quorate",instance="a",group="g",topic="t"}', values: 3x59 stale 3x30}
+      - {series: 'quorate_group_missed_records_total{job="quorate",instance="a",group="g",topic="t"}', values: 3x59 stale 3x30}
+      - {series: 'quorate_crc_failures_total{job="quorate",instance="a",where="disk"}', values: 3x59 stale 3x30}
+      - {series: 'quorate_panics_total{job="quorate",instance="a"}', values: 3x59 stale 3x30}
+      - {series: 'quorate_copy_missed_records_total{job="quorate-copy",instance="b",kind="mirror"}', values: 3x59 stale 3x30}
+      - {series: 'up{job="quorate-copy",instance="b"}', values: 1x59 0 1x30}
+    promql_expr_test:
+      - {expr: 'count(count_over_time(ALERTS{alertstate="firing"}[1h])) or vector(0)', eval_time: 90m, exp_samples: [{labels: '{}', value: 0}]}
+  - name: a series that returns with another value after a restart raises an alert
+    interval: 1m
+    input_series:
+      - {series: 'quorate_panics_total{job="quorate",instance="a"}', values: 3x20 stale _x30 1x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 45m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 55m, exp_samples: [{labels: '{}', value: 1}]}
+  - name: a mirror that ends again and again raises an alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate-copy",instance="a"}', values: 1x9 0 1 0 1 0 1 0 1 0 1 0 1}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 11m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 20m, exp_samples: [{labels: '{}', value: 1}]}

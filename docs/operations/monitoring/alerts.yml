@@ -1,7 +1,7 @@
 # Alerts for a Quorate cluster: load them with rule_files, see README.md beside this file.
 #
-# increase() does not count the first sample of a series. So where one event matters, a series that is younger than the range
-# counts with its whole value: `X unless X offset 10m`.
+# increase() does not count the first sample of a series. So where one event matters, a series also counts with its whole value
+# if that differs from the last one before the range. A plain `X offset 10m` would be empty ten minutes after a missed scrape.
 groups:
   - name: quorate
     rules:
@@ -107,8 +107,8 @@ groups:
           description: "Unless brokers were restarted or drained: look for lost packets, slow disks and stalled tasks."
       - alert: QuorateChecksumsWrong
         expr: >-
-          ((quorate_crc_failures_total unless quorate_crc_failures_total offset 10m)
-          or increase(quorate_crc_failures_total[10m])) > 0
+          (increase(quorate_crc_failures_total[10m]) > 0
+          or (quorate_crc_failures_total unless quorate_crc_failures_total == last_over_time(quorate_crc_failures_total[6h] offset 10m))) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} met bytes that do not match their checksum ({{ $labels.where }})"
@@ -121,8 +121,8 @@ groups:
           description: "Allow larger buffers: sysctl -w net.core.rmem_max=8388608, then restart the broker. If they are: it lacks CPU."
       - alert: QuoratePanic
         expr: >-
-          ((quorate_panics_total unless quorate_panics_total offset 10m)
-          or increase(quorate_panics_total[10m])) > 0
+          (increase(quorate_panics_total[10m]) > 0
+          or (quorate_panics_total unless quorate_panics_total == last_over_time(quorate_panics_total[6h] offset 10m))) > 0
         labels: {severity: critical}
         annotations:
           summary: "A task of {{ $labels.instance }} panicked"
@@ -157,16 +157,16 @@ groups:
           description: "Its handlers hang or fail, or all its records are delayed. See the logs of its members, and quorate group describe {{ $labels.group }}."
       - alert: QuorateGroupMissesRecords
         expr: >-
-          sum by (job, group, topic) ((quorate_group_missed_records_total unless quorate_group_missed_records_total offset 10m)
-          or increase(quorate_group_missed_records_total[10m])) > 0
+          sum by (job, group, topic) (increase(quorate_group_missed_records_total[10m]) > 0
+          or (quorate_group_missed_records_total unless quorate_group_missed_records_total == last_over_time(quorate_group_missed_records_total[6h] offset 10m))) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanize }} records of {{ $labels.topic }} were removed before the consumer group {{ $labels.group }} had handled them"
           description: "Raise the retention of the topic, or start more members."
       - alert: QuorateRecordsSetAside
         expr: >-
-          sum by (job, group, topic) ((quorate_group_aside_records_total unless quorate_group_aside_records_total offset 10m)
-          or increase(quorate_group_aside_records_total[10m])) > 0
+          sum by (job, group, topic) (increase(quorate_group_aside_records_total[10m]) > 0
+          or (quorate_group_aside_records_total unless quorate_group_aside_records_total == last_over_time(quorate_group_aside_records_total[6h] offset 10m))) > 0
         labels: {severity: warning}
         annotations:
           summary: "The consumer group {{ $labels.group }} has parked {{ $value | humanize }} records of {{ $labels.topic }}"
@@ -175,11 +175,12 @@ groups:
   - name: quorate-copy
     rules:
       - alert: QuorateCopyDown
-        expr: up{job="quorate-copy"} == 0
-        for: 2m
+        # An average, because a process that ends and is started again answers some of the scrapes.
+        expr: avg_over_time(up{job="quorate-copy"}[5m]) < 0.75
+        for: 3m
         labels: {severity: critical}
         annotations:
-          summary: "The mirror or backup at {{ $labels.instance }} does not run"
+          summary: "The mirror or backup at {{ $labels.instance }} does not run, or ends again and again"
           description: "See journalctl -u quorate-mirror, or -u quorate-backup."
       - alert: QuorateCopyLags
         expr: quorate_copy_lag_seconds > 60 + 3 * quorate_copy_interval_seconds
@@ -190,8 +191,8 @@ groups:
           description: "No round has been complete since then. Its log names the cluster, store or topic that fails."
       - alert: QuorateCopyMissesRecords
         expr: >-
-          ((quorate_copy_missed_records_total unless quorate_copy_missed_records_total offset 10m)
-          or increase(quorate_copy_missed_records_total[10m])) > 0
+          (increase(quorate_copy_missed_records_total[10m]) > 0
+          or (quorate_copy_missed_records_total unless quorate_copy_missed_records_total == last_over_time(quorate_copy_missed_records_total[6h] offset 10m))) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} records were deleted before the {{ $labels.kind }} at {{ $labels.instance }} had copied them"
