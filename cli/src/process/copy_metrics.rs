@@ -155,6 +155,11 @@ impl CopyMetrics {
                 counters.missed_records.to_string(),
                 "Records that the source deleted before they were copied.",
             ),
+            (
+                "released_records_total",
+                counters.released_records.to_string(),
+                "Finished jobs that group.release deleted before they were copied.",
+            ),
         ];
         let (mut text, kind) = (String::new(), self.kind);
         for (name, value, help) in metrics {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate::copy::StoredPartition;
-use quorate_protocol::{Offset, PartitionId, RecordBatch, TopicSettings};
+use quorate_protocol::{GroupPosition, Offset, PartitionId, RecordBatch, TopicSettings};
 use tokio::sync::mpsc;
 
 use crate::clock;
@@ -139,7 +139,7 @@ impl Reading<'_> {
             (self.held.start, self.held.end) = (wanted.start, wanted.start);
         }
         self.check_history(wanted).await?;
-        self.delete_below(wanted.start);
+        self.delete_below(wanted.start).await?;
         let mut until = wanted.end;
         for _ in 0..CATCH_UPS_MAX {
             if !self.read_until(until, is_new).await? {
@@ -219,7 +219,7 @@ impl Reading<'_> {
             let from = self.held.end;
             let page = self.stored.read(from, until, source.page_bytes).await?;
             if page.from > from {
-                self.delete_below(page.from);
+                self.delete_below(page.from).await?;
             }
             if page.gaps().next().is_some() {
                 // Before the page is passed on: a copy that has it would not show the gap again.
@@ -248,17 +248,35 @@ impl Reading<'_> {
         Ok(has_gap)
     }
 
-    fn delete_below(&mut self, start: Offset) {
-        let held = &mut self.held;
-        held.start = held.start.max(start);
-        if start > held.end {
-            let count = start.distance_from(held.end);
-            self.source
-                .progress
-                .update(|counters| counters.missed_records += count);
-            held.missed = Some((held.missed.map_or(held.end, |(from, _)| from), start));
-            held.end = start;
+    async fn delete_below(&mut self, start: Offset) -> Result<(), Unfinished> {
+        let end = self.held.end;
+        if start > end {
+            let missed_from = self.released_below().await?.clamp(end, start);
+            self.source.progress.update(|counters| {
+                counters.released_records += missed_from.distance_from(end);
+                counters.missed_records += start.distance_from(missed_from);
+            });
+            if missed_from < start {
+                let earlier = self.held.missed.map(|(from, _)| from);
+                self.held.missed = Some((earlier.unwrap_or(missed_from), start));
+            }
+            self.held.end = start;
         }
+        self.held.start = self.held.start.max(start);
+        Ok(())
+    }
+
+    /// The offset below which `group.release` may have deleted records. The positions of the survey are older than the deletion.
+    async fn released_below(&self) -> Result<Offset, Unfinished> {
+        let positions = self.stored.state_with_positions().await?.positions;
+        let Some(finished) = positions.values().map(GroupPosition::next).min() else {
+            return Ok(Offset::ZERO);
+        };
+        let groups = self.source.client.copies().groups().await?;
+        let releases = groups.iter().any(|group| {
+            positions.contains_key(&group.name) && group.settings.get("release").is_some_and(|value| value == "true")
+        });
+        Ok(if releases { finished } else { Offset::ZERO })
     }
 }
 
