@@ -114,7 +114,7 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
     let zeros = (0..256).map(|length| Bytes::from(vec![0; length]));
     let is_added = |zeros: &Bytes| {
         matches!(
-            quorate_protocol::AddedRequest::decode(op, zeros),
+            AddedRequest::decode(op, zeros),
             Ok(Some(_))
         )
     };

@@ -60,7 +60,7 @@ pub struct CopyOf {
 /// The copies of a cluster, and what decides whether it can take over.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
-pub struct CopyInventory {
+pub struct MarkedCopies {
     /// As from [`Copies::list`].
     pub copies: Vec<CopyOf>,
     /// By the id of the copy; one that was never complete has none. `None` below feature level 4, which stores no marks.
@@ -121,7 +121,7 @@ impl Copies {
     /// # Errors
     /// No broker answers, or it is older than 0.3 (`UnsupportedVersion`).
     pub async fn list(&self) -> Result<Vec<CopyOf>> {
-        Ok(self.inventory().await?.copies)
+        Ok(self.list_with_marks().await?.copies)
     }
 
     /// The copies with their marks.
@@ -130,7 +130,7 @@ impl Copies {
     ///
     /// # Errors
     /// As for [`Self::list`].
-    pub async fn inventory(&self) -> Result<CopyInventory> {
+    pub async fn list_with_marks(&self) -> Result<MarkedCopies> {
         self.list_between(String::new(), None).await
     }
 
@@ -150,18 +150,18 @@ impl Copies {
     }
 
     /// The copies after a name, at least up to `last`.
-    async fn list_between(&self, after: String, last: Option<&str>) -> Result<CopyInventory> {
-        let (admin, mut inventory) = (Admin::new(&self.handle), CopyInventory::default());
+    async fn list_between(&self, after: String, last: Option<&str>) -> Result<MarkedCopies> {
+        let (admin, mut listed) = (Admin::new(&self.handle), MarkedCopies::default());
         loop {
-            let copies = &mut inventory.copies;
+            let copies = &mut listed.copies;
             let after = Text::clipped(copies.last().map_or(&after, |last| &last.name));
             let answer = admin
                 .ask_with_fields(rpc::LIST_COPIES, &ListCopies { after })
                 .await;
             let (page, fields) = answer.map_err(|error| if_unknown(error, "copies of topics"))?;
             if let Some(field) = fields.get::<CopyMarks>().map_err(malformed)? {
-                inventory.fenced = field.fenced;
-                inventory.marks.get_or_insert_default().extend(field.marks);
+                listed.fenced = field.fenced;
+                listed.marks.get_or_insert_default().extend(field.marks);
             }
             copies.extend(page.copies.iter().map(CopyOf::listed));
             let has_last = copies
@@ -169,7 +169,7 @@ impl Copies {
                 .zip(last)
                 .is_some_and(|(copy, last)| *copy.name >= *last);
             if !page.more || has_last {
-                return Ok(inventory);
+                return Ok(listed);
             }
         }
     }

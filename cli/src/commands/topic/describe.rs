@@ -66,9 +66,8 @@ async fn promoted_ends(
         return Ok(None);
     };
     let principal = client.admin().cluster().await?.principal;
-    let role = principal
-        .strip_prefix("spiffe://")
-        .map_or(principal.split('/').next(), |path| path.split('/').nth(1));
+    // A principal is `spiffe://CLUSTER/ROLE/NAME`.
+    let role = principal.split('/').nth(3);
     let ends = details
         .description
         .partitions

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use futures_util::{StreamExt, stream};
-use quorate::copy::{CopyInventory, CopyOf};
+use quorate::copy::{MarkedCopies, CopyOf};
 use quorate::{Client, ErrorCode, Storage};
 use quorate_copy::clock;
 use quorate_protocol::{TopicPatterns, matches_pattern};
@@ -63,8 +63,8 @@ async fn promote(
     options: &ChangeOptions,
     output: &Output,
 ) -> Result<Exit, Failure> {
-    let inventory = client.copies().inventory().await?;
-    let mut copies = inventory.copies.clone();
+    let listed = client.copies().list_with_marks().await?;
+    let mut copies = listed.copies.clone();
     copies.retain(|copy| patterns.match_topic(&copy.name));
     let is_unused = |pattern: &&String| {
         !copies
@@ -82,7 +82,7 @@ async fn promote(
         ));
     }
     let read_only: Vec<_> = copies.iter().filter(|copy| copy.read_only).collect();
-    let question = warn(client, &read_only, &inventory, output).await;
+    let question = warn(client, &read_only, &listed, output).await;
     if let Some(question) = question.filter(|_| !options.yes && !options.dry_run)
         && !output.confirm(question)?
     {
@@ -97,7 +97,7 @@ async fn promote(
             Ok(ends) => print(
                 copy,
                 ends,
-                complete_until(&inventory, copy),
+                complete_until(&listed, copy),
                 options.dry_run,
                 output,
             )?,
@@ -114,8 +114,8 @@ async fn promote(
     })
 }
 
-fn complete_until(inventory: &CopyInventory, copy: &CopyOf) -> Option<SystemTime> {
-    let mark = inventory.marks.as_ref()?.get(&copy.id)?;
+fn complete_until(listed: &MarkedCopies, copy: &CopyOf) -> Option<SystemTime> {
+    let mark = listed.marks.as_ref()?.get(&copy.id)?;
     Some(clock::time_of(mark.complete_until_us))
 }
 
@@ -123,10 +123,10 @@ fn complete_until(inventory: &CopyInventory, copy: &CopyOf) -> Option<SystemTime
 async fn warn(
     client: &Client,
     copies: &[&CopyOf],
-    inventory: &CopyInventory,
+    listed: &MarkedCopies,
     output: &Output,
 ) -> Option<&'static str> {
-    if inventory.fenced {
+    if listed.fenced {
         output.remark(
             "the cluster is fenced, so the topics refuse publishers also after their promotion",
             "run `quorate cluster fence --lift`",
@@ -134,10 +134,10 @@ async fn warn(
     }
     let unmarked = copies
         .iter()
-        .filter(|copy| complete_until(inventory, copy).is_none());
+        .filter(|copy| complete_until(listed, copy).is_none());
     let mut has_unfinished = false;
     for CopyOf { name, .. } in unmarked {
-        if inventory.marks.is_none() {
+        if listed.marks.is_none() {
             output.remark(
                 "the cluster does not store whether its copies are complete",
                 "check the output of the mirror or restore; after `quorate cluster finalize` to feature level 4, it is stored",
