@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::access::AccessRuleList;
 use crate::admin::DedupWindow;
 use crate::bounded::{Blob, Bounded};
 use crate::control::Reply;
@@ -32,6 +33,10 @@ impl TaggedField for DedupWindow {
 
 impl TaggedField for CopyMarks {
     const TAG: u16 = 8;
+}
+
+impl TaggedField for AccessRuleList {
+    const TAG: u16 = 9;
 }
 
 /// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.

@@ -112,12 +112,7 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
         _ => Op::CHANGE_GROUP,
     };
     let zeros = (0..256).map(|length| Bytes::from(vec![0; length]));
-    let is_added = |zeros: &Bytes| {
-        matches!(
-            AddedRequest::decode(op, zeros),
-            Ok(Some(_))
-        )
-    };
+    let is_added = |zeros: &Bytes| matches!(AddedRequest::decode(op, zeros), Ok(Some(_)));
     if let Some(zeros) = zeros.clone().find(is_added) {
         return (op, zeros);
     }

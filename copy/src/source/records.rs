@@ -274,7 +274,11 @@ impl Reading<'_> {
         };
         let groups = self.source.client.copies().groups().await?;
         let releases = groups.iter().any(|group| {
-            positions.contains_key(&group.name) && group.settings.get("release").is_some_and(|value| value == "true")
+            positions.contains_key(&group.name)
+                && group
+                    .settings
+                    .get("release")
+                    .is_some_and(|value| value == "true")
         });
         Ok(if releases { finished } else { Offset::ZERO })
     }

@@ -175,7 +175,7 @@ impl AccessPoint {
     /// The cluster does not answer, or the client is no administrator.
     pub async fn of(client: &Client) -> Result<Self> {
         let admin = client.admin();
-        let rules = admin.access_rules().await?.rules;
+        let rules = admin.lasting_access_rules().await?;
         let quotas = admin.quotas().await?.quotas.into_iter();
         let quotas = quotas.map(|quota| QuotaPoint {
             principals: quota.principals,

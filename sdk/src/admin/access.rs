@@ -12,7 +12,7 @@ use quorate_protocol::{
     UsedAccessList, rpc,
 };
 
-use crate::admin::{Admin, LostAnswer, Repeat};
+use crate::admin::{Admin, LostAnswer, Repeat, malformed};
 use crate::clock::time_of;
 use crate::error::{Error, Result};
 
@@ -195,6 +195,23 @@ impl Admin {
         let request = ShowAccessTrial { version: 0 };
         let trial: AccessTrial = self.ask(rpc::SHOW_ACCESS_TRIAL, &request).await?;
         Ok((trial.until_us > 0).then(|| time_of(trial.until_us)))
+    }
+
+    /// The rules from before a trial, or the present ones if none are on trial or the broker is older than 0.4. A copy of the
+    /// rules has no end of the trial. The future may be dropped at any time.
+    ///
+    /// # Errors
+    /// As for [`Self::access_rules`].
+    #[doc(hidden)]
+    pub async fn lasting_access_rules(&self) -> Result<Vec<AccessRule>> {
+        let request = ShowAccessTrial { version: 0 };
+        let (_, fields) = self
+            .ask_with_fields(rpc::SHOW_ACCESS_TRIAL, &request)
+            .await?;
+        match fields.get::<AccessRuleList>().map_err(malformed)? {
+            Some(list) => Ok(list.rules.iter().map(AccessRule::from).collect()),
+            None => Ok(self.access_rules().await?.rules),
+        }
     }
 
     /// Ends the trial of access rules: keeps the new rules, or restores the earlier ones.

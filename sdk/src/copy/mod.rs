@@ -26,7 +26,7 @@ mod definitions;
 mod partition;
 mod writer;
 
-pub use definitions::{Copies, MarkedCopies, CopyOf, GroupDefinition, TopicDefinition};
+pub use definitions::{Copies, CopyOf, GroupDefinition, MarkedCopies, TopicDefinition};
 pub use partition::{PartitionState, StoredPage, StoredPartition};
 pub use quorate_protocol::{
     BatchError, CopyMark, FailedPosition, GroupPosition, ParkedReason, PositionError, RecordBatch,

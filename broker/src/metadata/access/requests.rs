@@ -38,6 +38,17 @@ impl Metadata {
         }
     }
 
+    /// The rules from before the trial, or the present ones if none are on trial.
+    pub(crate) fn lasting_access_rules(&self) -> AccessRuleList {
+        let state = self.shared.applied.state.read();
+        let trial = state.access_trial.as_ref();
+        let rules = trial.map_or_else(|| state.topology.access_rules(), |trial| &trial.before);
+        AccessRuleList {
+            version: rules.version,
+            rules: Bounded::clipped(rules.concerning("").map(to_text)),
+        }
+    }
+
     /// The access rules that concern a principal; all rules for an empty text.
     #[must_use]
     pub fn list_access_rules(&self, principals: &str) -> AccessRuleList {

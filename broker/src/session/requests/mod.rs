@@ -99,6 +99,9 @@ fn add_fields(session: &Session, request: &ClientRequest, reply: &mut TaggedRepl
     if let ClientRequest::ListCopies(..) = request {
         topics::add_marks(session, reply);
     }
+    if let ClientRequest::ShowAccessTrial(..) = request {
+        reply.add(&session.service().metadata().lasting_access_rules());
+    }
 }
 
 /// The reply frame for an outcome.

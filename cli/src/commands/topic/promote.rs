@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use futures_util::{StreamExt, stream};
-use quorate::copy::{MarkedCopies, CopyOf};
+use quorate::copy::{CopyOf, MarkedCopies};
 use quorate::{Client, ErrorCode, Storage};
 use quorate_copy::clock;
 use quorate_protocol::{TopicPatterns, matches_pattern};
