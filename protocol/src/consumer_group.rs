@@ -258,6 +258,17 @@ pub struct Demand {
     pub standby: bool,
 }
 
+/// A [`Demand`] for a batch. The broker answers with a [`Settled`] after the last [`Lend`] of the records that wait now. Until then it
+/// leases one record of each key. A later frame of this kind replaces an unanswered one.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetch {
+    /// Chosen by the member; the answer repeats it.
+    pub request: u64,
+    /// Stays in effect after the answer.
+    pub demand: Demand,
+}
+
 messages! {
     Inherited: INHERITED v 1,
     GroupJoin: GROUP_JOIN v 1,
@@ -276,6 +287,7 @@ messages! {
     Suspects: SUSPECTS v 1,
     Announce: ANNOUNCE v 1,
     Demand: DEMAND v 1,
+    Fetch: FETCH v 1,
 }
 
 bodies! {

@@ -44,6 +44,9 @@ pub const FEATURE_SPOOLS: u64 = 128;
 /// The bit in `features` of a broker that counts all records that a change of a topic deletes, and of a client that relies on it.
 pub const FEATURE_RETENTION_COUNTS: u64 = 256;
 
+/// The bit in `features` of a broker or client that knows the frame `Fetch`.
+pub const FEATURE_FETCH: u64 = 1024;
+
 /// The first bytes of the first body on a connection.
 const MAGIC: [u8; 4] = *b"QRT1";
 

@@ -108,6 +108,8 @@ wire_code! {
         DEMAND = 0x60,
         /// The settings of a consumer group that a member has not asked for, or that do not apply to it.
         INHERITED = 0x61,
+        /// A demand that the broker answers when it has leased what it can.
+        FETCH = 0x62,
         /// First frame of a connection between brokers.
         PEER_HELLO = 0x40,
         /// The dialled broker accepts the connection.

@@ -87,7 +87,7 @@ pub use cluster::{
     ClusterHealth, ClusterStatus, ClusterStatusRequest, PartitionCursor, PartitionHealth,
 };
 pub use consumer_group::{
-    Announce, Assign, AssignDetails, AssignTerm, Capacity, Claim, Demand, FailedRecord, GroupJoin,
+    Announce, Assign, AssignDetails, AssignTerm, Capacity, Claim, Demand, FailedRecord, Fetch, GroupJoin,
     GroupJoined, GroupParams, GroupSetting, Inherited, InheritedSetting, Lend, Missed, Recall,
     Settle, Settled, Suspects, Unassign, offset_ranges, offset_runs,
 };
@@ -116,7 +116,7 @@ pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionEr
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart, retry_wait};
 pub use hello::{
     BrokerInfo, ClusterIdentity, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_FAILING_JOBS, FEATURE_LEVELS, FEATURE_PATTERNS, FEATURE_QUOTAS,
+    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_LEVELS, FEATURE_PATTERNS, FEATURE_QUOTAS,
     FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, PROTOCOL_VERSION,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};

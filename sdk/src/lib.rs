@@ -77,7 +77,7 @@ pub use error::{Error, ErrorKind, Result};
 pub use event::{Event, Events, QuotaLimit};
 pub use get::Get;
 pub use group::{
-    Group, GroupRecord, JoinGroup, LoanReceipt, PartitionChange, PartitionNotice, PartitionNotices,
+    BatchWait, Group, GroupRecord, JoinGroup, LoanReceipt, PartitionChange, PartitionNotice, PartitionNotices,
     RecordPlace, SettleRecords, SettledRecords,
 };
 pub use inherited::InheritedSetting;

@@ -365,3 +365,63 @@ async fn deleted_jobs_do_not_stop_a_queue() {
     let described = client.admin().group("workers").await.unwrap();
     assert_eq!(described.partitions[0].lag, 0);
 }
+
+/// 30 keys with 20 records each. Those of a key are adjacent, and the keys spread over three partitions.
+async fn start_with_keys(site: &Site) -> (Broker, Client) {
+    let broker = site.start().await;
+    let client = connect(site, broker.client_address()).await;
+    let admin = client.admin();
+    admin.create_topic("jobs").partitions(3).await.unwrap();
+    let producer = client.producer("jobs").await.unwrap();
+    for number in 0..600 {
+        let job = Message::new(number.to_string()).key((number / 20).to_string());
+        drop(producer.send(job).await.unwrap());
+    }
+    producer.flush().await.unwrap();
+    (broker, client)
+}
+
+#[quorate_tests::test]
+async fn each_batch_is_full_while_enough_jobs_wait() {
+    let site = Site::new();
+    let (_broker, client) = start_with_keys(&site).await;
+    for order in ["none", "key"] {
+        let joining = client.group(order).topics(["jobs"]);
+        let mut group = joining.set("group.order", order).await.unwrap();
+        for _ in 0..5 {
+            let batch = group.next_batch(25).await.unwrap();
+            let keys: BTreeSet<_> = batch.iter().map(|job| job.key.clone()).collect();
+            assert_eq!(batch.len(), 25, "{order}");
+            assert!(order == "none" || keys.len() == 25);
+            batch.into_iter().for_each(GroupRecord::ack);
+            group.commit().await.unwrap();
+        }
+        let rest = group.next_batch(1_000).await.unwrap();
+        assert_eq!(rest.len(), if order == "none" { 475 } else { 30 });
+    }
+}
+
+#[quorate_tests::test]
+async fn batch_workers_leave_the_other_jobs_to_each_other() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 130).await;
+    let (mut one, mut other) = (join(&client).await, join(&client).await);
+    let (first, second) = tokio::join!(one.next_batch(40), other.next_batch(40));
+    let (first, second) = (first.unwrap(), second.unwrap());
+    assert_eq!((first.len(), second.len()), (40, 40));
+    // Neither the request nor the answers for a batch make a member prefetch the rest.
+    first.into_iter().for_each(GroupRecord::ack);
+    one.commit().await.unwrap();
+    assert_eq!(other.next_batch(100).await.unwrap().len(), 50);
+}
+
+#[quorate_tests::test]
+async fn batch_is_limited_by_the_records_in_flight() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 20).await;
+    let joining = client.group("workers").topics(["jobs"]).in_flight_max(8);
+    let mut group = joining.set("group.order", "none").await.unwrap();
+    let first = group.next_batch(5).await.unwrap();
+    let second = group.next_batch(5).await.unwrap();
+    assert_eq!((first.len(), second.len()), (5, 3));
+}

@@ -6,15 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
-use futures_core::Stream;
 use parking_lot::Mutex;
-use quorate::{ErrorCode, Group, GroupRecord, InheritedSetting, LoanReceipt, Record};
-use tokio::sync::{Mutex as AsyncMutex, OwnedSemaphorePermit, Semaphore};
+use quorate::{BatchWait, ErrorCode, Group, GroupRecord, InheritedSetting, LoanReceipt, Record};
+use tokio::sync::{Mutex as AsyncMutex, MutexGuard, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::caller_clients::CallerClients;
@@ -27,6 +24,11 @@ const MEMBERS_MAX: usize = 1_000;
 const STREAMS_MAX: usize = 1_000;
 /// A response ends with the record that reaches this size.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
+/// The records that a member may hold until the brokers have stored their leases: the largest
+/// `group.in_flight_max`, so that concurrent requests do not shorten each other's responses.
+const IN_FLIGHT_MAX: usize = 16_384;
+/// How long after its `wait_ms` a request waits for other requests that are getting records.
+const TURN_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a member without records stays after its last use.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// How long an empty response waits to learn whether its topics exist.
@@ -62,6 +64,29 @@ struct QueueMember {
     group: AsyncMutex<Option<Group>>,
     /// When it was used last.
     used: Mutex<Duration>,
+    /// Whether the caller that has `group` has found no records, and waits for new ones.
+    is_empty: watch::Sender<bool>,
+}
+
+impl QueueMember {
+    /// Waits for the callers before this one. After `wait`, gives up as soon as one of them has
+    /// found the queue empty.
+    async fn lock(&self, wait: Duration) -> Option<MutexGuard<'_, Option<Group>>> {
+        let mut is_empty = self.is_empty.subscribe();
+        let giving_up = async {
+            tokio::time::sleep(wait).await;
+            let emptied = async { is_empty.wait_for(|is_empty| *is_empty).await.is_ok() };
+            let _in_time = tokio::time::timeout(TURN_TIME_MAX, emptied).await;
+        };
+        let group = tokio::select! {
+            biased;
+            group = self.group.lock() => group,
+            () = giving_up => return None,
+        };
+        // The last caller may have disconnected while it waited.
+        self.is_empty.send_replace(false);
+        Some(group)
+    }
 }
 
 /// The consumer group members that this gateway runs.
@@ -94,8 +119,8 @@ impl QueueMembers {
         })
     }
 
-    /// Waits at most `wait` for a record, and returns up to `max` of those that are there then,
-    /// with the settings that the member inherits from its group.
+    /// Returns up to `max` of the records that wait at the brokers, with the settings that the
+    /// member inherits from its group. If there are none, waits at most `wait` for the first one.
     ///
     /// If this future is dropped while it waits, no record is taken.
     pub(crate) async fn take(
@@ -144,22 +169,15 @@ impl QueueMembers {
     ) -> Result<(Vec<TakenRecord>, Vec<InheritedSetting>), Problem> {
         let member = self.member(key)?;
         let until = self.clock.monotonic() + wait;
-        // Other callers may wait for records of the same member.
-        let Ok(mut group) = tokio::time::timeout(wait, member.group.lock()).await else {
+        let Some(mut group) = member.lock(wait).await else {
             return Ok(Default::default());
         };
         let joined = match group.take() {
             Some(joined) => group.insert(joined),
-            None => group.insert(self.join(key, None).await?),
+            None => group.insert(self.join(key, IN_FLIGHT_MAX).await?),
         };
         let left = until.saturating_sub(self.clock.monotonic());
-        let taken = match tokio::time::timeout(left, joined.next()).await {
-            Err(_) => Ok(Vec::new()),
-            Ok(None) => Err(Problem::not_found("the consumer group has ended")),
-            Ok(Some(Err(error))) if error.gap().is_some() => Ok(Vec::new()),
-            Ok(Some(Err(error))) => Err(Problem::from(error)),
-            Ok(Some(Ok(first))) => Ok(with_ready(joined, first, max).await),
-        };
+        let taken = next_batch(joined, max, left, &member.is_empty).await;
         let inherited = joined.inherited();
         if taken.is_err() {
             *group = None;
@@ -180,23 +198,22 @@ impl QueueMembers {
         let member = Arc::new(QueueMember {
             group: AsyncMutex::new(None),
             used: Mutex::new(self.clock.monotonic()),
+            is_empty: watch::Sender::new(false),
         });
         all.insert(key.clone(), Arc::clone(&member));
         Ok(member)
     }
 
-    /// Joins a group. With `max`, the member has at most that many unsettled records.
-    pub(crate) async fn join(&self, key: &MemberKey, max: Option<usize>) -> Result<Group, Problem> {
+    /// Joins a group. The member has at most `max` unsettled records.
+    pub(crate) async fn join(&self, key: &MemberKey, max: usize) -> Result<Group, Problem> {
         let hold = key.hold.as_millis().to_string();
         let joining = self
             .clients
             .named(&key.principal)
             .group(&key.group)
             .topics(&key.topics);
-        let mut joining = joining.set("group.handle_timeout_ms", &hold);
-        if let Some(max) = max {
-            joining = joining.in_flight_max(max);
-        }
+        let joining = joining.set("group.handle_timeout_ms", &hold);
+        let joining = joining.in_flight_max(max);
         match joining
             .clone()
             .set("group.order", key.order.unwrap_or("none"))
@@ -245,36 +262,65 @@ impl QueueMembers {
     }
 }
 
-/// The first record, and those that are available without waiting.
-pub(crate) async fn with_ready(
+/// Up to `max` records. If none waits at the brokers, waits at most `wait` for the first one.
+async fn next_batch(
     group: &mut Group,
-    first: GroupRecord,
     max: usize,
-) -> Vec<TakenRecord> {
-    let mut taken = Vec::new();
-    let mut bytes = 0;
-    let mut next = Some(first);
-    while let Some(record) = next.take() {
-        let parts = [record.value.as_deref(), record.key.as_deref()];
-        bytes += parts.into_iter().flatten().map(<[u8]>::len).sum::<usize>();
-        let copy = (*record).clone();
-        let attempt = record.attempt();
-        // Only work queues are joined, whose records have receipts.
-        if let Ok(receipt) = record.into_receipt() {
-            taken.push(TakenRecord {
-                record: copy,
-                attempt,
-                receipt,
-            });
-        }
-        if taken.len() < max && bytes < RESPONSE_BYTES_MAX {
-            let ready = poll_fn(|cx| match Pin::new(&mut *group).poll_next(cx) {
-                Poll::Ready(ready) => Poll::Ready(ready),
-                Poll::Pending => Poll::Ready(None),
-            });
-            // An error comes again with the next request, or the group continues after it.
-            next = ready.await.and_then(Result::ok);
+    wait: Duration,
+    is_empty: &watch::Sender<bool>,
+) -> Result<Vec<TakenRecord>, Problem> {
+    let timeout = tokio::time::sleep(wait);
+    let mut taken = next_records(group, max, BatchWait::ForBrokers).await?;
+    if taken.is_empty() && !wait.is_zero() {
+        is_empty.send_replace(true);
+        let waited = tokio::select! {
+            biased;
+            taken = next_records(group, max, BatchWait::ForRecords) => Some(taken),
+            () = timeout => None,
+        };
+        is_empty.send_replace(false);
+        taken = match waited {
+            Some(taken) => taken?,
+            // This also withdraws the demand, so that no record waits here for an absent caller.
+            None => next_records(group, max, BatchWait::ForBrokers).await?,
+        };
+    }
+    Ok(taken)
+}
+
+async fn next_records(
+    group: &mut Group,
+    max: usize,
+    wait: BatchWait,
+) -> Result<Vec<TakenRecord>, Problem> {
+    loop {
+        match next_or_gap(group, max, wait).await {
+            None => return Err(Problem::not_found("the consumer group has ended")),
+            // Missing records count as done.
+            Some(Err(error)) if error.gap().is_some() => {}
+            Some(taken) => return Ok(taken?),
         }
     }
-    taken
+}
+
+/// Up to `max` records that fit a response. `None` after the end of the group. Cancel-safe.
+pub(crate) async fn next_or_gap(
+    group: &mut Group,
+    max: usize,
+    wait: BatchWait,
+) -> Option<quorate::Result<Vec<TakenRecord>>> {
+    let batch = poll_fn(|cx| group.poll_batch(cx, max, RESPONSE_BYTES_MAX, wait));
+    Some(batch.await?.map(with_receipts))
+}
+
+fn with_receipts(records: Vec<GroupRecord>) -> Vec<TakenRecord> {
+    let taken = records.into_iter().filter_map(|record| {
+        Some(TakenRecord {
+            record: (*record).clone(),
+            attempt: record.attempt(),
+            // Only work queues are joined, whose records have receipts.
+            receipt: record.into_receipt().ok()?,
+        })
+    });
+    taken.collect()
 }

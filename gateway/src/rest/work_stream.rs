@@ -7,14 +7,14 @@ use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::Response;
 use bytes::Bytes;
-use quorate::{Error, Group};
+use quorate::{BatchWait, Error, Group};
 use quorate_json::InheritedView;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::app::App;
-use crate::clients::queue_members::with_ready;
+use crate::clients::queue_members::next_or_gap;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::parameters::{GroupPath, QueryParameters};
@@ -83,7 +83,7 @@ pub(super) async fn stream(
     }
     let (member, max) = Take::from(params).check(&app, &caller, group)?;
     let counted = app.queue_members().count_stream()?;
-    let mut joined = app.queue_members().join(&member, Some(max)).await?;
+    let mut joined = app.queue_members().join(&member, max).await?;
     let (sender, receiver) = mpsc::channel(1);
     let watching = app.clone();
     let stop = app.stop().clone();
@@ -112,7 +112,7 @@ async fn send_all(group: &mut Group, max: usize, sender: mpsc::Sender<Bytes>) {
     // Takes nothing before the caller has received the previous chunk.
     while let Ok(slot) = sender.reserve().await {
         let next = tokio::select! {
-            next = group.next() => next,
+            next = next_or_gap(group, max, BatchWait::ForRecords) => next,
             () = tokio::time::sleep(PING_INTERVAL) => {
                 slot.send(Bytes::from_static(b": ping\n\n"));
                 continue;
@@ -121,8 +121,8 @@ async fn send_all(group: &mut Group, max: usize, sender: mpsc::Sender<Bytes>) {
         };
         let mut out = Vec::new();
         let ended = match next {
-            Some(Ok(first)) => {
-                for taken in with_ready(group, first, max).await {
+            Some(Ok(records)) => {
+                for taken in records {
                     sse::write_sse_event(&mut out, None, &TakenView::from(&taken));
                 }
                 false

@@ -233,3 +233,23 @@ async fn mistaken_names_are_reported() {
         400
     );
 }
+
+#[quorate_tests::test]
+async fn take_that_does_not_wait_returns_max_waiting_jobs() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    let mut other = HttpClient::admin(&server).await;
+    publish(&mut admin, &["job"; 45]).await;
+    let count = async |caller: &mut HttpClient, max: usize| {
+        let wanted = json!({"topics":["jobs"],"max":max,"wait_ms":0});
+        let taken = caller.post(TAKE, wanted.to_string()).await.json();
+        taken["records"].as_array().unwrap().len()
+    };
+    assert_eq!(count(&mut admin, 10).await, 10);
+    assert_eq!(count(&mut admin, 1).await, 1);
+    // Both callers have the same member.
+    let together = tokio::join!(count(&mut admin, 15), count(&mut other, 15));
+    assert_eq!(together, (15, 15));
+    assert_eq!(count(&mut admin, 10).await, 4);
+    assert_eq!(count(&mut admin, 10).await, 0);
+}

@@ -425,6 +425,7 @@ structs! {
     Suspects { from records alone wait_ms }
     Announce { request record }
     Demand { records untried standby }
+    Fetch { request demand }
     AnswerLeases { answers held hold_ms park }
     LeasesAnswered { settled topic dead_letter generation to_copy }
     PeerHello { min_version max_version features kinds cluster broker storage incarnation starts
@@ -560,6 +561,7 @@ wire_types! {
         Suspects: "suspects",
         Announce: "announce",
         Demand: "demand",
+        Fetch: "fetch",
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",
         PeerStarts: "peer_starts",

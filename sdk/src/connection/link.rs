@@ -11,7 +11,7 @@ use quinn::VarInt;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_FAILING_JOBS,
-    FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits,
+    FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits,
     Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, StreamType, Text,
 };
 use tokio::runtime::Handle;
@@ -56,6 +56,8 @@ pub(crate) struct Link {
     pub(crate) knows_patterns: bool,
     /// Whether the broker has `FEATURE_FAILING_JOBS`.
     pub(crate) knows_failing_jobs: bool,
+    /// Whether the broker has `FEATURE_FETCH`.
+    knows_fetch: bool,
     /// Whether the broker has `FEATURE_SPOOLS`.
     pub(crate) knows_spools: bool,
     /// Whether the broker has `FEATURE_RETENTION_COUNTS`.
@@ -89,6 +91,8 @@ pub(crate) struct Stream {
     pub(crate) name: Arc<str>,
     /// Whether the broker has `FEATURE_FAILING_JOBS`.
     pub(crate) knows_failing_jobs: bool,
+    /// Whether the broker has `FEATURE_FETCH`.
+    pub(crate) knows_fetch: bool,
     /// The round-trip time of the connection when the stream was accepted.
     pub(crate) rtt: Duration,
     /// The shortest one until then: that of the network, without time in queues.
@@ -171,6 +175,7 @@ impl Link {
             renews_certificates: ack.features & FEATURE_CERTIFICATES != 0,
             knows_patterns: ack.features & FEATURE_PATTERNS != 0,
             knows_failing_jobs: ack.features & FEATURE_FAILING_JOBS != 0,
+            knows_fetch: ack.features & FEATURE_FETCH != 0,
             knows_spools: ack.features & FEATURE_SPOOLS != 0,
             counts_retention: ack.features & FEATURE_RETENTION_COUNTS != 0,
             knows_callers: ack.features & FEATURE_CALLERS != 0,
@@ -343,6 +348,7 @@ impl Link {
                 broker: self.broker,
                 name: Arc::clone(&self.name),
                 knows_failing_jobs: self.knows_failing_jobs,
+                knows_fetch: self.knows_fetch,
                 rtt: self.connection.rtt(),
                 rtt_min: self.connection.min_rtt(),
                 _slot: slot,

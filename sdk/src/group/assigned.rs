@@ -153,11 +153,17 @@ impl Assigned {
         state.partitions.values().map(OwnedPartition::lag).sum()
     }
 
+    /// The member connects to a broker. Its first batch waits for that broker too.
+    pub(super) fn add_broker(&self, broker: BrokerId) {
+        self.state.lock().brokers.entry(broker).or_default();
+    }
+
     /// Records that a stream to a broker is open, with this round-trip time.
     pub(super) fn connect(&self, broker: BrokerId, knows_failing_jobs: bool, rtt: Duration) {
         let mut state = self.state.lock();
         let session = state.brokers.entry(broker).or_default();
         (session.knows_failing_jobs, session.rtt) = (knows_failing_jobs, rtt);
+        session.fetch.connect();
         // The broker assigns again on this stream whatever the member has given up.
         session.expired = false;
     }
@@ -304,6 +310,7 @@ impl Assigned {
             state.suspend(key);
         }
         state.guard.disconnect(broker);
+        state.brokers.entry(broker).or_default().fetch.disconnect();
         drop(state);
         self.signals.wake();
     }
@@ -389,6 +396,7 @@ impl Assigned {
         let Settled { request, code } = *settled;
         let mut state = self.state.lock();
         let mut frees = state.guard.confirm(broker, request);
+        frees |= state.brokers.entry(broker).or_default().fetch.confirm(request);
         let mut released = None;
         let mut refused = None;
         let mut more = false;

@@ -193,6 +193,7 @@ impl JoinGroup {
                 .collect(),
             assigned,
             timer: None,
+            deferred_error: None,
             tasks,
             cancel: Some(cancel.drop_guard()),
             leave,
@@ -242,6 +243,7 @@ async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
     loop {
         for broker in core.pool.brokers() {
             if known.insert(broker.id) {
+                assigned.add_broker(broker.id);
                 let stream = MemberStream {
                     broker: broker.id,
                     ..template.clone()

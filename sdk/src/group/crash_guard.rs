@@ -159,6 +159,16 @@ impl CrashGuard {
         (!self.awaited.is_empty()).then_some(self.confirm_by)
     }
 
+    /// The application takes several records at once, so none of its first ones is alone in flight.
+    pub(super) const fn skip_first_records(&mut self) {
+        self.first_left = 0;
+    }
+
+    /// Whether a delivery waits for a broker to confirm an announcement.
+    pub(super) fn is_confirming(&self) -> bool {
+        self.waiting.is_some() && !self.awaited.is_empty()
+    }
+
     fn give_up(&mut self) {
         (self.first_left, self.spent) = (0, self.spent.max(self.allowed));
     }

@@ -308,7 +308,14 @@ impl MemberStream {
         if let Some(running) = self.assigned.announcement(self.broker) {
             stream.sender.send(&running).await?;
         }
-        send_demand(stream, demand).await
+        let Some(fetch) = self.assigned.take_fetch(self.broker, stream.knows_fetch) else {
+            return send_demand(stream, demand).await;
+        };
+        schedule.demand = Some(fetch.demand);
+        match stream.knows_fetch {
+            true => stream.sender.send(&fetch).await,
+            false => send_demand(stream, schedule.demand).await,
+        }
     }
 
     fn take_settings(&self, joined: &GroupJoined, schedule: &mut Schedule) -> Result<()> {

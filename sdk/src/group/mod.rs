@@ -8,6 +8,7 @@
 //! `progress` tracks its records.
 
 mod assigned;
+mod batch;
 mod builder;
 mod circuit_breaker;
 mod crash_guard;
@@ -25,6 +26,7 @@ mod state;
 
 pub use builder::JoinGroup;
 pub(crate) use name::group_name;
+pub use owned::BatchWait;
 pub use partitioned::notice_queue::PartitionChange;
 pub use partitioned::notices::{PartitionNotice, PartitionNotices};
 pub use queue::receipt::LoanReceipt;
@@ -48,7 +50,7 @@ use crate::client_handle::ClientHandle;
 use crate::config::Commit;
 use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
-use crate::group::owned::NextDelivery;
+use crate::group::owned::{NextDelivery, Taking};
 use crate::inherited::InheritedSetting;
 use crate::timers::Timers;
 
@@ -87,6 +89,8 @@ pub struct Group {
     /// The member's topics that are not patterns.
     named: Vec<String>,
     timer: Option<Pin<Box<Sleep>>>,
+    /// An error that followed the records of a batch, for the next call.
+    deferred_error: Option<Error>,
     tasks: TaskTracker,
     cancel: Option<DropGuard>,
     leave: CancellationToken,
@@ -109,7 +113,7 @@ impl Group {
     /// group continues), or if the member cannot continue: another process has taken its name, or
     /// the group was deleted.
     pub async fn next(&mut self) -> Option<Result<GroupRecord>> {
-        poll_fn(|cx| self.poll_record(cx, false)).await
+        poll_fn(|cx| self.poll_record(cx, Taking::Single)).await
     }
 
     /// Like [`Self::next`], for concurrent handlers: unless the group is a work queue, returns no
@@ -121,7 +125,7 @@ impl Group {
     /// # Errors
     /// As for [`Self::next`].
     pub async fn next_independent(&mut self) -> Option<Result<GroupRecord>> {
-        poll_fn(|cx| self.poll_record(cx, true)).await
+        poll_fn(|cx| self.poll_record(cx, Taking::Independent)).await
     }
 
     /// The settings that all members share, as the brokers have last sent them.
@@ -177,33 +181,53 @@ impl Group {
     fn poll_record(
         &mut self,
         cx: &mut Context<'_>,
-        one_per_partition: bool,
+        taking: Taking,
     ) -> Poll<Option<Result<GroupRecord>>> {
-        // With `run`, the handlers decide.
-        let acks_earlier = self.commit == Commit::OnNext && !one_per_partition;
-        if acks_earlier {
+        if self.acks_earlier(taking) {
             self.assigned.finish_delivered();
         }
         self.assigned.signals.register(cx.waker());
-        let wake = match self.assigned.next(one_per_partition) {
-            NextDelivery::Item(item) => {
-                let assigned = &self.assigned;
-                let item =
-                    item.map(|delivered| GroupRecord::new(assigned, delivered, acks_earlier));
-                return Poll::Ready(Some(item));
-            }
-            NextDelivery::Ended => return Poll::Ready(None),
-            NextDelivery::Wait(wake) => wake,
-        };
-        let now = self.assigned.core.clock.monotonic();
+        self.take_record(taking).map_or_else(
+            |wake| {
+                self.wake_at(cx, wake);
+                Poll::Pending
+            },
+            Poll::Ready,
+        )
+    }
+
+    fn acks_earlier(&self, taking: Taking) -> bool {
+        // With `run`, the handlers decide.
+        self.commit == Commit::OnNext && taking != Taking::Independent
+    }
+
+    /// The next item, or the time at which there may be one without a signal.
+    fn take_record(
+        &mut self,
+        taking: Taking,
+    ) -> Result<Option<Result<GroupRecord>>, Option<Duration>> {
+        if let Some(error) = self.deferred_error.take() {
+            return Ok(Some(Err(error)));
+        }
+        let acks_earlier = self.acks_earlier(taking);
+        match self.assigned.next(taking) {
+            NextDelivery::Item(item) => Ok(Some(
+                item.map(|delivered| GroupRecord::new(&self.assigned, delivered, acks_earlier)),
+            )),
+            NextDelivery::Ended => Ok(None),
+            NextDelivery::Wait(wake) => Err(wake),
+        }
+    }
+
+    fn wake_at(&mut self, cx: &mut Context<'_>, wake: Option<Duration>) {
         let core = &self.assigned.core;
+        let now = core.clock.monotonic();
         self.timer = wake.map(|wake| Box::pin(core.executor.sleep(wake.saturating_sub(now))));
         if let Some(timer) = &mut self.timer
             && timer.as_mut().poll(cx).is_ready()
         {
             cx.waker().wake_by_ref();
         }
-        Poll::Pending
     }
 
     /// Commits all answers given so far, and waits until the brokers have confirmed them and their
@@ -305,6 +329,6 @@ impl Stream for Group {
     type Item = Result<GroupRecord>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.poll_record(cx, false)
+        self.poll_record(cx, Taking::Single)
     }
 }

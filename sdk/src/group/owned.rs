@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use crate::consumer::{LeasedRecords, NextRecord, PartitionFeed};
 use crate::error::{Error, Result};
 use crate::group::progress::{Answer, PartitionProgress, RetryRules};
+use crate::group::queue::fetch_round::BrokerFetch;
 use crate::group::queue::key_order::KeyQueues;
 use crate::group::queue::rate::RateMeter;
 use crate::record::Record;
@@ -35,6 +36,28 @@ pub(super) struct Wanted {
     pub(super) one: bool,
     /// Only those that have not failed.
     pub(super) untried: bool,
+}
+
+/// How the application takes a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Taking {
+    Single,
+    /// For concurrent handlers: only from partitions with no record in flight.
+    Independent,
+    /// In a batch, for which the brokers were asked. `several`: it may have more than one record.
+    InBatch { several: bool },
+}
+
+/// What a request for a batch waits for.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BatchWait {
+    /// For the first record, and for the others that wait at the brokers then.
+    ForRecords,
+    /// For the records that wait at the brokers now. The batch may be empty.
+    ForBrokers,
+    /// For nothing, but the member keeps asking. The batch has what has arrived, and may be empty.
+    Never,
 }
 
 /// The result of polling for a record.
@@ -106,6 +129,7 @@ pub(super) struct BrokerSession {
     pub(super) rtt: Duration,
     /// How fast the broker sends records of a work queue.
     pub(super) received: RateMeter,
+    pub(super) fetch: BrokerFetch,
 }
 
 impl Default for BrokerSession {
@@ -118,6 +142,7 @@ impl Default for BrokerSession {
             knows_failing_jobs: false,
             rtt: Duration::ZERO,
             received: RateMeter::default(),
+            fetch: BrokerFetch::default(),
         }
     }
 }
@@ -214,7 +239,7 @@ impl OwnedPartition {
 
     /// Reads the keys of all received records, so that after a failure the later records with the
     /// same key can be returned to the broker.
-    fn find_keys(&mut self) {
+    pub(super) fn find_keys(&mut self) {
         let PartitionSource::Leased(records) = &mut self.source else {
             return;
         };

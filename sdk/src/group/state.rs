@@ -13,12 +13,13 @@ use crate::error::{Error, Result};
 use crate::group::circuit_breaker::{CircuitBreaker, FAILURES_MAX};
 use crate::group::crash_guard::{CrashGuard, GuardedRecord};
 use crate::group::owned::{
-    BrokerSession, Delivered, NextDelivery, OwnedPartition, PartitionKey, PartitionSource, Wanted,
+    BrokerSession, Delivered, NextDelivery, OwnedPartition, PartitionKey, PartitionSource, Taking, Wanted,
     lost,
 };
 use crate::group::partitioned::notice_queue::{NoticeQueue, PartitionChange};
 use crate::group::priority::TopicPriority;
 use crate::group::progress::{Answer, PartitionProgress, RetryRules};
+use crate::group::queue::fetch_round::BatchFetch;
 use crate::group::queue::rate::RateMeter;
 
 /// The partitions of one member, and its sessions with the brokers.
@@ -34,6 +35,7 @@ pub(super) struct AssignedState {
     pub(super) rate: RateMeter,
     /// How fast it takes records while many are in flight.
     pub(super) collecting: RateMeter,
+    pub(super) batch: BatchFetch,
     /// Whether the application waits for a record of a work queue.
     pub(super) starving: bool,
     /// Since when records have been ready for an application that has not polled again.
@@ -84,6 +86,7 @@ impl AssignedState {
             priority: TopicPriority::new(topics),
             rate: RateMeter::default(),
             collecting: RateMeter::default(),
+            batch: BatchFetch::default(),
             starving: false,
             offered: None,
             is_standby: false,
@@ -267,8 +270,19 @@ impl AssignedState {
 
     /// Delivers a record, or holds it back until the broker has confirmed the crash guard's
     /// announcement.
-    pub(super) fn hand_out(&mut self, delivered: Delivered, now: Duration) -> NextDelivery {
+    pub(super) fn hand_out(
+        &mut self,
+        delivered: Delivered,
+        now: Duration,
+        taking: Taking,
+    ) -> NextDelivery {
         let record = (delivered.record.offset, delivered.attempt);
+        if taking == (Taking::InBatch { several: true })
+            && !self.guard.is_passive()
+            && self.partitions.values().any(|owned| owned.lag() > 0)
+        {
+            self.guard.skip_first_records();
+        }
         if !self.guard.is_passive()
             && let Some(candidate) = self.candidate(delivered.partition, record)
             && let Err(until) = self.guard.admit(now, candidate, self.in_flight)
@@ -279,7 +293,7 @@ impl AssignedState {
             return NextDelivery::Wait(Some(until));
         }
         self.in_flight += 1;
-        self.note_delivery(now);
+        self.note_delivery(now, taking);
         NextDelivery::Item(Ok(delivered))
     }
 

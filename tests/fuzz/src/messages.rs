@@ -66,7 +66,7 @@ pub fn run(input: &[u8]) {
         SnapshotManifest, SnapshotResume, SnapshotDone,
         Audience, MarkTimes, TimeMark, GroupJoin, GroupJoined, Assign, Recall, Unassign, Settle,
         Settled, Capacity, Claim, Lend, LoansAnswered, Missed, AssignTerm, Inherited,
-        AssignDetails, Suspects, Announce, Demand, Throttled, ClusterIdentity,
+        AssignDetails, Suspects, Announce, Demand, Fetch, Throttled, ClusterIdentity,
         CopyState, CopyStep, PositionPiece, Copied, TaggedReply,
     } bodies {
         0x80: ProduceParams,

@@ -17,6 +17,12 @@ impl WorkQueue {
                     load.demand = demand;
                 }
             }
+            QueueEvent::Fetch { stream, fetch } => {
+                if let Some(load) = self.loads.get_mut(&stream) {
+                    load.demand = fetch.demand;
+                    self.fetches.insert(stream, fetch.request);
+                }
+            }
             QueueEvent::Claim {
                 stream,
                 assignment,

@@ -3,6 +3,8 @@
 use std::ops::Bound;
 use std::time::Duration;
 
+use quorate_protocol::ErrorCode;
+
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::member_load::{LeaseLimits, Pick};
 use crate::consumer_groups::strategy::events::{Action, Lease, PartitionKey, StreamNumber};
@@ -31,6 +33,33 @@ impl WorkQueue {
                 }
             }
         }
+    }
+
+    /// Answers the requests for batches whose members have got what there is.
+    pub(super) fn answer_fetches(&mut self, now: Duration) {
+        for (stream, request) in std::mem::take(&mut self.fetches) {
+            if self.gets_more(now, stream) {
+                self.fetches.insert(stream, request);
+            } else {
+                self.answer(stream, request, ErrorCode::OK);
+            }
+        }
+    }
+
+    /// Whether a member is about to get further records that are already waiting.
+    fn gets_more(&self, now: Duration, stream: StreamNumber) -> bool {
+        let id = self.members.id_of(stream);
+        let member = id.and_then(|id| Some((id, self.members.get(id)?)));
+        let Some(((id, member), load)) = member.zip(self.loads.get(&stream)) else {
+            return false;
+        };
+        let mut preparing = self
+            .partitions
+            .values()
+            .filter(|partition| partition.is_preparing_for(id, now));
+        let topics = &member.joining.topics;
+        load.is_reading()
+            || (load.capacity() > 0 && preparing.any(|partition| topics.match_topic(&partition.topic)))
     }
 
     /// The partitions with records to lease, in the order in which they are tried for a member.
@@ -105,6 +134,7 @@ impl WorkQueue {
             } else {
                 Pick::Oldest
             },
+            one_per_key: self.fetches.contains_key(&stream),
         };
         let Some((records, alone)) = partition.next_lease(limits) else {
             if !partition.has_work(now) {

@@ -20,6 +20,8 @@ pub(super) struct LeaseLimits {
     /// Whether the broker has to isolate suspects, because the member's client does not.
     pub(super) isolates: bool,
     pub(super) pick: Pick,
+    /// Whether it collects a batch, in which the later records of a key would only take up capacity.
+    pub(super) one_per_key: bool,
 }
 
 /// Which of the free records a member gets.
@@ -59,6 +61,10 @@ impl MemberLoad {
             true => 0,
             false => u64::from(self.demand.records).saturating_sub(self.leased),
         }
+    }
+
+    pub(super) const fn is_reading(&self) -> bool {
+        self.reading
     }
 
     /// Sort key for the next lease: the member with the fewest records comes first, then the one

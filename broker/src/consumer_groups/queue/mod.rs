@@ -38,6 +38,8 @@ pub(super) struct WorkQueue {
     settings: GroupSettings,
     members: Members,
     loads: BTreeMap<StreamNumber, MemberLoad>,
+    /// The number of each stream's unanswered request for a batch.
+    fetches: BTreeMap<StreamNumber, u64>,
     /// Sequence number of the last lease.
     last_lease: u64,
     partitions: BTreeMap<PartitionKey, QueuePartition>,
@@ -60,6 +62,7 @@ impl WorkQueue {
             settings: settings.clone(),
             members: Members::default(),
             loads: BTreeMap::new(),
+            fetches: BTreeMap::new(),
             last_lease: 0,
             partitions: BTreeMap::new(),
             ready: BTreeSet::new(),
@@ -403,6 +406,7 @@ impl Strategy for WorkQueue {
             }
             self.grant_leases(now);
         }
+        self.answer_fetches(now);
         let mut wake = now + Duration::from_secs(60);
         wake = wake.min(self.members.next_deadline().unwrap_or(wake));
         wake = wake.min(self.timers.first().map_or(wake, |(due, _)| *due));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::{
-    Announce, Claim, Demand, ErrorCode, GroupJoin, GroupOrder, GroupParams, Settle, TopicPatterns,
+    Announce, Claim, Demand, Fetch, ErrorCode, GroupJoin, GroupOrder, GroupParams, Settle, TopicPatterns,
     offset_ranges,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -210,6 +210,13 @@ impl Membership {
     pub(crate) async fn set_demand(&self, demand: Demand) -> bool {
         let stream = self.stream;
         let event = QueueEvent::Demand { stream, demand };
+        self.inputs.send(Input::Queue(event)).await.is_ok()
+    }
+
+    /// Forwards the member's request for a batch.
+    pub(crate) async fn fetch(&self, fetch: Fetch) -> bool {
+        let stream = self.stream;
+        let event = QueueEvent::Fetch { stream, fetch };
         self.inputs.send(Input::Queue(event)).await.is_ok()
     }
 

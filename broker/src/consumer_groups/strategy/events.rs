@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use quorate_protocol::{
-    Demand, ErrorCode, Generation, LentRecord, LoansAnswered, MemberId, Missed, Offset,
+    Demand, Fetch, ErrorCode, Generation, LentRecord, LoansAnswered, MemberId, Missed, Offset,
     PartitionId, ProducerEpoch, RangeSet, SettleLoans, Suspects, TopicId, TopicPatterns,
 };
 
@@ -200,6 +200,8 @@ pub(crate) enum QueueEvent {
         stream: StreamNumber,
         demand: Demand,
     },
+    /// A member asks for a batch.
+    Fetch { stream: StreamNumber, fetch: Fetch },
     /// A member reports which records of a partition it holds.
     Claim {
         stream: StreamNumber,

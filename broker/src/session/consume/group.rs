@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::{
     Access, Announce, Capacity, Claim, Credit, Demand, End, ErrorCode, FEATURE_CALLERS,
-    FEATURE_FAILING_JOBS, FRAME_HEADER_LEN, FrameHeader, GroupJoin, GroupJoined, GroupParams,
+    FEATURE_FAILING_JOBS, FRAME_HEADER_LEN, Fetch, FrameHeader, GroupJoin, GroupJoined, GroupParams,
     GroupSettings, Kind, Limits, Message, Offset, Permission, Ping, Pong, ProducerId, Settle,
     StreamAccept, StreamOpen, Text,
 };
@@ -228,6 +228,10 @@ async fn take(
         Kind::DEMAND => {
             let demand = Demand::decode_frame(&frame.header, &frame.body)?;
             Ok(membership.set_demand(demand).await)
+        }
+        Kind::FETCH => {
+            let fetch = Fetch::decode_frame(&frame.header, &frame.body)?;
+            Ok(membership.fetch(fetch).await)
         }
         Kind::ANNOUNCE => {
             let running = Announce::decode_frame(&frame.header, &frame.body)?;

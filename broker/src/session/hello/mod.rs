@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_protocol::{
     ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
+    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
     FEATURE_SPOOLS, Hello, HelloAck, HelloReject, HybridTime, Limits, Message, TaggedReply, Text,
 };
 
@@ -138,6 +138,7 @@ fn negotiate(
             cluster: service.cluster(),
             features: FEATURE_PATTERNS
                 | FEATURE_FAILING_JOBS
+                | FEATURE_FETCH
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
                 | FEATURE_SPOOLS

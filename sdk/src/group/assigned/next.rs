@@ -9,7 +9,7 @@ use quorate_protocol::DELIVER_AT_HEADER;
 use crate::group::assigned::Assigned;
 use crate::group::assigned::turns::earliest;
 use crate::group::circuit_breaker::Trial;
-use crate::group::owned::{Delivered, NextDelivery, Wanted};
+use crate::group::owned::{Delivered, NextDelivery, Taking, Wanted};
 use crate::group::progress::Answer;
 use crate::group::state::Ending;
 
@@ -26,9 +26,9 @@ fn early(delivered: &Delivered, now_us: u64) -> Option<Duration> {
 
 impl Assigned {
     /// The next record for the application.
-    pub(in crate::group) fn next(self: &Arc<Self>, one_per_partition: bool) -> NextDelivery {
+    pub(in crate::group) fn next(self: &Arc<Self>, taking: Taking) -> NextDelivery {
         loop {
-            let mut delivered = match self.next_delivery(one_per_partition) {
+            let mut delivered = match self.next_delivery(taking) {
                 NextDelivery::Item(Ok(delivered)) => delivered,
                 next => return next,
             };
@@ -54,6 +54,11 @@ impl Assigned {
         }
     }
 
+    /// Whether the next record waits for a broker to confirm its announcement.
+    pub(in crate::group) fn is_confirming(&self) -> bool {
+        self.state.lock().guard.is_confirming()
+    }
+
     /// Whether a record that is due in `wait` must be returned to its work queue. Brokers of
     /// version 0.2 send records before they are due.
     fn is_too_early(&self, delivered: &Delivered, wait: Duration) -> bool {
@@ -65,7 +70,7 @@ impl Assigned {
     }
 
     /// The next record, of the partition whose turn it is.
-    fn next_delivery(&self, one: bool) -> NextDelivery {
+    fn next_delivery(&self, taking: Taking) -> NextDelivery {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
         let state = &mut *state;
@@ -99,19 +104,19 @@ impl Assigned {
             }
         }
         let wanted = Wanted {
-            one,
+            one: taking == Taking::Independent,
             untried: retry_at.is_some(),
         };
         let waiting = state.guard.waiting.take();
         let next = match waiting.map(|key| state.next_of(key, now, wanted)) {
             Some(NextDelivery::Item(item)) => NextDelivery::Item(item),
             _ if state.has_priority => {
-                state.next_by_priority(now, wanted, self.options.leases_max())
+                state.next_by_priority(now, wanted, taking, self.options.leases_max())
             }
             _ => state.next_in_turn(now, wanted),
         };
         match next {
-            NextDelivery::Item(Ok(delivered)) => state.hand_out(delivered, now),
+            NextDelivery::Item(Ok(delivered)) => state.hand_out(delivered, now, taking),
             NextDelivery::Wait(wake) => {
                 state.starve(wanted.untried);
                 NextDelivery::Wait(earliest(wake, retry_at))

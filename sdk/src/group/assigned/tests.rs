@@ -5,7 +5,7 @@ use quorate_protocol::{Bounded, Generation, Text, TopicId};
 
 use super::*;
 use crate::group::circuit_breaker::FAILURES_MAX;
-use crate::group::owned::{BrokerSession, Delivered};
+use crate::group::owned::{BrokerSession, Delivered, Taking};
 use crate::group::progress::Answer;
 use crate::record::Record;
 
@@ -161,7 +161,7 @@ fn program_that_collects_records_gets_some_in_advance() {
     let mut take = |records| {
         for _ in 0..records {
             state.in_flight += 1;
-            state.note_delivery(now);
+            state.note_delivery(now, Taking::Single);
         }
         state.speed(now)
     };

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::time::Duration;
 
-use crate::group::owned::{NextDelivery, PartitionKey, Wanted};
+use crate::group::owned::{NextDelivery, PartitionKey, Taking, Wanted};
 use crate::group::priority::Reserve;
 use crate::group::state::AssignedState;
 
@@ -55,10 +55,13 @@ impl AssignedState {
         &mut self,
         now: Duration,
         wanted: Wanted,
+        taking: Taking,
         leases_max: usize,
     ) -> NextDelivery {
         let reserve = match self.speed(now) {
             _ if !self.is_work_queue() || self.brokers.len() == 1 => Reserve::Many,
+            // A batch has waited for all brokers.
+            _ if matches!(taking, Taking::InBatch { .. }) => Reserve::Many,
             // The speed includes the record that the application has just answered.
             0 | 1 => Reserve::None,
             speed if (speed * 2).min(leases_max) < RESERVE_ENOUGH => Reserve::Few,

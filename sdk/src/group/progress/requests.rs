@@ -54,6 +54,12 @@ impl PartitionProgress {
             .is_some_and(|leases| !leases.returned.is_empty())
     }
 
+    /// Whether answers or returned records wait for a request to the assignment's broker.
+    pub(in crate::group) fn has_unsent(&self) -> bool {
+        self.number.is_some()
+            && (!self.settled.is_empty() || !self.failed.is_empty() || self.has_returned())
+    }
+
     /// Whether everything that is to be sent is confirmed.
     pub(in crate::group) fn is_confirmed(&self) -> bool {
         self.settled.is_empty() && self.failed.is_empty() && self.sent.is_none()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_protocol::{BrokerId, Demand};
 
 use crate::group::assigned::Assigned;
-use crate::group::owned::BrokerSession;
+use crate::group::owned::{BrokerSession, Taking};
 use crate::group::state::{AssignedState, Ending};
 
 /// An application with more records in flight than this probably batches them, as for one database
@@ -43,12 +43,20 @@ impl AssignedState {
         }
     }
 
+    /// Notes that the application has what it has waited for.
+    pub(super) fn stop_starving(&mut self) {
+        (self.starving, self.is_standby) = (false, false);
+        (self.batch.wanted, self.batch.round) = (0, None);
+    }
+
     /// Notes that a record was delivered. If the application is slow, other members may get the
     /// next ones.
-    pub(in crate::group) fn note_delivery(&mut self, now: Duration) {
+    pub(in crate::group) fn note_delivery(&mut self, now: Duration, taking: Taking) {
         if self.is_work_queue() {
-            (self.starving, self.is_standby) = (false, false);
-            if self.in_flight > COLLECTING_ABOVE {
+            self.stop_starving();
+            self.batch.last_size = 0;
+            // The caller of a batch has said how many records it needs.
+            if self.in_flight > COLLECTING_ABOVE && taking != (Taking::InBatch { several: true }) {
                 self.collecting.add(now);
             }
             if self.speed(now) == 0 || self.breaker.is_open() {
@@ -60,7 +68,11 @@ impl AssignedState {
     /// About how many records the application needs in a tenth of a second, or in a few round trips
     /// if that is longer.
     pub(in crate::group) fn speed(&mut self, now: Duration) -> usize {
-        self.rate.recent(now).max(self.collecting.recent(now))
+        let answered = self.rate.recent(now);
+        // The answers for one batch come together, however long it has taken.
+        let is_one_batch = self.batch.last_size >= answered.max(2);
+        let answered = if is_one_batch { 0 } else { answered };
+        answered.max(self.collecting.recent(now))
     }
 
     /// A broker's share of the records to prefetch.
@@ -109,8 +121,8 @@ impl AssignedState {
 
 impl Assigned {
     /// How many records a broker may lease: those in flight, and about as many as the application
-    /// handles in the next few hundred milliseconds. Returns the prefetched records of a slow
-    /// application to the broker.
+    /// handles in the next few hundred milliseconds, or the batch that it waits for. Returns the
+    /// prefetched records of a slow application to the broker.
     pub(in crate::group) fn demand(&self, broker: BrokerId) -> Demand {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
@@ -127,7 +139,10 @@ impl Assigned {
         // A record that waits for its announcement is one that the application wants.
         let ahead = ahead.max(usize::from(state.starving || state.guard.waiting.is_some()));
         let free = self.options.leases_max().saturating_sub(state.in_flight);
+        // Any one broker may have all records of a batch.
+        let batch = if is_open { 0 } else { state.batch.wanted };
         let share = state.share_of(broker, ahead.min(free), now);
+        let share = share.max(batch.min(free));
         let mut records = share;
         for owned in state
             .partitions
@@ -171,6 +186,7 @@ impl Assigned {
             }
         }
         state.send_announcements();
+        state.stand_by(now);
         let is_probed = state.withdraw_offer(now);
         let mut owned = state
             .partitions

@@ -2,6 +2,8 @@
 //! several members can consume one partition.
 
 mod demand;
+mod fetch;
+pub(super) mod fetch_round;
 pub(super) mod key_order;
 mod leases;
 pub(super) mod rate;

@@ -100,6 +100,11 @@ impl FreeRecords {
         }
     }
 
+    /// Whether a read that [`Self::take_key_read`] started is running.
+    pub(super) fn is_reading(&self) -> bool {
+        self.keys.as_ref().is_some_and(KeyOrder::is_reading)
+    }
+
     /// Ends the read that [`Self::take_key_read`] started.
     pub(super) fn stop_reading(&mut self) {
         if let Some(keys) = &mut self.keys {
@@ -224,6 +229,7 @@ mod tests {
         is_idle: true,
         isolates: true,
         pick: Pick::Oldest,
+        one_per_key: false,
     };
     const ALL: Range<Offset> = Offset::ZERO..Offset::new(u64::MAX);
 

@@ -71,6 +71,10 @@ impl KeyOrder {
         Some(self.end)
     }
 
+    pub(super) const fn is_reading(&self) -> bool {
+        self.reading
+    }
+
     /// Whether the keys of all records before `end` were read.
     pub(super) fn has_read(&self, end: Offset) -> bool {
         self.end >= end
@@ -207,8 +211,10 @@ impl KeyOrder {
             self.ready.remove(&next);
             leased.insert(next, at);
             keys += 1;
-            let most = capacity.saturating_sub(leased.len()).min(RUN_MAX - 1);
-            self.add_run(next, free, alone, most, &mut leased);
+            if !limits.one_per_key {
+                let most = capacity.saturating_sub(leased.len()).min(RUN_MAX - 1);
+                self.add_run(next, free, alone, most, &mut leased);
+            }
         }
         (leased, false)
     }

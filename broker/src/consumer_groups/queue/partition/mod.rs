@@ -461,6 +461,15 @@ impl QueuePartition {
         now >= self.paused_until && (!self.is_loaded() || ready)
     }
 
+    /// Whether records wait that a member can get after a read of the log, or after its claim.
+    pub(super) fn is_preparing_for(&self, id: MemberId, now: Duration) -> bool {
+        let is_joining = match self.members.get(&id) {
+            Some(leases) => !leases.has_claimed,
+            None => !self.is_full(),
+        };
+        self.reading_times || self.free.is_reading() || (is_joining && self.has_work(now))
+    }
+
     /// Chooses the next lease. Also returns whether the member must hold nothing else.
     pub(super) fn next_lease(&mut self, limits: LeaseLimits) -> Option<(RangeSet, bool)> {
         let picks: &[Pick] = match (limits.pick, self.alternate) {

@@ -69,6 +69,7 @@ fn lease(partition: &mut QueuePartition, capacity: u64) -> (Vec<u64>, Vec<(Offse
         is_idle: true,
         isolates: false,
         pick: Pick::Oldest,
+        one_per_key: false,
     };
     let (records, _) = partition.next_lease(limits).unwrap_or_default();
     let offsets = records.iter().flat_map(|(from, to)| from.get()..to.get());

@@ -1,0 +1,169 @@
+//! Collects the leases for a batch. The records stay prefetched until the batch is complete, so a
+//! caller may stop waiting at any time.
+
+use std::time::Duration;
+
+use quorate_protocol::{BrokerId, Fetch};
+
+use crate::group::assigned::Assigned;
+use crate::group::owned::{BatchWait, BrokerSession};
+use crate::group::queue::fetch_round::{ROUND_TIME_MAX, Round};
+use crate::group::state::{AssignedState, Ending};
+
+/// For this long after a round, records whose keys have become free are delivered without another
+/// one. Otherwise each record of a busy key would take a round trip.
+const BUSY_KEY_TIME: Duration = Duration::from_millis(100);
+
+impl AssignedState {
+    /// How many prefetched records can be delivered, and how many wait for their keys.
+    fn count_prefetched(&mut self) -> (usize, usize) {
+        let (mut ready, mut blocked) = (0, 0);
+        for owned in self.partitions.values_mut() {
+            owned.find_keys();
+            let all = usize::try_from(owned.progress.prefetched()).unwrap_or(usize::MAX);
+            let waiting = owned.progress.keys().map_or(0, |keys| keys.waiting());
+            ready += all.saturating_sub(waiting);
+            blocked += waiting;
+        }
+        (ready, blocked)
+    }
+
+    /// Asks all brokers. Returns when to look again at the latest, if any is to be waited for.
+    fn begin_round(&mut self, now: Duration, until: Duration, blocked: usize) -> Option<Duration> {
+        self.batch.round = Some(Round {
+            until,
+            blocked,
+            was_empty: false,
+        });
+        for session in self.brokers.values_mut() {
+            session.fetch.begin();
+            session.hurry();
+        }
+        self.awaited(now, until)
+    }
+
+    fn awaited(&mut self, now: Duration, until: Duration) -> Option<Duration> {
+        let sessions = self.brokers.values_mut();
+        sessions
+            .filter_map(|session| session.fetch.awaited(now, until))
+            .min()
+    }
+
+    /// Tells the brokers that the application waits for `records`.
+    fn want(&mut self, records: usize) {
+        if std::mem::replace(&mut self.batch.wanted, records) != records {
+            self.brokers.values_mut().for_each(BrokerSession::hurry);
+        }
+        self.starve(self.wants_untried);
+    }
+
+    /// A slow application that polls without waiting finds only prefetched records, so the member
+    /// asks for those that no other member wants.
+    pub(super) fn stand_by(&mut self, now: Duration) {
+        if self.batch.polled > 0 && self.is_work_queue() && !self.starving && self.speed(now) == 0 {
+            (self.starving, self.is_standby) = (true, true);
+            self.batch.wanted = self.batch.polled;
+            self.brokers.values_mut().for_each(BrokerSession::hurry);
+        }
+    }
+
+    /// Until when a batch of `max` records waits for the brokers. `None`: it has what there is.
+    fn collect(&mut self, now: Duration, max: usize, wait: BatchWait) -> Option<Duration> {
+        let (ready, blocked) = self.count_prefetched();
+        let round = self.batch.round;
+        let awaited = round.and_then(|round| self.awaited(now, round.until));
+        // The broker of a preferred topic need not be the first to answer.
+        if ready >= max && !(self.has_priority && awaited.is_some()) {
+            return None;
+        }
+        let completed = self.batch.completed;
+        let is_recent = completed.is_some_and(|time| now < time + BUSY_KEY_TIME);
+        if round.is_none() && ready > 0 && blocked > 0 && is_recent {
+            return None;
+        }
+        self.want(max);
+        match round {
+            _ if wait == BatchWait::Never => None,
+            Some(_) if awaited.is_some() => awaited,
+            Some(round) if !round.was_empty && blocked > round.blocked && now < round.until => {
+                // Later records of some keys have taken the place of other keys.
+                self.begin_round(now, round.until, blocked)
+            }
+            Some(round) if !round.was_empty || ready == 0 => {
+                let was_empty = ready == 0;
+                self.batch.round = Some(Round { was_empty, ..round });
+                self.batch.completed = Some(now);
+                None
+            }
+            // Records that arrive after an empty round may be the first of many.
+            Some(_) | None => self.begin_round(now, now + ROUND_TIME_MAX, blocked),
+        }
+    }
+}
+
+impl Assigned {
+    /// Until when a batch of `max` records waits for the brokers. `None`: take what there is.
+    pub(in crate::group) fn collect(&self, max: usize, wait: BatchWait) -> Option<Duration> {
+        let now = self.core.clock.monotonic();
+        let mut state = self.state.lock();
+        if !state.is_work_queue() || !matches!(state.ending, Ending::No) {
+            return None;
+        }
+        state.offered = None;
+        let free = self.options.in_flight_max().saturating_sub(state.in_flight);
+        let max = max.min(if state.breaker.is_open() { free.min(1) } else { free });
+        // The first record that arrives completes a batch of one.
+        let needs_round = max > 1 || (max == 1 && wait == BatchWait::ForBrokers);
+        needs_round.then(|| state.collect(now, max, wait))?
+    }
+
+    /// A call has returned a batch of this size. The member asks for no further records.
+    pub(in crate::group) fn end_batch(&self, size: usize) {
+        let mut state = self.state.lock();
+        if state.is_work_queue() {
+            let was_asking = state.starving || state.batch.wanted > 0;
+            state.stop_starving();
+            state.batch.last_size = size;
+            if was_asking {
+                state.brokers.values_mut().for_each(BrokerSession::add_work);
+            }
+        }
+    }
+
+    /// The application polls for batches of this size without waiting, or with 0 does not.
+    pub(in crate::group) fn set_polled(&self, records: usize) {
+        let now = self.core.clock.monotonic();
+        let mut state = self.state.lock();
+        state.batch.polled = records;
+        state.stand_by(now);
+    }
+
+    /// The request of the current round, if it is due for this broker. A broker without
+    /// `knows_fetch` gets only the demand.
+    pub(in crate::group) fn take_fetch(&self, broker: BrokerId, knows_fetch: bool) -> Option<Fetch> {
+        let mut state = self.state.lock();
+        // Until the broker has the answers, their records count against the demand.
+        let mut owned = state.partitions.values();
+        if !state.brokers.get(&broker)?.fetch.is_due()
+            || owned.any(|owned| owned.broker == broker && owned.progress.has_unsent())
+        {
+            return None;
+        }
+        state.last_request += 1;
+        let request = state.last_request;
+        let session = state.brokers.get_mut(&broker)?;
+        if knows_fetch {
+            session.fetch.sent(request);
+        } else {
+            let now = self.core.clock.monotonic();
+            session.fetch.sent_to_old_broker(now, session.rtt);
+        }
+        drop(state);
+        if !knows_fetch {
+            // The caller has to set its timer.
+            self.signals.wake();
+        }
+        let demand = self.demand(broker);
+        Some(Fetch { request, demand })
+    }
+}
