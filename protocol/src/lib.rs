@@ -87,9 +87,9 @@ pub use cluster::{
     ClusterHealth, ClusterStatus, ClusterStatusRequest, PartitionCursor, PartitionHealth,
 };
 pub use consumer_group::{
-    Announce, Assign, AssignDetails, AssignTerm, Capacity, Claim, Demand, FailedRecord, Fetch, GroupJoin,
-    GroupJoined, GroupParams, GroupSetting, Inherited, InheritedSetting, Lend, Missed, Recall,
-    Settle, Settled, Suspects, Unassign, offset_ranges, offset_runs,
+    Announce, Assign, AssignDetails, AssignTerm, Capacity, Claim, Demand, FailedRecord, Fetch,
+    GroupJoin, GroupJoined, GroupParams, GroupSetting, Inherited, InheritedSetting, Lend, Missed,
+    Recall, Settle, Settled, Suspects, Unassign, offset_ranges, offset_runs,
 };
 pub use control::{ForCaller, GoAway, GoAwayReason, Ping, Pong, Reply, Request, TopologyUpdate};
 pub use copy::{

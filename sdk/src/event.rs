@@ -116,6 +116,16 @@ pub enum Event {
         /// These settings.
         settings: Arc<[InheritedSetting]>,
     },
+    /// A record was parked, because its copy could not be published to the group's dead-letter topic.
+    #[non_exhaustive]
+    DeadLetterFailed {
+        /// The group.
+        group: Arc<str>,
+        /// The dead-letter topic.
+        topic: Arc<str>,
+        /// The reason.
+        error: Error,
+    },
     /// The connection ends soon, because this client's certificate expires.
     CertificateExpiring {
         /// The address of the broker.

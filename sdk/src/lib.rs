@@ -77,8 +77,8 @@ pub use error::{Error, ErrorKind, Result};
 pub use event::{Event, Events, QuotaLimit};
 pub use get::Get;
 pub use group::{
-    BatchWait, Group, GroupRecord, JoinGroup, LoanReceipt, PartitionChange, PartitionNotice, PartitionNotices,
-    RecordPlace, SettleRecords, SettledRecords,
+    BatchWait, Group, GroupRecord, JoinGroup, LoanReceipt, PartitionChange, PartitionNotice,
+    PartitionNotices, RecordPlace, SettleRecords, SettledRecords,
 };
 pub use inherited::InheritedSetting;
 pub use level::AckLevel;

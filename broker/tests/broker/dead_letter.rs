@@ -1,8 +1,6 @@
 //! Groups that publish what they cannot handle to a dead-letter topic.
 
-use std::time::Duration;
-
-use quorate::{Client, Group, Record, Start};
+use quorate::{Client, Event, Group, Record, Start};
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
@@ -113,12 +111,86 @@ async fn missing_dead_letter_topic_parks_the_job() {
     let site = Site::with(&[("limits.auto_create_partitions", "0")]);
     let (_broker, client) = start(&site, &["jobs"], &["one"]).await;
     let mut group = join(&client, "none").await;
+    let mut events = client.events();
     next(&mut group).await.reject("it has no size");
+    group.commit().await.unwrap();
     let admin = client.admin();
-    let aside = async {
-        while admin.count_aside("workers", None).await.unwrap() == 0 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+    assert_eq!(admin.count_aside("workers", None).await.unwrap(), 1);
+    while !matches!(events.next().await.unwrap(), Event::DeadLetterFailed { .. }) {}
+}
+
+#[quorate_tests::test]
+async fn long_reason_is_shortened_to_fit_the_copy() {
+    let site = Site::new();
+    let almost_largest = "x".repeat((1 << 20) - 2_000);
+    let jobs = ["small", almost_largest.as_str()];
+    let (_broker, client) = start(&site, &["jobs", "jobs.failed"], &jobs).await;
+    let mut group = join(&client, "partition").await;
+    for _ in jobs {
+        next(&mut group).await.reject(&"why".repeat(400_000));
+        group.commit().await.unwrap();
+    }
+    assert_eq!(
+        client.admin().count_aside("workers", None).await.unwrap(),
+        0
+    );
+    let copies = copies(&client, 2).await;
+    let reasons = copies.iter().map(|copy| header(copy, "quorate-why").len());
+    assert_eq!(reasons.collect::<Vec<_>>(), [4_096, 32]);
+}
+
+#[quorate_tests::test]
+async fn panic_of_a_handler_is_the_reason_of_its_failure() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, &["jobs", "jobs.failed"], &["one"]).await;
+    let mut group = join(&client, "none").await;
+    let copied = async |count| drop(copies(&client, count).await);
+    let handler = |job: Record| async move {
+        assert!(job.text() != Some("one"), "no price");
+        Ok::<_, String>(())
     };
-    aside.await;
+    group.run(1, copied(1), handler).await.unwrap();
+    client.publish("jobs", "two").await.unwrap();
+    let handler = |job: quorate::GroupRecord| async move { assert_eq!(job.attempt(), 0) };
+    group.for_each(1, copied(2), handler).await.unwrap();
+    let copies = copies(&client, 2).await;
+    let why = |at: usize| header(&copies[at], "quorate-why");
+    assert_eq!(why(0), "the handler panicked: no price");
+    assert_eq!(why(1), "the program panicked while it had the record");
+}
+
+#[quorate_tests::test]
+async fn cancelled_run_counts_no_attempt_and_keeps_the_order() {
+    for order in ["partition", "none", "key"] {
+        let site = Site::new();
+        let (_broker, client) = start(&site, &["jobs", "jobs.failed"], &["one", "two"]).await;
+        let mut group = join(&client, order).await;
+        let (started, mut starts) = tokio::sync::mpsc::channel::<()>(1);
+        let first = parking_lot::Mutex::new(Some(started));
+        let handler = move |job: quorate::GroupRecord| {
+            let started = first.lock().take().unwrap();
+            async move {
+                // Dropped in this order, so the channel is closed after the record is back.
+                let held = (job, started);
+                held.1.send(()).await.unwrap();
+                std::future::pending::<()>().await;
+                drop(held);
+            }
+        };
+        tokio::select! {
+            _ = group.for_each(1, std::future::pending(), handler) => panic!("it has ended"),
+            _ = starts.recv() => {}
+        }
+        assert_eq!(starts.recv().await, None);
+        let mut jobs = Vec::new();
+        for _ in 0..2 {
+            let job = next(&mut group).await;
+            jobs.push((job.offset.get(), job.attempt()));
+            job.ack();
+        }
+        if order == "none" {
+            jobs.sort_unstable();
+        }
+        assert_eq!(jobs, [(0, 1), (1, 1)], "{order}");
+    }
 }

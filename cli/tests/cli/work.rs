@@ -268,6 +268,8 @@ fn second_ctrl_c_kills_running_commands() {
     assert_eq!(worker.end(Signal::INT), Some(130));
     assert!(notes.any(|note| note.contains("was interrupted")));
     wait_until_gone(program);
+    let mut next = self::worker(&home, &[], "true");
+    assert_eq!(next.next()["attempt"], 1);
 }
 
 #[quorate_tests::test]

@@ -67,6 +67,11 @@ enum Body {
         group: String,
         settings: Vec<InheritedView>,
     },
+    DeadLetterFailed {
+        group: String,
+        topic: String,
+        error: ErrorBody,
+    },
     CertificateExpiring {
         address: String,
     },
@@ -215,6 +220,16 @@ fn of_client(event: &Event) -> Body {
         Event::SettingsInherited { group, settings } => Body::SettingsInherited {
             group: group.to_string(),
             settings: settings.iter().map(InheritedView::from).collect(),
+        },
+        Event::DeadLetterFailed {
+            group,
+            topic,
+            error,
+            ..
+        } => Body::DeadLetterFailed {
+            group: group.to_string(),
+            topic: topic.to_string(),
+            error: error.into(),
         },
         Event::CertificateExpiring { address } => Body::CertificateExpiring {
             address: address.to_string(),

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use quorate_protocol::{
     Bounded, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
-    FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS,
-    FEATURE_FETCH, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, InstanceId, Kind,
+    FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_QUOTAS,
+    FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, InstanceId, Kind,
     Limits, Message, PROTOCOL_VERSION, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;

@@ -11,8 +11,8 @@ use quinn::VarInt;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_FAILING_JOBS,
-    FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits,
-    Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, StreamType, Text,
+    FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck,
+    Kind, Limits, Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, StreamType, Text,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};

@@ -396,7 +396,12 @@ impl Assigned {
         let Settled { request, code } = *settled;
         let mut state = self.state.lock();
         let mut frees = state.guard.confirm(broker, request);
-        frees |= state.brokers.entry(broker).or_default().fetch.confirm(request);
+        frees |= state
+            .brokers
+            .entry(broker)
+            .or_default()
+            .fetch
+            .confirm(request);
         let mut released = None;
         let mut refused = None;
         let mut more = false;

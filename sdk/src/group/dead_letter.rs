@@ -3,10 +3,14 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use quorate_protocol::{DELIVER_AT_HEADER, EXPIRES_HEADER, Generation, MessageId, TopicId};
+use quorate_protocol::{
+    DELIVER_AT_HEADER, EXPIRES_HEADER, ErrorCode, Generation, MessageId, TopicId,
+};
 
 use crate::client_handle::ClientHandle;
-use crate::error::Result;
+use crate::core::Core;
+use crate::error::{Error, Result};
+use crate::event::Event;
 use crate::level::AckLevel;
 use crate::message::Message;
 use crate::producer::Publish;
@@ -19,6 +23,22 @@ const HEADERS: [&str; 4] = [
     "quorate-attempts",
     "quorate-why",
 ];
+
+/// The longest `quorate-why`, in bytes.
+const REASON_BYTES_MAX: usize = 4_096;
+/// The same for a record that leaves no room for that in a message.
+const SHORT_REASON_BYTES: usize = 32;
+
+/// A text of at most `bytes` bytes, which ends with `...` if it was cut.
+fn shortened(text: &str, bytes: usize) -> String {
+    if text.len() <= bytes {
+        return text.to_owned();
+    }
+    let kept = text
+        .char_indices()
+        .take_while(|(at, char)| at + char.len_utf8() + 3 <= bytes);
+    kept.map(|(_, char)| char).chain(['.'; 3]).collect()
+}
 
 /// The key, value and headers of a record, without its times and the headers of a dead letter.
 pub(crate) fn copy(record: &Record) -> Message {
@@ -60,7 +80,7 @@ pub(super) struct FailedDelivery<'a> {
 
 impl FailedDelivery<'_> {
     /// The copy, without the times of the record. Its id is made from the record's place, so that a repeated copy is a duplicate.
-    fn message(&self) -> Message {
+    fn message(&self, reason_bytes: usize) -> Message {
         let Record {
             topic,
             partition,
@@ -76,7 +96,7 @@ impl FailedDelivery<'_> {
             format!("{topic}/{partition}@{offset}"),
             self.group.to_owned(),
             self.attempts.to_string(),
-            self.reason.to_owned(),
+            shortened(self.reason, reason_bytes),
         ];
         let headers = HEADERS.into_iter().zip(values);
         headers.fold(
@@ -87,21 +107,51 @@ impl FailedDelivery<'_> {
 
     /// Publishes the dead letter, and waits until a majority has stored it.
     pub(super) async fn publish(&self, handle: &Arc<ClientHandle>, topic: &str) -> Result<()> {
-        Publish::new(handle.clone(), topic, self.message())
-            .ack(AckLevel::Quorum)
-            .await?;
-        Ok(())
+        let publish = |reason_bytes| {
+            Publish::new(handle.clone(), topic, self.message(reason_bytes)).ack(AckLevel::Quorum)
+        };
+        match publish(REASON_BYTES_MAX).await {
+            Err(error)
+                if error.code() == ErrorCode::BATCH_TOO_LARGE
+                    && self.reason.len() > SHORT_REASON_BYTES =>
+            {
+                publish(SHORT_REASON_BYTES).await.map(drop)
+            }
+            published => published.map(drop),
+        }
     }
 }
 
-/// Logs that a dead letter could not be published, and returns the reason with which the record is
-/// parked instead.
+/// Reports that a dead letter could not be published, and returns the reason with which the record
+/// is parked instead.
 pub(super) fn without_dead_letter(
+    core: &Core,
     group: &str,
     topic: &str,
     reason: &str,
-    error: &crate::error::Error,
+    error: Error,
 ) -> String {
     tracing::warn!(group, topic, %error, "record parked without a copy in the dead-letter topic");
-    format!("{reason}; no copy in {topic}: {error}")
+    // The brokers store only the beginning of a reason.
+    let reason = format!("no copy in {topic} ({}); {reason}", error.code().name());
+    core.events.publish(Event::DeadLetterFailed {
+        group: group.into(),
+        topic: topic.into(),
+        error,
+    });
+    reason
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_reason_is_cut_between_characters() {
+        let longest = "x".repeat(REASON_BYTES_MAX);
+        assert_eq!(shortened(&longest, REASON_BYTES_MAX), longest);
+        let cut = shortened(&format!("{longest}x"), REASON_BYTES_MAX);
+        assert!(cut.len() == REASON_BYTES_MAX && cut.ends_with("x..."));
+        assert_eq!(shortened("größer als", 8), "grö...");
+    }
 }

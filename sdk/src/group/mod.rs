@@ -211,9 +211,11 @@ impl Group {
         }
         let acks_earlier = self.acks_earlier(taking);
         match self.assigned.next(taking) {
-            NextDelivery::Item(item) => Ok(Some(
-                item.map(|delivered| GroupRecord::new(&self.assigned, delivered, acks_earlier)),
-            )),
+            NextDelivery::Item(item) => {
+                Ok(Some(item.map(|delivered| {
+                    GroupRecord::new(&self.assigned, delivered, acks_earlier)
+                })))
+            }
             NextDelivery::Ended => Ok(None),
             NextDelivery::Wait(wake) => Err(wake),
         }

@@ -45,7 +45,9 @@ pub(super) enum Taking {
     /// For concurrent handlers: only from partitions with no record in flight.
     Independent,
     /// In a batch, for which the brokers were asked. `several`: it may have more than one record.
-    InBatch { several: bool },
+    InBatch {
+        several: bool,
+    },
 }
 
 /// What a request for a batch waits for.

@@ -54,6 +54,8 @@ pub(super) enum Answer {
     Overdue,
     /// It is to be delivered after this time.
     Early { wait: Duration },
+    /// The application was cancelled. The record is delivered again, as the same attempt.
+    Requeue { record: Box<Record> },
 }
 
 /// A record that was delivered and not yet answered.
@@ -420,6 +422,10 @@ impl PartitionProgress {
                 self.finish(offset, is_dead_lettering);
                 return true;
             }
+            Answer::Requeue { record } => {
+                self.requeue(Record::clone(record));
+                return true;
+            }
             Answer::Reject { reason } => (reason.as_str(), true),
             Answer::Retry { reason, .. } => (reason.as_str(), is_last),
             Answer::Overdue => (
@@ -433,7 +439,7 @@ impl PartitionProgress {
             Answer::Overdue if is_last => Duration::ZERO,
             Answer::Overdue => rules.wait(attempt),
             Answer::Early { wait } => *wait,
-            Answer::Done | Answer::Reject { .. } => Duration::ZERO,
+            Answer::Done | Answer::Reject { .. } | Answer::Requeue { .. } => Duration::ZERO,
         };
         self.failed.push(FailedRecord {
             offset,
@@ -450,14 +456,25 @@ impl PartitionProgress {
             self.forget(offset, true);
         } else if let Answer::Retry { record, .. } = answer {
             self.attempts.insert(offset, attempt);
-            let due = now.saturating_add(delay);
-            let at = self
-                .retries
-                .partition_point(|retry| retry.record.offset < offset);
-            let record = *record;
-            self.retries.insert(at, PendingRetry { record, due });
+            self.add_retry(*record, now.saturating_add(delay));
         }
         true
+    }
+
+    fn add_retry(&mut self, record: Record, due: Duration) {
+        let at = self
+            .retries
+            .partition_point(|retry| retry.record.offset < record.offset);
+        self.retries.insert(at, PendingRetry { record, due });
+    }
+
+    /// In a work queue, any member may get the record next, and the later ones of its key.
+    fn requeue(&mut self, record: Record) {
+        let Some(leases) = &mut self.leases else {
+            return self.add_retry(record, Duration::ZERO);
+        };
+        leases.returned.insert(record.offset, record.offset.next());
+        self.forget(record.offset, false);
     }
 
     /// Applies another process's answer for a record. Returns false if the record was no longer in

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_protocol::{Offset, PartitionId, TopicId};
@@ -40,6 +41,8 @@ pub struct GroupRecord {
     /// Whether asking for the next record acknowledges this one.
     acked_by_next: bool,
     topic_id: TopicId,
+    /// Set when the `for_each` that has passed the record to its handler is cancelled.
+    pub(super) is_cancelled: Option<Arc<AtomicBool>>,
 }
 
 impl GroupRecord {
@@ -50,6 +53,7 @@ impl GroupRecord {
             topic_id: delivered.partition.0,
             delivered: Some(delivered),
             acked_by_next,
+            is_cancelled: None,
         }
     }
 
@@ -168,6 +172,13 @@ impl GroupRecord {
         self.answer(Answer::Reject { reason });
     }
 
+    /// Gives the record back without counting an attempt, because the program was cancelled.
+    #[doc(hidden)]
+    pub fn requeue(mut self) {
+        let record = Box::new(self.record.clone());
+        self.answer(Answer::Requeue { record });
+    }
+
     fn answer(&mut self, answer: Answer) -> bool {
         let delivered = self.delivered.take();
         delivered.is_some_and(|delivered| self.assigned.take_answer(delivered, answer))
@@ -196,15 +207,24 @@ impl fmt::Display for GroupRecord {
 
 impl Drop for GroupRecord {
     fn drop(&mut self) {
-        if self.delivered.is_some() && (!self.acked_by_next || std::thread::panicking()) {
-            let record = Box::new(self.record.clone());
-            let reason = "the program dropped it without an answer".to_owned();
-            let delay = None;
-            self.answer(Answer::Retry {
-                record,
-                delay,
-                reason,
-            });
+        let has_panicked = std::thread::panicking();
+        if self.delivered.is_none() || (self.acked_by_next && !has_panicked) {
+            return;
         }
+        let record = Box::new(self.record.clone());
+        let is_cancelled = self.is_cancelled.as_ref();
+        let reason = if has_panicked {
+            "the program panicked while it had the record"
+        } else if is_cancelled.is_some_and(|flag| flag.load(Ordering::Acquire)) {
+            self.answer(Answer::Requeue { record });
+            return;
+        } else {
+            "the program dropped it without an answer"
+        };
+        self.answer(Answer::Retry {
+            record,
+            delay: None,
+            reason: reason.to_owned(),
+        });
     }
 }

@@ -1,7 +1,13 @@
 //! Runs an application's handler for the records of a group.
 
+use std::any::Any;
 use std::fmt::Display;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 
 use tokio::task::JoinSet;
 
@@ -11,15 +17,15 @@ use crate::record::Record;
 
 impl Group {
     /// Calls `handler` for each record, for up to `parallel` records at a time, until `stop` is ready. `Ok`
-    /// acknowledges a record; an error counts as a failed attempt, after which the record is handled again.
+    /// acknowledges a record; an error or a panic counts as a failed attempt, after which the record is handled again.
     ///
     /// Unless the group is a work queue, the records of a partition are handled sequentially.
     ///
     /// When `stop` is ready, running handlers are awaited. A handler whose partition was lost
     /// meanwhile also runs to completion, and its record is redelivered to another member.
     ///
-    /// If this future is dropped, running handlers are cancelled, and their records count as failed
-    /// attempts.
+    /// If this future is dropped, running handlers are cancelled. Their records are delivered again,
+    /// and no attempt is counted.
     ///
     /// # Errors
     /// The member cannot continue: another process has taken its name, or the group was deleted.
@@ -43,7 +49,8 @@ impl Group {
 
     /// Like [`Self::run`], but `handler` answers each record itself.
     ///
-    /// If this future is dropped, running handlers are cancelled.
+    /// If this future is dropped, running handlers are cancelled, and the records that they drop are
+    /// delivered again without counting an attempt.
     ///
     /// # Errors
     /// The member cannot continue: another process has taken its name, or the group was deleted.
@@ -58,16 +65,17 @@ impl Group {
         F: Future<Output = ()> + Send + 'static,
     {
         let core = Arc::clone(&self.assigned.core);
-        let mut handlers = JoinSet::new();
+        let mut handlers = RunningHandlers::default();
         tokio::pin!(stop);
         let ended = loop {
-            let has_capacity = handlers.len() < parallel.max(1);
+            let has_capacity = handlers.tasks.len() < parallel.max(1);
             tokio::select! {
                 () = &mut stop => break Ok(()),
-                Some(_) = handlers.join_next(), if !handlers.is_empty() => {}
+                Some(_) = handlers.tasks.join_next(), if !handlers.tasks.is_empty() => {}
                 next = self.next_independent(), if has_capacity => match next {
-                    Some(Ok(record)) => {
-                        handlers.spawn_on(handler(record), &core.executor);
+                    Some(Ok(mut record)) => {
+                        record.is_cancelled = Some(Arc::clone(&handlers.is_cancelled));
+                        handlers.tasks.spawn_on(handler(record), &core.executor);
                     }
                     // Missing records count as done.
                     Some(Err(error)) if error.gap().is_some() => {
@@ -79,8 +87,23 @@ impl Group {
             }
         };
         // A handler that panics drops its record, which counts as a failed attempt.
-        while handlers.join_next().await.is_some() {}
+        while handlers.tasks.join_next().await.is_some() {}
         ended
+    }
+}
+
+/// The tasks of the handlers. Dropping it cancels them.
+#[derive(Default)]
+struct RunningHandlers {
+    tasks: JoinSet<()>,
+    /// Tells their records why they are dropped.
+    is_cancelled: Arc<AtomicBool>,
+}
+
+impl Drop for RunningHandlers {
+    fn drop(&mut self) {
+        let is_cancelled = !self.tasks.is_empty();
+        self.is_cancelled.store(is_cancelled, Ordering::Release);
     }
 }
 
@@ -88,8 +111,24 @@ async fn handle<E: Display>(
     record: GroupRecord,
     handled: impl Future<Output = std::result::Result<(), E>>,
 ) {
-    match handled.await {
+    let mut handled = pin!(handled);
+    let caught = poll_fn(|cx| {
+        // The handler is not polled again after a panic.
+        match catch_unwind(AssertUnwindSafe(|| handled.as_mut().poll(cx))) {
+            Ok(polled) => polled.map_err(|error| error.to_string()),
+            Err(panic) => Poll::Ready(Err(panic_reason(&*panic))),
+        }
+    });
+    match caught.await {
         Ok(()) => record.ack(),
-        Err(error) => record.nack_because(&error.to_string(), None),
+        Err(reason) => record.nack_because(&reason, None),
+    }
+}
+
+fn panic_reason(panic: &(dyn Any + Send)) -> String {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    match formatted.or_else(|| panic.downcast_ref::<&str>().copied()) {
+        Some(message) => format!("the handler panicked: {message}"),
+        None => "the handler panicked".to_owned(),
     }
 }

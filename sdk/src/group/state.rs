@@ -13,8 +13,8 @@ use crate::error::{Error, Result};
 use crate::group::circuit_breaker::{CircuitBreaker, FAILURES_MAX};
 use crate::group::crash_guard::{CrashGuard, GuardedRecord};
 use crate::group::owned::{
-    BrokerSession, Delivered, NextDelivery, OwnedPartition, PartitionKey, PartitionSource, Taking, Wanted,
-    lost,
+    BrokerSession, Delivered, NextDelivery, OwnedPartition, PartitionKey, PartitionSource, Taking,
+    Wanted, lost,
 };
 use crate::group::partitioned::notice_queue::{NoticeQueue, PartitionChange};
 use crate::group::priority::TopicPriority;
@@ -178,7 +178,10 @@ impl AssignedState {
             }
             // The application or the message asked for a delay, or one of several processes with
             // receipts has stopped.
-            Answer::Retry { .. } | Answer::Early { .. } | Answer::Overdue => {}
+            Answer::Retry { .. }
+            | Answer::Early { .. }
+            | Answer::Overdue
+            | Answer::Requeue { .. } => {}
         }
     }
 

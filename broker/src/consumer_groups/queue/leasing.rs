@@ -59,7 +59,8 @@ impl WorkQueue {
             .filter(|partition| partition.is_preparing_for(id, now));
         let topics = &member.joining.topics;
         load.is_reading()
-            || (load.capacity() > 0 && preparing.any(|partition| topics.match_topic(&partition.topic)))
+            || (load.capacity() > 0
+                && preparing.any(|partition| topics.match_topic(&partition.topic)))
     }
 
     /// The partitions with records to lease, in the order in which they are tried for a member.

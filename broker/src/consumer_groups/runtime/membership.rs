@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::{
-    Announce, Claim, Demand, Fetch, ErrorCode, GroupJoin, GroupOrder, GroupParams, Settle, TopicPatterns,
-    offset_ranges,
+    Announce, Claim, Demand, ErrorCode, Fetch, GroupJoin, GroupOrder, GroupParams, Settle,
+    TopicPatterns, offset_ranges,
 };
 use tokio::sync::{mpsc, oneshot};
 

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use quorate_protocol::{
-    Demand, Fetch, ErrorCode, Generation, LentRecord, LoansAnswered, MemberId, Missed, Offset,
+    Demand, ErrorCode, Fetch, Generation, LentRecord, LoansAnswered, MemberId, Missed, Offset,
     PartitionId, ProducerEpoch, RangeSet, SettleLoans, Suspects, TopicId, TopicPatterns,
 };
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::{
     Access, Announce, Capacity, Claim, Credit, Demand, End, ErrorCode, FEATURE_CALLERS,
-    FEATURE_FAILING_JOBS, FRAME_HEADER_LEN, Fetch, FrameHeader, GroupJoin, GroupJoined, GroupParams,
-    GroupSettings, Kind, Limits, Message, Offset, Permission, Ping, Pong, ProducerId, Settle,
-    StreamAccept, StreamOpen, Text,
+    FEATURE_FAILING_JOBS, FRAME_HEADER_LEN, Fetch, FrameHeader, GroupJoin, GroupJoined,
+    GroupParams, GroupSettings, Kind, Limits, Message, Offset, Permission, Ping, Pong, ProducerId,
+    Settle, StreamAccept, StreamOpen, Text,
 };
 use tokio::sync::mpsc;
 

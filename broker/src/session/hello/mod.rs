@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use quorate_protocol::{
     ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS,
-    FEATURE_SPOOLS, Hello, HelloAck, HelloReject, HybridTime, Limits, Message, TaggedReply, Text,
+    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_QUOTAS,
+    FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, HybridTime, Limits,
+    Message, TaggedReply, Text,
 };
 
 use crate::auth::{Requester, Role};

@@ -260,6 +260,12 @@ fn answer(record: GroupRecord, verdict: Verdict) -> HandledMessage {
             record.nack_because(&reason, None);
             message.reason = Some(reason);
         }
+        Verdict::Interrupted => {
+            message.result = "failed";
+            let reason = "the command was killed, because `quorate work` was interrupted";
+            message.reason = Some(format!("{reason}; this attempt does not count"));
+            record.requeue();
+        }
     }
     message
 }

@@ -35,6 +35,8 @@ pub(super) enum Verdict {
     Done,
     Rejected,
     Failed(String),
+    /// The command was killed by a second Ctrl-C, which says nothing about its message.
+    Interrupted,
 }
 
 #[derive(Debug)]
@@ -126,9 +128,7 @@ impl Runner {
             },
             never = feeding => match never {},
             limit = overdue => format!("the command was killed at its time limit of {limit:?}"),
-            _ = interrupted.wait_for(|interrupted| *interrupted) => {
-                "the command was killed, because `quorate work` was interrupted".to_owned()
-            }
+            _ = interrupted.wait_for(|interrupted| *interrupted) => return Verdict::Interrupted,
         };
         Verdict::Failed(reason)
     }

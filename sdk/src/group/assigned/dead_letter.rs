@@ -35,7 +35,11 @@ impl DeadLetter {
         let reason = match answer {
             Answer::Reject { reason } => reason,
             Answer::Retry { reason, .. } if is_last => reason,
-            Answer::Retry { .. } | Answer::Done | Answer::Overdue | Answer::Early { .. } => {
+            Answer::Retry { .. }
+            | Answer::Done
+            | Answer::Overdue
+            | Answer::Early { .. }
+            | Answer::Requeue { .. } => {
                 return None;
             }
         };
@@ -135,7 +139,13 @@ impl Assigned {
             };
             let answer = published.map_or_else(
                 |error| Answer::Reject {
-                    reason: without_dead_letter(&assigned.name, &topic, &reason, &error),
+                    reason: without_dead_letter(
+                        &assigned.core,
+                        &assigned.name,
+                        &topic,
+                        &reason,
+                        error,
+                    ),
                 },
                 |()| Answer::Done,
             );

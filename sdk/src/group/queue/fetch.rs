@@ -111,7 +111,11 @@ impl Assigned {
         }
         state.offered = None;
         let free = self.options.in_flight_max().saturating_sub(state.in_flight);
-        let max = max.min(if state.breaker.is_open() { free.min(1) } else { free });
+        let max = max.min(if state.breaker.is_open() {
+            free.min(1)
+        } else {
+            free
+        });
         // The first record that arrives completes a batch of one.
         let needs_round = max > 1 || (max == 1 && wait == BatchWait::ForBrokers);
         needs_round.then(|| state.collect(now, max, wait))?
@@ -140,7 +144,11 @@ impl Assigned {
 
     /// The request of the current round, if it is due for this broker. A broker without
     /// `knows_fetch` gets only the demand.
-    pub(in crate::group) fn take_fetch(&self, broker: BrokerId, knows_fetch: bool) -> Option<Fetch> {
+    pub(in crate::group) fn take_fetch(
+        &self,
+        broker: BrokerId,
+        knows_fetch: bool,
+    ) -> Option<Fetch> {
         let mut state = self.state.lock();
         // Until the broker has the answers, their records count against the demand.
         let mut owned = state.partitions.values();

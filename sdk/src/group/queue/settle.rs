@@ -260,7 +260,7 @@ async fn copy(
         Err(error) => LeaseAnswer::Failed {
             reject: true,
             delay: None,
-            reason: without_dead_letter(group, dead_letter, &reason, &error),
+            reason: without_dead_letter(&handle.core, group, dead_letter, &reason, error),
         },
     };
     (receipt, answer)
