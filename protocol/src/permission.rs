@@ -36,10 +36,12 @@ pub enum Permission {
     DescribeGroup,
     /// Exchange a join token for a certificate.
     Join,
+    /// Read what only a backup needs: the stored state of partitions, the definitions of consumer groups, and the revocations.
+    Backup,
 }
 
 impl Permission {
-    /// Every permission.
+    /// Every permission of version 0.3. The length is part of the API, so later ones are not in this list.
     pub const ALL: [Self; 14] = [
         Self::Connect,
         Self::Describe,
@@ -74,6 +76,7 @@ impl Permission {
             Self::ManageCluster => "change the cluster",
             Self::DescribeGroup => "see consumer groups of",
             Self::Join => "join the cluster",
+            Self::Backup => "back up",
         }
     }
 
@@ -94,6 +97,7 @@ impl Permission {
             Self::ManageCluster => "manage_cluster",
             Self::DescribeGroup => "describe_group",
             Self::Join => "join",
+            Self::Backup => "backup",
         }
     }
 }

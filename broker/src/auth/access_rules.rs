@@ -4,7 +4,7 @@
 
 use quorate_protocol::{Access, Permission};
 
-use crate::auth::actions::{ALL, Actions, CONSUME, MONITOR, SEE, needed};
+use crate::auth::actions::{ALL, Actions, CONSUME, MONITOR, SEE, comes_with_backup, needed};
 use crate::auth::identity::{Principal, Role};
 use crate::auth::permission::permits;
 
@@ -128,6 +128,10 @@ impl AccessRules {
         if !permits(principal, permission) {
             return refuse("its role does not allow it");
         }
+        if permission == Permission::InitProducer && self.backs_up(principal, None) {
+            // The cluster stores producer ids, and a client that only makes backups must change nothing.
+            return self.check(principal, Permission::Publish, None);
+        }
         let Some(needed) = needed(permission) else {
             return Ok(());
         };
@@ -142,9 +146,10 @@ impl AccessRules {
             rule.denies && rule.has(needed.denied) && on
         });
         let is_admin = principal.role() == Role::Admin;
+        let without_topic = of_cluster || (permission == Permission::Backup && topic.is_none());
         match denying {
-            // Administrators cannot lock themselves out: they still see the status and change the rules.
-            Some(rule) if !(is_admin && of_cluster) => {
+            // Administrators cannot lock themselves out: they still see the status and the revocations, and change the rules.
+            Some(rule) if !(is_admin && without_topic) => {
                 return refuse(&format!("rule {} denies it", rule.id));
             }
             _ if is_admin => return Ok(()),
@@ -154,10 +159,25 @@ impl AccessRules {
             let on = of_cluster || topic.is_none_or(|topic| is_covered(&rule.on, topic));
             !rule.denies && rule.has(needed.allowed) && on
         });
-        match allowed {
+        match allowed || self.is_for_backup(principal, permission, topic) {
             true => Ok(()),
             false => refuse("no rule allows it"),
         }
+    }
+
+    /// Whether the action `backup` gives a client this permission, unless a rule denies the permission itself.
+    pub(super) fn is_for_backup(
+        &self,
+        principal: &Principal,
+        permission: Permission,
+        topic: Option<&str>,
+    ) -> bool {
+        let topic = topic.filter(|_| permission != Permission::DescribeCluster);
+        comes_with_backup(permission) && self.backs_up(principal, topic)
+    }
+
+    fn backs_up(&self, principal: &Principal, topic: Option<&str>) -> bool {
+        principal.role() == Role::Client && self.check(principal, Permission::Backup, topic).is_ok()
     }
 
     /// Checks whether a principal may use the name of a consumer group. A name is open to all until a rule allows `consume` on it.
@@ -247,6 +267,7 @@ fn denied(
 ) -> AccessDenied {
     let of_topic = needed(permission).is_some() && permission != Permission::DescribeCluster;
     let what = match topic {
+        None if permission == Permission::Backup => "read what a backup needs".to_owned(),
         _ if !of_topic => permission.verb().to_owned(),
         Some(topic) => format!("{} {}", permission.verb(), topic.escape_debug()),
         None => format!("{} any topic", permission.verb()),
@@ -430,6 +451,54 @@ mod tests {
             assert_eq!(rules.check(&admin, operation, None), Ok(()));
         }
         assert!(!may(&rules, "client/a", Permission::DescribeCluster, "*"));
+    }
+
+    #[test]
+    fn backup_gives_only_permissions_that_read() {
+        let rules = rules(&["allow client/b backup *"]);
+        let access = |permission| Access::to(permission).on("orders").in_group("billing");
+        let allowed = Permission::ALL.into_iter().chain([Permission::Backup]);
+        let allowed: Vec<_> = allowed
+            .filter(|permission| {
+                let decided = rules.decide(&principal("client/b"), access(*permission));
+                decided.is_ok()
+            })
+            .map(Permission::name)
+            .collect();
+        assert_eq!(
+            allowed.join(" "),
+            "connect describe read_history describe_cluster describe_group backup"
+        );
+        let open = AccessRules::default();
+        assert!(!may(&open, "client/b", Permission::Backup, "orders"));
+    }
+
+    #[test]
+    fn backup_is_bound_by_its_topics_and_by_denials() {
+        let rules = rules(&[
+            "allow client/b backup a.*",
+            "allow client/b publish done",
+            "deny client/b backup a.local",
+            "deny * consume a.secret",
+            "allow client/c consume a.*",
+            "deny client/c backup *",
+            "deny admin/* backup *",
+        ]);
+        for (name, topic, expected) in [
+            ("client/b", "a.orders", true),
+            ("client/b", "b.orders", false),
+            ("client/b", "a.local", false),
+            ("client/b", "a.secret", false),
+            ("client/c", "a.orders", true),
+        ] {
+            let allowed = may(&rules, name, Permission::Read, topic);
+            assert_eq!(allowed, expected, "{name} {topic}");
+        }
+        assert!(rules.monitors(&principal("client/b")));
+        assert!(may(&rules, "client/b", Permission::InitProducer, "done"));
+        assert!(!may(&rules, "admin/a", Permission::Backup, "a.orders"));
+        let revocations = rules.check(&principal("admin/a"), Permission::Backup, None);
+        assert_eq!(revocations, Ok(()));
     }
 
     #[test]

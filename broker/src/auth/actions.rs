@@ -11,10 +11,11 @@ const CREATE: u16 = 1 << 3;
 const ALTER: u16 = 1 << 4;
 const DELETE: u16 = 1 << 5;
 pub(super) const MONITOR: u16 = 1 << 6;
+const BACKUP: u16 = 1 << 7;
 /// Everything that concerns a topic.
 pub(super) const ALL: u16 = PUBLISH | CONSUME | SEE | CREATE | ALTER | DELETE;
 
-const NAMES: [(&str, u16); 8] = [
+const NAMES: [(&str, u16); 9] = [
     ("all", ALL),
     ("publish", PUBLISH),
     ("consume", CONSUME),
@@ -23,6 +24,7 @@ const NAMES: [(&str, u16); 8] = [
     ("alter", ALTER),
     ("delete", DELETE),
     ("monitor", MONITOR),
+    ("backup", BACKUP),
 ];
 
 /// What a rule allows or denies.
@@ -53,6 +55,11 @@ impl Actions {
         self.0 & (CONSUME | SEE) != 0
     }
 
+    /// The feature level from which every broker can read a rule with these actions.
+    pub(crate) const fn feature_level(self) -> u16 {
+        if self.0 & BACKUP == 0 { 2 } else { 4 }
+    }
+
     /// The stored value.
     #[must_use]
     pub const fn get(self) -> u16 {
@@ -62,7 +69,7 @@ impl Actions {
     /// The actions with this stored value; `None` if this version does not know one of them.
     #[must_use]
     pub fn new(stored: u16) -> Option<Self> {
-        (stored != 0 && stored & !(ALL | MONITOR) == 0).then_some(Self(stored))
+        (stored != 0 && stored & !(ALL | MONITOR | BACKUP) == 0).then_some(Self(stored))
     }
 }
 
@@ -105,6 +112,7 @@ pub(super) const fn needed(permission: Permission) -> Option<NeededActions> {
         | Permission::ManageGroup
         | Permission::DescribeGroup => CONSUME,
         Permission::DescribeCluster => MONITOR,
+        Permission::Backup => BACKUP,
         // The role alone decides, and no role has a permission that it does not know.
         _ => return None,
     };
@@ -112,6 +120,14 @@ pub(super) const fn needed(permission: Permission) -> Option<NeededActions> {
         allowed: action,
         denied: action,
     })
+}
+
+/// Whether the action `backup` gives this permission too. None of these changes anything.
+pub(super) const fn comes_with_backup(permission: Permission) -> bool {
+    matches!(
+        permission,
+        Permission::Describe | Permission::Read | Permission::DescribeCluster
+    )
 }
 
 /// The name of the action that gives a permission; `None` if only the role decides.
@@ -131,6 +147,7 @@ mod tests {
             ("publish", "publish"),
             ("consume, publish", "publish,consume"),
             ("monitor,all", "all,monitor"),
+            ("backup,see", "see,backup"),
             ("publish,consume,see,create,alter,delete", "all"),
         ] {
             assert_eq!(Actions::parse(text).unwrap().to_string(), printed);
@@ -138,6 +155,8 @@ mod tests {
         assert!(Actions::parse("write").unwrap_err().contains("publish"));
         assert!(Actions::parse("").is_err());
         assert_eq!(Actions::new(0), None);
-        assert_eq!(Actions::new(1 << 9), None);
+        assert_eq!(Actions::new(1 << 8), None);
+        assert_eq!(Actions::new(BACKUP).map(Actions::feature_level), Some(4));
+        assert_eq!(Actions(ALL | MONITOR).feature_level(), 2);
     }
 }

@@ -204,7 +204,12 @@ impl Authorizer {
     ) -> Result<(), AccessDenied> {
         self.decide(principal, access)
             .inspect_err(|_| self.count_refusal(access.permission))?;
-        self.used.note(principal, access.permission, access.topic);
+        // A rule that is suggested from this use must not give the client of a backup `consume`.
+        let (permission, topic) = (access.permission, access.topic);
+        match self.rules().is_for_backup(principal, permission, topic) {
+            true => self.used.note(principal, Permission::Backup, topic),
+            false => self.used.note(principal, permission, topic),
+        }
         Ok(())
     }
 

@@ -11,6 +11,7 @@ pub fn permits(principal: &Principal, permission: Permission) -> bool {
         (_, Permission::Connect) => true,
         (role, Permission::Join) => role == Role::Join,
         (Role::Admin, _) => true,
+        (role, Permission::Backup) => role == Role::Client,
         // A broker connects as the HTTP gateway in its process.
         (Role::Client | Role::Broker, _) => permission != Permission::ManageCluster,
         (Role::Gateway | Role::Join, _) => false,
@@ -37,5 +38,15 @@ mod tests {
         assert_eq!(refused("broker"), of_client);
         assert_eq!(refused("gateway"), Permission::ALL[1..]);
         assert_eq!(refused("join"), Permission::ALL[1..13]);
+    }
+
+    #[test]
+    fn only_clients_and_administrators_may_back_up() {
+        let domain = TrustDomain::parse("prod").unwrap();
+        let may = ["admin", "client", "broker", "gateway", "join"].map(|role| {
+            let principal = Principal::named(&format!("{role}/x"), &domain).unwrap();
+            permits(&principal, Permission::Backup)
+        });
+        assert_eq!(may, [true, true, false, false, false]);
     }
 }

@@ -32,6 +32,7 @@ pub(super) async fn serve_state(
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
     let params: CopyStateParams = open::params(opened)?;
+    open::target(session, opened, Permission::Backup)?;
     let partition = led_partition(session, opened).await?;
     if params.promoted {
         let mut changes = session.service().metadata().registry().leadership_changes();
@@ -73,6 +74,7 @@ pub(super) async fn serve(
     opened: &StreamOpen,
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
+    session.check_stream(Access::to(Permission::ManageCluster))?;
     let partition = led_partition(session, opened).await?;
     session
         .service()
@@ -103,7 +105,6 @@ pub(super) async fn serve(
 }
 
 async fn led_partition(session: &Arc<Session>, opened: &StreamOpen) -> Result<Partition, Refusal> {
-    session.check_stream(Access::to(Permission::ManageCluster))?;
     let partition = open::target(session, opened, Permission::Read)?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;
     Ok(partition)

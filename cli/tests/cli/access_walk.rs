@@ -394,6 +394,7 @@ fn principals(way: Way) -> (Option<&'static str>, Option<&'static str>) {
         // Joining has its own tests, with tokens.
         Permission::Join => (None, Some("admin/any")),
         Permission::ManageCluster => (Some("admin/any"), Some("client/all")),
+        Permission::Backup => (Some("client/backup"), Some("client/all")),
         Permission::InitProducer => (Some("client/other"), Some("gateway/any")),
         Permission::Describe => (Some("client/all"), Some("client/other")),
         Permission::DescribeGroup | Permission::ManageGroup
@@ -427,6 +428,7 @@ async fn start() -> (Walk, JsonProcess) {
         .remove(1)
         .allow("client/all/*", "all,monitor", "*");
     let rules = rules
+        .allow("client/backup/*", "backup", "*")
         .allow("client/sees/*", "see", "*")
         .allow("client/sees/*", "all", "other");
     rules.allow("client/other/*", "all", "other").await.unwrap();
@@ -489,6 +491,44 @@ async fn every_operation_is_decided_alike_over_every_protocol() {
         routes().len()
     );
     writeln!(std::io::stderr(), "{summary}").unwrap();
+}
+
+/// Whether a way changes something, or shows what only an administrator may see. The ways of a row do the same.
+fn is_beyond_backup(way: Way) -> bool {
+    match way {
+        // Every client may renew its own certificate.
+        Ask(Op::RENEW_CERTIFICATE) | Read | Http(..) => false,
+        Ask(op) => {
+            spec(op).effect != OpEffect::Read
+                || [Permission::ManageCluster, Permission::Publish].contains(&spec(op).permission)
+        }
+        _ => true,
+    }
+}
+
+#[quorate_tests::test]
+async fn backup_right_reads_and_is_refused_every_change() {
+    let (walk, _broker) = start().await;
+    let (identity, ids) = (walk.issue("client/backup/host"), walk.prepare().await);
+    let requests = rpc::ALL.iter().map(|spec| vec![Ask(Op::new(spec.code))]);
+    for row in ROWS.iter().map(|row| row.to_vec()).chain(requests) {
+        for way in &row {
+            let refusal = match way {
+                Http(..) | Events(..) | Socket(_) => walk.over_http(*way, &identity, ids).await,
+                _ => walk.over_quic(*way, &identity, ids).await,
+            };
+            let expected = is_beyond_backup(row[0]);
+            assert_eq!(refusal.is_some(), expected, "{way:?}: {refusal:?}");
+        }
+    }
+    let client = connect(&walk.servers, &identity).await;
+    let partition = client.copies().partition("walk", ids[0], 0);
+    partition.state_with_positions().await.unwrap();
+    let refused = partition.writer().await.unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::AUTHORIZATION_FAILED);
+    let used = walk.admin.admin().used_access().await.unwrap().used;
+    assert!(used.iter().any(|used| used.on == "walk"), "{used:?}");
+    assert!(used.iter().all(|used| used.action == "backup"), "{used:?}");
 }
 
 fn routes() -> BTreeSet<&'static str> {

@@ -140,7 +140,7 @@ operations! {
             Change, ManageCluster, "certificate.revoke", |_r| Resource::NONE;
         /// The principals whose certificates are refused.
         LIST_REVOCATIONS = 53: ListRevocations(revocation::ListRevocations) -> revocation::RevocationList,
-            Read, ManageCluster, "list_revocations", |_r| Resource::NONE;
+            Read, Backup, "list_revocations", |_r| Resource::NONE;
         /// As `CHANGE_REVOCATION`, and the reply names the join tokens that it concerns.
         REVOKE = 54: Revoke(revocation::ChangeRevocation) -> revocation::RevocationChanged,
             Change, ManageCluster, "certificate.revoke", |_r| Resource::NONE;
@@ -185,7 +185,7 @@ operations! {
             Read, Describe, "describe_topic", |r| Resource::NONE.in_topic_with_id(r.topic);
         /// The consumer groups with their settings, authors and times of creation.
         LIST_DEFINED_GROUPS = 110: ListDefinedGroups(copy::ListDefinedGroups) -> copy::DefinedGroups,
-            Read, ManageCluster, "list_groups", |_r| Resource::NONE;
+            Read, Backup, "list_groups", |_r| Resource::NONE;
         /// Create a consumer group as another cluster has it.
         RESTORE_GROUP = 111: RestoreGroup(copy::RestoreGroup) -> group_admin::GroupSet,
             Change, ManageCluster, "group.restore", |r| Resource::group(&r.group.name);

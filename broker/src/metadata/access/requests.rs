@@ -77,13 +77,13 @@ impl Metadata {
         change: &ChangeAccessRules,
         command: impl FnOnce(AccessCommand) -> Command,
     ) -> Result<AccessRulesChanged, MetadataError> {
-        let names_groups = change
-            .add
-            .iter()
-            .any(|rule| rule.on.as_str().starts_with(GROUP_PREFIX));
-        self.require_feature_level(if names_groups { 3 } else { 2 })
-            .await?;
-        let added = change.add.iter().map(parse).collect::<Result<_, _>>()?;
+        let added: Vec<_> = change.add.iter().map(parse).collect::<Result<_, _>>()?;
+        let levels = added.iter().map(|rule| {
+            let of_names = if rule.on.starts_with(GROUP_PREFIX) { 3 } else { 2 };
+            rule.actions.feature_level().max(of_names)
+        });
+        let level = levels.max().unwrap_or(2);
+        self.require_feature_level(level).await?;
         let command = command(AccessCommand {
             version: change.version,
             remove: change.remove.to_vec(),

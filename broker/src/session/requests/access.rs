@@ -15,7 +15,7 @@ use crate::session::stream::Refusal;
 /// Maximum entries in one reply about used access.
 const USES_PER_REPLY: usize = 2_048;
 /// The permission that represents each action of a rule.
-const ACTIONS: [(&str, Permission); 7] = [
+const ACTIONS: [(&str, Permission); 8] = [
     ("publish", Permission::Publish),
     ("consume", Permission::Subscribe),
     ("see", Permission::Describe),
@@ -23,6 +23,7 @@ const ACTIONS: [(&str, Permission); 7] = [
     ("alter", Permission::Alter),
     ("delete", Permission::Delete),
     ("monitor", Permission::DescribeCluster),
+    ("backup", Permission::Backup),
 ];
 
 pub(super) fn list(session: &Session, wanted: &ListAccessRules) -> AccessRuleList {

@@ -14,7 +14,7 @@ pub(crate) struct Arguments {
     /// Client or administrator, such as client/billing
     #[arg(value_name = "PRINCIPAL")]
     principal: String,
-    /// publish, consume, see, create, alter, delete or monitor
+    /// publish, consume, see, create, alter, delete, monitor or backup
     #[arg(value_name = "ACTION")]
     action: String,
     /// Name of a topic, or a pattern
