@@ -105,6 +105,8 @@ fn place(letter: &Record) -> DeadLetterPosition {
 #[derive(Default)]
 struct Redriven {
     letters: usize,
+    /// By partition, the positions from before a restore or a failover.
+    inherited: BTreeMap<u32, DeadLetterPosition>,
     /// The producer for the topic of positions.
     positions: Option<Producer>,
     /// The producer for each original topic, and the topic.
@@ -144,7 +146,10 @@ impl RedriveDeadLetters {
             let read = self.read(&topic, at.partition.get());
             ends.push(read.from(Start::Latest).await?.tail);
         }
-        let mut done = Redriven::default();
+        let mut done = Redriven {
+            inherited: self.inherited(&topic).await?,
+            ..Redriven::default()
+        };
         for (partition, end) in (0..).zip(ends) {
             let moved = self.move_partition(&topic, partition, end, &mut done).await;
             moved.map_err(|error| match self.dry_run {
@@ -181,6 +186,60 @@ impl RedriveDeadLetters {
         read.partition(partition).offsets(..).limit(PAGE)
     }
 
+    /// The newest position of each partition that was stored only under other ids of the topic. A copy of a topic has a new id,
+    /// and the times and offsets of its source. The dead letters of a topic that was created again are later than all of these.
+    async fn inherited(&self, topic: &TopicInfo) -> Result<BTreeMap<u32, DeadLetterPosition>> {
+        let Some(positions) = self.topic(&positions_topic(topic)).await? else {
+            return Ok(BTreeMap::new());
+        };
+        let mut stored = BTreeMap::new();
+        for at in &positions.partitions {
+            let mut next = Some(self.read(&positions, at.partition.get()).from(Start::Earliest));
+            while let Some(read) = next {
+                let page = read.clone().await?;
+                next = page.next.map(|cursor| read.after(cursor));
+                let records = page.records.into_iter();
+                stored.extend(records.filter_map(|record| Some((self.key_of(&record)?, record))));
+            }
+        }
+        let own = topic.id.to_string();
+        let may_be_shared = positions.name.as_str().len() == TopicName::LEN_MAX;
+        let mut inherited = BTreeMap::new();
+        for ((_, partition), record) in &stored {
+            if record.value.is_none() || stored.contains_key(&(own.clone(), *partition)) {
+                continue;
+            }
+            let position = stored_place(record)?;
+            if !may_be_shared || self.has_letter(topic, *partition, position).await? {
+                let newest = inherited.entry(*partition).or_insert(position);
+                *newest = position.max(*newest);
+            }
+        }
+        Ok(inherited)
+    }
+
+    /// The id of the topic and the partition, if `stored` is a position of this group.
+    fn key_of(&self, stored: &Record) -> Option<(String, u32)> {
+        let key = std::str::from_utf8(stored.key.as_deref()?).ok()?;
+        let rest = key.strip_prefix(&self.name)?.strip_prefix('/')?;
+        let (id, partition) = rest.split_once('/')?;
+        Some((id.to_owned(), partition.parse().ok()?))
+    }
+
+    async fn has_letter(
+        &self,
+        topic: &TopicInfo,
+        partition: u32,
+        position: DeadLetterPosition,
+    ) -> Result<bool> {
+        if partition as usize >= topic.partitions.len() {
+            return Ok(false);
+        }
+        let read = self.read(topic, partition).limit(1);
+        let page = read.from(Start::Time(time_of(position.0))).await?;
+        Ok(page.records.first().map(|letter| place(letter).0) == Some(position.0))
+    }
+
     async fn move_partition(
         &self,
         topic: &TopicInfo,
@@ -195,6 +254,7 @@ impl RedriveDeadLetters {
             None => None,
         };
         let passed = stored.as_ref().map(stored_place).transpose()?;
+        let passed = passed.or_else(|| done.inherited.get(&partition).copied());
         let mut version = stored.map(|stored| stored.offset.get());
         let start = passed.map_or(Start::Earliest, |(time, _)| Start::Time(time_of(time)));
         let mut read = self.read(topic, partition).offsets(..end.get()).from(start);
