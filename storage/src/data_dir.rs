@@ -214,11 +214,7 @@ impl DataDir {
                 cluster,
             });
         }
-        let last = LastStart::read(&**storage, root, found.storage_id);
-        // A broker of an earlier release has started since an older one.
-        let last = last
-            .filter(|last| last.start.number.saturating_add(1) >= found.starts.current().number);
-        if let Some(last) = last {
+        if let Some(last) = found.last_start(&**storage, root) {
             let lock_created = storage.created(&root.join(LOCK_FILE));
             let is_copy = last.is_of_running_original(lock_created);
             if is_copy && !KnownStarts::load(storage, root).is_empty() {
@@ -313,6 +309,25 @@ impl DataDir {
     }
 }
 
+/// What the next start would require of the state logs in a directory; `None` if `storage.json` cannot be read. Writes nothing.
+pub(crate) fn expected_state_logs(
+    storage: &dyn Storage,
+    root: &Path,
+) -> Option<StateLogExpectation> {
+    // The id of a start that does not take place.
+    const START: u64 = 1;
+    let bytes = read_small(storage, &root.join(STORAGE_FILE)).ok()?;
+    let (mut found, confirmed) = StorageIdentity::decode(&bytes, START).ok()?;
+    if let Some(last) = found.last_start(storage, root) {
+        found.continue_after(last.start, START);
+    }
+    Some(StateLogExpectation {
+        starts: found.starts,
+        confirmed,
+        used: true,
+    })
+}
+
 fn take_lock(storage: &dyn Storage, root: &Path) -> Result<Box<dyn Send + Sync>, DataDirError> {
     let path = root.join(LOCK_FILE);
     storage.lock(&path).map_err(|source| match source.kind() {
@@ -322,6 +337,12 @@ fn take_lock(storage: &dyn Storage, root: &Path) -> Result<Box<dyn Send + Sync>,
 }
 
 impl StorageIdentity {
+    fn last_start(&self, storage: &dyn Storage, root: &Path) -> Option<LastStart> {
+        let last = LastStart::read(storage, root, self.storage_id);
+        // A broker of an earlier release has started since an older one.
+        last.filter(|last| last.start.number.saturating_add(1) >= self.starts.current().number)
+    }
+
     /// Continues at the newest start if this identity is of an earlier one, from a backup. `id` is the id of this start.
     fn continue_after(&mut self, newest: FolderStart, id: u64) {
         if newest.number < self.starts.current().number {

@@ -194,7 +194,10 @@ impl RedriveDeadLetters {
         };
         let mut stored = BTreeMap::new();
         for at in &positions.partitions {
-            let mut next = Some(self.read(&positions, at.partition.get()).from(Start::Earliest));
+            let mut next = Some(
+                self.read(&positions, at.partition.get())
+                    .from(Start::Earliest),
+            );
             while let Some(read) = next {
                 let page = read.clone().await?;
                 next = page.next.map(|cursor| read.after(cursor));

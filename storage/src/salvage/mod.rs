@@ -16,13 +16,13 @@ use quorate_protocol::{GroupId, GroupTag, ReplicaId};
 
 pub use self::entries::{Salvaged, SalvagedEntries};
 pub use self::log::SalvagedLog;
-use crate::data_dir::{DataDirError, LOCK_FILE, STORAGE_FILE};
+use crate::data_dir::{DataDirError, LOCK_FILE, STORAGE_FILE, expected_state_logs};
 use crate::file::Storage;
 use crate::identity::LogIdentity;
 use crate::journal::{JOURNAL_GROUP, Journal, JournalRecord, add_copy, decode_copies};
 use crate::json_file::{fields, read_small};
 use crate::log::{ChainedEntry, log_identity};
-use crate::state_log::{HardStates, read_states};
+use crate::state_log::{HardStates, StateLogError, StateLogLocation, read_states};
 
 /// The state logs of a data directory. Only the second has a journal.
 const METADATA_STATES: &str = "state/metadata";
@@ -82,8 +82,12 @@ impl SalvagedDir {
         };
         dir.read_state_log(METADATA_STATES);
         dir.states.remove(&Journal::RECORD);
-        dir.read_state_log(PARTITION_STATES);
+        let foreign = dir.read_state_log(PARTITION_STATES);
         dir.read_journal();
+        // Only the state log can tell whether the journal is that of these logs.
+        if let Some(why) = foreign {
+            dir.note_journal(why);
+        }
         Ok(dir)
     }
 
@@ -125,13 +129,25 @@ impl SalvagedDir {
         Ok(log)
     }
 
-    fn read_state_log(&mut self, name: &str) {
-        let path = self.root.join(name);
-        match read_states(&*self.storage, &path) {
-            Ok(Some(states)) => self.states.extend(states),
-            Ok(None) => self.damage.push(format!("{} is missing", path.display())),
-            Err(_) => self.damage.push(format!("{} is damaged", path.display())),
+    /// Returns why the file is not that of this directory, if it is intact but a start would refuse it.
+    fn read_state_log(&mut self, name: &str) -> Option<String> {
+        let location = StateLogLocation {
+            path: self.root.join(name),
+            expected: expected_state_logs(&*self.storage, &self.root),
+        };
+        let path = location.path.display();
+        match read_states(&*self.storage, &location.path) {
+            Ok(Some(mut states)) => {
+                if let Err(StateLogError::Foreign { why, .. }) = location.check(&mut states) {
+                    self.damage.push(format!("{path}: {why}"));
+                    return self.damage.last().cloned();
+                }
+                self.states.extend(states);
+            }
+            Ok(None) => self.damage.push(format!("{path} is missing")),
+            Err(_) => self.damage.push(format!("{path} is damaged")),
         }
+        None
     }
 
     /// Reads the generations that the state log names, or all if it names none.

@@ -79,7 +79,11 @@ impl Metadata {
     ) -> Result<AccessRulesChanged, MetadataError> {
         let added: Vec<_> = change.add.iter().map(parse).collect::<Result<_, _>>()?;
         let levels = added.iter().map(|rule| {
-            let of_names = if rule.on.starts_with(GROUP_PREFIX) { 3 } else { 2 };
+            let of_names = if rule.on.starts_with(GROUP_PREFIX) {
+                3
+            } else {
+                2
+            };
             rule.actions.feature_level().max(of_names)
         });
         let level = levels.max().unwrap_or(2);
