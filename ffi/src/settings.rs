@@ -43,6 +43,10 @@ impl Settings {
     }
 
     fn remember(&mut self, key: String, value: String) {
+        // Only the builder needs it, which does not show it.
+        if quorate::is_secret_option(&key) {
+            return;
+        }
         match self.options.iter_mut().find(|(known, _)| *known == key) {
             Some((_, last)) => *last = value,
             None => self.options.push((key, value)),

@@ -97,7 +97,7 @@ pub(crate) fn run_on_new_thread(work: &mut dyn FnMut()) -> io::Result<()> {
 }
 
 fn builder() -> Builder {
-    std::thread::Builder::new().name("quorate".to_owned())
+    Builder::new().name("quorate".to_owned())
 }
 
 /// Blocks signals in the current thread until it is dropped. Holds the mask from before.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::admin::Admin;
 use crate::client_handle::ClientHandle;
-use crate::config::{IdentityTexts, OpenLockFile, Options};
+use crate::config::{OpenLockFile, Options};
 use crate::connection::Environment;
 use crate::consumer::{Subscribe, SubscribeTopics};
 use crate::copy::Copies;
@@ -37,6 +37,8 @@ use crate::timers::Timers;
 /// Dropping a client does not block. Messages that `send` accepted are still sent within their delivery
 /// timeout, as long as the tokio runtime runs: await [`Client::close`] before the runtime ends. Each
 /// message that is lost is reported by an [`Event::DeliveryFailed`] and in the log.
+///
+/// The runtime in which the client was connected runs its tasks. When that runtime ends, the client is closed.
 ///
 /// ```no_run
 /// # async fn start() -> quorate::Result<()> {
@@ -111,7 +113,11 @@ impl Client {
         let client = Self {
             handle: ClientHandle::create(options, environment)?,
         };
-        client.handle.core.pool.connect_once().await?;
+        let core = &client.handle.core;
+        match core.options.client.connects_lazily {
+            true => core.pool.connect_in_background().await?,
+            false => drop(core.pool.connect_once().await?),
+        }
         client.handle.start_tasks();
         Ok(client)
     }
@@ -218,7 +224,8 @@ impl Client {
         self.handle.core.events.subscribe()
     }
 
-    /// The current state of the connections. Does not wait.
+    /// The current state of the connections. Does not wait, so it can take some seconds to show that a broker is
+    /// gone; [`ping`](Self::ping) asks one.
     #[must_use]
     pub fn state(&self) -> State {
         self.handle.core.pool.state()
@@ -288,7 +295,7 @@ impl Client {
 /// Connects a [`Client`] when awaited. The methods are named like the `client.*` options.
 ///
 /// Waits until a broker has accepted the client. Fails if an option is invalid, no server answers, or the
-/// cluster refuses the client.
+/// cluster refuses the client. With [`connect_lazily`](Self::connect_lazily), it waits for no broker.
 ///
 /// If the future is dropped, the attempt is cancelled.
 #[derive(Debug, Clone)]
@@ -356,11 +363,10 @@ impl ClientBuilder {
         cert: impl Into<Vec<u8>>,
         key: impl Into<Vec<u8>>,
     ) -> Self {
-        self.options.client.set_identity(IdentityTexts {
-            ca: ca.into(),
-            cert: cert.into(),
-            key: key.into(),
-        });
+        let options = &mut self.options.client;
+        options.set_text("ca_pem", ca.into());
+        options.set_text("cert_pem", cert.into());
+        options.set_text("key_pem", key.into());
         self
     }
 
@@ -375,6 +381,14 @@ impl ClientBuilder {
     /// A name that brokers show in logs and lists of connections.
     pub fn client_id(mut self, id: impl Into<String>) -> Self {
         self.options.client.client_id = id.into();
+        self
+    }
+
+    /// Opens the client without waiting for a broker, as `client.connect = lazy` does. The client connects in
+    /// the background, and each call waits for that within its own time limit. Opening still fails if no server
+    /// is named or the identity cannot be read.
+    pub fn connect_lazily(mut self) -> Self {
+        self.options.client.connects_lazily = true;
         self
     }
 

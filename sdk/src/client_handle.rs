@@ -40,7 +40,10 @@ impl ClientHandle {
                 "connect within a tokio runtime, which then runs the client; after that, any thread may use it",
             ));
         }
-        Ok(Self::new(Core::new(options, environment)))
+        let core = Core::new(options, environment);
+        let (pool, cancelled) = (Arc::clone(&core.pool), core.cancel.clone());
+        core.spawn_or(cancelled.cancelled_owned(), move |error| pool.abandon(error));
+        Ok(Self::new(core))
     }
 
     /// Starts the tasks that keep the client connected and its certificate valid.

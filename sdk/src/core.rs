@@ -1,7 +1,6 @@
 //! The state that all tasks and handles of one client share.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -176,7 +175,7 @@ impl Core {
     /// Ends every task and closes the connections. Takes at most one second.
     pub(crate) async fn end(&self) {
         self.cancel.cancel();
-        self.executor.within(pin!(self.pool.close())).await;
+        self.pool.close().await;
         self.tracker.close();
         self.tracker.wait().await;
     }
@@ -194,24 +193,36 @@ impl Core {
             asking.retain(|_, asked| Arc::strong_count(asked) > 1);
             Arc::clone(asking.entry(name.to_owned()).or_default())
         };
-        let _one_at_a_time = asking.lock().await;
-        if let Some(topic) = self.topology.topic(name) {
+        if let Ok(_turn) = asking.try_lock() {
+            return self.find_topic(&valid, create).await;
+        }
+        // The wait counts, or the calls for a cluster that is down would fail one request timeout after the other.
+        let in_turn = Box::pin(async {
+            let _turn = asking.lock().await;
+            self.find_topic(&valid, create).await
+        });
+        let found = self.executor.timeout(self.pool.request_timeout(), in_turn);
+        found.await.unwrap_or_else(|_| Err(self.pool.no_answer()))
+    }
+
+    async fn find_topic(&self, name: &TopicName, create: bool) -> Result<Arc<TopicInfo>> {
+        if let Some(topic) = self.topology.topic(name.as_str()) {
             return Ok(topic);
         }
-        if let Some(topic) = self.look_up(&valid, false).await? {
+        if let Some(topic) = self.look_up(name, false).await? {
             return Ok(topic);
         }
-        if create && let Some(topic) = self.look_up(&valid, true).await? {
+        if create && let Some(topic) = self.look_up(name, true).await? {
             self.report_created(&topic).await;
             return Ok(topic);
         }
-        self.topology.forget(name);
-        Err(self.absent(&valid).await)
+        self.topology.forget(name.as_str());
+        Err(self.absent(name).await)
     }
 
     /// Asks a broker for the topics that match these names and patterns.
     pub(crate) async fn look_up_matching(&self, patterns: &[String]) -> Result<()> {
-        let link = self.pool.any().await?;
+        let link = self.pool.any_in_time().await?;
         if !link.knows_patterns {
             let message = format!(
                 "{} is a broker of an earlier version, which does not support topic patterns",
@@ -311,6 +322,20 @@ impl Core {
     /// Runs a task on the client's runtime. Works from any thread.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tracker.spawn_on(task, &self.executor);
+    }
+
+    /// Like [`spawn`](Self::spawn). If the runtime ends before the task, `abandoned` gets the error for
+    /// the callers that wait for it.
+    pub(crate) fn spawn_or(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+        abandoned: impl FnOnce(Error) + Send + 'static,
+    ) {
+        let (task, guard) = (Box::pin(task), UnfinishedTask(Some(abandoned)));
+        self.spawn(async move {
+            task.await;
+            guard.finish();
+        });
     }
 
     /// Asks a broker for the topic even if it is known: it may have been deleted and recreated.
@@ -433,12 +458,7 @@ impl Core {
             .executor
             .timeout(limit, asking)
             .await
-            .unwrap_or_else(|_| {
-                Err(last.unwrap_or_else(|| {
-                    let message = format!("no broker answered within {limit:?}");
-                    Error::new(ErrorCode::TIMEOUT, message).because(self.pool.no_broker())
-                }))
-            });
+            .unwrap_or_else(|_| Err(last.unwrap_or_else(|| self.pool.no_answer())));
         asked.map_err(|error| match open {
             true => error.with_outcome(Outcome::Unknown),
             false => error.with_outcome(Outcome::NotApplied),
@@ -482,6 +502,26 @@ impl Core {
                 Ok(answer) => Ok(answer),
                 Err(_) => asked.await,
             },
+        }
+    }
+}
+
+/// Calls its function if it is dropped before the task has finished.
+struct UnfinishedTask<F: FnOnce(Error)>(Option<F>);
+
+impl<F: FnOnce(Error)> UnfinishedTask<F> {
+    fn finish(mut self) {
+        self.0 = None;
+    }
+}
+
+impl<F: FnOnce(Error)> Drop for UnfinishedTask<F> {
+    fn drop(&mut self) {
+        if let Some(abandoned) = self.0.take() {
+            let message = "the client is closed, because the tokio runtime in which it was connected has ended";
+            let help = "connect in a runtime that lives as long as the client; in tests, connect in each test";
+            let error = Error::new(ErrorCode::CLOSED, message).with_help(help);
+            abandoned(error.with_outcome(Outcome::NotApplied));
         }
     }
 }

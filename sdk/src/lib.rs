@@ -66,6 +66,8 @@ pub use config::{
     WhenFull, WhenSlow, environment_options, option_of_variable,
 };
 #[doc(hidden)]
+pub use config::is_secret_option;
+#[doc(hidden)]
 pub use connection::Environment;
 #[doc(hidden)]
 pub use connection::renewal_help;

@@ -1,38 +1,157 @@
 //! Timers of the client's runtime. Code that may run on a caller's task uses them, so that any thread and any executor can await
-//! the futures of a client.
+//! the futures of a client, also after that runtime has ended.
 
-use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use pin_project_lite::pin_project;
 use tokio::runtime::Handle;
-use tokio::time::{Sleep, Timeout};
+use tokio::task::coop;
+use tokio_util::task::AbortOnDropHandle;
 
 /// The functions of `tokio::time`, for threads outside the runtime too.
 pub(crate) trait Timers {
     fn sleep(&self, time: Duration) -> Sleep;
 
-    fn timeout<F: IntoFuture>(&self, limit: Duration, future: F) -> Timeout<F::IntoFuture>;
-
-    /// Awaits a future that makes timers of its own.
-    fn within<F: Future>(&self, future: Pin<&mut F>) -> impl Future<Output = F::Output>;
+    fn timeout<F: IntoFuture>(&self, limit: Duration, future: F) -> Timeout<F::IntoFuture> {
+        Timeout {
+            work: future.into_future(),
+            timer: self.sleep(limit),
+        }
+    }
 }
 
 impl Timers for Handle {
     fn sleep(&self, time: Duration) -> Sleep {
         let _runtime = self.enter();
-        tokio::time::sleep(time)
+        Sleep {
+            timer: tokio::time::sleep(time),
+            runtime: self.clone(),
+            remote: RemoteSleep::NotStarted,
+        }
+    }
+}
+
+pin_project! {
+    /// Ready after a time, or when the runtime has ended.
+    #[derive(Debug)]
+    pub(crate) struct Sleep {
+        #[pin]
+        timer: tokio::time::Sleep,
+        runtime: Handle,
+        remote: RemoteSleep,
+    }
+}
+
+/// A task that sleeps for a caller outside the runtime. tokio panics if a timer is polled after its runtime has ended, and only
+/// code inside the runtime can be sure that it has not.
+#[derive(Debug)]
+enum RemoteSleep {
+    NotStarted,
+    Running(AbortOnDropHandle<()>),
+    Over,
+}
+
+impl Future for Sleep {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let this = self.project();
+        loop {
+            match this.remote {
+                RemoteSleep::NotStarted if is_current(this.runtime) => return this.timer.poll(cx),
+                RemoteSleep::NotStarted => {
+                    let deadline = this.timer.deadline();
+                    let sleeping = async move { tokio::time::sleep_until(deadline).await };
+                    let task = AbortOnDropHandle::new(this.runtime.spawn(sleeping));
+                    *this.remote = RemoteSleep::Running(task);
+                }
+                RemoteSleep::Running(task) => {
+                    let has_runtime_ended = ready!(Pin::new(task).poll(cx)).is_err();
+                    *this.remote = RemoteSleep::Over;
+                    if has_runtime_ended {
+                        // Yields once, so that a loop that sleeps cannot keep its caller from seeing the end.
+                        cx.waker().wake_by_ref();
+                        return Poll::Pending;
+                    }
+                }
+                RemoteSleep::Over => return Poll::Ready(()),
+            }
+        }
+    }
+}
+
+fn is_current(runtime: &Handle) -> bool {
+    Handle::try_current().is_ok_and(|current| current.id() == runtime.id())
+}
+
+/// The time of a [`Timeout`] is over.
+#[derive(Debug)]
+pub(crate) struct TimedOut;
+
+pin_project! {
+    /// A future with a time limit.
+    pub(crate) struct Timeout<F> {
+        #[pin]
+        work: F,
+        #[pin]
+        timer: Sleep,
+    }
+}
+
+impl<F: Future> Future for Timeout<F> {
+    type Output = Result<F::Output, TimedOut>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.project();
+        let had_budget = coop::has_budget_remaining();
+        if let Poll::Ready(done) = this.work.poll(cx) {
+            return Poll::Ready(Ok(done));
+        }
+        let over = match had_budget {
+            // Work that uses up the task's budget in every poll must still time out.
+            true => pin!(coop::unconstrained(this.timer)).poll(cx),
+            false => this.timer.poll(cx),
+        };
+        over.map(|()| Err(TimedOut))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tokio::runtime::{Builder, Runtime};
+
+    use super::*;
+
+    fn runtime() -> Runtime {
+        Builder::new_current_thread().enable_time().build().unwrap()
     }
 
-    fn timeout<F: IntoFuture>(&self, limit: Duration, future: F) -> Timeout<F::IntoFuture> {
-        let _runtime = self.enter();
-        tokio::time::timeout(limit, future)
+    #[test]
+    fn timers_are_over_when_their_runtime_has_ended() {
+        let (own, other) = (runtime(), runtime());
+        let handle = own.handle().clone();
+        let mut waiting = Box::pin(handle.sleep(Duration::MAX));
+        let polled = own.block_on(handle.timeout(Duration::ZERO, &mut waiting));
+        assert!(polled.is_err());
+        drop(own);
+        other.block_on(waiting);
+        let endless = handle.timeout(Duration::MAX, pending::<()>());
+        assert!(other.block_on(endless).is_err());
     }
 
-    fn within<F: Future>(&self, mut future: Pin<&mut F>) -> impl Future<Output = F::Output> {
-        poll_fn(move |cx| {
-            let _runtime = self.enter();
-            future.as_mut().poll(cx)
-        })
+    #[tokio::test]
+    async fn work_that_uses_up_its_budget_times_out() {
+        let busy = async {
+            loop {
+                coop::consume_budget().await;
+            }
+        };
+        let limit = Duration::from_millis(1);
+        let ended: Result<(), _> = Handle::current().timeout(limit, busy).await;
+        assert!(ended.is_err());
     }
 }

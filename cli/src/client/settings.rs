@@ -78,12 +78,19 @@ impl fmt::Display for Source {
 }
 
 /// Settings with their sources, by key.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Settings {
     values: BTreeMap<String, (String, Source)>,
     context: Option<String>,
     /// The cached cluster metadata of the context or the directory.
     known: Option<ClusterCache>,
+}
+
+impl fmt::Debug for Settings {
+    /// Omits the values: one may be a private key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.values.keys()).finish()
+    }
 }
 
 impl Settings {
@@ -138,8 +145,17 @@ impl Settings {
 
     /// Sets a value as if it were an option.
     pub(crate) fn flag(&mut self, key: &str, value: impl Into<String>) {
-        self.values
-            .insert(key.to_owned(), (value.into(), Source::Flag));
+        self.insert(key.to_owned(), value.into(), Source::Flag);
+    }
+
+    /// Sets a value. The file and the text of one part of the identity replace each other.
+    fn insert(&mut self, key: String, value: String, source: Source) {
+        for (suffix, other) in [("_file", "_pem"), ("_pem", "_file")] {
+            if let Some(part) = key.strip_suffix(suffix) {
+                self.values.remove(&format!("{part}{other}"));
+            }
+        }
+        self.values.insert(key, (value, source));
     }
 
     /// Uses the certificate in a directory. If `quorate join` wrote it, its cluster takes the place of the context's.
@@ -154,8 +170,7 @@ impl Settings {
                 .insert("client.servers".to_owned(), (servers, Source::Directory));
         }
         for (key, file) in identity_files(directory) {
-            self.values
-                .insert(key.to_owned(), (file, Source::Directory));
+            self.insert(key.to_owned(), file, Source::Directory);
         }
     }
 
@@ -231,7 +246,8 @@ impl Settings {
     /// Like [`connect`](Self::connect); `builder` carries the options that cannot be given as
     /// settings.
     pub(crate) async fn connect_with(&self, builder: ClientBuilder) -> Result<Client, Failure> {
-        let builder = self.apply(builder)?;
+        // The option may be set for an application. A command reports at once why it cannot connect.
+        let builder = self.apply(builder)?.set("client.connect", "eager");
         let client = builder.await.map_err(|error| self.with_source(error))?;
         if let Some(known) = self.known()
             // The client has the answer cached; the call would wait only if the connection is
@@ -330,13 +346,12 @@ impl Settings {
     fn add_context(&mut self, name: &str, settings: Vec<(String, String)>) {
         self.context = Some(name.to_owned());
         for (key, value) in settings {
-            self.values
-                .insert(key, (value, Source::Context(name.to_owned())));
+            self.insert(key, value, Source::Context(name.to_owned()));
         }
     }
 
     fn add_variable(&mut self, name: String, option: String, value: String) {
-        self.values.insert(option, (value, Source::Variable(name)));
+        self.insert(option, value, Source::Variable(name));
     }
 }
 
@@ -437,6 +452,16 @@ mod tests {
         let failure = settings.check_identity_files().unwrap_err().to_string();
         assert!(failure.contains("from the command line"), "{failure}");
         assert!(!failure.contains("MIGH"), "{failure}");
+    }
+
+    #[test]
+    fn file_and_text_of_a_key_replace_each_other() {
+        let mut settings = Settings::default();
+        settings.flag("client.key_file", "context.pem");
+        settings.flag("client.key_pem", "MIGH");
+        assert_eq!(format!("{settings:?}"), r#"{"client.key_pem"}"#);
+        settings.flag("client.key_file", "flag.pem");
+        assert_eq!(format!("{settings:?}"), r#"{"client.key_file"}"#);
     }
 
     #[test]

@@ -49,7 +49,7 @@ impl Admin {
     /// There is no such group, no broker answers within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn dead_letter_topic(&self, name: &str) -> Result<Option<String>> {
         let name = group_name(name)?;
-        let link = self.handle.core.pool.any().await?;
+        let link = self.handle.core.pool.any_in_time().await?;
         let mut group = self.group_at(&link, &name).await?;
         Ok(group.settings.remove("dead_letter"))
     }

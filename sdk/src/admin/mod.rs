@@ -266,7 +266,7 @@ impl Admin {
         let asking = self.ask_until_answered(op.spec, question.to_bytes(), repeat, sent);
         let Ok(reply) = self.handle.core.executor.timeout(limit, asking).await else {
             let message = format!("no broker answered within {limit:?}");
-            return Err(Error::new(ErrorCode::TIMEOUT, message));
+            return Err(Error::new(ErrorCode::TIMEOUT, message).because(core.pool.no_broker()));
         };
         let (body, fields) = reply?;
         // The broker has carried out the request, because it sent an answer to it.

@@ -9,7 +9,7 @@ use quorate_net::without_secrets;
 use quorate_protocol::ClusterId;
 use quorate_protocol::{ZONE_NAME_FORM, is_zone_name};
 
-use crate::config::identity_text::{IdentityText, IdentityTexts};
+use crate::config::identity_text::{IdentityText, PemSource};
 use crate::config::option_key::OptionKey;
 use crate::parse;
 use crate::parse::MILLISECOND;
@@ -21,20 +21,21 @@ const PORT_DEFAULT: u16 = 4747;
 pub(crate) struct ClientOptions {
     /// `host:port` of each server to connect to first.
     pub(crate) servers: Vec<String>,
-    pub(crate) ca_file: Option<PathBuf>,
-    pub(crate) cert_file: Option<PathBuf>,
-    pub(crate) key_file: Option<PathBuf>,
-    /// Used instead of the three files.
-    pub(crate) identity_text: Option<IdentityText>,
-    /// The context that the three files come from, as errors name it.
+    /// The certificates of the CAs that brokers are verified with.
+    pub(crate) ca: Option<PemSource>,
+    pub(crate) cert: Option<PemSource>,
+    pub(crate) key: Option<PemSource>,
+    /// The context that the identity comes from, as errors name it.
     pub(crate) identity_origin: Option<Arc<str>>,
     /// The only cluster to use.
     pub(crate) cluster_id: Option<ClusterId>,
-    /// The id that the context of the three files has learned.
+    /// The id that the context of the identity has learned.
     pub(crate) known_cluster_id: Option<ClusterId>,
     pub(crate) client_id: String,
     /// Empty: the client reads from leaders.
     pub(crate) zone: String,
+    /// Whether opening the client returns before a broker has accepted it.
+    pub(crate) connects_lazily: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) reconnect_min: Duration,
@@ -49,15 +50,15 @@ impl Default for ClientOptions {
     fn default() -> Self {
         Self {
             servers: Vec::new(),
-            ca_file: None,
-            cert_file: None,
-            key_file: None,
-            identity_text: None,
+            ca: None,
+            cert: None,
+            key: None,
             identity_origin: None,
             cluster_id: None,
             known_cluster_id: None,
             client_id: String::new(),
             zone: String::new(),
+            connects_lazily: false,
             connect_timeout: Duration::from_millis(5000),
             request_timeout: Duration::from_millis(5000),
             reconnect_min: Duration::from_millis(200),
@@ -84,6 +85,21 @@ impl ClientOptions {
         OptionKey::new("cert_file", "", "this client's certificate"),
         OptionKey::new("key_file", "", "its private key"),
         OptionKey::new(
+            "ca_pem",
+            "",
+            "the text of `ca_file`, instead of that file",
+        ),
+        OptionKey::new(
+            "cert_pem",
+            "",
+            "the text of `cert_file`, instead of that file; a renewed certificate is kept only in memory",
+        ),
+        OptionKey::new(
+            "key_pem",
+            "",
+            "the text of `key_file`, instead of that file; errors, logs and commands never show these three texts",
+        ),
+        OptionKey::new(
             "cluster_id",
             "",
             "brokers of a cluster with another id are refused; by default the id that the context has learned, or that of the first broker",
@@ -97,6 +113,11 @@ impl ClientOptions {
             "zone",
             "",
             "the zone of this program, as in `node.zone` of the brokers: subscriptions and reads use a replica there if one is in sync",
+        ),
+        OptionKey::new(
+            "connect",
+            "eager",
+            "`eager`: opening a client fails unless a broker accepts it; `lazy`: it returns at once, and the client connects in the background",
         ),
         OptionKey::new(
             "connect_timeout_ms",
@@ -140,6 +161,7 @@ impl ClientOptions {
         match key {
             "servers" => self.servers = servers(text)?,
             "ca_file" | "cert_file" | "key_file" => self.set_file(key, PathBuf::from(text))?,
+            "ca_pem" | "cert_pem" | "key_pem" => self.set_text(key, text.into()),
             "cluster_id" => {
                 let id = Some(text).filter(|text| !text.is_empty()).map(str::parse);
                 self.cluster_id = id
@@ -149,6 +171,9 @@ impl ClientOptions {
             "client_id" => self.client_id = text.to_owned(),
             "zone" if text.is_empty() || is_zone_name(text) => self.zone = text.to_owned(),
             "zone" => return Err(format!("the name of a zone is {ZONE_NAME_FORM}")),
+            "connect" => {
+                self.connects_lazily = parse::word(text, &[("eager", false), ("lazy", true)])?;
+            }
             "connect_timeout_ms" => self.connect_timeout = wait(1)?,
             "request_timeout_ms" => self.request_timeout = wait(1)?,
             "reconnect_ms_min" => self.reconnect_min = wait(1)?,
@@ -171,26 +196,27 @@ impl ClientOptions {
     /// Sets one of the identity files: `ca_file`, `cert_file` or `key_file`.
     pub(crate) fn set_file(&mut self, key: &str, path: PathBuf) -> Result<(), String> {
         if quorate_pem::is_content(&path) {
-            return Err(
-                "it takes the path of a file, not the text of a key or certificate: write \
-                        the text to a file that only you can read, and name that"
-                    .to_owned(),
-            );
+            return Err(format!(
+                "it takes the path of a file, not the text of a key or certificate: write the text \
+                 to a file that only you can read, and name that, or set client.{}",
+                key.replace("_file", "_pem")
+            ));
         }
-        match key {
-            "ca_file" => self.ca_file = Some(path),
-            "cert_file" => self.cert_file = Some(path),
-            _ => self.key_file = Some(path),
-        }
-        self.identity_text = None;
-        (self.identity_origin, self.known_cluster_id) = (None, None);
+        self.set_source(key, PemSource::File(path));
         Ok(())
     }
 
-    /// Sets the identity as PEM text, instead of the three files.
-    pub(crate) fn set_identity(&mut self, texts: IdentityTexts) {
-        (self.ca_file, self.cert_file, self.key_file) = (None, None, None);
-        self.identity_text = Some(IdentityText::new(texts));
+    /// Sets `ca_pem`, `cert_pem` or `key_pem`.
+    pub(crate) fn set_text(&mut self, key: &str, text: Vec<u8>) {
+        self.set_source(key, PemSource::Text(IdentityText::new(text)));
+    }
+
+    fn set_source(&mut self, key: &str, source: PemSource) {
+        match key {
+            "ca_file" | "ca_pem" => self.ca = Some(source),
+            "cert_file" | "cert_pem" => self.cert = Some(source),
+            _ => self.key = Some(source),
+        }
         (self.identity_origin, self.known_cluster_id) = (None, None);
     }
 }

@@ -17,7 +17,7 @@ mod variables;
 
 pub(crate) use client::ClientOptions;
 pub(crate) use group::GroupOptions;
-pub(crate) use identity_text::{IdentityText, IdentityTexts};
+pub(crate) use identity_text::{IdentityText, PemSource};
 pub(crate) use producer::ProducerOptions;
 pub(crate) use read::ReadOptions;
 pub(crate) use spool::{OpenLockFile, SpoolOptions};
@@ -25,6 +25,7 @@ pub(crate) use subscribe::SubscribeOptions;
 pub(crate) use topic::TopicOptions;
 
 pub use group::Commit;
+pub use identity_text::is_secret_option;
 pub use producer::{Compression, Partitioner};
 pub use spool::WhenFull;
 pub use subscribe::{OnTruncated, WhenSlow};
@@ -90,7 +91,7 @@ impl Options {
             if context
                 .options
                 .iter()
-                .any(|(option, _)| is_identity_file(option))
+                .any(|(option, _)| is_identity_part(option))
             {
                 self.client.identity_origin = Some(context.origin.into());
                 self.client.known_cluster_id = context.known.id;
@@ -107,10 +108,10 @@ impl Options {
     pub(crate) fn complete(mut self) -> Result<Self> {
         let (needs_servers, needs_identity) = {
             let client = &self.client;
-            let files = [&client.ca_file, &client.cert_file, &client.key_file];
+            let parts = [&client.ca, &client.cert, &client.key];
             (
                 client.servers.is_empty(),
-                files.iter().all(|file| file.is_none()),
+                parts.iter().all(|part| part.is_none()),
             )
         };
         if !needs_servers && !needs_identity {
@@ -128,7 +129,7 @@ impl Options {
             if needs_identity && option == "client.cluster_id" && self.client.cluster_id.is_none() {
                 self.set(option, value)?;
             }
-            if needs_identity && is_identity_file(option) {
+            if needs_identity && is_identity_part(option) {
                 self.set(option, value)?;
                 self.client.identity_origin = Some(context.origin.as_str().into());
                 self.client.known_cluster_id = context.known.id;
@@ -152,8 +153,9 @@ impl Options {
     }
 }
 
-fn is_identity_file(option: &str) -> bool {
+fn is_identity_part(option: &str) -> bool {
     ["client.ca_file", "client.cert_file", "client.key_file"].contains(&option)
+        || is_secret_option(option)
 }
 
 #[cfg(test)]
@@ -222,6 +224,17 @@ mod tests {
             assert!(error.to_string().contains(name), "{error}");
             assert!(!format!("{error:?}{options:?}").contains("MIGH"), "{error}");
         }
+    }
+
+    #[test]
+    fn later_file_or_text_replaces_only_its_own_part() {
+        let mut options = Options::default();
+        for name in ["ca_pem", "cert_file", "key_file", "ca_file", "key_pem"] {
+            options.set(&format!("client.{name}"), "x").unwrap();
+        }
+        let ClientOptions { ca, cert, key, .. } = options.client;
+        let is_text = [ca, cert, key].map(|part| matches!(part.unwrap(), PemSource::Text(_)));
+        assert_eq!(is_text, [false, false, true]);
     }
 
     #[test]

@@ -32,6 +32,7 @@ pub(crate) struct SpoolOptions {
     pub(crate) when_full: WhenFull,
     pub(crate) full_timeout: Duration,
     pub(crate) flush: Flush,
+    pub(crate) to_this_cluster: bool,
     pub(crate) open_lock_file: Option<OpenLockFile>,
 }
 
@@ -42,6 +43,7 @@ impl Default for SpoolOptions {
             when_full: WhenFull::Wait,
             full_timeout: Duration::from_secs(30),
             flush: Flush::Batch,
+            to_this_cluster: false,
             open_lock_file: None,
         }
     }
@@ -71,6 +73,11 @@ impl SpoolOptions {
             "batch",
             "`batch`: sending waits for an fsync; `interval:1s`: a power cut can lose the messages of this time",
         ),
+        OptionKey::new(
+            "to_this_cluster",
+            "false",
+            "`true`: forward although the spool has forwarded to another cluster before, as after a failover to the standby",
+        ),
     ];
 
     const WHEN_FULL: &[(&str, WhenFull)] = &[
@@ -87,6 +94,9 @@ impl SpoolOptions {
             "when_full" => self.when_full = parse::word(text, Self::WHEN_FULL)?,
             "full_timeout_ms" => self.full_timeout = parse::duration(text, MILLISECOND)?,
             "flush" => self.flush = flush(text)?,
+            "to_this_cluster" => {
+                self.to_this_cluster = parse::word(text, &[("true", true), ("false", false)])?;
+            }
             _ => return Ok(false),
         }
         Ok(true)

@@ -1,8 +1,9 @@
 //! Options in environment variables: `QUORATE_CLIENT__SERVERS` sets `client.servers`.
 
-use std::env;
 use std::ffi::OsString;
+use std::{env, fmt};
 
+use crate::config::identity_text::is_secret_option;
 use crate::config::keys::all_keys;
 use crate::contexts;
 use crate::contexts::Contexts;
@@ -13,7 +14,7 @@ use crate::error::{Error, Result};
 const DEVELOPMENT: &str = "QUORATE_DEV_CONTEXT";
 
 /// An option that an environment variable sets.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Variable {
     /// The name of the variable, such as `QUORATE_CLIENT__SERVERS`.
@@ -22,6 +23,20 @@ pub struct Variable {
     pub option: String,
     /// The value.
     pub value: String,
+}
+
+impl fmt::Debug for Variable {
+    /// Omits the text of a key or certificate, also if it was given for a path.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = f.debug_struct("Variable");
+        shown
+            .field("name", &self.name)
+            .field("option", &self.option);
+        match is_secret_option(&self.option) || quorate_pem::is_content(self.value.as_ref()) {
+            true => shown.finish_non_exhaustive(),
+            false => shown.field("value", &self.value).finish(),
+        }
+    }
 }
 
 /// Returns the option that an environment variable sets: `client.servers` for `QUORATE_CLIENT__SERVERS`.
@@ -70,6 +85,8 @@ fn options(variables: impl Iterator<Item = (OsString, OsString)>) -> Result<Vec<
             value,
         });
     }
+    // The order of the environment is arbitrary. In this one, `key_pem` replaces `key_file`.
+    found.sort_by(|one, other| one.option.cmp(&other.option));
     Ok(found)
 }
 
@@ -117,6 +134,18 @@ mod tests {
             .map(|set| (&*set.option, &*set.value))
             .collect();
         assert_eq!(found, [("client.servers", "a:1")]);
+    }
+
+    #[test]
+    fn text_of_a_key_comes_after_its_file_and_is_not_shown() {
+        let variables = [
+            ("QUORATE_CLIENT__KEY_PEM".into(), "MIGH".into()),
+            ("QUORATE_CLIENT__KEY_FILE".into(), "key.pem".into()),
+        ];
+        let options = options(variables.into_iter()).unwrap();
+        assert_eq!(options[1].value, "MIGH");
+        let shown = format!("{options:?}");
+        assert!(shown.contains("key.pem") && !shown.contains("MIGH"));
     }
 
     #[test]

@@ -59,23 +59,38 @@ impl Control {
         let mut liveness = LivenessCheck::default();
         let mut check = tokio::time::interval(CHECK_INTERVAL);
         check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let activity = Arc::clone(&self.link.activity);
         let end = loop {
             let open = pending.waiting.len() < PENDING_MAX;
             let step = tokio::select! {
                 frame = self.receiver.next() => match frame {
                     Ok(Some(frame)) => {
                         unanswered = 0;
+                        if frame.header.kind == Kind::PONG {
+                            liveness.pong_received();
+                        }
                         self.take(&frame, &mut pending).await
                     }
                     Ok(None) => Err(self.link.closed().await),
                     Err(error) => Err(error),
                 },
-                Some(call) = self.calls.recv(), if open => self.ask(call, &mut pending).await,
+                Some(call) = self.calls.recv(), if open => {
+                    liveness.frame_sent();
+                    self.ask(call, &mut pending).await
+                }
                 () = &mut ping => {
                     ping.set(self.until_ping());
+                    liveness.ping_sent();
                     self.ping(&mut unanswered, &mut pending).await
                 }
-                _ = check.tick() => self.check_liveness(&mut liveness),
+                () = activity.notified(), if !liveness.follows_frames() => {
+                    liveness.frame_sent();
+                    Ok(())
+                }
+                // Only a check clears the suspicion.
+                _ = check.tick(), if liveness.is_running() || self.link.is_suspect() => {
+                    self.check_liveness(&mut liveness)
+                }
                 () = self.link.ended.cancelled() => Err(self.link.end_error()),
             };
             if let Err(error) = step {

@@ -3,7 +3,6 @@
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -16,10 +15,11 @@ use quorate_protocol::{
     Limits, Message, PROTOCOL_VERSION, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::clock::Clock;
-use crate::config::ClientOptions;
+use crate::config::{ClientOptions, PemSource};
 use crate::connection::cluster_pin::ClusterPin;
 use crate::connection::control::Control;
 use crate::connection::endpoint::Endpoints;
@@ -79,6 +79,7 @@ pub(crate) struct Dialer {
     crypto: Arc<CryptoProvider>,
     clock: Clock,
     endpoints: Endpoints,
+    executor: Handle,
     instance: InstanceId,
     cluster: ClusterPin,
     topology: Arc<Topology>,
@@ -113,6 +114,7 @@ impl Dialer {
             crypto: Arc::clone(&environment.crypto),
             clock: Clock::start(environment.wall),
             endpoints: Endpoints::new(environment),
+            executor: Handle::current(),
             instance,
             topology,
             events,
@@ -126,7 +128,7 @@ impl Dialer {
 
     /// Reads the identity files.
     pub(crate) async fn identity(&self) -> Result<Identity> {
-        let identity = Identity::load(&self.options, &self.crypto).await;
+        let identity = Identity::load(&self.options, &self.crypto, &self.executor).await;
         identity.map_err(|error| self.with_origin(error))
     }
 
@@ -138,13 +140,10 @@ impl Dialer {
     /// Prepares the replacement of this client's certificate.
     pub(crate) async fn certificate_file(&self) -> Result<CertificateFile> {
         let identity = self.identity().await?;
-        if let Some(text) = &self.options.identity_text {
-            return Ok(CertificateFile::in_memory(identity, text.clone()));
-        }
-        let path = |file: &Option<PathBuf>| file.clone().unwrap_or_default();
-        let cert_file = path(&self.options.cert_file);
-        let ca_file = path(&self.options.ca_file);
-        CertificateFile::open(identity, &cert_file, &ca_file)
+        let (Some(cert), Some(ca)) = (&self.options.cert, &self.options.ca) else {
+            unreachable!("an identity is only read if all its parts are set");
+        };
+        CertificateFile::open(identity, cert.clone(), ca.clone())
     }
 
     /// Connects to `host:port` with this identity. Returns when the broker has accepted this client.
@@ -162,7 +161,11 @@ impl Dialer {
         }
         let now = i64::try_from(self.clock.wall_micros() / 1_000_000).unwrap_or(i64::MAX);
         let (cause, help) = identity.validity.explain_refusal(now);
-        let renewal = || renewal_help(&identity.role, self.options.cert_file.as_deref());
+        let cert_file = match &self.options.cert {
+            Some(PemSource::File(path)) => Some(path.as_path()),
+            _ => None,
+        };
+        let renewal = || renewal_help(&identity.role, cert_file);
         refused_connection(server, code, &cause).with_help(help.map_or_else(renewal, str::to_owned))
     }
 
@@ -279,7 +282,7 @@ impl Dialer {
         };
         let opened = connection.open_bi().await;
         let (send, receive) = opened.map_err(|reason| connection_error(server, &reason))?;
-        let mut sender = FrameSender::new(send, Arc::clone(&address));
+        let mut sender = FrameSender::new(send, Arc::clone(&address), None);
         let mut receiver = FrameReceiver::new(receive, Arc::clone(&address), limits);
         sender.set_priority(crate::connection::PRIORITY_CONTROL);
         let hello = self.hello(identity);
@@ -351,7 +354,7 @@ impl Dialer {
 
     /// Closes every connection, and waits until the brokers know.
     pub(crate) async fn close(&self) {
-        self.endpoints.close().await;
+        self.endpoints.close(&self.executor).await;
     }
 }
 

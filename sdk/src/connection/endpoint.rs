@@ -20,11 +20,13 @@ use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
+use tokio::runtime::Handle;
 
 use crate::connection::environment::Environment;
 use crate::connection::identity::Identity;
 use crate::connection::verifier::BrokerVerifier;
 use crate::error::{Error, Result};
+use crate::timers::Timers;
 
 const ALPN: &[u8] = b"quorate/1";
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
@@ -135,7 +137,7 @@ impl Endpoints {
     }
 
     /// Closes every connection, and waits at most `LINGER` until the brokers know.
-    pub(super) async fn close(&self) {
+    pub(super) async fn close(&self, executor: &Handle) {
         let open = std::mem::take(&mut *self.open.lock());
         for (_, endpoint) in &open {
             endpoint.close(VarInt::from_u32(0), b"closed");
@@ -145,7 +147,7 @@ impl Endpoints {
                 endpoint.wait_idle().await;
             }
         };
-        drop(tokio::time::timeout(LINGER, quiet).await);
+        let _in_time = executor.timeout(LINGER, quiet).await.is_ok();
     }
 }
 

@@ -4,10 +4,12 @@
 //! Reading is cancel-safe: the receiver keeps an incomplete frame.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use quorate_protocol::{ErrorCode, FRAME_HEADER_LEN, Flags, FrameHeader, Kind, Limits, Message};
+use tokio::sync::Notify;
 
 use crate::connection::failure::connection_error;
 use crate::error::{Error, Result};
@@ -36,7 +38,7 @@ impl Frame {
 #[derive(Debug)]
 pub(crate) struct FrameReceiver {
     stream: RecvStream,
-    address: std::sync::Arc<str>,
+    address: Arc<str>,
     limits: Limits,
     chunks: VecDeque<Bytes>,
     header: Option<FrameHeader>,
@@ -44,7 +46,7 @@ pub(crate) struct FrameReceiver {
 }
 
 impl FrameReceiver {
-    pub(super) fn new(stream: RecvStream, address: std::sync::Arc<str>, limits: Limits) -> Self {
+    pub(super) fn new(stream: RecvStream, address: Arc<str>, limits: Limits) -> Self {
         Self {
             stream,
             address,
@@ -163,37 +165,51 @@ impl FrameReceiver {
 #[derive(Debug)]
 pub(crate) struct FrameSender {
     stream: SendStream,
-    address: std::sync::Arc<str>,
+    address: Arc<str>,
+    /// Tells the control task that the broker has something to acknowledge. None for the control stream.
+    activity: Option<Arc<Notify>>,
 }
 
 impl FrameSender {
-    pub(super) fn new(stream: SendStream, address: std::sync::Arc<str>) -> Self {
-        Self { stream, address }
+    pub(super) fn new(stream: SendStream, address: Arc<str>, activity: Option<Arc<Notify>>) -> Self {
+        Self {
+            stream,
+            address,
+            activity,
+        }
+    }
+
+    /// The stream, for something that the broker must acknowledge.
+    fn active(&mut self) -> &mut SendStream {
+        if let Some(activity) = &self.activity {
+            activity.notify_one();
+        }
+        &mut self.stream
     }
 
     /// Sends one message. Not cancel-safe: part of the frame may have been sent.
     pub(crate) async fn send(&mut self, message: &impl Message) -> Result<()> {
-        let written = self.stream.write_chunk(message.to_frame()).await;
+        let written = self.active().write_chunk(message.to_frame()).await;
         written.map_err(|error| self.failed(error))
     }
 
     /// Sends one message that a broker skips if it does not know the kind. Not cancel-safe.
     pub(crate) async fn send_optional(&mut self, message: &impl Message) -> Result<()> {
         let frame = message.to_frame_with(Flags::NONE);
-        let written = self.stream.write_chunk(frame).await;
+        let written = self.active().write_chunk(frame).await;
         written.map_err(|error| self.failed(error))
     }
 
     /// Sends one frame that consists of several pieces. Not cancel-safe.
     pub(crate) async fn send_pieces(&mut self, pieces: &mut [Bytes]) -> Result<()> {
-        let written = self.stream.write_all_chunks(pieces).await;
+        let written = self.active().write_all_chunks(pieces).await;
         written.map_err(|error| self.failed(error))
     }
 
     /// Finishes the stream after everything was sent.
     pub(crate) fn finish(&mut self) {
         // Fails only if the stream was reset already.
-        let _ended = self.stream.finish().is_err();
+        let _ended = self.active().finish().is_err();
     }
 
     /// Aborts the stream. Bytes that were not sent yet are dropped.

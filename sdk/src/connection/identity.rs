@@ -6,7 +6,6 @@
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -16,11 +15,13 @@ use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
 use rustls::{InconsistentKeys, RootCertStore};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::runtime::Handle;
 use webpki::EndEntityCert;
 
-use crate::config::{ClientOptions, IdentityText, IdentityTexts};
+use crate::config::{ClientOptions, PemSource};
 use crate::connection::validity::Validity;
 use crate::error::{Error, Result};
+use crate::timers::Timers;
 
 /// How often the files are read while the certificate and the private key do not belong together.
 const READS_MAX: u32 = 5;
@@ -53,16 +54,20 @@ impl fmt::Debug for Identity {
 impl Identity {
     /// Reads the files. When an identity is renewed, its certificate and its private key are replaced one
     /// after the other: if they do not belong together, they are read again for a second.
-    pub(super) async fn load(options: &ClientOptions, crypto: &CryptoProvider) -> Result<Self> {
+    pub(super) async fn load(
+        options: &ClientOptions,
+        crypto: &CryptoProvider,
+        executor: &Handle,
+    ) -> Result<Self> {
         for _ in 1..READS_MAX {
             if let Some(identity) = Self::read(options, crypto)? {
                 return Ok(identity);
             }
-            tokio::time::sleep(READ_AGAIN_AFTER).await;
+            executor.sleep(READ_AGAIN_AFTER).await;
         }
+        let [_, cert, key] = IdentityFile::all(options)?.map(IdentityFile::option);
         Self::read(options, crypto)?.ok_or_else(|| {
-            let message =
-                "the private key in client.key_file does not belong to client.cert_file".to_owned();
+            let message = format!("the private key in {key} does not belong to {cert}");
             Error::new(ErrorCode::IDENTITY_FILES, message)
                 .with_help("use the cert.pem and key.pem that were issued together: quorate doctor")
         })
@@ -70,19 +75,7 @@ impl Identity {
 
     /// Reads the files once. None if the private key does not belong to the certificate.
     fn read(options: &ClientOptions, crypto: &CryptoProvider) -> Result<Option<Self>> {
-        let texts = options.identity_text.as_ref().map(IdentityText::get);
-        let [ca_file, cert_file, key_file] = match &texts {
-            Some(IdentityTexts { ca, cert, key }) => [
-                IdentityFile::in_memory("ca_file", ca),
-                IdentityFile::in_memory("cert_file", cert),
-                IdentityFile::in_memory("key_file", key),
-            ],
-            None => [
-                IdentityFile::new("ca_file", options.ca_file.as_ref())?,
-                IdentityFile::new("cert_file", options.cert_file.as_ref())?,
-                IdentityFile::new("key_file", options.key_file.as_ref())?,
-            ],
-        };
+        let [ca_file, cert_file, key_file] = IdentityFile::all(options)?;
         let mut hasher = DefaultHasher::new();
 
         let mut roots = RootCertStore::empty();
@@ -117,52 +110,47 @@ impl Identity {
     }
 }
 
-/// One of the three identity files. Errors name the file and never include its contents.
+/// One of the three identity files, or its text. Errors name the file and never include its contents.
 #[derive(Clone, Copy)]
 struct IdentityFile<'a> {
-    key: &'static str,
-    source: IdentitySource<'a>,
-}
-
-/// Where the text of an identity file is.
-#[derive(Clone, Copy)]
-enum IdentitySource<'a> {
-    Disk(&'a Path),
-    Memory(&'a [u8]),
-}
-
-impl fmt::Display for IdentitySource<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Disk(path) => path.display().fmt(f),
-            Self::Memory(_) => f.write_str("(given as text)"),
-        }
-    }
+    /// `ca`, `cert` or `key`.
+    part: &'static str,
+    source: &'a PemSource,
 }
 
 impl<'a> IdentityFile<'a> {
-    fn new(key: &'static str, path: Option<&'a PathBuf>) -> Result<Self> {
-        let path = path.ok_or_else(|| {
-            let message = format!("option `client.{key}` is not set");
-            Error::new(ErrorCode::IDENTITY_FILES, message).with_help(format!(
-                "start a cluster with `quorate dev`: Client::connect finds its certificates; or \
-                 name the file in QUORATE_CLIENT__{} or in the builder",
-                key.to_ascii_uppercase()
-            ))
-        })?;
-        let source = IdentitySource::Disk(path);
-        Ok(Self { key, source })
+    fn all(options: &'a ClientOptions) -> Result<[Self; 3]> {
+        Ok([
+            Self::new("ca", options.ca.as_ref())?,
+            Self::new("cert", options.cert.as_ref())?,
+            Self::new("key", options.key.as_ref())?,
+        ])
     }
 
-    const fn in_memory(key: &'static str, text: &'a [u8]) -> Self {
-        let source = IdentitySource::Memory(text);
-        Self { key, source }
+    fn new(part: &'static str, source: Option<&'a PemSource>) -> Result<Self> {
+        let source = source.ok_or_else(|| {
+            let message = format!("option `client.{part}_file` is not set");
+            let variable = format!("QUORATE_CLIENT__{}", part.to_ascii_uppercase());
+            Error::new(ErrorCode::IDENTITY_FILES, message).with_help(format!(
+                "start a cluster with `quorate dev`: Client::connect finds its certificates; or \
+                 name the file in {variable}_FILE or in the builder, or give its text in {variable}_PEM"
+            ))
+        })?;
+        Ok(Self { part, source })
+    }
+
+    /// The name of the option that has set it.
+    fn option(self) -> String {
+        match self.source {
+            PemSource::File(_) => format!("client.{}_file", self.part),
+            PemSource::Text(_) => format!("client.{}_pem", self.part),
+        }
     }
 
     fn certificates(self) -> Result<Vec<CertificateDer<'static>>> {
         let text = match self.source {
-            IdentitySource::Disk(path) => File::open(path).and_then(read),
-            IdentitySource::Memory(text) => Ok(text.to_vec()),
+            PemSource::File(path) => File::open(path).and_then(read),
+            PemSource::Text(text) => Ok(text.get()),
         };
         let text = text.map_err(|error| self.unusable(&error.to_string()))?;
         quorate_pem::certificates(&text).map_err(|error| self.unreadable(error))
@@ -170,9 +158,10 @@ impl<'a> IdentityFile<'a> {
 
     fn private_key(self) -> Result<PrivateKeyDer<'static>> {
         let path = match self.source {
-            IdentitySource::Disk(path) => path,
-            IdentitySource::Memory(text) => {
-                return quorate_pem::private_key(text).map_err(|error| self.unreadable(error));
+            PemSource::File(path) => path,
+            PemSource::Text(text) => {
+                let key = quorate_pem::private_key(&text.get());
+                return key.map_err(|error| self.unreadable(error));
             }
         };
         let failed = |error: io::Error| self.unusable(&error.to_string());
@@ -194,16 +183,30 @@ impl<'a> IdentityFile<'a> {
     }
 
     fn unreadable(self, error: PemError) -> Error {
-        self.unusable(&error.to_string())
-            .with_help(error.remedy(self.source))
+        let unusable = self.unusable(&error.to_string());
+        match self.source {
+            PemSource::File(path) => unusable.with_help(error.remedy(path.display())),
+            PemSource::Text(_) => unusable,
+        }
     }
 
     fn unusable(self, why: &str) -> Error {
-        let message = format!("`client.{}` {}: {why}", self.key, self.source);
-        Error::new(ErrorCode::IDENTITY_FILES, message).with_help(
-            "client.ca_file, client.cert_file and client.key_file name the ca.pem, cert.pem and \
-             key.pem of one identity: quorate doctor",
-        )
+        let (option, part) = (self.option(), self.part);
+        let (message, help) = match self.source {
+            PemSource::File(path) => (
+                format!("`{option}` {}: {why}", path.display()),
+                "client.ca_file, client.cert_file and client.key_file name the ca.pem, cert.pem and \
+                 key.pem of one identity: quorate doctor"
+                    .to_owned(),
+            ),
+            PemSource::Text(_) => (
+                format!("`{option}`: {why}"),
+                format!(
+                    "{option} takes the whole text of {part}.pem with its line breaks; client.{part}_file takes a path"
+                ),
+            ),
+        };
+        Error::new(ErrorCode::IDENTITY_FILES, message).with_help(help)
     }
 }
 
@@ -300,9 +303,9 @@ mod tests {
     #[test]
     fn error_names_an_unreadable_identity_file() {
         let options = ClientOptions {
-            ca_file: Some("/none/ca.pem".into()),
-            cert_file: Some("/none/cert.pem".into()),
-            key_file: Some("/none/key.pem".into()),
+            ca: Some(PemSource::File("/none/ca.pem".into())),
+            cert: Some(PemSource::File("/none/cert.pem".into())),
+            key: Some(PemSource::File("/none/key.pem".into())),
             ..ClientOptions::default()
         };
         let error = read(&options).unwrap_err();

@@ -15,7 +15,7 @@ use quorate_protocol::{
     Kind, Limits, Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, StreamType, Text,
 };
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::failure::connection_error;
@@ -70,6 +70,8 @@ pub(crate) struct Link {
     calls: mpsc::Sender<Call>,
     /// Whether a request got no answer in time, and nothing was received from the broker since.
     suspect: AtomicBool,
+    /// Notified when there is a reason to check whether the broker answers.
+    pub(super) activity: Arc<Notify>,
     /// The topics whose changes the broker reports to this client.
     known_topics: Mutex<BTreeSet<String>>,
     /// The brokers that this one named when it asked its clients to leave, best first.
@@ -184,6 +186,7 @@ impl Link {
             slots: Arc::new(Semaphore::new(streams)),
             calls,
             suspect: AtomicBool::new(false),
+            activity: Arc::default(),
             known_topics: Mutex::default(),
             successors: Mutex::default(),
             draining: CancellationToken::new(),
@@ -207,6 +210,7 @@ impl Link {
     /// received from it.
     pub(crate) fn mark_suspect(&self) {
         self.suspect.store(true, Ordering::Relaxed);
+        self.activity.notify_one();
     }
 
     /// Called when something was received from the broker.
@@ -383,7 +387,8 @@ impl Link {
             .open_bi()
             .await
             .map_err(|reason| connection_error(&self.address, &reason))?;
-        let mut sender = FrameSender::new(send, Arc::clone(&self.address));
+        let activity = Some(Arc::clone(&self.activity));
+        let mut sender = FrameSender::new(send, Arc::clone(&self.address), activity);
         let receiver = FrameReceiver::new(receive, Arc::clone(&self.address), RECEIVED);
         sender.set_priority(priority);
         if open.on_behalf_of.is_some() && !self.knows_callers && open.stream != StreamType::ADMIN {

@@ -5,6 +5,8 @@
 //! 9000, 13.2.1): a subscriber of a quiet topic sends little else. QUIC repeats a frame that is not
 //! acknowledged, or sends a PING in its place, so the count grows while an answer is overdue.
 //!
+//! The checks pause while nothing is sent, so that an idle client wakes up only for its pings.
+//!
 //! Pure: counts checks, not time.
 
 use quinn::FrameStats;
@@ -13,6 +15,9 @@ use quinn::FrameStats;
 const CHECKS_LATE: u32 = 2;
 /// After this many checks without an answer, the broker is gone.
 const CHECKS_MAX: u32 = 6;
+/// The checks pause after this many without traffic. A frame that was sent just before the last answer shows only
+/// when QUIC repeats it, which can take longer than one check on a long link.
+const CHECKS_QUIET: u32 = 2;
 
 /// The traffic of one connection so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -69,11 +74,58 @@ pub(super) struct LivenessCheck {
     /// The traffic when something was received last.
     last_received: Traffic,
     checks: u32,
+    reason: CheckReason,
+}
+
+/// Why a connection is being checked.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum CheckReason {
+    /// It is not: nothing awaits an answer.
+    #[default]
+    None,
+    /// Only a ping does, so its pong ends the checks.
+    Ping,
+    /// Other frames were sent. Counts the checks since the last traffic.
+    Frames(u32),
 }
 
 impl LivenessCheck {
+    /// Whether checks are needed.
+    pub(super) fn is_running(&self) -> bool {
+        self.reason != CheckReason::None
+    }
+
+    /// Whether the checks go on until the traffic stops, so that further frames need not be reported.
+    pub(super) fn follows_frames(&self) -> bool {
+        matches!(self.reason, CheckReason::Frames(_))
+    }
+
+    pub(super) fn frame_sent(&mut self) {
+        self.reason = CheckReason::Frames(0);
+    }
+
+    pub(super) fn ping_sent(&mut self) {
+        self.reason = match self.reason {
+            CheckReason::None => CheckReason::Ping,
+            _ => CheckReason::Frames(0),
+        };
+    }
+
+    pub(super) fn pong_received(&mut self) {
+        if self.reason == CheckReason::Ping {
+            self.reason = CheckReason::None;
+        }
+    }
+
     /// Compares the current traffic with that of the last check.
     pub(super) fn check(&mut self, now: Traffic) -> Liveness {
+        if let CheckReason::Frames(quiet) = self.reason {
+            self.reason = match now == self.last_received {
+                true if quiet + 1 == CHECKS_QUIET => CheckReason::None,
+                true => CheckReason::Frames(quiet + 1),
+                false => CheckReason::Frames(0),
+            };
+        }
         if now.received != self.last_received.received {
             self.last_received = now;
             self.checks = 0;
@@ -103,6 +155,33 @@ mod tests {
     #[test]
     fn idle_connection_stays_alive() {
         assert_eq!(checks((0..100).map(|_| (7, 7))), None);
+    }
+
+    #[test]
+    fn checks_pause_only_after_everything_was_answered() {
+        let mut liveness = LivenessCheck::default();
+        liveness.frame_sent();
+        let mut runs_after = |sent, received| {
+            liveness.check(Traffic { sent, received });
+            liveness.is_running()
+        };
+        let unanswered = [runs_after(1, 0), runs_after(1, 0), runs_after(1, 0)];
+        assert_eq!(unanswered, [true; 3]);
+        let answered = [runs_after(1, 1), runs_after(1, 1), runs_after(1, 1)];
+        assert_eq!(answered, [true, true, false]);
+    }
+
+    #[test]
+    fn pong_ends_the_checks_unless_other_frames_were_sent() {
+        let mut liveness = LivenessCheck::default();
+        liveness.ping_sent();
+        assert!(liveness.is_running());
+        liveness.pong_received();
+        assert!(!liveness.is_running());
+        liveness.ping_sent();
+        liveness.frame_sent();
+        liveness.pong_received();
+        assert!(liveness.is_running());
     }
 
     #[test]

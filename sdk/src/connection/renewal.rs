@@ -10,7 +10,7 @@ use quorate_pem::Replacement;
 use quorate_protocol::{CertificateRenewed, ErrorCode};
 use rustls::sign::CertifiedKey;
 
-use crate::config::IdentityText;
+use crate::config::{IdentityText, PemSource};
 use crate::connection::identity::{Identity, spiffe_name};
 use crate::connection::validity::Validity;
 use crate::error::{Error, Result};
@@ -20,6 +20,7 @@ use crate::error::{Error, Result};
 pub(crate) struct CertificateFile {
     identity: Identity,
     place: Place,
+    ca: PemSource,
 }
 
 /// Where the certificate is.
@@ -28,32 +29,26 @@ enum Place {
     Disk {
         replacement: Replacement,
         cert_file: PathBuf,
-        ca_file: PathBuf,
     },
     Memory(IdentityText),
 }
 
 impl CertificateFile {
     /// Checks that this process may replace the file, before a broker is asked for a new certificate.
-    pub(super) fn open(identity: Identity, cert_file: &Path, ca_file: &Path) -> Result<Self> {
-        let replacement =
-            Replacement::begin(cert_file).map_err(|error| unwritable(cert_file, &error))?;
+    pub(super) fn open(identity: Identity, cert: PemSource, ca: PemSource) -> Result<Self> {
+        let place = match cert {
+            PemSource::File(cert_file) => Place::Disk {
+                replacement: Replacement::begin(&cert_file)
+                    .map_err(|error| unwritable(&cert_file, &error))?,
+                cert_file,
+            },
+            PemSource::Text(text) => Place::Memory(text),
+        };
         Ok(Self {
             identity,
-            place: Place::Disk {
-                replacement,
-                cert_file: cert_file.to_owned(),
-                ca_file: ca_file.to_owned(),
-            },
+            place,
+            ca,
         })
-    }
-
-    /// An identity that the application has given as text.
-    pub(super) const fn in_memory(identity: Identity, text: IdentityText) -> Self {
-        Self {
-            identity,
-            place: Place::Memory(text),
-        }
     }
 
     /// The file. Empty if the certificate is in memory.
@@ -68,24 +63,17 @@ impl CertificateFile {
     pub(crate) fn install(self, renewed: &CertificateRenewed) -> Result<Duration> {
         let not_after = self.check(renewed.certificate.as_str())?;
         // First the CA: with the old certificate, both old and new brokers are accepted then.
+        add_ca(&self.ca, renewed.peer_ca.as_str())?;
         let certificate = renewed.certificate.as_str();
-        let peer_ca = renewed.peer_ca.as_str();
         match self.place {
             Place::Disk {
                 replacement,
                 cert_file,
-                ca_file,
             } => {
-                add_ca(&ca_file, peer_ca)?;
                 let written = replacement.finish(certificate);
                 written.map_err(|error| unwritable(&cert_file, &error))?;
             }
-            Place::Memory(text) => {
-                if let Some(cas) = with_ca(&text.get().ca, peer_ca) {
-                    text.replace_cas(&cas);
-                }
-                text.replace_certificate(certificate);
-            }
+            Place::Memory(text) => text.replace(certificate),
         }
         Ok(not_after)
     }
@@ -116,8 +104,17 @@ impl CertificateFile {
     }
 }
 
-/// Adds the CA of the brokers to `client.ca_file`, unless it is there.
-fn add_ca(ca_file: &Path, peer_ca: &str) -> Result<()> {
+/// Adds the CA of the brokers to the client's CAs, unless it is there.
+fn add_ca(ca: &PemSource, peer_ca: &str) -> Result<()> {
+    let ca_file = match ca {
+        PemSource::File(path) => path,
+        PemSource::Text(text) => {
+            if let Some(cas) = with_ca(&text.get(), peer_ca) {
+                text.replace(&cas);
+            }
+            return Ok(());
+        }
+    };
     let unreadable = |error: std::io::Error| unwritable(ca_file, &error);
     let text = fs::read(ca_file).map_err(unreadable)?;
     let Some(text) = with_ca(&text, peer_ca) else {

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use quorate_protocol::{PartitionId, TopicId};
 use tokio::sync::oneshot;
-use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::SubscribeOptions;
@@ -16,12 +15,12 @@ use crate::consumer::feed::Feed;
 use crate::consumer::feed_progress::FeedProgress;
 use crate::consumer::order::{Choice, TimeOrder};
 use crate::consumer::partition_reader::{NextRecord, PartitionReader};
-use crate::consumer::queue::{PartitionQueue, SubscriptionSignals};
+use crate::consumer::queue::{PartitionQueue, QueueItem, SubscriptionSignals};
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::position::Start;
 use crate::record::Record;
-use crate::timers::Timers;
+use crate::timers::{Sleep, Timers};
 
 /// The minimum buffer size of a partition, whatever its share of the prefetch is.
 const SHARE_MIN: usize = 64 << 10;
@@ -106,7 +105,9 @@ impl MergedPartitions {
             progress: FeedProgress::default(),
         };
         let (started, starting) = oneshot::channel();
-        self.core.spawn(feed.run(cancel, started));
+        let fed = Arc::clone(&queue);
+        let abandoned = move |error| fed.push(QueueItem::Failed(error));
+        self.core.spawn_or(feed.run(cancel, started), abandoned);
         self.starting.push(starting);
         let mut reader = PartitionReader::new(queue, Arc::clone(&topic.name), topic.id);
         reader.expiry = Some(self.core.expiry(&topic.name));

@@ -6,7 +6,7 @@ mod known_cluster;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::{env, fs, io};
+use std::{env, fmt, fs, io};
 
 // Unlike `toml::Table`, these need no serde, which would lengthen the first build of every application.
 use toml::de::{DeTable, DeValue};
@@ -26,12 +26,23 @@ type ContextSettings = Vec<(String, Option<String>)>;
 /// The contexts of this user. `quorate dev` writes and selects one, `quorate ctx` lists and selects them.
 ///
 /// [`Client::connect`](crate::Client::connect) and [`Client::from_context`](crate::Client::from_context) use them.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Contexts {
     file: PathBuf,
     text: String,
     current: Option<String>,
     all: BTreeMap<String, ContextSettings>,
+}
+
+impl fmt::Debug for Contexts {
+    /// Omits the settings, which may have a token or a private key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Contexts")
+            .field("file", &self.file)
+            .field("current", &self.current)
+            .field("names", &self.names())
+            .finish_non_exhaustive()
+    }
 }
 
 impl Contexts {
@@ -189,7 +200,6 @@ impl Contexts {
 }
 
 /// A context in use.
-#[derive(Debug)]
 pub(crate) struct Chosen {
     /// Its name and file, as errors name it.
     pub(crate) origin: String,
@@ -289,6 +299,7 @@ mod tests {
         ];
         assert_eq!(options, expected);
         assert_eq!(contexts.settings("dev").unwrap().len(), 3);
+        assert!(!format!("{contexts:?}").contains("a:1"));
     }
 
     #[test]

@@ -157,6 +157,8 @@ impl JoinGroup {
         }
         let (topics, patterns) = self.check_names()?;
         let core = Arc::clone(&self.handle.core);
+        // A client that was opened lazily learns the brokers from its first connection.
+        core.pool.any_in_time().await?;
         let named = self.options.member.clone();
         let (member, epoch) = match &named {
             Some(member) => claim(&self.handle, &self.name, member).await?,
@@ -182,7 +184,8 @@ impl JoinGroup {
         };
         let tasks = TaskTracker::new();
         let streams = follow_brokers(template, tasks.clone());
-        core.spawn(tasks.track_future(streams));
+        let failing = Arc::clone(&assigned);
+        core.spawn_or(tasks.track_future(streams), move |error| failing.fail(error));
         let group = Group {
             _handle: self.handle,
             commit: assigned.options.commit,

@@ -42,7 +42,6 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use quorate_protocol::{ErrorCode, GroupSettings, Offset, PartitionId};
-use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
@@ -52,7 +51,7 @@ use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
 use crate::group::owned::{NextDelivery, Taking};
 use crate::inherited::InheritedSetting;
-use crate::timers::Timers;
+use crate::timers::{Sleep, Timers};
 
 /// How long a closing member waits for its acknowledgements to be stored.
 const STORE_TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,7 +1,6 @@
 //! Opens the pool's connections: chooses the brokers, and tries them in order.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +29,23 @@ impl Pool {
     pub(crate) async fn connect_once(self: &Arc<Self>) -> Result<Arc<Link>> {
         let _one_at_a_time = self.dialling.lock().await;
         self.attempt().await
+    }
+
+    /// Checks the options that no retry can repair, and lets the maintenance task connect.
+    pub(crate) async fn connect_in_background(&self) -> Result<()> {
+        if self.options.servers.is_empty() {
+            return Err(DialFailures::default().into_error());
+        }
+        self.dialer.identity().await?;
+        self.wake_maintainer();
+        Ok(())
+    }
+
+    /// Like [`any`](Self::any), within the request timeout.
+    pub(crate) async fn any_in_time(self: &Arc<Self>) -> Result<Arc<Link>> {
+        let _pending = self.begin_request();
+        let link = self.executor.timeout(self.request_timeout(), self.any());
+        link.await.unwrap_or_else(|_| Err(self.no_answer()))
     }
 
     /// Returns a connection to any broker. Without one, connects and retries until it succeeds or
@@ -72,7 +88,7 @@ impl Pool {
             tokio::select! {
                 () = self.executor.sleep(wait) => {}
                 () = self.request_waits_since(self.clock.monotonic()) => {}
-                () = self.cancel.cancelled() => return Err(Error::closed("client")),
+                () = self.cancel.cancelled() => return Err(self.closed()),
             }
         }
     }
@@ -178,12 +194,12 @@ impl Pool {
     /// Returns the first connection.
     async fn race(self: &Arc<Self>, addresses: Vec<String>) -> Result<Arc<Link>> {
         if self.cancel.is_cancelled() {
-            return Err(Error::closed("client"));
+            return Err(self.closed());
         }
         if addresses.is_empty() {
             return Err(DialFailures::default().into_error());
         }
-        let identity = Arc::new(self.executor.within(pin!(self.dialer.identity())).await?);
+        let identity = Arc::new(self.dialer.identity().await?);
         let mut addresses = addresses.into_iter();
         let mut dials = JoinSet::new();
         let mut failures = DialFailures::default();
@@ -203,7 +219,7 @@ impl Pool {
                 finished = dials.join_next() => finished,
                 () = self.executor.sleep(STAGGER), if more => continue,
                 () = self.executor.sleep(REVOKED_WAIT), if failures.is_revoked() => None,
-                () = self.cancel.cancelled() => return Err(Error::closed("client")),
+                () = self.cancel.cancelled() => return Err(self.closed()),
             };
             match finished {
                 Some(Ok(Ok(dialled))) => return Ok(self.adopt(dialled)),

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::internal::Backoff;
-use quorate_protocol::{BrokerId, BrokerInfo, ClusterId, ErrorCode, StreamOpen};
+use quorate_protocol::{BrokerId, BrokerInfo, ClusterId, ErrorCode, Outcome, StreamOpen};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
@@ -43,7 +43,7 @@ const BROKERS_KEPT: usize = 2;
 pub enum State {
     /// Connected to at least one broker.
     Connected,
-    /// Not connected to any broker. The client keeps retrying.
+    /// Not connected to any broker, also before the first connection of a client that was opened lazily. The client keeps retrying.
     Reconnecting,
     /// No broker accepts this client, usually because of its identity. The client tries again every 10
     /// seconds, and with its next request after the identity files have changed.
@@ -86,6 +86,8 @@ struct PoolState {
     refusals: Refusals,
     /// Why no known address could be used, since the last connection was accepted.
     no_broker: Option<Error>,
+    /// Why the client was closed, unless the application did it.
+    abandoned: Option<Error>,
 }
 
 impl PoolState {
@@ -185,6 +187,19 @@ impl Pool {
     /// Why there is no connection to any broker, if the last attempt has failed.
     pub(crate) fn no_broker(&self) -> Option<Error> {
         self.links.lock().no_broker.clone()
+    }
+
+    /// The error of a request that has found no broker within the request timeout.
+    pub(crate) fn no_answer(&self) -> Error {
+        let message = format!("no broker answered within {:?}", self.request_timeout());
+        let error = Error::new(ErrorCode::TIMEOUT, message).because(self.no_broker());
+        error.with_outcome(Outcome::NotApplied)
+    }
+
+    /// The error of a call after the client was closed.
+    fn closed(&self) -> Error {
+        let abandoned = self.links.lock().abandoned.clone();
+        abandoned.unwrap_or_else(|| Error::closed("client"))
     }
 
     /// Says that a broker has not answered yet, if there is no connection with it.
@@ -391,11 +406,26 @@ impl Pool {
 
     /// Closes every connection.
     pub(crate) async fn close(&self) {
+        self.close_links();
+        self.dialer.close().await;
+    }
+
+    /// Closes the client because its runtime has ended. Does not wait.
+    pub(crate) fn abandon(&self, error: Error) {
+        if self.cancel.is_cancelled() {
+            return;
+        }
+        self.links.lock().abandoned = Some(error);
+        self.cancel.cancel();
+        self.close_links();
+        self.events.publish(Event::Closed);
+    }
+
+    fn close_links(&self) {
         self.state.send_replace(State::Closed);
         let links = std::mem::take(&mut self.links.lock().live);
         for link in links {
             link.close("closed by the client");
         }
-        self.dialer.close().await;
     }
 }

@@ -153,7 +153,7 @@ impl ProducerBuilder {
             resume: None,
         };
         let identity = core.init_producer(&request).await?;
-        let link = core.pool.any().await?;
+        let link = core.pool.any_in_time().await?;
         let batch_bytes_max = self.options.batch_bytes_max.min(link.batch_bytes_max());
         let budget = ProducerBudget::new(self.options.in_flight_bytes_max, &core.budget);
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);

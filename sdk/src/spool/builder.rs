@@ -31,7 +31,6 @@ pub struct OpenSpool {
     environment: Option<Environment>,
     directory: Directory,
     topic: String,
-    to_this_cluster: bool,
     error: Option<Error>,
 }
 
@@ -63,7 +62,6 @@ impl OpenSpool {
             options,
             environment: None,
             topic: topic.to_owned(),
-            to_this_cluster: false,
             error: None,
         }
     }
@@ -106,7 +104,7 @@ impl OpenSpool {
     /// Forwards the waiting messages even if the spool has forwarded to another cluster before. The forwarded messages that this
     /// cluster lacks count as `lost_by_cluster`.
     pub fn to_this_cluster(mut self) -> Self {
-        self.to_this_cluster = true;
+        self.options.spool.to_this_cluster = true;
         self
     }
 
@@ -147,7 +145,7 @@ impl OpenSpool {
             (client, owns_client),
             self.topic,
             store,
-            self.to_this_cluster,
+            options.to_this_cluster,
         ))
     }
 }

@@ -56,7 +56,7 @@ impl SpoolState {
             describe(name, id)
         );
         Err(Error::new(ErrorCode::WRONG_CLUSTER, message).with_help(
-            "use the certificate of the first cluster, or run `quorate spool drain DIR --to-this-cluster`",
+            "use the certificate of the first cluster, run `quorate spool drain DIR --to-this-cluster`, or set spool.to_this_cluster",
         ))
     }
 

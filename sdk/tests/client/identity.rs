@@ -48,6 +48,31 @@ async fn identity_in_memory_of_another_cluster_is_refused() {
     }
 }
 
+#[quorate_tests::test]
+async fn options_take_the_text_of_a_key_and_never_show_it() {
+    let (files, other) = (BrokerFiles::new(), BrokerFiles::named("other"));
+    let broker = files.start().await;
+    let key_of = |files: &BrokerFiles| {
+        fs::read_to_string(files.certificates().admin.key_file.as_ref().unwrap()).unwrap()
+    };
+    let (key, wrong) = (key_of(&files), key_of(&other));
+    let builder = || files.builder(broker.client_address());
+    let with_key = builder().key_file("missing").set("client.key_pem", &key);
+    let mut shown = format!("{with_key:?}");
+    shown += &format!("{:?}", with_key.await.unwrap());
+    for (option, text) in [
+        ("client.key_pem", &wrong),
+        ("client.key_pem", &key.replace('\n', "\\n")),
+        ("client.cert_pem", &key),
+    ] {
+        let error = builder().set(option, text).await.unwrap_err();
+        assert!(error.to_string().contains(option), "{error}");
+        shown += &format!("{error:?} {:?}", error.help());
+    }
+    let mut secret = key.lines().chain(wrong.lines());
+    assert!(secret.all(|line| line.len() < 20 || !shown.contains(line)));
+}
+
 /// Only the environment says where the contexts are, so the test runs again in a process of its own, which connects.
 #[quorate_tests::test]
 async fn named_context_connects_instead_of_the_selected() {

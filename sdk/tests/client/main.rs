@@ -13,6 +13,7 @@ mod failover;
 mod fake;
 mod faults;
 mod filter;
+mod hosting;
 mod identity;
 mod members;
 mod publish;

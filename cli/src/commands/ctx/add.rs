@@ -81,6 +81,11 @@ impl Arguments {
                     format!("`{key}` is not a client setting, so a context cannot store it");
                 return Err(Failure::usage(message));
             }
+            if quorate::is_secret_option(key) {
+                let message = format!("a context stores the paths of files, not `{key}`");
+                let help = "use --ca-file, --cert-file and --key-file";
+                return Err(Failure::usage(message).with_help(help));
+            }
             settings.flag(key, value);
         }
         settings.flag("client.servers", &self.servers);

@@ -176,7 +176,12 @@ fn forget(
 fn show(contexts: &Contexts, name: Option<String>, invocation: &Invocation) -> Result<(), Failure> {
     let name = chosen(contexts, name.as_deref())?;
     let known = contexts.known_cluster(&name).content;
-    let settings: BTreeMap<_, _> = contexts.settings(&name)?.into_iter().collect();
+    let mut settings: BTreeMap<_, _> = contexts.settings(&name)?.into_iter().collect();
+    for (key, value) in &mut settings {
+        if quorate::is_secret_option(key) || value.contains("-----BEGIN ") {
+            "(not shown)".clone_into(value);
+        }
+    }
     let current = contexts.current() == Some(name.as_str());
     if invocation.output.is_json() {
         return invocation.output.object(&Shown {

@@ -19,10 +19,19 @@ const NEW_CA: &str = "replace the CAs of the cluster: quorate cert init";
 /// Checks the CA, the certificate and the key; returns the identity if the certificate is usable.
 pub(super) fn examine(settings: &Settings) -> (Vec<Check>, Option<Identity>) {
     let path = |key: &str| settings.get(&format!("client.{key}")).map(Path::new);
+    let as_text = |part: &str| {
+        let detail = format!("given as text in client.{part}_pem, which the connection checks");
+        let text = settings.get(&format!("client.{part}_pem"));
+        text.map(|_| Check::skip(format!("{part}_file"), detail))
+    };
     let (ca_check, ca) = authority(path("ca_file"));
     let (certificate_check, certificate) = certificate(path("cert_file"));
-    let mut checks = vec![ca_check, certificate_check];
-    checks.push(key(path("cert_file"), path("key_file")));
+    let key_check = key(path("cert_file"), path("key_file"));
+    let mut checks = vec![
+        as_text("ca").unwrap_or(ca_check),
+        as_text("cert").unwrap_or(certificate_check),
+        as_text("key").unwrap_or(key_check),
+    ];
     let identity = certificate
         .as_ref()
         .and_then(|report| report.identity.clone());

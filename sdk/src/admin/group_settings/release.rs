@@ -145,7 +145,7 @@ impl Admin {
 
     /// Every broker knows the settings of every group, so this needs no leaders.
     async fn any_releases(&self, groups: &[&str]) -> Result<bool> {
-        let link = self.handle.core.pool.any().await?;
+        let link = self.handle.core.pool.any_in_time().await?;
         for group in groups {
             match self.group_at(&link, &group_name(group)?).await {
                 Ok(group) if releases(&group) => return Ok(true),
