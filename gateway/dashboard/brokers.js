@@ -33,7 +33,7 @@ export const BrokerTable = ({ cluster, full }) => html`
   </table></div>`;
 
 function Row({ broker, cluster, full }) {
-  const gone = broker.state === "down";
+  const gone = broker.state === "down" || broker.uptime_s === null;
   const known = (text) => (gone ? html`<span class="quiet">–</span>` : text);
   const ends = broker.cert_not_after;
   const soon = ends && Date.parse(ends) - Date.now() < WEEK_MS;

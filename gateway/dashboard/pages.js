@@ -25,7 +25,8 @@ export async function readPage(topic, partitions, at, down, signal) {
 }
 
 /** Reads up to a page of one partition, in reading direction. */
-async function readOne(topic, { partition, start_offset: first }, at, down, signal) {
+async function readOne(topic, { partition, start_offset: start }, at, down, signal) {
+  const first = start ?? 0;
   const ask = (query) => readAll(topic, { partition, limit: PAGE, ...query }, signal);
   if (!down) {
     const from = typeof at === "number" ? `offset:${Math.max(at, first)}` : at;

@@ -42,7 +42,9 @@ impl ClientHandle {
         }
         let core = Core::new(options, environment);
         let (pool, cancelled) = (Arc::clone(&core.pool), core.cancel.clone());
-        core.spawn_or(cancelled.cancelled_owned(), move |error| pool.abandon(error));
+        core.spawn_or(cancelled.cancelled_owned(), move |error| {
+            pool.abandon(error)
+        });
         Ok(Self::new(core))
     }
 

@@ -61,12 +61,12 @@ pub use admin::{
     TopicDescription, TopicSummary, UsedAccess, UsedAccessReport, ZoneStatus,
 };
 pub use client::{Client, ClientBuilder};
+#[doc(hidden)]
+pub use config::is_secret_option;
 pub use config::{
     Commit, Compression, Flush, OnTruncated, Partitioner, Storage, TopicSettings, Variable,
     WhenFull, WhenSlow, environment_options, option_of_variable,
 };
-#[doc(hidden)]
-pub use config::is_secret_option;
 #[doc(hidden)]
 pub use connection::Environment;
 #[doc(hidden)]

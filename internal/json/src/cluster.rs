@@ -33,7 +33,7 @@ pub struct ClusterView<Broker = BrokerView> {
 }
 
 /// One broker.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BrokerView {
     /// Its id.
@@ -53,15 +53,19 @@ pub struct BrokerView {
     pub leaders: u32,
     /// Number of replicas that it stores.
     pub replicas: u32,
-    /// Microseconds by which its clock is ahead of the answering broker's clock.
+    /// Microseconds by which its clock is ahead of the answering broker's clock. Null if unknown.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<i64>"))]
     pub clock_offset_us: i64,
-    /// Error of `clock_offset_us`, in microseconds.
+    /// Error of `clock_offset_us`, in microseconds. Null if unknown.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub clock_error_us: u64,
-    /// Free bytes on the file system of its data directory.
+    /// Free bytes on the file system of its data directory. Null if unknown.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub disk_free_bytes: u64,
     /// When its certificate expires, if known.
     pub cert_not_after: Option<String>,
-    /// Seconds since it started.
+    /// Seconds since it started. Null if unknown.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub uptime_s: u64,
 }
 
@@ -102,7 +106,7 @@ pub struct AlarmView {
 }
 
 /// The status of a partition.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PartitionHealthView {
     /// Name of the topic.
@@ -111,7 +115,8 @@ pub struct PartitionHealthView {
     pub partition: u32,
     /// Id of the leader, if known.
     pub leader: Option<u16>,
-    /// Term of the leader.
+    /// Term of the leader. Null if unknown.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub term: u64,
     /// Brokers with a replica, the preferred leader first.
     pub replicas: Vec<u16>,
@@ -119,7 +124,8 @@ pub struct PartitionHealthView {
     pub in_sync: Vec<u16>,
     /// Lag of each replica.
     pub lags: Vec<LagView>,
-    /// The first offset that is not committed.
+    /// The first offset that is not committed. Null if unknown.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub high_watermark: u64,
 }
 

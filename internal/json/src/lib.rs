@@ -20,6 +20,7 @@ mod record;
 mod spool;
 mod time;
 mod topic;
+mod unknown;
 mod zones;
 
 pub use access::{ChangeView, HistoryView, RuleView};

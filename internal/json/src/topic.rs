@@ -165,7 +165,7 @@ impl From<TopicDetails> for TopicDetailsView {
 }
 
 /// A partition.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PartitionView {
     /// Number of the partition.
@@ -174,17 +174,21 @@ pub struct PartitionView {
     pub leader: Option<u16>,
     /// Id of the preferred leader.
     pub preferred: Option<u16>,
-    /// Term of the leader.
+    /// Term of the leader. Null if unknown.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub term: u64,
     /// Ids of the brokers with a replica.
     pub replicas: Vec<u16>,
     /// Ids of the brokers whose replica is in sync.
     pub in_sync: Vec<u16>,
-    /// The first stored offset.
+    /// The first stored offset. Null if unknown.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub start_offset: u64,
-    /// The first offset that is not committed.
+    /// The first offset that is not committed. Null if unknown.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub high_watermark: u64,
-    /// Stored bytes.
+    /// Stored bytes. Null if unknown.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub bytes: u64,
 }
 

@@ -84,11 +84,7 @@ impl ClientOptions {
         ),
         OptionKey::new("cert_file", "", "this client's certificate"),
         OptionKey::new("key_file", "", "its private key"),
-        OptionKey::new(
-            "ca_pem",
-            "",
-            "the text of `ca_file`, instead of that file",
-        ),
+        OptionKey::new("ca_pem", "", "the text of `ca_file`, instead of that file"),
         OptionKey::new(
             "cert_pem",
             "",

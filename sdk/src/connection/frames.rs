@@ -171,7 +171,11 @@ pub(crate) struct FrameSender {
 }
 
 impl FrameSender {
-    pub(super) fn new(stream: SendStream, address: Arc<str>, activity: Option<Arc<Notify>>) -> Self {
+    pub(super) fn new(
+        stream: SendStream,
+        address: Arc<str>,
+        activity: Option<Arc<Notify>>,
+    ) -> Self {
         Self {
             stream,
             address,

@@ -185,7 +185,9 @@ impl JoinGroup {
         let tasks = TaskTracker::new();
         let streams = follow_brokers(template, tasks.clone());
         let failing = Arc::clone(&assigned);
-        core.spawn_or(tasks.track_future(streams), move |error| failing.fail(error));
+        core.spawn_or(tasks.track_future(streams), move |error| {
+            failing.fail(error)
+        });
         let group = Group {
             _handle: self.handle,
             commit: assigned.options.commit,

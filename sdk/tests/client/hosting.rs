@@ -36,7 +36,10 @@ async fn lazy_client_opens_before_its_broker_starts() {
     for result in results {
         result.unwrap();
     }
-    assert_eq!((client.state(), client.links().len()), (State::Connected, 1));
+    assert_eq!(
+        (client.state(), client.links().len()),
+        (State::Connected, 1)
+    );
 }
 
 #[tokio::test(start_paused = true)]

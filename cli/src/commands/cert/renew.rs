@@ -52,7 +52,8 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         settings.use_directory(dir);
     }
     if settings.get("client.cert_pem").is_some() {
-        let message = "the certificate is given as text in `client.cert_pem`, so there is no file to renew";
+        let message =
+            "the certificate is given as text in `client.cert_pem`, so there is no file to renew";
         return Err(Failure::usage(message).with_help("name the file with --cert-file FILE"));
     }
     if let Some(ca_dir) = &arguments.ca_dir {

@@ -64,6 +64,7 @@ impl StatusReport {
         head.extend(has_zones.then_some("ZONE"));
         let rows = self.cluster.status.brokers.iter().map(|zoned| {
             let broker = &zoned.status;
+            let known = |text| encoding::if_known(broker.is_known(), text);
             let mut row = vec![
                 broker.id.to_string(),
                 broker.name.clone(),
@@ -72,9 +73,12 @@ impl StatusReport {
                 broker.peer.clone(),
                 broker.leaders.to_string(),
                 broker.replicas.to_string(),
-                format!("{:+}us ±{}", broker.clock_offset_us, broker.clock_error_us),
-                rounded_size(broker.disk_free_bytes),
-                time(broker.uptime_s),
+                known(format!(
+                    "{:+}us ±{}",
+                    broker.clock_offset_us, broker.clock_error_us
+                )),
+                known(rounded_size(broker.disk_free_bytes)),
+                known(time(broker.uptime_s)),
             ];
             row.extend(has_zones.then(|| zoned.zone.as_deref().unwrap_or("-").to_owned()));
             row
@@ -108,11 +112,11 @@ impl StatusReport {
             vec![
                 format!("{}/{}", partition.topic, partition.partition),
                 one(partition.leader),
-                partition.term.to_string(),
+                encoding::if_known(partition.is_known(), partition.term),
                 list(&partition.replicas),
                 list(&partition.in_sync),
                 lags(&partition.lags),
-                partition.high_watermark.to_string(),
+                encoding::if_known(partition.is_known(), partition.high_watermark),
             ]
         });
         output.table(&head, rows.collect())

@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
-use crate::output::Output;
+use crate::output::{Output, encoding};
 use crate::process::runtime;
 
 /// Partitions that are asked for the end at their promotion at the same time.
@@ -176,11 +176,11 @@ fn row(partition: &PartitionView) -> Vec<String> {
         partition
             .leader
             .map_or_else(|| "none".to_owned(), |leader| leader.to_string()),
-        partition.term.to_string(),
+        encoding::if_known(partition.is_known(), partition.term),
         list(&partition.replicas),
         list(&partition.in_sync),
-        partition.start_offset.to_string(),
-        partition.high_watermark.to_string(),
-        partition.bytes.to_string(),
+        encoding::if_known(partition.is_known(), partition.start_offset),
+        encoding::if_known(partition.is_known(), partition.high_watermark),
+        encoding::if_known(partition.is_known(), partition.bytes),
     ]
 }
