@@ -1,6 +1,6 @@
 //! Names of topics in which `*` stands for any characters.
 
-use crate::name::TopicName;
+use crate::name::{NameError, TopicName};
 
 /// One in this many choices of a member with `group.priority` prefers a topic other than its first.
 const PRIORITY_ROUND: u64 = 16;
@@ -21,7 +21,13 @@ impl TopicPatterns {
         }
         for pattern in &patterns {
             // `*` may stand for a letter, so the rest follows the rules of names.
-            TopicName::try_from(pattern.replace('*', "x")).map_err(|error| error.to_string())?;
+            if let Err(mut error) = TopicName::try_from(pattern.replace('*', "x")) {
+                if let NameError::Character { name, .. } | NameError::Reserved { name } = &mut error
+                {
+                    name.clone_from(pattern);
+                }
+                return Err(error.to_string());
+            }
         }
         Ok(Self(patterns))
     }
@@ -84,6 +90,14 @@ pub fn matches_pattern(pattern: &str, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn refusal_repeats_the_pattern_as_it_was_written() {
+        for pattern in [" x*", "__*"] {
+            let refusal = TopicPatterns::new([pattern].into_iter()).unwrap_err();
+            assert!(refusal.contains(&format!("`{pattern}`")), "{refusal}");
+        }
+    }
 
     #[test]
     fn star_stands_for_any_characters() {
