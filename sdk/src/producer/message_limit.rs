@@ -48,9 +48,13 @@ impl MessageLimit {
     #[cold]
     pub(super) fn refusal(&self, topic: &str, cost: usize) -> Error {
         let (name, limit) = self.binding(cost);
-        let message = format!(
-            "{topic}: a message of about {cost} bytes exceeds the limit for {name}, {limit}"
-        );
+        // A reader with bounded memory, such as that of `quorate pub`, cuts its input at this size.
+        let size = match cost > 2 * BATCH_BYTES_MAX {
+            true => format!("more than {}", 2 * BATCH_BYTES_MAX),
+            false => format!("about {cost}"),
+        };
+        let message =
+            format!("{topic}: a message of {size} bytes exceeds the limit for {name}, {limit}");
         let error = Error::new(ErrorCode::BATCH_TOO_LARGE, message).in_topic(topic);
         error.with_help(self.help(topic, cost))
     }
@@ -143,6 +147,13 @@ mod tests {
         for step in [BROKERS, TOPIC, CLIENT, PARTS] {
             assert_eq!(help.contains(step), steps.contains(&step), "{step}: {help}");
         }
+    }
+
+    #[test]
+    fn refusal_gives_no_size_for_input_that_may_be_cut() {
+        let limits = [MIB, MIB, 64 * MIB];
+        check(limits, 16 * MIB, "about 16777216 bytes", &[PARTS]);
+        check(limits, 16 * MIB + 1, "more than 16777216 bytes", &[PARTS]);
     }
 
     #[test]

@@ -79,8 +79,7 @@ impl FrameBuilder {
         message.check_times()?;
         let cost = message.cost();
         if cost > MESSAGE_BYTES_MAX {
-            let text =
-                format!("a message of about {cost} bytes exceeds the limit of every topic, 8MiB");
+            let text = "a message exceeds the limit of every topic, 8MiB";
             return Err(Error::new(ErrorCode::BATCH_TOO_LARGE, text));
         }
         if message.partition == Some(NO_PARTITION) {
