@@ -120,6 +120,7 @@ fn set_is_refused_when_pods_cannot_use_it() {
         ("node.id=7", "the manifests set it"),
         ("listeners.client=0.0.0.0:1", "the manifests set it"),
         ("node.initial_access=open", "the manifests set it"),
+        ("logging.audit_file=/dev/stdout", "name a regular file"),
         ("logging.audit_file=a\nb", "line break"),
     ] {
         let refused = print(&home, &["--name", "prod", "--closed", "--set", setting]);

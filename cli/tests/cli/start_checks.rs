@@ -233,6 +233,11 @@ const OTHER_FILES: &[Input] = &[
     (|_| (), &["logging.audit_file=audit.log"], None),
     (
         |_| (),
+        &["logging.audit_file=/dev/stdout"],
+        Some("name a regular file"),
+    ),
+    (
+        |_| (),
         &["logging.audit_file=absent/audit.log"],
         Some("logging.audit_file"),
     ),

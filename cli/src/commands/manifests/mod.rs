@@ -7,6 +7,7 @@ use quorate_broker::config::Config;
 
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
+use crate::server::audit_log::AuditFile;
 use crate::server::config;
 
 const TEMPLATE: &str = include_str!("kubernetes.yaml");
@@ -111,6 +112,11 @@ fn settings(arguments: &Arguments, overrides: &[(String, String)]) -> Result<Set
             return Err(Failure::usage(message).with_help(
                 "leave it out, or edit the printed manifests with all that depends on it",
             ));
+        }
+        if key == "logging.audit_file" {
+            AuditFile::check_name(value.as_ref()).map_err(|error| {
+                Failure::file("write to `logging.audit_file`", value.as_ref(), &error)
+            })?;
         }
         // YAML treats some of these as line breaks, and rejects the others.
         if value.contains(|c: char| c.is_control() || (c.is_whitespace() && c != ' ')) {

@@ -8,7 +8,7 @@ mod end_file;
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -65,6 +65,7 @@ impl AuditFile {
 
     /// Checks that [`Self::open`] would succeed. Creates no file, because it would belong to the user who runs the check.
     pub(crate) fn check(path: &Path) -> io::Result<()> {
+        Self::check_name(path)?;
         if path.try_exists()? {
             return read_tail(&mut open(path)?).map(drop);
         }
@@ -72,6 +73,15 @@ impl AuditFile {
             path.with_file_name("."),
             rustix::fs::Access::WRITE_OK,
         )?)
+    }
+
+    /// Refuses the names of a process's own streams, which are something else in each process.
+    pub(crate) fn check_name(path: &Path) -> io::Result<()> {
+        let streams = ["/dev/stdout", "/dev/stderr", "/dev/tty", "/dev/fd", "/proc"];
+        match streams.iter().any(|stream| path.starts_with(stream)) {
+            true => Err(not_a_file()),
+            false => Ok(()),
+        }
     }
 
     /// Waits until all events are written, but not longer than `time_max`.
@@ -191,7 +201,19 @@ impl FileWriter {
     }
 }
 
+fn not_a_file() -> io::Error {
+    let message = "it is a stream, and the broker reads the end of the log to continue its hash chain; name a regular file";
+    io::Error::new(io::ErrorKind::InvalidData, message)
+}
+
 fn open(path: &Path) -> io::Result<File> {
+    AuditFile::check_name(path)?;
+    if path
+        .metadata()
+        .is_ok_and(|found| found.file_type().is_fifo())
+    {
+        return Err(not_a_file());
+    }
     let mut options = OpenOptions::new();
     options
         .read(true)
