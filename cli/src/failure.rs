@@ -284,17 +284,28 @@ impl From<quorate::Error> for Failure {
     }
 }
 
-/// Redacts PEM blocks. Errors echo their arguments, and a user may have passed the contents of a
+/// Redacts PEM blocks and private keys of age. Errors echo their arguments, and a user may have passed the contents of a
 /// key instead of its path.
 pub(crate) fn without_keys(text: String) -> String {
     let Some((before, key)) = text.split_once("-----BEGIN ") else {
-        return text;
+        return without_age_keys(&text);
     };
     let end = key.split_once("-----END ");
     let after = end
         .and_then(|(_, label)| Some(label.split_once("-----")?.1))
         .unwrap_or_default();
     without_keys(format!("{before}(the text of a key or certificate){after}"))
+}
+
+fn without_age_keys(text: &str) -> String {
+    let is_key = |c: char| c.is_ascii_alphanumeric() || c == '-';
+    let words = text.split_inclusive(|c| !is_key(c)).map(|word| {
+        match word.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
+            true => format!("(the text of a key){}", word.trim_start_matches(is_key)),
+            false => word.to_owned(),
+        }
+    });
+    words.collect()
 }
 
 /// The general cause and fix of an error code.

@@ -265,6 +265,15 @@ impl Output {
     /// Prints to standard error. If this fails, the error cannot be reported.
     #[expect(clippy::unused_self, reason = "only an Output prints")]
     fn print_error(&self, text: fmt::Arguments<'_>) {
-        drop(writeln!(io::stderr().lock(), "{text}"));
+        // Messages repeat the names of files and the answers of servers.
+        let text = text.to_string();
+        let lines: Vec<_> = match self.json {
+            true => vec![text],
+            false => text
+                .split('\n')
+                .map(|line| encoding::visible(line.as_bytes()))
+                .collect(),
+        };
+        drop(writeln!(io::stderr().lock(), "{}", lines.join("\n")));
     }
 }

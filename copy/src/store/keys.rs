@@ -75,7 +75,7 @@ impl FromStr for Identity {
         let found = kind_of(&text.to_ascii_lowercase());
         Err(Error::refused(
             format!("expected a private key of age, and found {found}"),
-            "name the file that `age-keygen -o FILE` has written; its key begins with AGE-SECRET-KEY-",
+            "name the file that `age-keygen -o FILE` has written",
         ))
     }
 }
