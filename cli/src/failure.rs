@@ -205,6 +205,11 @@ impl Failure {
         self.help.as_deref()
     }
 
+    /// Whether a cluster or a store is unavailable, so that waiting may help.
+    pub(crate) fn may_pass(&self) -> bool {
+        self.retryable || [ErrorCode::CONNECT, ErrorCode::INTERNAL].contains(&self.code)
+    }
+
     /// Whether nothing is printed.
     pub(crate) const fn is_silent(&self) -> bool {
         self.silent

@@ -6,7 +6,7 @@ use futures_util::{StreamExt, stream};
 use quorate_protocol::{PartitionId, RecordBatch};
 
 use crate::backup::{BackupWriter, TopicWriter};
-use crate::clock;
+use crate::completeness::Completeness;
 use crate::error::{Error, Result};
 use crate::point::{Files, Point, TopicPoint};
 use crate::source::{Sink, SourceCluster, TopicRead, keep_earlier_positions};
@@ -64,17 +64,9 @@ impl BackupJob {
     pub async fn round(&mut self, skip_idle: bool) -> Result<Option<Point>> {
         let result = Box::pin(self.try_round(skip_idle)).await;
         self.failed = result.is_err();
-        self.source.progress().update(|counters| match &result {
-            Err(_) => counters.failed_rounds += 1,
-            Ok((point, _)) => {
-                counters.rounds += 1;
-                counters.incomplete_partitions = point.lacks().len() as u64;
-                if counters.incomplete_partitions == 0 {
-                    counters.complete_until_us = Some(point.time_us);
-                }
-            }
-        });
-        result.map(|(point, written)| written.then_some(point))
+        self.source
+            .record(result.as_ref().ok().map(|(_, result)| result));
+        result.map(|(point, _)| point)
     }
 
     /// Deletes what is not needed to restore any time of the last `keep`. Returns the number of deleted points.
@@ -85,7 +77,7 @@ impl BackupJob {
         let keep = u64::try_from(keep.as_micros()).unwrap_or(u64::MAX);
         let result = self
             .writer
-            .expire(clock::now_us().saturating_sub(keep))
+            .expire(self.source.now_us().saturating_sub(keep))
             .await;
         self.failed |= result.is_err();
         result
@@ -99,11 +91,11 @@ impl BackupJob {
         self.writer.close().await
     }
 
-    async fn try_round(&mut self, skip_idle: bool) -> Result<(Point, bool)> {
+    async fn try_round(&mut self, skip_idle: bool) -> Result<(Option<Point>, Completeness)> {
         if self.failed {
             self.writer.reload().await?;
         }
-        let mut point = self.source.survey().await?;
+        let (mut point, census) = self.source.survey_all().await?;
         let previous = self.writer.previous();
         self.source
             .progress()
@@ -119,16 +111,17 @@ impl BackupJob {
         }
         drop(results);
         point.new_bytes = new_bytes?;
-        self.source.drop_deleted(&mut point).await?;
+        let reasons = std::collections::BTreeMap::new();
+        let result = self.source.compare(&census, &mut point, &reasons).await?;
         keep_earlier_positions(&mut point, previous);
-        point.finished_us = clock::now_us();
-        let is_recent = |previous: &Point| clock::age_of(previous.time_us) < IDLE_INTERVAL;
+        point.finished_us = self.source.now_us();
+        let is_recent = |previous: &Point| self.source.age_of(previous.time_us) < IDLE_INTERVAL;
         if skip_idle
             && previous.is_some_and(|previous| is_recent(previous) && is_same(&point, previous))
         {
-            return Ok((point, false));
+            return Ok((None, result));
         }
-        Ok((self.writer.commit(point).await?.clone(), true))
+        Ok((Some(self.writer.commit(point).await?.clone()), result))
     }
 
     async fn copy_topic(&self, topic: &mut TopicPoint, round_us: u64) -> Result<u64> {
@@ -148,7 +141,7 @@ impl BackupJob {
             self.source
                 .progress()
                 .update(|counters| counters.total += offsets);
-            outcome = self.read(topic, &mut files, clock::now_us()).await?;
+            outcome = self.read(topic, &mut files, self.source.now_us()).await?;
         }
         files.finish(topic).await
     }

@@ -6,6 +6,7 @@
 
 mod backup;
 pub mod clock;
+mod completeness;
 mod create;
 mod error;
 mod format;
@@ -20,12 +21,13 @@ mod target;
 mod task;
 
 pub use backup::{Backup, BackupWriter, TopicWriter, Verification};
+pub use completeness::{Census, Completeness};
 pub use create::BackupJob;
 pub use error::{Error, Result};
 pub use mirror::{Mirror, MirrorRound};
 pub use point::{
-    AccessPoint, Files, GroupPoint, LastBatch, PartitionPoint, Point, PositionPoint, QuotaPoint,
-    RevocationPoint, RulePoint, TopicPoint,
+    AccessPoint, Files, GroupPoint, LastBatch, Notes, PartitionPoint, Point, PositionPoint,
+    QuotaPoint, RevocationPoint, RulePoint, TopicPoint,
 };
 pub use progress::{CopyProgress, Counters};
 pub use restore::{PlannedTopic, RestoreOptions, RestorePlan, RestoreTime};

@@ -29,6 +29,26 @@ pub struct Point {
     pub new_bytes: u64,
 }
 
+/// What is stored with a point beside the fields of [`Point`]. Version 0.3 ignores it.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Notes {
+    /// What the round lacked, other than the partitions that [`Point::lacks`] names: hidden topics, and names without a topic.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lacks: Vec<String>,
+    /// The ids of the topics that the cluster had and the point lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) left_out: Vec<String>,
+    /// Whether the cluster had further topics, whose ids are not known.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_unnamed: bool,
+    /// By the id of each compacted topic, when its chain began.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) chains_us: BTreeMap<String, u64>,
+}
+
 /// A topic at a point.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicPoint {

@@ -29,6 +29,8 @@ pub struct Counters {
     pub failed_rounds: u64,
     /// Partitions that the last finished round could not read to their end.
     pub incomplete_partitions: u64,
+    /// How often files of a backup were found missing or damaged.
+    pub lost_files: u64,
     /// Offsets that the source deleted before they were copied.
     pub missed_records: u64,
     /// Offsets that `group.release` deleted before they were copied, because all groups had finished them.

@@ -172,7 +172,9 @@ pub use subscribe::{
     records_header,
 };
 #[doc(hidden)]
-pub use tagged_reply::{TaggedField, TaggedFields, TaggedReply, TopicOrigin};
+pub use tagged_reply::{
+    OmittedTopic, TaggedField, TaggedFields, TaggedReply, TopicCensus, TopicOrigin,
+};
 pub use topic_settings::{SettingKind, SettingUpdate, TopicSetting};
 pub use topology::{PartitionInfo, StorageMode, TopicInfo, TopicSettings};
 pub use varint::{put_varint, take_varint};

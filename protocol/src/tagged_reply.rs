@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::AccessRuleList;
 use crate::admin::DedupWindow;
-use crate::bounded::{Blob, Bounded};
+use crate::bounded::{Blob, Bounded, Text};
 use crate::control::Reply;
 use crate::copy::{CopyMarks, ListedCopy};
 use crate::frame::{Flags, FrameHeader};
+use crate::ids::TopicId;
 use crate::message::{Body, DecodeError, Message, bodies, messages};
 
 /// The limit for the body and the values of the fields together. It is the limit of the body alone, which leaves enough of a frame
@@ -29,6 +30,10 @@ impl TaggedField for TopicOrigin {
 
 impl TaggedField for DedupWindow {
     const TAG: u16 = 2;
+}
+
+impl TaggedField for TopicCensus {
+    const TAG: u16 = 3;
 }
 
 impl TaggedField for CopyMarks {
@@ -63,6 +68,43 @@ pub struct TaggedFields {
 pub struct TopicOrigin {
     /// `None` for an ordinary topic.
     pub copy: Option<ListedCopy>,
+}
+
+/// What a backup or a mirror must know beside the list of topics.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicCensus {
+    /// The clock of the broker, in microseconds since the Unix epoch.
+    pub now_us: u64,
+    /// The feature level of the cluster.
+    pub feature_level: u16,
+    /// The partitions of all topics that the list lacks.
+    pub omitted_partitions: u64,
+    /// The first of those topics.
+    pub omitted: Bounded<OmittedTopic, 1024>,
+}
+
+/// A topic that access rules keep out of a list.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OmittedTopic {
+    /// Id of the topic.
+    pub id: TopicId,
+    /// Name of the topic.
+    pub name: Text<128>,
+    /// Number of partitions.
+    pub partitions: u32,
+}
+
+impl OmittedTopic {
+    /// The topic with this id and name.
+    pub const fn new(id: TopicId, name: Text<128>, partitions: u32) -> Self {
+        Self {
+            id,
+            name,
+            partitions,
+        }
+    }
 }
 
 impl TaggedReply {
@@ -131,5 +173,6 @@ messages! {
 }
 
 bodies! {
+    TopicCensus,
     TopicOrigin,
 }

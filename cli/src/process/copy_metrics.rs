@@ -23,7 +23,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct MetricsOption {
     /// Serve Prometheus metrics of the lag at http://ADDRESS/metrics, such as 127.0.0.1:4751, without authentication
     /// [default: off]
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", help_heading = None::<&str>)]
     pub(crate) metrics_listen: Option<SocketAddr>,
 }
 

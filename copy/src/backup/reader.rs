@@ -8,8 +8,8 @@ use quorate_protocol::{ClusterId, TopicId};
 use crate::error::{Error, Result};
 use crate::format::data_file::DataFile;
 use crate::format::document::{self, Head};
-use crate::format::{HEAD, POINTS, data_name, point_name};
-use crate::point::Point;
+use crate::format::{FIRST_VERSION, HEAD, POINTS, data_name, point_name};
+use crate::point::{Notes, Point};
 use crate::store::Store;
 use crate::task::{Task, blocking};
 
@@ -42,7 +42,7 @@ impl Backup {
         let bytes = store.get(HEAD).await?;
         let listed = store.numbers(POINTS).await?;
         let head = match bytes {
-            Some(bytes) => document::decode::<Head>(HEAD, &bytes),
+            Some(bytes) => Head::decode(&bytes),
             None if listed.is_none() => return Ok(None),
             None => Err(Error::damaged(HEAD, "is missing")),
         };
@@ -72,6 +72,7 @@ impl Backup {
             cluster_id: ClusterId::default(),
             oldest_point: *points.start(),
             newest_point: *points.end(),
+            format: FIRST_VERSION,
         };
         Self {
             store,
@@ -110,17 +111,19 @@ impl Backup {
     /// # Errors
     /// Its file cannot be read, is missing or is damaged.
     pub async fn point(&self, number: u64) -> Result<Point> {
+        Ok(self.point_with_notes(number).await?.0)
+    }
+
+    /// Reads a point, and what is stored with it.
+    ///
+    /// # Errors
+    /// As for [`Self::point`].
+    #[doc(hidden)]
+    pub async fn point_with_notes(&self, number: u64) -> Result<(Point, Notes)> {
         let name = point_name(number);
         let bytes = self.store.get(&name).await?;
         let bytes = bytes.ok_or_else(|| Error::damaged(&name, "is missing"))?;
-        let point: Point = document::decode(&name, &bytes)?;
-        match point.number == number {
-            true => Ok(point),
-            false => Err(Error::damaged(
-                &name,
-                format!("holds point {}", point.number),
-            )),
-        }
+        document::decode_point(number, &bytes)
     }
 
     /// Reads all points, oldest first.

@@ -7,7 +7,7 @@ use quorate_protocol::{Offset, PartitionId, TopicId};
 
 use crate::backup::reader::Backup;
 use crate::error::{Error, Result};
-use crate::format::document::{self, Head};
+use crate::format::document::Head;
 use crate::format::{HEAD, data_name, point_name};
 use crate::point::{Point, TopicPoint};
 use crate::progress::CopyProgress;
@@ -100,7 +100,7 @@ impl Backup {
 
     async fn has_expired(&self, number: u64) -> Result<bool> {
         let bytes = self.store.get(HEAD).await?;
-        let head = bytes.and_then(|bytes| document::decode::<Head>(HEAD, &bytes).ok());
+        let head = bytes.and_then(|bytes| Head::decode(&bytes).ok());
         Ok(head.is_some_and(|head| head.oldest_point > number))
     }
 

@@ -6,8 +6,8 @@ use crate::backup::reader::Backup;
 use crate::backup::topic_writer::{FirstFiles, TopicWriter};
 use crate::error::{Error, Result};
 use crate::format::document::{self, Head};
-use crate::format::{HEAD, POINTS, point_name};
-use crate::point::Point;
+use crate::format::{FIRST_VERSION, HEAD, POINTS, point_name};
+use crate::point::{Notes, Point};
 use crate::store::{Store, WriteLock};
 
 /// The only writer of a backup. For each point, write its topics and then commit it.
@@ -62,10 +62,19 @@ impl BackupWriter {
     ///
     /// # Errors
     /// The store cannot be written. [`Self::reload`] finds out whether the point exists.
-    pub async fn commit(&mut self, mut point: Point) -> Result<&Point> {
+    pub async fn commit(&mut self, point: Point) -> Result<&Point> {
+        self.commit_with(point, Notes::default()).await
+    }
+
+    /// Like [`Self::commit`], with what is stored beside the point.
+    ///
+    /// # Errors
+    /// As for [`Self::commit`].
+    #[doc(hidden)]
+    pub async fn commit_with(&mut self, mut point: Point, notes: Notes) -> Result<&Point> {
         point.number = self.next_number();
         let name = point_name(point.number);
-        let bytes = document::encode(&point)?;
+        let bytes = document::encode_point(&point, &notes)?;
         self.backup.store.create(&name, bytes).await?;
         self.backup.head.newest_point = point.number;
         self.first_files
@@ -102,7 +111,7 @@ impl BackupWriter {
 }
 
 pub(super) async fn write_head(backup: &Backup) -> Result<()> {
-    let bytes = document::encode(&backup.head)?;
+    let bytes = backup.head.encode()?;
     backup.store.replace(HEAD, bytes).await
 }
 
@@ -119,8 +128,9 @@ async fn load(
             cluster_id,
             oldest_point: 1,
             newest_point: 0,
+            format: FIRST_VERSION,
         };
-        store.create(HEAD, document::encode(&head)?).await?;
+        store.create(HEAD, head.encode()?).await?;
         let backup = Backup {
             store,
             head,

@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes};
 use quorate_protocol::{Codec, Offset, PartitionId, RecordBatch, TopicId, compress, decompress};
 
 use crate::error::{Error, Result};
-use crate::format::{VERSION, data_name, newer_format, sha256};
+use crate::format::{FIRST_VERSION, VERSION, data_name, newer_format, sha256};
 
 const MAGIC: &[u8] = b"QRBK";
 const HASH_LEN: usize = 64;
@@ -64,7 +64,7 @@ impl FileBody {
         drop(self);
         let mut file = Vec::with_capacity(packed.len() + 256);
         file.put_slice(MAGIC);
-        file.put_u32_le(VERSION);
+        file.put_u32_le(FIRST_VERSION);
         file.put_u128_le(header.topic.get());
         file.put_u64_le(header.number);
         file.put_u64_le(header.point);

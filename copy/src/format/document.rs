@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::error::{Error, Result};
-use crate::format::{VERSION, newer_format, sha256};
-use crate::point::as_text;
+use crate::format::{FIRST_VERSION, HEAD, VERSION, newer_format, point_name, sha256};
+use crate::point::{Notes, Point, as_text};
 
 /// The content of `backup.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +20,31 @@ pub(crate) struct Head {
     pub(crate) oldest_point: u64,
     /// This point exists. A writer that was killed may have written one more.
     pub(crate) newest_point: u64,
+    /// The format that a reader of the backup must know. It stands in the envelope.
+    #[serde(skip)]
+    pub(crate) format: u32,
+}
+
+#[derive(Serialize)]
+struct StoredPoint<'a> {
+    #[serde(flatten)]
+    point: &'a Point,
+    #[serde(flatten)]
+    notes: &'a Notes,
+}
+
+impl Head {
+    pub(crate) fn encode(&self) -> Result<Bytes> {
+        encode_as(self.format, self)
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self> {
+        let (format, content) = open(HEAD, bytes)?;
+        Ok(Self {
+            format,
+            ..parse(HEAD, content)?
+        })
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -30,20 +55,35 @@ struct Envelope<'a> {
     content: &'a RawValue,
 }
 
-pub(crate) fn encode(content: &impl Serialize) -> Result<Bytes> {
+pub(crate) fn encode_point(point: &Point, notes: &Notes) -> Result<Bytes> {
+    encode_as(FIRST_VERSION, &StoredPoint { point, notes })
+}
+
+pub(crate) fn decode_point(number: u64, bytes: &[u8]) -> Result<(Point, Notes)> {
+    let name = point_name(number);
+    let (_, content) = open(&name, bytes)?;
+    let point: Point = parse(&name, content)?;
+    if point.number != number {
+        let problem = format!("holds point {}", point.number);
+        return Err(Error::damaged(&name, problem));
+    }
+    Ok((point, parse(&name, content)?))
+}
+
+pub(crate) fn encode_as(format: u32, content: &impl Serialize) -> Result<Bytes> {
     let failed = |error| Error::store("encode a file of the backup", error);
     let content = serde_json::value::to_raw_value(content).map_err(failed)?;
     let envelope = Envelope {
-        format: VERSION,
+        format,
         sha256: sha256(content.get().as_bytes()),
         content: &content,
     };
     Ok(serde_json::to_vec(&envelope).map_err(failed)?.into())
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T> {
-    let invalid = |error| Error::damaged(name, format!("is damaged: {error}"));
-    let envelope: Envelope<'_> = serde_json::from_slice(bytes).map_err(invalid)?;
+/// The format and the content of a file whose checksum is right.
+pub(crate) fn open<'a>(name: &str, bytes: &'a [u8]) -> Result<(u32, &'a str)> {
+    let envelope: Envelope<'_> = parse_bytes(name, bytes)?;
     if envelope.format > VERSION {
         return Err(newer_format(name, envelope.format));
     }
@@ -51,5 +91,14 @@ pub(crate) fn decode<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T>
     if envelope.format == 0 || envelope.sha256 != sha256(content.as_bytes()) {
         return Err(Error::damaged(name, "is damaged: its checksum is wrong"));
     }
-    serde_json::from_str(content).map_err(invalid)
+    Ok((envelope.format, content))
+}
+
+pub(crate) fn parse<T: DeserializeOwned>(name: &str, content: &str) -> Result<T> {
+    parse_bytes(name, content.as_bytes())
+}
+
+fn parse_bytes<'a, T: Deserialize<'a>>(name: &str, bytes: &'a [u8]) -> Result<T> {
+    serde_json::from_slice(bytes)
+        .map_err(|error| Error::damaged(name, format!("is damaged: {error}")))
 }

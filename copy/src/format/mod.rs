@@ -9,8 +9,10 @@ use quorate_protocol::internal::hex;
 
 use crate::error::Error;
 
-/// The version of the format that this release writes, and the newest that it reads.
-pub(crate) const VERSION: u32 = 1;
+/// The newest format that this release reads.
+pub(crate) const VERSION: u32 = 2;
+/// The format that version 0.3 reads. A file has it unless it needs a later one.
+pub(crate) const FIRST_VERSION: u32 = 1;
 pub(crate) const HEAD: &str = "backup.json";
 pub(crate) const POINTS: &str = "points";
 

@@ -5,11 +5,17 @@ mod records;
 mod survey;
 
 use std::num::NonZeroU64;
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate::Client;
+use quorate_protocol::internal::micros;
 use quorate_protocol::{PartitionId, RecordBatch, TopicPatterns};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
+use crate::clock;
+use crate::completeness::Completeness;
 use crate::error::Result;
 use crate::progress::CopyProgress;
 use rate::RateLimit;
@@ -39,6 +45,8 @@ pub struct SourceCluster {
     rate: RateLimit,
     page_bytes: u32,
     pages: Semaphore,
+    /// The clock of the cluster at the last survey, and when that was.
+    time: Mutex<(u64, Instant)>,
 }
 
 impl SourceCluster {
@@ -59,6 +67,7 @@ impl SourceCluster {
             rate: RateLimit::new(rate),
             page_bytes: share.map_or(PAGE_BYTES, |share| share.min(PAGE_BYTES)),
             pages: Semaphore::new(PAGES_MAX),
+            time: Mutex::new((clock::now_us(), clock::now())),
         }
     }
 
@@ -66,6 +75,38 @@ impl SourceCluster {
     #[must_use]
     pub const fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// The clock of the cluster, in microseconds since 1970. Before the first survey it is that of this machine.
+    pub(crate) fn now_us(&self) -> u64 {
+        let (then_us, then) = *self.time.lock();
+        then_us.saturating_add(micros(clock::now().duration_since(then)))
+    }
+
+    /// The time since `time_us` by the clock of the cluster; zero if that is in the future.
+    pub(crate) fn age_of(&self, time_us: u64) -> Duration {
+        Duration::from_micros(self.now_us().saturating_sub(time_us))
+    }
+
+    /// Counts a round with this result, or with `None` one that has failed.
+    pub(crate) fn record(&self, result: Option<&Completeness>) {
+        self.progress.update(|counters| match result {
+            None => counters.failed_rounds += 1,
+            Some(result) => {
+                counters.rounds += 1;
+                counters.incomplete_partitions = result.incomplete_partitions;
+            }
+        });
+        if let Some(result) = result.filter(|result| result.is_complete()) {
+            self.set_complete_until(result.time_us);
+        }
+    }
+
+    /// Converts a time of the cluster to the clock of this machine, by which the lag is measured.
+    pub(crate) fn set_complete_until(&self, time_us: u64) {
+        let until = clock::now_us().saturating_sub(micros(self.age_of(time_us)));
+        self.progress
+            .update(|counters| counters.complete_until_us = Some(until));
     }
 
     /// The counters of this copy.

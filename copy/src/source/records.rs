@@ -7,7 +7,6 @@ use quorate::copy::StoredPartition;
 use quorate_protocol::{GroupPosition, Offset, PartitionId, RecordBatch, TopicSettings};
 use tokio::sync::mpsc;
 
-use crate::clock;
 use crate::error::Result;
 use crate::point::{LastBatch, PartitionPoint, TopicPoint};
 use crate::source::{PAGES_MAX, Sink, SourceCluster};
@@ -196,7 +195,7 @@ impl Reading<'_> {
         } else {
             self.held.read_us
         };
-        if clock::age_of(since) < retention {
+        if self.source.age_of(since) < retention {
             return Ok(());
         }
         Err(match is_new {

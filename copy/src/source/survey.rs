@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
 use quorate::Client;
-use quorate::copy::{PartitionState, TopicDefinition};
+use quorate::copy::{Inventory, PartitionState, TopicDefinition};
 use quorate_protocol::TopicId;
 
 use crate::clock;
+use crate::completeness::{Census, Completeness, ids_of};
 use crate::error::Result;
 use crate::point::{
     AccessPoint, Files, GroupPoint, PartitionPoint, Point, PositionPoint, QuotaPoint,
@@ -28,17 +29,23 @@ impl SourceCluster {
     /// # Errors
     /// The cluster does not answer, or the client is no administrator.
     pub async fn survey(&self) -> Result<Point> {
-        let time_us = clock::now_us();
+        Ok(self.survey_all().await?.0)
+    }
+
+    /// The survey, and what [`Self::compare`] needs to judge the round.
+    pub(crate) async fn survey_all(&self) -> Result<(Point, Census)> {
+        let mut inventory = self.inventory().await?;
+        let time_us = inventory.now_us;
         let access = AccessPoint::of(&self.client).await?;
-        let mut positions = match self.client.copies().groups().await?.is_empty() {
-            true => States::new(),
-            false => {
-                self.states(&self.topics().await?, true, &States::new())
-                    .await
-            }
-        };
-        // The results of a group may be in a topic that was created while the positions were read.
-        let definitions = self.topics().await?;
+        let mut positions = States::new();
+        if !self.client.copies().groups().await?.is_empty() {
+            positions = self
+                .states(&self.chosen(&inventory), true, &positions)
+                .await;
+            // The results of a group may be in a topic that was created while the positions were read.
+            inventory = self.inventory().await?;
+        }
+        let definitions = self.chosen(&inventory);
         let mut ends = self.states(&definitions, false, &positions).await;
         let groups = self.client.copies().groups().await?.into_iter();
         let groups = groups.map(GroupPoint::from);
@@ -71,8 +78,31 @@ impl SourceCluster {
                 .positions
                 .retain(|position| exists(&position.group));
         }
-        self.drop_deleted(&mut point).await?;
-        Ok(point)
+        let mut census = Census::of(&inventory, &point, self.topics.clone());
+        if !point.lacks().is_empty() {
+            let exists = self.existence().await?;
+            point.topics.retain(|topic| exists(topic.id));
+            census.retain(exists);
+        }
+        Ok((point, census))
+    }
+
+    /// Judges a round after which the copy has `held`, as [`Completeness::of`] does. A topic that was deleted during the round is
+    /// no lack, and is removed from `held`.
+    pub(crate) async fn compare(
+        &self,
+        census: &Census,
+        held: &mut Point,
+        reasons: &BTreeMap<TopicId, String>,
+    ) -> Result<Completeness> {
+        let result = Completeness::of(census, held, reasons);
+        if result.is_complete() {
+            return Ok(result);
+        }
+        let (exists, mut census) = (self.existence().await?, census.clone());
+        held.topics.retain(|topic| exists(topic.id));
+        census.retain(exists);
+        Ok(Completeness::of(&census, held, reasons))
     }
 
     /// Removes the topics that are incomplete because they were deleted during the round.
@@ -81,22 +111,32 @@ impl SourceCluster {
     /// The cluster does not answer.
     pub async fn drop_deleted(&self, point: &mut Point) -> Result<()> {
         if !point.lacks().is_empty() {
-            let existing = self.topics().await?;
-            point
-                .topics
-                .retain(|topic| existing.iter().any(|other| other.id == topic.id));
+            let exists = self.existence().await?;
+            point.topics.retain(|topic| exists(topic.id));
         }
         Ok(())
     }
 
-    async fn topics(&self) -> Result<Vec<TopicDefinition>> {
-        let mut topics = self.client.copies().topics().await?;
-        topics.retain(|topic| {
-            self.topics
-                .iter()
-                .all(|chosen| chosen.match_topic(&topic.name))
-        });
-        Ok(topics)
+    /// Says of an id whether the cluster may still have that topic.
+    async fn existence(&self) -> Result<impl Fn(TopicId) -> bool + use<>> {
+        let inventory = self.inventory().await?;
+        let (ids, has_unnamed) = (ids_of(&inventory), inventory.unnamed_partitions > 0);
+        Ok(move |id| has_unnamed || ids.contains(&id))
+    }
+
+    /// Asks for all topics, and sets the clock.
+    pub(crate) async fn inventory(&self) -> Result<Inventory> {
+        let inventory = self.client.admin().inventory().await?;
+        *self.time.lock() = (inventory.now_us, clock::now());
+        Ok(inventory)
+    }
+
+    fn chosen(&self, inventory: &Inventory) -> Vec<TopicDefinition> {
+        let is_chosen = |topic: &&TopicDefinition| {
+            let mut patterns = self.topics.iter();
+            patterns.all(|patterns| patterns.match_topic(&topic.name))
+        };
+        inventory.topics.iter().filter(is_chosen).cloned().collect()
     }
 
     /// Asks each partition, except those that have failed in `before`.

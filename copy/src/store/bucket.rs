@@ -176,6 +176,33 @@ impl Bucket {
         Ok(numbers)
     }
 
+    pub(super) async fn list_after(
+        &self,
+        directory: &str,
+        after: &str,
+    ) -> Result<(Vec<(String, u64)>, bool)> {
+        /// What S3 sends in one response.
+        const PAGE: usize = 1000;
+        let (prefix, offset) = (
+            self.path(directory),
+            self.path(&format!("{directory}/{after}")),
+        );
+        let mut files = self
+            .client
+            .list_with_offset(Some(&prefix), &offset)
+            .take(PAGE);
+        let mut page = Vec::new();
+        while let Some(file) = files.next().await {
+            let file = file.map_err(|error| self.failed("list", directory, &error))?;
+            let name = file.location.filename().unwrap_or_default();
+            page.push((name.to_owned(), file.size));
+        }
+        let is_full = page.len() == PAGE;
+        page.retain(|(name, _)| name.as_str() > after);
+        page.sort();
+        Ok((page, is_full))
+    }
+
     fn path(&self, name: &str) -> Path {
         let parts = self.prefix.parts().chain(name.split('/').map(Into::into));
         parts.collect()

@@ -83,6 +83,29 @@ impl Directory {
         .await
     }
 
+    pub(super) async fn list_after(
+        &self,
+        directory: &str,
+        after: &str,
+    ) -> Result<(Vec<(String, u64)>, bool)> {
+        let (path, after) = (self.0.join(directory), after.to_owned());
+        blocking(move || {
+            let mut files = Vec::new();
+            let entries = if_exists(fs::read_dir(&path)).map_err(failed("list", &path))?;
+            for entry in entries.into_iter().flatten() {
+                let entry = entry.map_err(failed("list", &path))?;
+                let name = entry.file_name().to_string_lossy().into_owned();
+                if name > after {
+                    let found = if_exists(entry.metadata()).map_err(failed("list", &path))?;
+                    files.extend(found.map(|found| (name, found.len())));
+                }
+            }
+            files.sort();
+            Ok((files, false))
+        })
+        .await
+    }
+
     /// An entry that neither the file system nor a writer without a first file has created.
     pub(super) async fn foreign_entry(&self) -> Result<Option<String>> {
         let path = self.0.clone();

@@ -250,6 +250,15 @@ impl Store {
         on_backend!(self.list(directory))
     }
 
+    /// The names and sizes of the next files of a directory after the name `after`, ordered by name, and whether there may be more.
+    pub(crate) async fn list_after(
+        &self,
+        directory: &str,
+        after: &str,
+    ) -> Result<(Vec<(String, u64)>, bool)> {
+        on_backend!(self.list_after(directory, after))
+    }
+
     /// Refuses a directory that is used for something else.
     pub(crate) async fn check_unused(&self) -> Result<()> {
         let found = match &self.backend {

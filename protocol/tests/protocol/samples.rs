@@ -131,6 +131,24 @@ impl Sample for TaggedReply {
     }
 }
 
+impl Sample for OmittedTopic {
+    fn sample(source: &mut Source<'_>) -> Self {
+        let (id, name) = (Sample::sample(source), Sample::sample(source));
+        Self::new(id, name, Sample::sample(source))
+    }
+}
+
+impl Sample for TopicCensus {
+    fn sample(source: &mut Source<'_>) -> Self {
+        let mut census = Self::default();
+        census.now_us = Sample::sample(source);
+        census.feature_level = Sample::sample(source);
+        census.omitted_partitions = Sample::sample(source);
+        census.omitted = Sample::sample(source);
+        census
+    }
+}
+
 impl Sample for TopicOrigin {
     fn sample(source: &mut Source<'_>) -> Self {
         Self::new(Sample::sample(source))
@@ -608,6 +626,7 @@ wire_types! {
         ListTopics: "list_topics",
         TopicList: "topic_list",
         DescribeTopic: "describe_topic",
+        TopicCensus: "topic_census",
         DedupWindow: "dedup_window",
         TopicOrigin: "topic_origin",
         TopicDescription: "topic_description",

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::VarInt;
-use quorate_protocol::internal::millis_u32;
+use quorate_protocol::internal::{micros, millis_u32};
 use quorate_protocol::{
     Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_FAILING_JOBS,
     FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck,
@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::Clock;
 use crate::connection::failure::connection_error;
 use crate::connection::frames::{Frame, FrameReceiver, FrameSender};
 use crate::connection::liveness::{Traffic, acknowledged_frames};
@@ -50,6 +51,8 @@ pub(crate) struct Link {
     pub(crate) principal: Arc<str>,
     /// The hash of the identity files that the connection was opened with.
     pub(crate) identity: u64,
+    /// The clock of the broker in its HelloAck, and the time since that arrived.
+    greeted: (u64, Clock),
     /// Whether the broker renews certificates.
     pub(crate) renews_certificates: bool,
     /// Whether the broker takes patterns of topics.
@@ -147,6 +150,12 @@ impl From<Error> for Rejected {
 }
 
 impl Link {
+    /// The clock of the broker, in microseconds since the Unix epoch.
+    pub(crate) fn broker_time_us(&self) -> u64 {
+        let (then_us, since) = self.greeted;
+        then_us.saturating_add(micros(since.monotonic()))
+    }
+
     pub(super) fn new(
         connection: quinn::Connection,
         address: Arc<str>,
@@ -174,6 +183,7 @@ impl Link {
             cluster: Arc::from(ack.cluster.as_str()),
             principal: Arc::from(ack.principal.as_str()),
             identity,
+            greeted: (ack.now.micros(), Clock::start(None)),
             renews_certificates: ack.features & FEATURE_CERTIFICATES != 0,
             knows_patterns: ack.features & FEATURE_PATTERNS != 0,
             knows_failing_jobs: ack.features & FEATURE_FAILING_JOBS != 0,

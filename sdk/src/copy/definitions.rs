@@ -9,7 +9,7 @@ use quorate_protocol::internal::micros;
 use quorate_protocol::{
     Body, Bounded, CopyMark, CopyMarks, CreateCopy, CreateTopic, DefinedGroup, ErrorCode,
     GroupSetting, ListCopies, ListDefinedGroups, ListTopics, ListedCopy, MarkCopies, Offset,
-    PromoteCopy, RestoreGroup, RevocationText, Rpc, Text, TopicId, TopicSettings, rpc,
+    PromoteCopy, RestoreGroup, RevocationText, Rpc, Text, TopicId, TopicList, TopicSettings, rpc,
 };
 
 use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, if_unknown, malformed, valid};
@@ -104,14 +104,7 @@ impl Copies {
     pub async fn topics(&self) -> Result<Vec<TopicDefinition>> {
         let question = ListTopics { internal: false };
         let list = self.ask(rpc::LIST_TOPICS, &question).await?;
-        let topics = list.topics.iter().map(|topic| TopicDefinition {
-            name: topic.name.to_string(),
-            id: topic.id,
-            partitions: topic.partitions,
-            replicas: topic.replicas,
-            settings: topic.settings,
-        });
-        Ok(topics.collect())
+        Ok(TopicDefinition::all_of(&list))
     }
 
     /// The topics that were created as copies and that this client may see, ordered by name. Any client may ask.
@@ -348,6 +341,19 @@ impl Admin {
             Err(error) if error.code() == ErrorCode::UNSUPPORTED_VERSION => Ok(None),
             copies => Ok(copies?.copies.into_iter().find(|copy| copy.name == topic)),
         }
+    }
+}
+
+impl TopicDefinition {
+    pub(super) fn all_of(list: &TopicList) -> Vec<Self> {
+        let topics = list.topics.iter().map(|topic| Self {
+            name: topic.name.to_string(),
+            id: topic.id,
+            partitions: topic.partitions,
+            replicas: topic.replicas,
+            settings: topic.settings,
+        });
+        topics.collect()
     }
 }
 

@@ -23,10 +23,12 @@
 
 mod attempts;
 mod definitions;
+mod inventory;
 mod partition;
 mod writer;
 
 pub use definitions::{Copies, CopyOf, GroupDefinition, MarkedCopies, TopicDefinition};
+pub use inventory::Inventory;
 pub use partition::{PartitionState, StoredPage, StoredPartition};
 pub use quorate_protocol::{
     BatchError, CopyMark, FailedPosition, GroupPosition, ParkedReason, PositionError, RecordBatch,

@@ -79,6 +79,8 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
         Ok(decoded) => decoded,
         Err(refusal) => return TaggedReply::new(reply(request.correlation, Err(refusal))),
     };
+    let lists_topics = matches!(&wanted, DecodedRequest::Client(wanted) if matches!(**wanted, ClientRequest::ListTopics(..)));
+    let before = lists_topics.then(|| session.service().topology());
     let outcome = run(&session, request, &wanted).await;
     let mut tagged = TaggedReply::new(reply(request.correlation, outcome));
     // Only a successful request is known to be authorized.
@@ -87,6 +89,9 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
         && let DecodedRequest::Client(wanted) = &wanted
     {
         add_fields(&session, wanted, &mut tagged);
+        if let Some(before) = before {
+            topics::add_census(&session, &before, &mut tagged);
+        }
     }
     tagged
 }

@@ -1,17 +1,18 @@
 //! Executes requests about topics.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_protocol::{
     Access, AlterTopic, Body, Bounded, CopyList, CreateTopic, DedupWindow, DeleteRecords,
     DeleteTopic, DeletedRange, DescribeTopic, ErrorCode, ListCopies, MetadataReply,
-    MetadataRequest, PartitionId, Permission, RecordsDeleted, Start, TaggedReply, Text,
-    TopicAltered, TopicCreated, TopicDeleted, TopicDescription, TopicList, TopicName, TopicOrigin,
-    TopicPatterns, is_pattern, similar_names,
+    MetadataRequest, OmittedTopic, PartitionId, Permission, RecordsDeleted, Start, TaggedReply,
+    Text, TopicAltered, TopicCensus, TopicCreated, TopicDeleted, TopicDescription, TopicList,
+    TopicName, TopicOrigin, TopicPatterns, is_pattern, rpc, similar_names,
 };
 
 use crate::metadata;
-use crate::metadata::Topic;
+use crate::metadata::{Topic, Topology};
 use crate::session::connection::Session;
 use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
@@ -185,6 +186,39 @@ pub(super) async fn list(session: &Session) -> TopicList {
         .collect();
     refresh(session, seen.iter().copied()).await;
     metadata::describe::topic_list(seen.into_iter(), leaders)
+}
+
+/// Tells a client that may copy the cluster which topics its list lacks. `before` is the topology from before the request, so that a
+/// topic that was created meanwhile does not count.
+pub(super) fn add_census(session: &Session, before: &Topology, reply: &mut TaggedReply) {
+    let needed = rpc::LIST_DEFINED_GROUPS.spec.permission;
+    let rules = before.access_rules();
+    if rules.check(session.identity(), needed, None).is_err() {
+        return;
+    }
+    let Ok(list) = TopicList::from_bytes(reply.reply.body.as_bytes()) else {
+        unreachable!("the reply to LIST_TOPICS is a list of topics");
+    };
+    let listed: BTreeSet<_> = list.topics.iter().map(|topic| topic.id).collect();
+    let now = session.service().topology();
+    let omitted = before
+        .topics()
+        .filter(|topic| !listed.contains(&topic.id) && now.topic(topic.id).is_some());
+    let omitted: Vec<_> = omitted
+        .map(|topic| {
+            let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+            OmittedTopic::new(topic.id, topic.name.to_text(), partitions)
+        })
+        .collect();
+    let mut census = TopicCensus::default();
+    census.now_us = session.now_micros();
+    census.feature_level = session.service().metadata().feature_level();
+    census.omitted_partitions = omitted
+        .iter()
+        .map(|topic| u64::from(topic.partitions))
+        .sum();
+    census.omitted = Bounded::clipped(omitted);
+    reply.add(&census);
 }
 
 pub(super) fn list_copies(session: &Session, wanted: &ListCopies) -> CopyList {

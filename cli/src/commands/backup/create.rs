@@ -11,6 +11,7 @@ use quorate_protocol::{TopicPatterns, matches_pattern};
 use crate::client::settings::{self, PrivateKey, Target};
 use crate::commands::backup::point::PointOutput;
 use crate::commands::backup::progress;
+use crate::commands::backup::retry::{RETRY, until_started};
 use crate::commands::backup::store::S3Arguments;
 use crate::commands::backup::topics::patterns;
 use crate::failure::{Exit, Failure};
@@ -22,8 +23,6 @@ use crate::process::signals::Stop;
 use crate::process::{clock, runtime};
 
 const EVERY_MIN: Duration = Duration::from_millis(100);
-/// A failed round is repeated after this time, or after `--every` if that is shorter.
-const RETRY: Duration = Duration::from_secs(5);
 
 /// Arguments of `backup create`.
 #[derive(Debug, clap::Args)]
@@ -91,11 +90,15 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             arguments.every,
             &progress,
         )?);
-        let opening = async {
+        let start = async || -> Result<_, Failure> {
             let client = settings.connect().await?;
-            let job = open(&client, arguments, topics, store, &progress).await?;
-            Ok::<_, Failure>((client, job))
+            let opened = open(&client, arguments, topics.clone(), store.clone(), &progress).await;
+            if opened.is_err() {
+                settings::disconnect(&client).await;
+            }
+            Ok((client, opened?))
         };
+        let opening = until_started(arguments.follow, &progress, &invocation.output, start);
         let (client, mut job) = tokio::select! {
             opened = Box::pin(opening) => opened?,
             never = &mut metrics => match never {},

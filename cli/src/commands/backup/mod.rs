@@ -5,6 +5,7 @@ mod list;
 mod point;
 pub(super) mod progress;
 mod restore;
+pub(super) mod retry;
 mod store;
 pub(super) mod topics;
 mod verify;
