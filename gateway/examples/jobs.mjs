@@ -26,7 +26,8 @@ function call(request) {
 
 async function handle(job) {
   try {
-    if (!job.message.payload.image) throw new Error('the job names no image');
+    // The payload is a string unless its publisher has set the header `content-type: application/json`.
+    if (!job.message.payload?.image) throw new Error('the job names no image');
     console.log(`resized ${job.message.payload.image}, attempt ${job.attempt}`);
     await call({ type: 'settle', ack: [job.receipt] });
   } catch (error) {
@@ -49,7 +50,7 @@ socket.onclose = ({ code }) => { throw new Error(`the connection has ended: ${co
 await new Promise((resolve) => { socket.onopen = resolve; });
 
 await call({ type: 'subscribe', topic: 'jobs', client_id: 'log' });
-await call({ type: 'join', group: 'resize', topics: ['jobs'] });
+await call({ type: 'join', group: 'resize', topics: ['jobs'], one_per_partition: true });
 for (const image of ['cat.png', 'dog.png', 'owl.png']) {
   const message = { id: crypto.randomUUID(), payload: { image } };
   const receipt = await call({ type: 'publish', topic: 'jobs', message });
