@@ -97,7 +97,7 @@ pub(crate) fn everywhere(extension: &str) -> Vec<Source> {
     collect(
         &workspace(),
         extension,
-        &["target", "vendor", ".git"],
+        &["target", "vendor", "node_modules", ".git"],
         &mut found,
     );
     sources(found)

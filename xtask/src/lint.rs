@@ -57,6 +57,11 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
         action: python,
     },
     Task {
+        name: "node",
+        about: "tsc and ESLint, which npm installs in node/node_modules",
+        action: node,
+    },
+    Task {
         name: "clippy",
         about: "clippy, on all targets",
         action: || {
@@ -78,7 +83,15 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
 ];
 
 /// The directories that are searched for shell scripts.
-const SHELL_DIRECTORIES: [&str; 6] = [".ci", "ffi", "packaging", "python", "tests", "xtask"];
+const SHELL_DIRECTORIES: [&str; 7] = [
+    ".ci",
+    "ffi",
+    "node",
+    "packaging",
+    "python",
+    "tests",
+    "xtask",
+];
 /// Each has a `pyproject.toml` that configures ruff and mypy.
 const PYTHON_PROJECTS: [&str; 6] = [
     "python",
@@ -124,7 +137,10 @@ fn shell_scripts() -> Result<Vec<PathBuf>> {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let name = entry.file_name();
-            if name == "target" || name.as_encoded_bytes().starts_with(b".") {
+            if name == "target"
+                || name == "node_modules"
+                || name.as_encoded_bytes().starts_with(b".")
+            {
                 continue;
             }
             let path = entry.path();
@@ -175,6 +191,10 @@ fn python() -> Result {
         }
     }
     Ok(())
+}
+
+fn node() -> Result {
+    run_if_installed(task::command("npm", "run lint").current_dir(task::root().join("node")))
 }
 
 #[cfg(test)]

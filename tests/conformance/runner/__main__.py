@@ -19,7 +19,7 @@ from runner import page
 from runner.cluster import Cluster
 from runner.command_member import SubMember, WorkMember
 from runner.http_member import SocketMember, TakeMember
-from runner.library_member import LibraryMember
+from runner.library_member import LibraryMember, start_node_member
 from runner.member import Joining, Member
 from runner.play import Play
 from runner.process import Failure
@@ -113,6 +113,9 @@ def prepare(client: str, arguments: argparse.Namespace, directory: Path) -> Star
         case "asyncio" | "blocking":
             python = [sys.executable, SUITE / "drivers/driver.py", client]
             return partial(LibraryMember, python, python_environment(arguments, directory))
+        case "node":
+            subprocess.run([ROOT / "node/build.sh"], check=True)
+            return start_node_member
         case "work" | "sub":
             return partial(WorkMember if client == "work" else SubMember, built(arguments.broker))
         case _:

@@ -49,6 +49,16 @@ class Cluster:
         self.brokers: list[dict[str, Any]] = ready["brokers"]
         self.authorization = f"Bearer {ready['gateway_token']}"
         self.tls = ssl.create_default_context(cafile=ready["ca_file"])
+        self._ca_file: str = ready["ca_file"]
+        self._token_file = directory / "data/gateway/token"
+
+    def gateway_environment(self, broker: int) -> dict[str, str]:
+        """What `quorate dev -- COMMAND` sets for a client of a gateway."""
+        return {
+            "QUORATE_GATEWAY_URL": f"https://{self.brokers[broker]['gateway']}",
+            "QUORATE_GATEWAY_TOKEN_FILE": str(self._token_file),
+            "QUORATE_CLIENT__CA_FILE": self._ca_file,
+        }
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Runs a command of `quorate` with this cluster."""

@@ -1,9 +1,11 @@
-"""A member in a program of ../drivers, which uses the library of Rust, C or Python."""
+"""A member in a program that uses the library of Rust, C or Python, or the Node package."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from runner.member import Answer, Delivery, Joining, Member
 from runner.process import DEADLINE_S, Failure, Process
+from runner.scenario import ROOT
 
 
 class LibraryMember(Member):
@@ -70,3 +72,11 @@ class LibraryMember(Member):
 
     def kill(self) -> None:
         self._process.kill()
+
+
+def start_node_member(joining: Joining) -> LibraryMember:
+    """`in_flight_max` becomes `parallel`: the package has a handler for each record it holds."""
+    settings = {"in_flight_max": str(joining.holds), **joining.settings}
+    environment = joining.cluster.gateway_environment(joining.broker)
+    command = ["node", ROOT / "node/build/driver.js"]
+    return LibraryMember(command, environment, replace(joining, settings=settings))

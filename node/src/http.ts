@@ -1,0 +1,66 @@
+import type { IncomingMessage } from 'node:http';
+import { type Agent, request } from 'node:https';
+import { addAbortSignal, type Readable } from 'node:stream';
+import { text } from 'node:stream/consumers';
+import { fromConnection, fromProblem, type Problem, QuorateError, UnusableGateway } from './errors.js';
+
+export interface Request {
+  method: string;
+  path: string;
+  headers?: Record<string, string>;
+  /** JSON. A request without a body opens a stream. */
+  body?: string;
+}
+
+/** The gateway pings an event stream every 15 s, and a WebSocket every 30 s. */
+const SILENCE_MAX_MS = 45_000;
+
+/** Sends one request. Returns a response that is a success or an upgrade. An abort also ends its body. */
+export async function send(url: string, given: Request, agent: Agent, signal: AbortSignal): Promise<IncomingMessage> {
+  const { method, path, body } = given;
+  const headers = body === undefined ? given.headers : { ...given.headers, 'content-type': 'application/json' };
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    const sending = request(url, { method, path, headers, agent, signal }, resolve);
+    let hasConnected = false;
+    const fail = (cause: unknown): void => reject(fromConnection(cause, hasConnected ? 'unknown' : 'not_applied'));
+    // A request that waits for a free connection reports no error before it gets one.
+    signal.addEventListener('abort', () => fail(signal.reason));
+    sending.on('error', fail);
+    sending.on('socket', (socket) => {
+      if (socket.connecting) socket.once('secureConnect', () => (hasConnected = true));
+      else hasConnected = true;
+    });
+    sending.on('upgrade', (upgraded, socket, head) => {
+      addAbortSignal(signal, socket).unshift(head);
+      resolve(upgraded);
+    });
+    sending.end(body);
+  });
+  const { statusCode = 0, statusMessage = '' } = response;
+  if (statusCode < 300) return response;
+  if (response.headers['content-type'] === 'application/problem+json') {
+    throw fromProblem(JSON.parse(await text(response)) as Problem);
+  }
+  // The body of a proxy's error may repeat the request with its token.
+  response.destroy();
+  const message = `status ${statusCode} ${statusMessage} from a proxy or another server`;
+  if (statusCode < 500 && statusCode !== 429) throw new UnusableGateway(message, { code: 'EPROTO' });
+  throw new QuorateError(message, { code: 'EPROTO', retryable: true, outcome: 'unknown' });
+}
+
+/** The chunks of a stream that has no regular end. Reads nothing while the caller is busy with a chunk. */
+export async function* chunks<Chunk>(stream: Readable): AsyncGenerator<Chunk, never> {
+  const silent = (): unknown =>
+    stream.destroy(Object.assign(new Error(`no data for ${SILENCE_MAX_MS} ms`), { code: 'ETIMEDOUT' }));
+  let timer = setTimeout(silent, SILENCE_MAX_MS);
+  try {
+    for await (const chunk of stream) {
+      clearTimeout(timer);
+      yield chunk as Chunk;
+      timer = setTimeout(silent, SILENCE_MAX_MS);
+    }
+  } finally {
+    clearTimeout(timer);
+  }
+  throw Object.assign(new Error('the gateway has ended the connection'), { code: 'ECONNRESET' });
+}

@@ -1,0 +1,73 @@
+/** A string stands for its UTF-8. */
+export type Bytes = string | Uint8Array;
+
+/** A header without a value is null, and the values of a repeated name are an array. */
+export type RecordHeaders<Value = Bytes> = Record<string, Value | null | (Value | null)[]>;
+
+type WireHeaders = RecordHeaders<string | { base64: string }>;
+
+/** A record as the gateway writes it. Bytes that are not UTF-8 are in the fields with `base64`. */
+export interface WireRecord {
+  topic: string;
+  partition: number;
+  offset: number;
+  timestamp: string;
+  id: string | null;
+  key?: string | null;
+  key_base64?: string;
+  value?: string | null;
+  value_base64?: string;
+  headers?: WireHeaders;
+}
+
+/** A message that is stored in a partition. */
+export class StoredRecord {
+  readonly topic: string;
+  readonly partition: number;
+  readonly offset: number;
+  /** When the leader appended it. */
+  readonly timestamp: Date;
+  readonly id: string | null;
+  readonly key: Buffer | null;
+  /** Null for a tombstone. */
+  readonly value: Buffer | null;
+  /** A value is a string if it is UTF-8. */
+  readonly headers: RecordHeaders<string | Buffer>;
+
+  constructor(wire: WireRecord) {
+    this.topic = wire.topic;
+    this.partition = wire.partition;
+    this.offset = wire.offset;
+    this.timestamp = new Date(wire.timestamp);
+    this.id = wire.id;
+    this.key = decode(wire.key, wire.key_base64);
+    this.value = decode(wire.value, wire.value_base64);
+    this.headers = mapHeaders(wire.headers ?? {}, (value) => Buffer.from(value.base64, 'base64'));
+  }
+
+  /** The value as UTF-8. Empty for a tombstone. */
+  text(): string {
+    return this.value?.toString() ?? '';
+  }
+
+  /** Parses the value, whatever its content type is. Null for a tombstone. */
+  json(): unknown {
+    return this.value && JSON.parse(this.text());
+  }
+}
+
+function decode(text: string | null | undefined, base64: string | undefined): Buffer | null {
+  if (base64 !== undefined) return Buffer.from(base64, 'base64');
+  return typeof text === 'string' ? Buffer.from(text) : null;
+}
+
+/** Converts the values that are not text. */
+export function mapHeaders<From extends object, To>(
+  headers: RecordHeaders<string | From>,
+  convert: (value: From) => To,
+): RecordHeaders<string | To> {
+  const one = (value: string | From | null): string | To | null =>
+    value === null || typeof value === 'string' ? value : convert(value);
+  const entries = Object.entries(headers);
+  return Object.fromEntries(entries.map(([name, value]) => [name, Array.isArray(value) ? value.map(one) : one(value)]));
+}

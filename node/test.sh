@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# Packs the package, installs it outside the checkout, and runs the tests there against real brokers.
+#
+#   node/test.sh [NODE]...
+#
+# NODE is a program that runs the tests; default: node. QUORATE_BIN names the program `quorate`; default: target/debug/quorate, or that
+# of CARGO_TARGET_DIR.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+QUORATE_BIN=$(realpath -m "${QUORATE_BIN:-${CARGO_TARGET_DIR:-target}/debug/quorate}")
+export QUORATE_BIN
+[ -f "$QUORATE_BIN" ] || { echo "test.sh: $QUORATE_BIN does not exist; run cargo build --workspace" >&2; exit 1; }
+
+work=$(mktemp -d)
+tests=
+# The tests run in a process group of their own, so that none of their processes outlives this script.
+trap '[ -z "$tests" ] || kill -- "-$tests" 2>/dev/null || true; rm -rf "$work"' EXIT
+trap 'exit 130' INT TERM
+
+cd node
+if grep -m1 '"resolved"' package-lock.json; then
+  echo "test.sh: package-lock.json names a registry; run npm install in node/, whose .npmrc prevents that" >&2
+  exit 1
+fi
+./build.sh
+npm pack --silent --ignore-scripts --pack-destination "$work" >/dev/null
+cp build/{cluster,client.test}.js ../docs/guides/javascript.md "$work"
+cd "$work"
+echo '{"type":"module"}' >package.json
+npm install --silent --offline ./quorate-*.tgz
+
+for node in "${@:-node}"; do
+  "$node" --version
+  "$node" --input-type=commonjs -e 'require("quorate").Client.name'
+  set -m
+  timeout --foreground 600 "$node" --test-reporter=spec client.test.js &
+  tests=$!
+  set +m
+  wait "$tests"
+done
+tests=

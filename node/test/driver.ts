@@ -1,0 +1,88 @@
+// A member for the conformance suite, whose README has the commands. Each handler waits for the command that answers its job.
+
+import { createInterface } from 'node:readline';
+import { setImmediate } from 'node:timers/promises';
+import { Client, type Job, Reject, Retry } from 'quorate';
+
+const [group = '', topics = '', ...pairs] = process.argv.slice(2);
+const { in_flight_max, ...settings } = Object.fromEntries(pairs.map((pair) => pair.split('='))) as Record<string, string>;
+const CANCEL_WAIT_MS = 30_000;
+const stop = new AbortController();
+const untaken: string[] = [];
+const answers = new Map<string, (failure?: Error) => void>();
+let onArrival: (() => void) | undefined;
+let jobs = 0;
+
+function handle(job: Job): Promise<void> {
+  const id = String(jobs++);
+  const headers = Object.entries(job.headers).map(([name, value]) => `${name}=${String(value)}`);
+  untaken.push(['record', id, job.topic, job.partition, job.offset, job.attempt, job.key, job.text(), ...headers].join('\t'));
+  onArrival?.();
+  return new Promise((resolve, reject) => {
+    const answer = (failure?: Error): void => {
+      answers.delete(id);
+      if (failure) reject(failure);
+      else resolve();
+    };
+    answers.set(id, answer);
+    job.signal.onabort = () => answer(job.signal.reason as Error);
+  });
+}
+
+async function take(ms: number): Promise<string> {
+  if (untaken.length === 0) {
+    let timer: NodeJS.Timeout | undefined;
+    await new Promise<void>((resolve) => (timer = setTimeout((onArrival = resolve), ms)));
+    clearTimeout(timer);
+  }
+  return untaken.shift() ?? 'none';
+}
+
+async function execute([command = '', argument = '', delay, reason]: string[]): Promise<string> {
+  if (command === 'take') return take(Number(argument));
+  if (command === 'cancel') {
+    const record = await take(CANCEL_WAIT_MS);
+    await cancel();
+    return record;
+  }
+  const answer = answers.get(argument);
+  if (!answer) return 'lost';
+  if (command === 'ack') answer();
+  else if (command === 'nack') answer(new Retry(reason, delay ? Number(delay) : undefined));
+  else if (command === 'reject') answer(new Reject(reason));
+  else throw new Error(`unknown command ${command}`);
+  // The answer is sent by then, and so survives a kill.
+  await setImmediate();
+  return 'ok';
+}
+
+async function obey(): Promise<void> {
+  for await (const line of createInterface(process.stdin)) {
+    if (line === 'close') break;
+    console.log(await execute(line.split('\t')));
+  }
+  process.stdin.destroy();
+  await cancel();
+}
+
+/** The handlers end as a `fetch` with the same signal would. */
+async function cancel(): Promise<void> {
+  stop.abort();
+  for (const answer of answers.values()) answer(stop.signal.reason as Error);
+  await running;
+}
+
+let obeying: Promise<void> | undefined;
+const running = new Client().run(group, topics.split(','), handle, {
+  parallel: Number(in_flight_max),
+  settings,
+  signal: stop.signal,
+  onConnect() {
+    if (!obeying) console.log('ok');
+    obeying ??= obey();
+  },
+});
+running.catch((error: unknown) => {
+  console.error(String(error));
+  process.exit(1);
+});
