@@ -57,6 +57,13 @@ impl BackupJob {
         })
     }
 
+    /// Whether the backup has no point yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_new(&self) -> bool {
+        self.writer.previous().is_none()
+    }
+
     /// Copies what is new, and writes a point. With `skip_idle` there is no point if nothing has changed since a recent one.
     ///
     /// # Errors

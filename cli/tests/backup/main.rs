@@ -7,7 +7,12 @@
 
 #[cfg(feature = "s3")]
 mod bucket;
+mod encryption;
 mod failures;
 mod groups;
+#[cfg(feature = "s3")]
+mod mock;
 mod records;
 mod site;
+#[cfg(feature = "s3")]
+mod stores;

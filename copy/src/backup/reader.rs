@@ -29,13 +29,18 @@ impl Backup {
     /// Opens the backup in `store`.
     ///
     /// # Errors
-    /// The store cannot be read, holds no backup, or holds one of a later release.
+    /// The store cannot be read, holds no backup, or holds one of a later release or for another key.
     pub async fn open(store: Store) -> Result<Self> {
         let absent = Error::refused(
             format!("there is no backup in {}", store.location()),
             "name the destination of `quorate backup create`",
         );
-        Self::find(store).await?.ok_or(absent)
+        let backup = Self::find(store).await?.ok_or(absent)?;
+        if backup.head_damage.is_none() {
+            let cipher = backup.store.cipher();
+            cipher.check_reader(backup.location(), &backup.head.recipients)?;
+        }
+        Ok(backup)
     }
 
     pub(super) async fn find(store: Store) -> Result<Option<Self>> {
@@ -72,6 +77,7 @@ impl Backup {
             cluster_id: ClusterId::default(),
             oldest_point: *points.start(),
             newest_point: *points.end(),
+            recipients: Vec::new(),
             format: FIRST_VERSION,
         };
         Self {
@@ -123,7 +129,7 @@ impl Backup {
         let name = point_name(number);
         let bytes = self.store.get(&name).await?;
         let bytes = bytes.ok_or_else(|| Error::damaged(&name, "is missing"))?;
-        document::decode_point(number, &bytes)
+        document::decode_point(number, &bytes, self.store.cipher())
     }
 
     /// Reads all points, oldest first.
@@ -159,5 +165,6 @@ pub(super) async fn read_file(
     let Some(bytes) = store.get(&data_name(topic, number)).await? else {
         return Ok(None);
     };
-    blocking(move || DataFile::decode(topic, number, bytes).map(Some)).await
+    let cipher = store.cipher().clone();
+    blocking(move || DataFile::decode(topic, number, bytes, &cipher).map(Some)).await
 }

@@ -11,7 +11,7 @@ use crate::backup::writer::BackupWriter;
 use crate::error::{Error, Result};
 use crate::format::data_file::{DataFile, FileBody, FileHeader};
 use crate::format::{data_name, topic_directory};
-use crate::point::{Files, LastBatch, PartitionPoint, TopicPoint};
+use crate::point::{Files, PartitionPoint, TopicPoint};
 use crate::task::{Task, blocking};
 
 /// For each topic the number of its first needed file, the size of its batches, and their ends.
@@ -82,7 +82,10 @@ impl<'a> TopicWriter<'a> {
             let number = this.files.next;
             let file = match read_file(store, id, number).await {
                 Ok(None) if number >= listed_next => return Ok(this),
-                Ok(file) => file.filter(|file| file.header.point == writer.next_number()),
+                Ok(file) => file.filter(|file| {
+                    file.header.point == writer.next_number()
+                        && file.is_written_like(store.cipher())
+                }),
                 Err(Error::Damaged { .. }) => None,
                 Err(error) => return Err(error),
             };
@@ -187,7 +190,8 @@ impl<'a> TopicWriter<'a> {
         let store = self.writer.backup.store.clone();
         let name = data_name(self.id, header.number);
         self.sealing = Some(Task::spawn(async move {
-            let (file, sha256) = blocking(move || Ok(body.seal(&header))).await?;
+            let cipher = store.cipher().clone();
+            let (file, sha256) = blocking(move || body.seal(&header, &cipher)).await?;
             // Files are stored in order, so a killed writer leaves no hole.
             if let Some(before) = before {
                 before.join().await?;
@@ -212,7 +216,7 @@ impl<'a> TopicWriter<'a> {
     }
 
     fn adopt(&mut self, file: DataFile) {
-        for (partition, batch) in &file.batches {
+        for (partition, span) in &file.spans {
             let index = partition.get() as usize;
             if self.held.len() <= index {
                 self.held.resize_with(index + 1, PartitionPoint::default);
@@ -221,10 +225,10 @@ impl<'a> TopicWriter<'a> {
                 continue;
             };
             if held.read_us == 0 {
-                (held.start, held.read_us) = (batch.base_offset(), file.header.round_us);
+                (held.start, held.read_us) = (span.start, file.header.round_us);
             }
-            held.end = batch.next_offset();
-            held.last = Some(LastBatch::of(batch));
+            held.end = span.end;
+            held.last = Some(span.last());
         }
         self.files.next += 1;
         self.files.sha256 = file.sha256;

@@ -28,7 +28,8 @@ impl BackupWriter {
     ///
     /// # Errors
     /// The store cannot be written, has another writer, or holds a damaged backup or that of another cluster.
-    pub async fn open(mut store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Self> {
+    pub async fn open(store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Self> {
+        let mut store = store.without_decryption();
         let lock = WriteLock::take(&mut store).await?;
         match load(store, cluster, cluster_id).await {
             Ok((backup, previous, oldest_stored)) => Ok(Self {
@@ -74,7 +75,7 @@ impl BackupWriter {
     pub async fn commit_with(&mut self, mut point: Point, notes: Notes) -> Result<&Point> {
         point.number = self.next_number();
         let name = point_name(point.number);
-        let bytes = document::encode_point(&point, &notes)?;
+        let bytes = document::encode_point(&point, &notes, self.backup.store.cipher())?;
         self.backup.store.create(&name, bytes).await?;
         self.backup.head.newest_point = point.number;
         self.first_files
@@ -128,6 +129,7 @@ async fn load(
             cluster_id,
             oldest_point: 1,
             newest_point: 0,
+            recipients: store.cipher().recipients().to_vec(),
             format: FIRST_VERSION,
         };
         store.create(HEAD, head.encode()?).await?;
@@ -153,6 +155,7 @@ async fn load(
             head.cluster, head.cluster_id
         )));
     }
+    store.cipher().check_writer(location, &head.recipients)?;
     let previous = match head.newest_point {
         0 => None,
         newest => match backup.point(newest).await {

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, BufMut, Bytes};
 use quorate_protocol::{Codec, Offset, PartitionId, RecordBatch, TopicId, compress, decompress};
 
 use crate::error::{Error, Result};
-use crate::format::{FIRST_VERSION, VERSION, data_name, newer_format, sha256};
+use crate::format::{ENCRYPTED_VERSION, FIRST_VERSION, VERSION, data_name, newer_format, sha256};
+use crate::point::LastBatch;
+use crate::store::Cipher;
 
 const MAGIC: &[u8] = b"QRBK";
 const HASH_LEN: usize = 64;
@@ -29,7 +32,21 @@ pub(crate) struct FileHeader {
 
 /// The batches of a file that is not written yet.
 #[derive(Debug, Default)]
-pub(crate) struct FileBody(Vec<u8>);
+pub(crate) struct FileBody {
+    batches: Vec<u8>,
+    spans: Spans,
+}
+
+/// What a file holds of one partition. An encrypted file has it in readable form, for its writer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Span {
+    pub(crate) start: Offset,
+    pub(crate) end: Offset,
+    /// The append time of the last batch.
+    appended_us: u64,
+}
+
+type Spans = BTreeMap<PartitionId, Span>;
 
 /// A data file whose checksums are right.
 #[derive(Debug)]
@@ -39,32 +56,54 @@ pub(crate) struct DataFile {
     /// The size of the file, and that of its batches before compression.
     pub(crate) stored_bytes: u64,
     pub(crate) batch_bytes: u64,
+    /// Empty if the file is encrypted and was read [without decryption](crate::Store::without_decryption).
     pub(crate) batches: Vec<(PartitionId, RecordBatch)>,
+    pub(crate) spans: Spans,
+    /// Identifies the recipients of the file; 0 if it is not encrypted.
+    recipients: u32,
+}
+
+impl Span {
+    pub(crate) const fn last(&self) -> LastBatch {
+        LastBatch {
+            offset: Offset::new(self.end.get().saturating_sub(1)),
+            appended_us: self.appended_us,
+        }
+    }
 }
 
 impl FileBody {
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.batches.len()
     }
 
     /// Whether the file must be closed before `batch` is added.
     pub(crate) fn is_full_for(&self, batch: &RecordBatch) -> bool {
-        !self.0.is_empty() && self.0.len() + 4 + batch.bytes().len() > BODY_BYTES
+        !self.batches.is_empty() && self.batches.len() + 4 + batch.bytes().len() > BODY_BYTES
     }
 
     pub(crate) fn push(&mut self, partition: PartitionId, batch: &RecordBatch) {
-        self.0.put_u32_le(partition.get());
-        self.0.put_slice(batch.bytes());
+        self.batches.put_u32_le(partition.get());
+        self.batches.put_slice(batch.bytes());
+        extend(&mut self.spans, partition, batch);
     }
 
     /// The bytes of the file, and their hash.
-    pub(crate) fn seal(self, header: &FileHeader) -> (Bytes, String) {
-        let plain_len = self.0.len() as u64;
-        let packed = compress(&self.0);
-        drop(self);
-        let mut file = Vec::with_capacity(packed.len() + 256);
+    pub(crate) fn seal(self, header: &FileHeader, cipher: &Cipher) -> Result<(Bytes, String)> {
+        let plain_len = self.batches.len() as u64;
+        let packed = compress(&self.batches);
+        drop(self.batches);
+        let (version, summary, packed) = match cipher.encrypts() {
+            true => (
+                ENCRYPTED_VERSION,
+                summary(&self.spans, cipher),
+                cipher.seal(packed)?,
+            ),
+            false => (FIRST_VERSION, Vec::new(), packed),
+        };
+        let mut file = Vec::with_capacity(summary.len() + packed.len() + 256);
         file.put_slice(MAGIC);
-        file.put_u32_le(FIRST_VERSION);
+        file.put_u32_le(version);
         file.put_u128_le(header.topic.get());
         file.put_u64_le(header.number);
         file.put_u64_le(header.point);
@@ -74,15 +113,21 @@ impl FileBody {
             hash => hash,
         });
         file.put_u64_le(plain_len);
+        file.put_slice(&summary);
         file.put_slice(&packed);
         let hash = sha256(&file);
         file.put_slice(hash.as_bytes());
-        (file.into(), hash)
+        Ok((file.into(), hash))
     }
 }
 
 impl DataFile {
-    pub(crate) fn decode(topic: TopicId, number: u64, mut bytes: Bytes) -> Result<Self> {
+    pub(crate) fn decode(
+        topic: TopicId,
+        number: u64,
+        mut bytes: Bytes,
+        cipher: &Cipher,
+    ) -> Result<Self> {
         let name = data_name(topic, number);
         let damaged = |why: &str| Error::damaged(&name, format!("is damaged: {why}"));
         let stored_bytes = bytes.len() as u64;
@@ -91,6 +136,8 @@ impl DataFile {
         if stored_hash != sha256.as_bytes() || !bytes.starts_with(MAGIC) {
             return Err(damaged("its checksum is wrong"));
         }
+        // As the only owner of the bytes, the cipher need not copy them.
+        drop(stored_hash);
         bytes.advance(MAGIC.len());
         let version = bytes.try_get_u32_le().unwrap_or_default();
         if version > VERSION {
@@ -102,24 +149,44 @@ impl DataFile {
             let other = data_name(header.topic, header.number);
             return Err(Error::damaged(&name, format!("was written as {other}")));
         }
-        let mut body =
-            decompress(bytes, Codec::LZ4, plain_len).map_err(|why| damaged(&why.to_string()))?;
-        let mut batches = Vec::new();
-        while !body.is_empty() {
-            let partition = body
-                .try_get_u32_le()
-                .map_err(|_| damaged("it ends early"))?;
-            let batch =
-                RecordBatch::split_first(&mut body).map_err(|why| damaged(&why.to_string()))?;
-            batches.push((PartitionId::new(partition), batch));
-        }
-        Ok(Self {
+        let mut file = Self {
             header,
             sha256,
             stored_bytes,
             batch_bytes: plain_len.into(),
-            batches,
-        })
+            batches: Vec::new(),
+            spans: Spans::new(),
+            recipients: 0,
+        };
+        let mut summarized = None;
+        if version >= ENCRYPTED_VERSION {
+            let (recipients, spans) =
+                read_summary(&mut bytes).ok_or_else(|| damaged("its header is invalid"))?;
+            file.recipients = recipients;
+            if cipher.skips() {
+                return Ok(Self { spans, ..file });
+            }
+            (bytes, summarized) = (cipher.open(&name, bytes)?, Some(spans));
+        }
+        let mut body =
+            decompress(bytes, Codec::LZ4, plain_len).map_err(|why| damaged(&why.to_string()))?;
+        while !body.is_empty() {
+            let partition = body.try_get_u32_le().map(PartitionId::new);
+            let partition = partition.map_err(|_| damaged("it ends early"))?;
+            let batch =
+                RecordBatch::split_first(&mut body).map_err(|why| damaged(&why.to_string()))?;
+            extend(&mut file.spans, partition, &batch);
+            file.batches.push((partition, batch));
+        }
+        match summarized.is_none_or(|spans| spans == file.spans) {
+            true => Ok(file),
+            false => Err(damaged("its header names other records than it has")),
+        }
+    }
+
+    /// Whether the file has the recipients of the files that `cipher` writes, or like those none.
+    pub(crate) fn is_written_like(&self, cipher: &Cipher) -> bool {
+        self.recipients == recipients_id(cipher)
     }
 
     /// Checks that the file was written after the one with the hash `before`, if that is known.
@@ -133,11 +200,59 @@ impl DataFile {
 
     /// The offset after the last record of each partition in this file.
     pub(crate) fn ends(&self) -> BTreeMap<PartitionId, Offset> {
-        let batches = self.batches.iter();
-        batches
-            .map(|(partition, batch)| (*partition, batch.next_offset()))
+        let spans = self.spans.iter();
+        spans
+            .map(|(partition, span)| (*partition, span.end))
             .collect()
     }
+}
+
+fn extend(spans: &mut Spans, partition: PartitionId, batch: &RecordBatch) {
+    let span = Span {
+        start: spans
+            .get(&partition)
+            .map_or_else(|| batch.base_offset(), |span| span.start),
+        end: batch.next_offset(),
+        appended_us: batch.append_time().micros(),
+    };
+    spans.insert(partition, span);
+}
+
+fn recipients_id(cipher: &Cipher) -> u32 {
+    if !cipher.encrypts() {
+        return 0;
+    }
+    let hash = digest(&SHA256, cipher.recipients().join(",").as_bytes());
+    hash.as_ref().get_u32_le() | 1
+}
+
+/// The readable part of an encrypted file, after the fields of format 1.
+fn summary(spans: &Spans, cipher: &Cipher) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    bytes.put_u32_le(recipients_id(cipher));
+    bytes.put_u64_le(spans.len() as u64);
+    for (partition, span) in spans {
+        bytes.put_u32_le(partition.get());
+        bytes.put_u64_le(span.start.get());
+        bytes.put_u64_le(span.end.get());
+        bytes.put_u64_le(span.appended_us);
+    }
+    bytes
+}
+
+fn read_summary(bytes: &mut Bytes) -> Option<(u32, Spans)> {
+    let recipients = bytes.try_get_u32_le().ok()?;
+    let mut spans = Spans::new();
+    for _ in 0..bytes.try_get_u64_le().ok()? {
+        let partition = PartitionId::new(bytes.try_get_u32_le().ok()?);
+        let span = Span {
+            start: Offset::new(bytes.try_get_u64_le().ok()?),
+            end: Offset::new(bytes.try_get_u64_le().ok()?),
+            appended_us: bytes.try_get_u64_le().ok()?,
+        };
+        spans.insert(partition, span);
+    }
+    Some((recipients, spans))
 }
 
 /// The header after the version, and the size of the batches.

@@ -7,8 +7,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::error::{Error, Result};
-use crate::format::{FIRST_VERSION, HEAD, VERSION, newer_format, point_name, sha256};
+use crate::format::sealed_point::SealedPoint;
+use crate::format::{
+    ENCRYPTED_VERSION, FIRST_VERSION, HEAD, VERSION, newer_format, point_name, sha256,
+};
 use crate::point::{Notes, Point, as_text};
+use crate::store::Cipher;
 
 /// The content of `backup.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +24,9 @@ pub(crate) struct Head {
     pub(crate) oldest_point: u64,
     /// This point exists. A writer that was killed may have written one more.
     pub(crate) newest_point: u64,
+    /// Both ends of each public key for which the backup is encrypted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) recipients: Vec<String>,
     /// The format that a reader of the backup must know. It stands in the envelope.
     #[serde(skip)]
     pub(crate) format: u32,
@@ -31,11 +38,16 @@ struct StoredPoint<'a> {
     point: &'a Point,
     #[serde(flatten)]
     notes: &'a Notes,
+    #[serde(flatten)]
+    sealed: SealedPoint,
 }
 
 impl Head {
     pub(crate) fn encode(&self) -> Result<Bytes> {
-        encode_as(self.format, self)
+        match self.recipients.is_empty() {
+            true => encode_as(self.format, self),
+            false => encode_as(self.format.max(ENCRYPTED_VERSION), self),
+        }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self> {
@@ -55,17 +67,39 @@ struct Envelope<'a> {
     content: &'a RawValue,
 }
 
-pub(crate) fn encode_point(point: &Point, notes: &Notes) -> Result<Bytes> {
-    encode_as(FIRST_VERSION, &StoredPoint { point, notes })
+pub(crate) fn encode_point(point: &Point, notes: &Notes, cipher: &Cipher) -> Result<Bytes> {
+    if !cipher.encrypts() {
+        let sealed = SealedPoint::default();
+        return encode_as(
+            FIRST_VERSION,
+            &StoredPoint {
+                point,
+                notes,
+                sealed,
+            },
+        );
+    }
+    let (point, sealed) = SealedPoint::split(point, cipher)?;
+    encode_as(
+        ENCRYPTED_VERSION,
+        &StoredPoint {
+            point: &point,
+            notes,
+            sealed,
+        },
+    )
 }
 
-pub(crate) fn decode_point(number: u64, bytes: &[u8]) -> Result<(Point, Notes)> {
+pub(crate) fn decode_point(number: u64, bytes: &[u8], cipher: &Cipher) -> Result<(Point, Notes)> {
     let name = point_name(number);
-    let (_, content) = open(&name, bytes)?;
-    let point: Point = parse(&name, content)?;
+    let (format, content) = open(&name, bytes)?;
+    let mut point: Point = parse(&name, content)?;
     if point.number != number {
         let problem = format!("holds point {}", point.number);
         return Err(Error::damaged(&name, problem));
+    }
+    if format >= ENCRYPTED_VERSION && !cipher.skips() {
+        parse::<SealedPoint>(&name, content)?.add_to(&mut point, &name, cipher)?;
     }
     Ok((point, parse(&name, content)?))
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod data_file;
 pub(crate) mod document;
+mod sealed_point;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use quorate_protocol::TopicId;
@@ -13,6 +14,8 @@ use crate::error::Error;
 pub(crate) const VERSION: u32 = 2;
 /// The format that version 0.3 reads. A file has it unless it needs a later one.
 pub(crate) const FIRST_VERSION: u32 = 1;
+/// The format of the files of an encrypted backup.
+const ENCRYPTED_VERSION: u32 = 2;
 pub(crate) const HEAD: &str = "backup.json";
 pub(crate) const POINTS: &str = "points";
 

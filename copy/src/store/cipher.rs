@@ -27,6 +27,8 @@ const KEY_LEN: usize = 32;
 pub(crate) struct Cipher {
     sealer: Option<Arc<Sealer>>,
     opener: Option<Arc<Opener>>,
+    /// Whether the caller needs only the readable parts of the files.
+    pub(super) skips: bool,
 }
 
 #[derive(Debug)]
@@ -79,10 +81,13 @@ impl Cipher {
     }
 
     pub(super) fn decrypt_with(&mut self, identities: Vec<Identity>) {
-        self.opener = Some(Arc::new(Opener {
-            identities,
-            remembered: Mutex::default(),
-        }));
+        let remembered = Mutex::default();
+        self.opener = (!identities.is_empty()).then(|| {
+            Arc::new(Opener {
+                identities,
+                remembered,
+            })
+        });
     }
 
     /// Whether new files are encrypted.
@@ -90,9 +95,9 @@ impl Cipher {
         self.sealer.is_some()
     }
 
-    /// Whether there is a private key.
-    pub(crate) const fn decrypts(&self) -> bool {
-        self.opener.is_some()
+    /// Whether encrypted parts are left out when a file is read.
+    pub(crate) const fn skips(&self) -> bool {
+        self.skips
     }
 
     /// The recipients of new files, as `backup.json` names them.
@@ -132,7 +137,12 @@ impl Cipher {
     pub(crate) fn check_reader(&self, location: &str, stored: &[String]) -> Result<()> {
         let identities = self.opener.iter().flat_map(|opener| &opener.identities);
         let given: Vec<String> = identities.map(|key| key.label.clone()).collect();
-        if stored.is_empty() || given.iter().any(|label| stored.contains(label)) {
+        if stored.is_empty() && !given.is_empty() {
+            tracing::warn!(
+                "the backup in {location} is not encrypted, so --identity has no effect on it"
+            );
+        }
+        if self.skips || stored.is_empty() || given.iter().any(|label| stored.contains(label)) {
             return Ok(());
         }
         let mut message = format!(

@@ -112,6 +112,15 @@ impl Store {
         self
     }
 
+    /// The same store, for work that needs neither records nor rules, and therefore no private key.
+    /// The points of an encrypted backup then lack their rules and the settings of their groups.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_decryption(mut self) -> Self {
+        self.cipher.skips = true;
+        self
+    }
+
     pub(crate) const fn cipher(&self) -> &Cipher {
         &self.cipher
     }

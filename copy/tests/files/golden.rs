@@ -10,7 +10,7 @@ use quorate_protocol::Offset;
 
 use crate::sample::{add, contents, round, verify, writer};
 
-fn with_every_field(mut point: Point) -> Point {
+pub(crate) fn with_every_field(mut point: Point) -> Point {
     let partition = &mut point.topics[0].partitions[0];
     partition.missed = Some((Offset::new(2), Offset::new(3)));
     partition.incomplete = Some("no leader".to_owned());

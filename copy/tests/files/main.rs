@@ -7,6 +7,7 @@
 )]
 
 mod damage;
+mod encryption;
 mod golden;
 mod sample;
 mod writing;

@@ -9,10 +9,11 @@ use quorate_protocol::quantity::counted;
 use quorate_protocol::{TopicPatterns, matches_pattern};
 
 use crate::client::settings::{self, PrivateKey, Target};
+use crate::commands::backup::keys::Recipients;
 use crate::commands::backup::point::PointOutput;
 use crate::commands::backup::progress;
 use crate::commands::backup::retry::{RETRY, until_started};
-use crate::commands::backup::store::S3Arguments;
+use crate::commands::backup::store::{S3Arguments, note_new_backup};
 use crate::commands::backup::topics::patterns;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
@@ -52,6 +53,8 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     s3: S3Arguments,
     #[command(flatten)]
+    recipients: Recipients,
+    #[command(flatten)]
     metrics: MetricsOption,
 }
 
@@ -78,6 +81,7 @@ fn keep(text: &str) -> Result<Duration, String> {
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let topics = patterns(&arguments.topics)?;
     let store = arguments.s3.store(&arguments.destination)?;
+    let store = arguments.recipients.apply(store)?;
     let settings = invocation.settings(
         arguments.target.clone(),
         Some(arguments.private_key.clone()),
@@ -104,6 +108,9 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             never = &mut metrics => match never {},
             () = stop.requested() => return Err(Failure::silent(Exit::Interrupted)),
         };
+        if job.is_new() {
+            note_new_backup(&store, &invocation.output);
+        }
         let result = tokio::select! {
             result = Box::pin(rounds(&mut job, arguments, &progress, &invocation.output)) => result,
             never = &mut metrics => match never {},

@@ -5,6 +5,7 @@ use quorate_copy::{Backup, Error};
 use quorate_protocol::TopicPatterns;
 use quorate_protocol::quantity::counted;
 
+use crate::commands::backup::keys::Identities;
 use crate::commands::backup::point::PointOutput;
 use crate::commands::backup::store::S3Arguments;
 use crate::commands::backup::topics::patterns;
@@ -23,11 +24,14 @@ pub(crate) struct Arguments {
     topics: Vec<String>,
     #[command(flatten)]
     s3: S3Arguments,
+    #[command(flatten)]
+    identities: Identities,
 }
 
 pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failure> {
     let topics = patterns(&arguments.topics)?;
     let store = arguments.s3.store(&arguments.destination)?;
+    let store = arguments.identities.apply_if_given(store)?;
     runtime::run(async {
         let backup = Backup::open(store).await?;
         let mut exit = Exit::Done;

@@ -1,12 +1,13 @@
 //! `quorate backup`: copies a cluster into a directory or a bucket, and back.
 
 pub(super) mod create;
+pub(super) mod keys;
 mod list;
 mod point;
 pub(super) mod progress;
 mod restore;
 pub(super) mod retry;
-mod store;
+pub(super) mod store;
 pub(super) mod topics;
 mod verify;
 

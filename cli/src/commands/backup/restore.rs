@@ -11,6 +11,7 @@ use quorate_protocol::quantity::counted;
 use serde::Serialize;
 
 use crate::client::settings::{PrivateKey, Target};
+use crate::commands::backup::keys::Identities;
 use crate::commands::backup::progress;
 use crate::commands::backup::store::S3Arguments;
 use crate::commands::backup::topics::patterns;
@@ -62,6 +63,8 @@ pub(crate) struct Arguments {
     private_key: PrivateKey,
     #[command(flatten)]
     s3: S3Arguments,
+    #[command(flatten)]
+    identities: Identities,
 }
 
 #[derive(Serialize)]
@@ -114,7 +117,9 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         .sources
         .iter()
         .map(|source| arguments.s3.store(source));
-    let stores = stores.collect::<Result<Vec<_>, _>>()?;
+    let stores = arguments
+        .identities
+        .apply_to_all(stores.collect::<Result<_, _>>()?)?;
     let settings = invocation.settings(
         arguments.target.clone(),
         Some(arguments.private_key.clone()),

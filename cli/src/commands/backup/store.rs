@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use quorate_copy::{S3Credentials, S3Options, Store};
 
 use crate::failure::Failure;
+use crate::output::Output;
 
 const HEADING: &str = "S3 options";
 /// Where the agent of ECS serves the keys of a task.
@@ -102,6 +103,13 @@ impl S3Arguments {
         let url = url.ok_or_else(|| unset("--s3-container-role", names))?;
         Ok(Some(S3Credentials::Container { url, token_file }))
     }
+}
+
+/// Prints the whole path, so that a relative one or an empty mount point is noticed.
+pub(crate) fn note_new_backup(store: &Store, output: &Output) {
+    let path = store.local_path().map(|path| path.display().to_string());
+    let place = path.as_deref().unwrap_or_else(|| store.location());
+    output.note(format_args!("beginning a new backup in {place}"));
 }
 
 /// An error in the options, with the exit status of one.

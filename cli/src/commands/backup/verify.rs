@@ -8,6 +8,7 @@ use quorate_copy::{Backup, CopyProgress, Verification};
 use quorate_protocol::quantity::{counted, rounded_size};
 use serde::Serialize;
 
+use crate::commands::backup::keys::Identities;
 use crate::commands::backup::point::PointOutput;
 use crate::commands::backup::progress;
 use crate::commands::backup::store::S3Arguments;
@@ -27,6 +28,8 @@ pub(crate) struct Arguments {
     max_age: Option<Duration>,
     #[command(flatten)]
     s3: S3Arguments,
+    #[command(flatten)]
+    identities: Identities,
 }
 
 #[derive(Serialize)]
@@ -41,6 +44,7 @@ struct VerifyOutput<'a> {
 
 pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failure> {
     let store = arguments.s3.store(&arguments.destination)?;
+    let store = arguments.identities.apply(store)?;
     runtime::run(async {
         // The age counts from the start: points that are written during the check are not seen.
         let began_us = now_us();

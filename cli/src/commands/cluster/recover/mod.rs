@@ -8,10 +8,13 @@ use std::sync::Arc;
 
 use quorate_broker::salvage::{LOST_HEADER, OnGap, SalvageError, Survivor};
 use quorate_copy::{BackupWriter, Point, Store};
+use quorate_protocol::internal::shell_word;
 use quorate_protocol::quantity::counted;
 use serde::Serialize;
 
 use self::partitions::{RecoveredPartition, Recovery};
+use crate::commands::backup::keys::Recipients;
+use crate::commands::backup::store::{S3Arguments, note_new_backup};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
@@ -23,13 +26,17 @@ pub(crate) struct Arguments {
     /// Data directory of a stopped broker. It is only read
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// New directory for the backup, which `quorate backup restore` reads
+    /// New directory or s3://BUCKET/PREFIX for the backup, which `quorate backup restore` reads
     #[arg(long, value_name = "DEST")]
     into: PathBuf,
     /// Keep the records after damaged ones: replace each lost record by an empty one with the header `quorate-lost`
     /// [default: a partition ends before its first lost record]
     #[arg(long)]
     fill_gaps: bool,
+    #[command(flatten)]
+    s3: S3Arguments,
+    #[command(flatten)]
+    recipients: Recipients,
 }
 
 #[derive(Debug, Serialize)]
@@ -45,20 +52,30 @@ struct RecoverOutput {
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    let store = match arguments.into.to_str() {
+        Some(location) => arguments.s3.store(location)?,
+        None => Store::directory(&arguments.into),
+    };
+    let store = arguments.recipients.apply(store)?;
     let survivor = Survivor::open(&arguments.data).map_err(|error| match error {
         SalvageError::DataDir(_) => Failure::local(error.to_string()),
         _ => Failure::usage(error.to_string()),
     })?;
-    if is_within(&arguments.into, &arguments.data) {
+    if store
+        .local_path()
+        .is_some_and(|path| is_within(&path, &arguments.data))
+    {
         return Err(Failure::usage("--into is inside the data directory")
             .with_help("choose a directory on another disk"));
     }
     let output = &invocation.output;
     runtime::run(async {
-        let store = Store::directory(&arguments.into);
         let cluster = survivor.cluster().unwrap_or("unknown");
         let id = survivor.topology().cluster_id().unwrap_or_default();
-        let mut writer = BackupWriter::open(store, cluster, id).await?;
+        let mut writer = BackupWriter::open(store.clone(), cluster, id).await?;
+        if writer.previous().is_none() {
+            note_new_backup(&store, output);
+        }
         let written = write(Arc::new(survivor), &mut writer, arguments, output).await;
         let closed = writer.close().await;
         let result = written?;
@@ -169,7 +186,8 @@ fn print(result: &RecoverOutput, output: &Output) -> Result<(), Failure> {
     output.line(format_args!("{into}: {topics}, {groups}"))?;
     output.flush()?;
     output.note(format_args!(
-        "keep the old brokers off, recover the other surviving directories, then in a new cluster: quorate backup restore {into}"
+        "keep the old brokers off, recover the other surviving directories, then in a new cluster: quorate backup restore {}",
+ shell_word(into)
     ));
     Ok(())
 }

@@ -1,0 +1,88 @@
+//! The part of a point that an encrypted backup hides: what a writer never needs again.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::{Buf, Bytes};
+use quorate_protocol::{BATCH_BYTES_MAX, Codec, compress, decompress};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+use crate::point::{AccessPoint, GroupPoint, Point};
+use crate::store::Cipher;
+
+/// The field of a stored point that holds the encrypted part, in base64.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct SealedPoint {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sealed: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Hidden {
+    groups: Vec<GroupPoint>,
+    access: Option<AccessPoint>,
+}
+
+impl SealedPoint {
+    /// Splits a point into its readable and its encrypted part.
+    pub(super) fn split(point: &Point, cipher: &Cipher) -> Result<(Point, Self)> {
+        let mut readable = point.clone();
+        let hidden = Hidden {
+            groups: point.groups.clone(),
+            access: readable.access.take(),
+        };
+        for group in &mut readable.groups {
+            group.settings.clear();
+            group.authors = Default::default();
+        }
+        let text =
+            serde_json::to_vec(&hidden).map_err(|error| Error::store("encode a point", error))?;
+        let sealed = Some(STANDARD.encode(cipher.seal(pack(&text))?));
+        Ok((readable, Self { sealed }))
+    }
+
+    /// Adds the encrypted part, if there is one, to the point in the file `name`.
+    pub(super) fn add_to(self, point: &mut Point, name: &str, cipher: &Cipher) -> Result<()> {
+        let Some(sealed) = self.sealed else {
+            return Ok(());
+        };
+        let damaged = || Error::damaged(name, "is damaged: its encrypted part is invalid");
+        let block = STANDARD.decode(sealed).map_err(|_| damaged())?;
+        let text = unpack(cipher.open(name, block.into())?).ok_or_else(damaged)?;
+        let hidden: Hidden = serde_json::from_slice(&text).map_err(|_| damaged())?;
+        (point.groups, point.access) = (hidden.groups, hidden.access);
+        Ok(())
+    }
+}
+
+/// The length before compression and an LZ4 block, or 0 and a text that is too long for one.
+fn pack(text: &[u8]) -> Vec<u8> {
+    match u32::try_from(text.len()) {
+        Ok(length) if text.len() <= BATCH_BYTES_MAX => {
+            [&length.to_le_bytes()[..], &compress(text)].concat()
+        }
+        _ => [&[0; 4][..], text].concat(),
+    }
+}
+
+fn unpack(mut block: Bytes) -> Option<Bytes> {
+    match block.try_get_u32_le().ok()? {
+        0 => Some(block),
+        length => decompress(block, Codec::LZ4, length).ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_beyond_the_largest_block_is_not_compressed() {
+        for length in [BATCH_BYTES_MAX, BATCH_BYTES_MAX + 1] {
+            let text = vec![b' '; length];
+            let block = pack(&text);
+            assert_eq!(block.len() > length, length > BATCH_BYTES_MAX);
+            assert!(unpack(block.into()).unwrap() == text);
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! An encrypted backup is written with a public key alone.
+
+use std::path::Path;
+
+use quorate_copy::{Backup, BackupWriter, CopyProgress, Error, Store, Verification};
+
+use crate::golden::with_every_field;
+use crate::sample::{CLUSTER, TOPIC, add, contents, data_file, round};
+
+const PUBLIC: &str = "age10cp8kh6cskd0cgmq2rjludpf6u7pfxprrqw5vtpnv0a73lcf7yaqa2pqkx";
+const PRIVATE: &str = "AGE-SECRET-KEY-15FTLFVHEJ2LZCPE0UCSETRPW255PV4ZA3ZQ7JKSZA9LZ8Y2PWSCS2RXG6N";
+
+async fn writer(directory: &Path) -> BackupWriter {
+    let recipient = PUBLIC.parse().expect("a public key");
+    let store = Store::directory(directory).with_recipients(vec![recipient]);
+    let opened = BackupWriter::open(store.expect("a store"), "prod", CLUSTER);
+    opened.await.expect("a writer")
+}
+
+async fn verify(directory: &Path) -> Verification {
+    let identity = PRIVATE.parse().expect("a private key");
+    let store = Store::directory(directory).with_identities(vec![identity]);
+    let backup = Backup::open(store).await.expect("a backup");
+    let verified = backup.verify(&CopyProgress::default()).await;
+    verified.expect("a result")
+}
+
+#[tokio::test]
+async fn store_sees_no_record_key_or_rule() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut writer = writer(dir.path()).await;
+    let point = with_every_field(round(&writer, 3, 5, 10).await);
+    let point = writer.commit(point).await.unwrap();
+    assert_eq!(verify(dir.path()).await.last_good.as_ref(), Some(point));
+    for (name, bytes) in contents(dir.path()) {
+        let text = String::from_utf8_lossy(&bytes);
+        for hidden in ["value", "client/", "admin/ops", "invoices", PUBLIC] {
+            assert!(!text.contains(hidden), "{name} has {hidden}");
+        }
+        // Version 0.3 refuses a file of this format.
+        assert!(
+            text.starts_with(r#"{"format":2,"#) || text.starts_with("QRBK\x02"),
+            "{name}"
+        );
+    }
+
+    // Without backup.json, a point still tells that it needs a key.
+    std::fs::remove_file(dir.path().join("backup.json")).unwrap();
+    let backup = Backup::open(Store::directory(dir.path())).await.unwrap();
+    assert!(matches!(backup.point(1).await, Err(Error::Refused { .. })));
+}
+
+#[tokio::test]
+async fn public_key_continues_expires_and_notices_lost_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut first = writer(dir.path()).await;
+    add(&mut first, &[(0, 2)]).await;
+    // The writer is killed before it stores the point.
+    round(&first, 0, 4, 10).await;
+    drop(first);
+
+    let mut second = writer(dir.path()).await;
+    let held = second.topic(TOPIC, 5).await.unwrap().held()[0].clone();
+    assert_eq!((held.end.get(), held.last.unwrap().appended_us), (4, 2_003));
+    add(&mut second, &[(2, 6)]).await;
+    assert_eq!(second.expire(6).await.unwrap(), 1);
+    assert!(!data_file(dir.path(), 0).exists());
+    let found = verify(dir.path()).await;
+    assert_eq!((found.points, found.files, found.damaged), (1, 2, 0));
+    drop(second);
+
+    std::fs::remove_file(data_file(dir.path(), 1)).unwrap();
+    add(&mut writer(dir.path()).await, &[(2, 7)]).await;
+    assert_eq!(verify(dir.path()).await.last_good.unwrap().number, 3);
+}
+
+#[tokio::test]
+async fn plain_file_is_not_taken_into_an_encrypted_backup() {
+    let [plain, dir] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    round(&crate::sample::writer(plain.path()).await, 0, 2, 10).await;
+    let writer = writer(dir.path()).await;
+    std::fs::rename(plain.path().join("topics"), dir.path().join("topics")).unwrap();
+    assert!(writer.topic(TOPIC, 2).await.unwrap().held().is_empty());
+}
