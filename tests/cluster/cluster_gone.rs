@@ -15,7 +15,7 @@ use crate::operator::Operator;
 const PAGE: &str = include_str!("../../docs/operations/cluster-gone.md");
 
 /// The hosts of the page.
-struct Site {
+pub(crate) struct Site {
     hosts: BTreeMap<&'static str, (Operator, ReservedPorts)>,
     brokers: BTreeMap<String, Child>,
     /// What all hosts have at `/mnt`.
@@ -24,8 +24,7 @@ struct Site {
 }
 
 impl Site {
-    fn new() -> Self {
-        let names = ["old1", "old2", "old3", "new1", "new2", "new3", "app"];
+    pub(crate) fn of<const N: usize>(names: [&'static str; N]) -> Self {
         Self {
             hosts: names
                 .map(|name| (name, (Operator::new(), ReservedPorts::take())))
@@ -37,7 +36,7 @@ impl Site {
     }
 
     /// Types a line, and returns its output. A broker that it sets up is started, as the service of the package would be.
-    async fn type_line(&mut self, host: &str, line: &str) -> String {
+    pub(crate) async fn type_line(&mut self, host: &str, line: &str) -> String {
         let (operator, port) = &self.hosts[host];
         let mounted = format!(" {}/", self.shared.path("").display());
         let mut line = line
@@ -46,6 +45,7 @@ impl Site {
             .replace(" /mnt/", &mounted);
         line = line
             .replace("/var/lib/quorate", "etc/data")
+            .replace("'*'", "*")
             .replace("TOKEN", &self.token);
         for (name, (_, port)) in &self.hosts {
             line = line.replace(
@@ -80,6 +80,14 @@ impl Site {
         output.replace(&mounted[1..], "/mnt/")
     }
 
+    /// Copies the CAs of a broker to `/mnt/authority`.
+    pub(crate) fn share_authority(&self, host: &str) {
+        copy_dir(
+            &self.hosts[host].0.path("etc/authority"),
+            &self.shared.path("authority"),
+        );
+    }
+
     /// A cluster with three orders, of which the group `billing` has handled one, loses all disks but that of `old3`.
     async fn lose_cluster(&mut self) {
         for (host, line) in [
@@ -109,10 +117,7 @@ impl Site {
                 .then_some(())
         };
         eventually("the survivor has the last record", has_last).await;
-        copy_dir(
-            &self.hosts["old1"].0.path("etc/authority"),
-            &self.shared.path("authority"),
-        );
+        self.share_authority("old1");
         for (host, mut broker) in std::mem::take(&mut self.brokers) {
             broker.kill().await.unwrap();
             if host != "old3" {
@@ -137,13 +142,8 @@ fn stable(line: &str) -> Vec<&str> {
         .collect()
 }
 
-async fn type_page_without(section: &str) {
-    assert!(PAGE.contains(&format!("\n## {section}\n")));
-    let mut site = Site::new();
-    site.lose_cluster().await;
-    let sections = PAGE
-        .split("\n## ")
-        .filter(|text| !text.starts_with(section));
+/// Types the commands in these parts of a page, and compares what they print. Returns the output of the last one.
+pub(crate) async fn type_sections(site: &mut Site, sections: impl Iterator<Item = &str>) -> String {
     let blocks = sections.flat_map(|text| text.split("```console\n").skip(1));
     let mut lines = blocks
         .flat_map(|block| block.split("```").next().unwrap().lines())
@@ -164,6 +164,17 @@ async fn type_page_without(section: &str) {
             );
         }
     }
+    last
+}
+
+async fn type_page_without(section: &str) {
+    assert!(PAGE.contains(&format!("\n## {section}\n")));
+    let mut site = Site::of(["old1", "old2", "old3", "new1", "new2", "new3", "app"]);
+    site.lose_cluster().await;
+    let sections = PAGE
+        .split("\n## ")
+        .filter(|text| !text.starts_with(section));
+    let last = type_sections(&mut site, sections).await;
     assert_eq!(last, "second\n");
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use quorate::{Client, Message};
+use quorate::{Client, ErrorCode, Message};
 use quorate_tests::{Brokers, ClusterPlan, ReservedPorts, eventually};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, ChildStdout};
 use tokio::task::JoinSet;
 
+use crate::cluster_gone::{Site, type_sections};
 use crate::operator::{Operator, Publishers, assert_stored_once, contents, rounds, stored};
 use crate::topic;
 
@@ -265,9 +266,12 @@ async fn planned_switch_and_failback_lose_nothing() {
 async fn fail_back(pair: &Pair) {
     let operator = &pair.operator;
     let back = "mirror --from standby --to prod --once";
+    operator.expect(back, 2, &["fence `prod`"]).await;
+    operator.ok("cluster fence").await;
     operator
-        .expect(back, 3, &["orders exists in the standby"])
+        .expect(back, 3, &["orders exists in `prod`", "delete it in `prod`"])
         .await;
+    operator.ok("cluster fence --lift").await;
     pair.all_ok(&["topic delete orders", back, "topic promote orders"])
         .await;
     pair.assert_equal("orders").await;
@@ -335,7 +339,7 @@ async fn mirror_follows_changes_and_stops_at_promotion() {
     );
 
     operator.ok("topic promote users --context standby").await;
-    let round = mirror.complete_round().await;
+    let round = mirror.round(|round| round["complete"] == false).await;
     assert!(
         round["ended"][0]
             .as_str()
@@ -373,9 +377,7 @@ async fn mirror_names_what_it_cannot_copy_and_deletes_no_topic() {
     pair.assert_equal("orders").await;
 
     operator.ok("topic delete orders").await;
-    operator
-        .expect(ONCE, 0, &["orders is not in the source"])
-        .await;
+    operator.expect(ONCE, 0, &["orders is not in `prod`"]).await;
     pair.all_ok(&[
         "topic create orders",
         "pub orders new",
@@ -390,7 +392,7 @@ async fn mirror_names_what_it_cannot_copy_and_deletes_no_topic() {
             3,
             &[
                 "orders was deleted and created again",
-                "taken exists in the standby",
+                "taken exists in `standby`",
             ],
         )
         .await;
@@ -545,4 +547,333 @@ async fn positions_wait_for_a_partition_without_a_leader() {
         .ok("sub orders --group billing --count 1 --context standby")
         .await;
     assert_eq!(first.trim(), topic::text(0));
+}
+
+#[quorate_tests::test]
+async fn page_leads_from_failover_to_failback() {
+    let mut site = Site::of(["prod1", "standby1", "ops", "app"]);
+    for (host, line) in [
+        ("prod1", "cluster create prod --advertise prod1.example.com"),
+        ("prod1", "topic create orders"),
+        ("prod1", "cert token --name billing"),
+        ("app", "join TOKEN"),
+        ("app", "pub orders first --spool spool"),
+        ("app", "sub orders --group billing --count 1"),
+        ("app", "pub orders second --spool spool"),
+    ] {
+        site.type_line(host, &format!("quorate {line}")).await;
+    }
+    site.share_authority("prod1");
+    let page = include_str!("../../docs/operations/standby.md");
+    type_sections(&mut site, [page].into_iter()).await;
+    let read = "quorate sub orders --from earliest --until tail --context standby";
+    assert_eq!(site.type_line("ops", read).await, "first\nsecond\nthird\n");
+}
+
+#[quorate_tests::test]
+async fn topics_that_are_left_out_harm_no_other() {
+    let pair = Pair::start(1).await;
+    let operator = &pair.operator;
+    topic::create(&pair.source, 1).await;
+    topic::publish(&pair.source, 0, 0..10, 0).await;
+    pair.all_ok(&[
+        "topic create drill",
+        "topic create scratch",
+        "topic create payroll",
+        ONCE,
+    ])
+    .await;
+    let marked = async |topic: &str| {
+        let described = operator
+            .json(&format!("topic describe {topic} --context standby"))
+            .await;
+        quorate_json::parse_time(described["complete_until"].as_str().unwrap()).unwrap()
+    };
+    let first = marked("orders").await;
+    pair.all_ok(&[
+        "topic promote drill --context standby",
+        "topic delete scratch",
+        "topic create scratch",
+        "acl deny admin/* all payroll",
+        "sub orders --group billing --count 6",
+        "topic delete-records orders --before offset:4",
+    ])
+    .await;
+    for (topic, lack) in [
+        ("drill", "drill was promoted"),
+        ("scratch", "scratch was deleted and created again"),
+        ("payroll", "payroll is hidden"),
+        ("paymnets", "no topic matches paymnets"),
+    ] {
+        operator
+            .expect(&format!("{ONCE} --topics orders,{topic}"), 3, &[lack])
+            .await;
+        pair.assert_equal("orders").await;
+        let group = pair.target.admin().group("billing").await.unwrap();
+        assert_eq!(group.partitions[0].lag, 4);
+        assert_eq!(marked("scratch").await, first);
+    }
+    assert!(marked("orders").await > first);
+    operator
+        .expect(
+            &format!("{ONCE} --rules"),
+            3,
+            &["while its copy drill is promoted"],
+        )
+        .await;
+    assert!(
+        !operator
+            .ok("acl list --context standby")
+            .await
+            .contains("payroll")
+    );
+}
+
+#[quorate_tests::test]
+async fn mirror_writes_only_into_the_standby_of_its_source() {
+    let pair = Pair::start(1).await;
+    let operator = &pair.operator;
+    let access = async |context: &str| {
+        let rules = operator.ok(&format!("acl list --context {context}")).await;
+        rules
+            + &operator
+                .ok(&format!("cert revoke --list --context {context}"))
+                .await
+    };
+    let (rules, swapped) = (
+        format!("{ONCE} --rules"),
+        "mirror --from standby --to prod --rules --once",
+    );
+    pair.all_ok(&[
+        "acl deny client/guest all *",
+        "cert revoke client/laptop --ban",
+    ])
+    .await;
+    let before = access("prod").await;
+    operator.expect(swapped, 3, &["has rules of its own"]).await;
+    operator.ok("topic create orders").await;
+    operator
+        .expect(swapped, 2, &["`prod` is not the standby of `standby`"])
+        .await;
+    operator.ok("topic create local --context standby").await;
+    operator
+        .expect(ONCE, 2, &["such as local", "--adopt"])
+        .await;
+    assert!(!access("standby").await.contains("laptop"));
+    pair.all_ok(&[&format!("{ONCE} --adopt"), ONCE]).await;
+    let copied = access("standby").await;
+    assert!(
+        copied.contains("laptop") && !copied.contains("guest"),
+        "{copied}"
+    );
+    operator.expect(swapped, 2, &["swap --from and --to"]).await;
+    assert_eq!(access("prod").await, before);
+
+    pair.all_ok(&[
+        "cert revoke client/laptop --undo",
+        "acl allow client/visitor all * --trial 1h",
+    ])
+    .await;
+    operator
+        .expect(&rules, 0, &["client/laptop is banned in `standby`"])
+        .await;
+    let live = access("standby").await;
+    assert!(
+        live.contains("laptop") && live.contains("guest") && !live.contains("visitor"),
+        "{live}"
+    );
+
+    // The old service starts during a failback.
+    pair.source.admin().end_access_trial(true).await.unwrap();
+    pair.all_ok(&[
+        "topic promote * --context standby",
+        "cert revoke client/other",
+        "topic delete orders",
+    ])
+    .await;
+    let service = format!("{MIRROR} --rules");
+    operator.expect(&service, 2, &["it has taken over"]).await;
+    operator.ok("mirror --from standby --to prod --once").await;
+    operator
+        .expect(&service, 2, &["read-only copy from `standby`"])
+        .await;
+    assert_eq!(access("standby").await, live);
+}
+
+#[quorate_tests::test]
+async fn revocations_reach_the_standby_during_a_long_round() {
+    let pair = Pair::start(1).await;
+    let operator = &pair.operator;
+    topic::create(&pair.source, 1).await;
+    topic::publish(&pair.source, 0, 0..100, 10_000).await;
+    let mirror = pair.run_mirror("--rate 1KiB/s");
+    let admin = pair.target.admin();
+    eventually("the copy exists", async || admin.topic("orders").await.ok()).await;
+    operator.ok("cert revoke client/laptop").await;
+    eventually("the revocation is copied", async || {
+        admin.revocations().await.unwrap().pop()
+    })
+    .await;
+    drop(mirror);
+
+    assert_eq!(
+        operator
+            .json("topic describe orders --context standby")
+            .await["was_complete"],
+        false
+    );
+    operator
+        .expect(
+            "topic describe orders --context standby",
+            0,
+            &["complete_until     never"],
+        )
+        .await;
+    operator
+        .expect(
+            "topic promote orders --context standby",
+            0,
+            &["orders was never complete"],
+        )
+        .await;
+}
+
+#[quorate_tests::test]
+async fn copy_shows_up_to_when_it_is_complete() {
+    let mut pair = Pair::start(1).await;
+    topic::create(&pair.source, 2).await;
+    topic::publish(&pair.source, 0, 0..3, 0).await;
+    let began = pair.operator.json(ONCE).await["began"].clone();
+    let promoted = pair
+        .operator
+        .run("topic promote orders --context standby")
+        .await;
+    assert_eq!(promoted.stderr, "");
+    assert!(
+        promoted.stdout.contains(began.as_str().unwrap()),
+        "{promoted:?}"
+    );
+    topic::publish(&pair.target, 0, 3..5, 0).await;
+    pair.standby.terminate(1).await;
+    pair.standby.restart(1).await;
+    let ends = serde_json::json!([3, 0]);
+    for options in ["", "--dry-run"] {
+        let again = pair
+            .operator
+            .json(&format!("topic promote orders --context standby {options}"))
+            .await;
+        assert_eq!((&again["complete_until"], &again["ends"]), (&began, &ends));
+    }
+    let described = pair
+        .operator
+        .json("topic describe orders --context standby")
+        .await;
+    assert_eq!(
+        (&described["complete_until"], &described["promoted_ends"]),
+        (&began, &ends)
+    );
+}
+
+#[quorate_tests::test]
+async fn fence_refuses_writers_until_it_is_lifted() {
+    let mut pair = Pair::start(1).await;
+    topic::create(&pair.source, 1).await;
+    let producer = pair.source.producer("orders").await.unwrap();
+    let send = async || producer.send(Message::new("order")).await?.await;
+    send().await.unwrap();
+    let mut member = pair
+        .source
+        .group("billing")
+        .topics(["orders"])
+        .await
+        .unwrap();
+    member.next().await.unwrap().unwrap().ack();
+    pair.operator
+        .expect("cluster fence --dry-run", 0, &["would be done"])
+        .await;
+    pair.operator
+        .expect("cluster fence", 0, &["done: the cluster is fenced"])
+        .await;
+    for error in [
+        send().await.unwrap_err(),
+        member.next().await.unwrap().unwrap_err(),
+    ] {
+        assert_eq!(error.code(), ErrorCode::READ_ONLY_TOPIC, "{error}");
+        assert!(
+            error.to_string().contains("the cluster is fenced"),
+            "{error}"
+        );
+    }
+
+    pair.prod.kill(1).await;
+    pair.prod.restart(1).await;
+    let operator = &pair.operator;
+    for line in [
+        "pub orders late",
+        "sub orders --group other",
+        "topic create new",
+        "pub new late",
+    ] {
+        operator
+            .expect(line, 1, &["QRT-0411", "the cluster is fenced"])
+            .await;
+    }
+    pair.all_ok(&[
+        &format!("{ONCE} --rules"),
+        "topic promote * --context standby",
+        "pub orders moved --context standby",
+    ])
+    .await;
+    operator
+        .expect("cluster status", 0, &["the cluster is fenced"])
+        .await;
+    pair.all_ok(&["cluster fence --lift", "pub orders back"])
+        .await;
+    assert!(!operator.ok("cluster status").await.contains("fenced"));
+}
+
+#[quorate_tests::test]
+async fn mirror_waits_for_a_source_that_is_down_at_its_start() {
+    let mut pair = Pair::start(1).await;
+    topic::create(&pair.source, 1).await;
+    pair.prod.kill(1).await;
+    let mut mirror = pair.run_mirror("");
+    let mut warnings = BufReader::new(mirror.process.stderr.take().unwrap()).lines();
+    while !warnings
+        .next_line()
+        .await
+        .unwrap()
+        .unwrap()
+        .contains("QRT-0801")
+    {}
+    pair.prod.restart(1).await;
+    mirror.complete_round().await;
+}
+
+#[quorate_tests::test]
+async fn released_jobs_do_not_count_as_missed() {
+    let pair = Pair::start(1).await;
+    topic::create(&pair.source, 1).await;
+    topic::publish(&pair.source, 0, 0..1, 0).await;
+    pair.all_ok(&["group create workers release=true", ONCE])
+        .await;
+    topic::publish(&pair.source, 0, 1..10, 0).await;
+    // What the broker does within ten seconds.
+    pair.all_ok(&[
+        "sub orders --group workers --count 5",
+        "topic delete-records orders --before offset:5",
+        ONCE,
+    ])
+    .await;
+    pair.assert_equal("orders").await;
+    topic::publish(&pair.source, 0, 10..20, 0).await;
+    pair.all_ok(&[
+        "group set workers release=false",
+        "sub orders --group workers --count 10",
+        "topic delete-records orders --before offset:15",
+    ])
+    .await;
+    pair.operator
+        .expect(ONCE, 3, &["offsets 10 to 14 were deleted"])
+        .await;
 }

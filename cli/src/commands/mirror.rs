@@ -3,14 +3,15 @@
 use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
-use quorate::{Client, ErrorCode};
+use quorate::ErrorCode;
 use quorate_copy::clock::{age_of, time_of};
-use quorate_copy::{CopyProgress, Mirror, MirrorRound, SourceCluster, TargetCluster};
+use quorate_copy::{CopyProgress, Error, Mirror, MirrorRound, SourceCluster, TargetCluster};
 use quorate_protocol::internal::millis;
 use quorate_protocol::quantity::{counted, rounded_size};
 use serde::Serialize;
 
-use crate::client::settings::{self, Settings, Target};
+use crate::client::settings::{self, Target};
+use crate::commands::backup::retry::until_started;
 use crate::commands::backup::topics::patterns;
 use crate::commands::backup::{create, progress};
 use crate::failure::{Exit, Failure};
@@ -39,12 +40,15 @@ pub(crate) struct Arguments {
     /// Time from the start of one round to the next
     #[arg(long, value_name = "TIME", value_parser = create::every, default_value = "1s")]
     every: Duration,
-    /// Also replace the standby's access rules and quotas by those of the source, and add its revocations
+    /// Also replace the standby's access rules and quotas by those of the source. Revocations are always added
     #[arg(long)]
     rules: bool,
     /// Run one round; exit status 0 only if the standby has everything that was acknowledged before
     #[arg(long, conflicts_with_all = ["every", "metrics_listen"])]
     once: bool,
+    /// Make a cluster that has topics of its own the standby. Later runs know it by its copies
+    #[arg(long, requires = "once")]
+    adopt: bool,
     /// Give new copies this many replicas, not as many as their source has
     #[arg(long, value_name = "N")]
     replicas: Option<NonZeroU32>,
@@ -67,6 +71,7 @@ struct RoundOutput<'a> {
     lacks: &'a [String],
     missed: &'a [String],
     ended: &'a [String],
+    notes: &'a [String],
 }
 
 pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
@@ -89,13 +94,24 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             .metrics
             .serve("mirror", arguments.every, &progress)?;
         let mut clients = Vec::new();
-        let work = async {
-            let source = connect(&from, &mut clients).await?;
+        let start = async || -> Result<_, Failure> {
+            for earlier in std::mem::take(&mut clients) {
+                settings::disconnect(&earlier).await;
+            }
+            let source = from.connect().await?;
+            clients.push(source.clone());
+            let target = to.connect().await?;
+            clients.push(target.clone());
             let source =
                 SourceCluster::new(&source, topics.clone(), arguments.rate, progress.clone());
-            let target = TargetCluster::new(&connect(&to, &mut clients).await?);
-            let target = target.with_replicas(arguments.replicas);
-            let mirror = Mirror::open(source, target, topics, arguments.rules).await?;
+            let target = TargetCluster::new(&target).with_replicas(arguments.replicas);
+            Ok(Mirror::open(source, target, topics.clone(), arguments.rules).await?)
+        };
+        let work = async {
+            let mirror = until_started(!arguments.once, &progress, output, start).await?;
+            let mirror = mirror
+                .with_contexts(&arguments.from, &arguments.to)
+                .with_adoption(arguments.adopt);
             rounds(mirror, arguments, &progress, output).await
         };
         let result = tokio::select! {
@@ -110,33 +126,31 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     })
 }
 
-async fn connect(settings: &Settings, clients: &mut Vec<Client>) -> Result<Client, Failure> {
-    let client = settings.connect().await?;
-    clients.push(client.clone());
-    Ok(client)
-}
-
 async fn rounds(
     mut mirror: Mirror,
     arguments: &Arguments,
     progress: &CopyProgress,
     output: &Output,
 ) -> Result<Exit, Failure> {
-    let mut reported: Option<([Vec<String>; 2], _)> = None;
+    let mut reported: Option<([Vec<String>; 3], _)> = None;
     loop {
         let began = clock::now();
         match progress::show(output, progress, mirror.round()).await {
             Ok(round) if round.is_promoted => {
-                let message = format!(
-                    "the copies in `{}` were promoted, so the mirror stops",
-                    arguments.to
-                );
+                let Arguments { from, to, .. } = arguments;
+                let message = format!("the copies in `{to}` were promoted, so the mirror stops");
                 return Err(Failure::new(ErrorCode::PRECONDITION_FAILED, Exit::Partly, message).with_help(
-                    "if the source still runs, deny publishing there; to mirror it again, delete these topics in the standby",
+                    format!(
+                        "if `{from}` still runs, run `quorate cluster fence --context {from}`; to mirror it again, delete these topics in `{to}`"
+                    ),
                 ));
             }
             Ok(round) => {
-                let state = [round.lacks.clone(), round.ended.clone()];
+                let state = [
+                    round.lacks.clone(),
+                    round.ended.clone(),
+                    round.notes.clone(),
+                ];
                 let is_known = reported.as_ref().is_some_and(|(known, when)| {
                     *known == state && clock::since(*when) < REPORT_INTERVAL
                 });
@@ -147,6 +161,13 @@ async fn rounds(
                 if arguments.once {
                     return exit_of(&round, arguments);
                 }
+            }
+            // With this status, the service of the package is not started again.
+            Err(Error::Refused { message, help }) => {
+                return Err(
+                    Failure::new(ErrorCode::PRECONDITION_FAILED, Exit::Usage, message)
+                        .with_help(help),
+                );
             }
             Err(error) if arguments.once => return Err(error.into()),
             Err(error) => {
@@ -159,10 +180,7 @@ async fn rounds(
 }
 
 fn exit_of(round: &MirrorRound, arguments: &Arguments) -> Result<Exit, Failure> {
-    if !round.lacks.is_empty() || !round.missed.is_empty() {
-        return Ok(Exit::Partly);
-    }
-    if round.topics == 0 && !arguments.topics.is_empty() {
+    if !round.has_chosen && !arguments.topics.is_empty() {
         let failure = Failure::new(
             ErrorCode::UNKNOWN_TOPIC,
             Exit::Failed,
@@ -170,7 +188,10 @@ fn exit_of(round: &MirrorRound, arguments: &Arguments) -> Result<Exit, Failure> 
         );
         return Err(failure.with_help(format!("quorate topic list --context {}", arguments.from)));
     }
-    Ok(Exit::Done)
+    Ok(match round.lacks.is_empty() && round.missed.is_empty() {
+        true => Exit::Done,
+        false => Exit::Partly,
+    })
 }
 
 fn print(round: &MirrorRound, progress: &CopyProgress, output: &Output) -> Result<(), Failure> {
@@ -187,6 +208,7 @@ fn print(round: &MirrorRound, progress: &CopyProgress, output: &Output) -> Resul
             lacks: &round.lacks,
             missed: &round.missed,
             ended: &round.ended,
+            notes: &round.notes,
         })?;
         return output.flush();
     }
@@ -201,7 +223,13 @@ fn print(round: &MirrorRound, progress: &CopyProgress, output: &Output) -> Resul
             |lag| format!("{:.1} s behind", lag.as_secs_f64())
         ),
     ))?;
-    for line in round.lacks.iter().chain(&round.missed).chain(&round.ended) {
+    for line in round
+        .lacks
+        .iter()
+        .chain(&round.missed)
+        .chain(&round.ended)
+        .chain(&round.notes)
+    {
         output.line(format_args!("  {line}"))?;
     }
     output.flush()

@@ -1,17 +1,23 @@
 //! Keeps read-only copies of a cluster's topics in another cluster, one round at a time.
 //!
 //! Invariant: positions of groups are written only after every topic has the records of the same round. So a group on the
-//! standby has not settled a record whose result is missing there.
+//! standby has not settled a record whose result is missing there. Topics that are left out until an operator acts do not count:
+//! they would hold back all groups for days.
 
+mod route;
+mod standby;
 mod topic;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
-use quorate::copy::{CopyOf, TopicDefinition};
+use quorate::copy::CopyMark;
 use quorate_protocol::{TopicId, TopicPatterns};
 
-use self::topic::MirroredTopic;
+use self::route::Route;
+use self::standby::{ClusterTopics, Pairing, has_promoted_all};
+use self::topic::{MirroredTopic, Positions};
+use crate::completeness::{Census, Completeness};
 use crate::error::{Error, Result};
 use crate::point::{GroupPoint, Point, TopicPoint};
 use crate::source::SourceCluster;
@@ -23,9 +29,8 @@ const TOPICS_MAX: usize = 6;
 /// Copies one cluster into another. It stores nothing itself: the ends of the copies are its only progress.
 #[derive(Debug)]
 pub struct Mirror {
-    source: SourceCluster,
-    target: TargetCluster,
-    patterns: Option<TopicPatterns>,
+    route: Route,
+    pairing: Pairing,
     copies_rules: bool,
     /// By the id in the source.
     topics: BTreeMap<TopicId, MirroredTopic>,
@@ -39,7 +44,7 @@ pub struct Mirror {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct MirrorRound {
-    /// When the round began, in microseconds since 1970.
+    /// When the round began, by the clock of the source, in microseconds since 1970.
     pub began_us: u64,
     /// The topics that the mirror writes.
     pub topics: usize,
@@ -51,17 +56,15 @@ pub struct MirrorRound {
     pub ended: Vec<String>,
     /// Every copy was promoted, so the round has written nothing.
     pub is_promoted: bool,
-}
-
-/// The topics of the target, by name.
-struct Standby {
-    topics: BTreeMap<String, TopicDefinition>,
-    copies: BTreeMap<String, CopyOf>,
+    /// Differences between the clusters that leave the round complete.
+    pub notes: Vec<String>,
+    /// Whether the source has a topic that the patterns choose.
+    pub has_chosen: bool,
 }
 
 impl Mirror {
-    /// A mirror of what `source` reads, which are the topics of `patterns`. With `copies_rules`, the target also gets its
-    /// access rules, quotas and revocations.
+    /// A mirror of what `source` reads, which are the topics of `patterns`. The target always gets the source's revocations, and
+    /// with `copies_rules` its access rules and quotas.
     ///
     /// # Errors
     /// Both clients have the same cluster, or one of them is no administrator.
@@ -83,9 +86,13 @@ impl Mirror {
             ));
         }
         Ok(Self {
-            source,
-            target,
-            patterns,
+            route: Route {
+                source,
+                target,
+                source_name: "the source".to_owned(),
+                target_name: "the target".to_owned(),
+            },
+            pairing: Pairing::new(patterns),
             copies_rules,
             topics: BTreeMap::new(),
             groups: BTreeMap::new(),
@@ -93,203 +100,274 @@ impl Mirror {
         })
     }
 
+    /// Names the clusters by their contexts in messages. In a failback, the target is the one that operators do not call standby.
+    #[must_use]
+    pub fn with_contexts(mut self, source: &str, target: &str) -> Self {
+        self.route.source_name = format!("`{source}`");
+        self.route.target_name = format!("`{target}`");
+        self
+    }
+
+    /// Accepts a target that has topics of its own and no copy from the source.
+    #[must_use]
+    pub const fn with_adoption(mut self, adopts: bool) -> Self {
+        self.pairing.adopts = adopts;
+        self
+    }
+
     /// Copies what is new. A topic that fails does not stop the records of the others.
     ///
     /// # Errors
-    /// A cluster does not answer, or refuses the rules. The next round continues at the ends of the copies.
+    /// A cluster does not answer, or refuses the rules; the next round continues at the ends of the copies. [`Error::Refused`]:
+    /// the target is not the standby of the source, and the round has written nothing.
     pub async fn round(&mut self) -> Result<MirrorRound> {
         let result = Box::pin(self.try_round()).await;
-        self.source.progress().update(|counters| match &result {
-            Err(_) => counters.failed_rounds += 1,
-            Ok(round) => {
-                counters.rounds += 1;
-                if round.lacks.is_empty() && !round.is_promoted {
-                    counters.complete_until_us = Some(round.began_us);
-                }
-            }
-        });
+        if result.is_err() {
+            self.route.source.record(None);
+        }
         result
     }
 
     async fn try_round(&mut self) -> Result<MirrorRound> {
-        let standby = Standby::of(&self.target).await?;
-        let mut round = MirrorRound::default();
+        let promoted = MirrorRound {
+            is_promoted: true,
+            ..MirrorRound::default()
+        };
         // Checked before the source is asked too, which is usually gone after a failover.
-        if !standby.has_promoted_all(&self.selected) {
-            let point = self.source.survey().await?;
-            self.selected = point.topics.iter().map(|topic| topic.id).collect();
-            if !standby.has_promoted_all(&self.selected) {
-                Box::pin(self.copy(point, &standby, &mut round)).await?;
-                return Ok(round);
+        if has_promoted_all(
+            &self.route.target.client().copies().list().await?,
+            &self.selected,
+        ) {
+            return Ok(promoted);
+        }
+        let (point, census) = self.route.source.survey_all().await?;
+        self.selected = point.topics.iter().map(|topic| topic.id).collect();
+        // After the survey, which can take long.
+        let source = ClusterTopics::of(self.route.source.client()).await?;
+        let target = ClusterTopics::of(self.route.target.client()).await?;
+        if has_promoted_all(target.copies.values(), &self.selected) {
+            return Ok(promoted);
+        }
+        let route = &self.route;
+        let standby = self.pairing.check(&source, &target);
+        let standby =
+            standby.map_err(|why| why.into_error(&route.source_name, &route.target_name))?;
+        let mut round = MirrorRound {
+            began_us: point.time_us,
+            has_chosen: source.names.values().any(|name| self.pairing.chooses(name)),
+            ..MirrorRound::default()
+        };
+        let mut held_rules = None;
+        if let Some(access) = &point.access {
+            round.notes = route.copy_revocations(access).await?;
+            if self.copies_rules {
+                held_rules = route.copy_rules(access, &standby).await?;
             }
         }
-        round.is_promoted = true;
+        let mark = CopyMark::new(point.time_us, source.id());
+        let mut result = Box::pin(self.copy(point, &census, &target, mark, &mut round)).await?;
+        if let Some(lack) = held_rules {
+            result.add(lack);
+        }
+        self.route.source.record(Some(&result));
+        (round.lacks, round.missed) = (result.lacks, result.missed);
         Ok(round)
     }
 
+    /// Copies records and positions, and gives the copies that are complete the mark.
     async fn copy(
         &mut self,
         mut point: Point,
-        standby: &Standby,
+        census: &Census,
+        target: &ClusterTopics,
+        mark: CopyMark,
         round: &mut MirrorRound,
-    ) -> Result<()> {
-        round.began_us = point.time_us;
-        if let Some(access) = point.access.as_ref().filter(|_| self.copies_rules) {
-            self.target.apply_access(access, true).await?;
-        }
-        let refused = self.choose_topics(&mut point, standby, round);
+    ) -> Result<Completeness> {
+        let mut reasons = self.choose_topics(&mut point, census, target, round);
         round.topics = point.topics.len();
-        let failures = self.copy_records(&mut point, standby).await;
-        self.source.drop_deleted(&mut point).await?;
-        round.missed = point.missed();
-        let failed = point
-            .topics
-            .iter()
-            .filter(|topic| failures.contains_key(&topic.id));
-        let failed: usize = failed.map(|topic| topic.partitions.len()).sum();
-        point
-            .topics
-            .retain(|topic| !failures.contains_key(&topic.id));
-        let incomplete = (refused + failed + point.lacks().len()) as u64;
-        self.source
-            .progress()
-            .update(|counters| counters.incomplete_partitions = incomplete);
-        round
-            .lacks
-            .extend(failures.into_values().chain(point.lacks()));
-        match round.lacks.is_empty() {
-            true => round.lacks = self.copy_positions(point).await,
-            false => round
-                .lacks
-                .push("the positions of all groups wait until no topic lacks records".to_owned()),
+        let failures = self.copy_records(&mut point, target).await;
+        let may_pass = failures
+            .values()
+            .any(|error| !matches!(error, Error::Refused { .. }));
+        point.topics.retain(|topic| {
+            let failure = failures.get(&topic.id);
+            reasons.extend(failure.map(|error| (topic.id, lack(&topic.name, error))));
+            failure.is_none()
+        });
+        let mut result = self
+            .route
+            .source
+            .compare(census, &mut point, &reasons)
+            .await?;
+        // A topic may have failed because it was deleted during the round.
+        let positions = match !result.is_complete() && (may_pass || !point.lacks().is_empty()) {
+            true => Positions::Wait,
+            false => Positions::Follow,
+        };
+        let mut unfinished = BTreeSet::new();
+        match positions {
+            Positions::Wait => result
+                .add("the positions of all groups wait until no topic lacks records".to_owned()),
+            Positions::Follow => unfinished = self.copy_groups(&mut point, &mut result).await,
         }
-        Ok(())
+        let mut complete = self.copy_positions(&point, positions, &mut result).await;
+        complete.retain(|source, _| !unfinished.contains(source));
+        if target.marks.is_some() {
+            let copies: Vec<_> = complete.into_values().collect();
+            self.route
+                .target
+                .client()
+                .copies()
+                .mark(&copies, mark)
+                .await?;
+        }
+        Ok(result)
     }
 
-    /// Keeps the topics that have a read-only copy or can get one. Returns the number of partitions that cannot.
+    /// Keeps the topics that have a read-only copy or can get one. Returns why the others cannot.
     fn choose_topics(
         &mut self,
         point: &mut Point,
-        standby: &Standby,
+        census: &Census,
+        target: &ClusterTopics,
         round: &mut MirrorRound,
-    ) -> usize {
-        let mut refused = 0;
-        for (name, _) in standby.copies.iter().filter(|(_, copy)| copy.read_only) {
-            let is_chosen = self
-                .patterns
-                .iter()
-                .all(|patterns| patterns.match_topic(name));
-            if is_chosen && point.topics.iter().all(|topic| topic.name != *name) {
+    ) -> BTreeMap<TopicId, String> {
+        let Route {
+            source_name,
+            target_name,
+            ..
+        } = &self.route;
+        for (name, _) in target.copies.iter().filter(|(_, copy)| copy.read_only) {
+            if self.pairing.chooses(name) && !census.has_topic(name) {
                 round.ended.push(format!(
-                    "{name} is not in the source; its copy stays until you delete it"
+                    "{name} is not in {source_name}; its copy stays until you delete it"
                 ));
             }
         }
-        point.topics.retain(|TopicPoint { name, id, partitions, .. }| {
-            let why = match standby.copies.get(name) {
+        let mut reasons = BTreeMap::new();
+        point.topics.retain(|TopicPoint { name, id, .. }| {
+            let why = match target.copies.get(name) {
                 Some(copy) if copy.source == *id && copy.read_only => return true,
                 Some(copy) if copy.source == *id => {
                     round.ended.push(format!("{name} was promoted, and is not written any more"));
-                    return false;
+                    "was promoted, so it gets no new records".to_owned()
                 }
-                Some(copy) if copy.read_only => "was deleted and created again in the source, or its copy is that of another cluster",
-                _ if standby.topics.contains_key(name) => "exists in the standby, and is no copy of this topic",
+                Some(copy) if copy.read_only => {
+                    format!("was deleted and created again in {source_name}, or its copy is that of another cluster")
+                }
+                _ if target.definitions.contains_key(name) => format!("exists in {target_name}, and is no copy of this topic"),
                 _ => return true,
             };
-            round.lacks.push(format!("{name} {why}; delete it in the standby, or leave it out with --topics"));
-            refused += partitions.len();
+            reasons.insert(*id, format!("{name} {why}; delete it in {target_name}, or leave it out with --topics"));
             false
         });
         self.topics.retain(|id, mirrored| {
             let topic = point.topic(*id);
-            let copy = topic.and_then(|topic| standby.copies.get(&topic.name));
+            let copy = topic.and_then(|topic| target.copies.get(&topic.name));
             copy.is_some_and(|copy| mirrored.is_of(copy.id))
         });
-        refused
+        reasons
     }
 
     /// Returns why topics have failed.
     async fn copy_records(
         &mut self,
         point: &mut Point,
-        standby: &Standby,
-    ) -> BTreeMap<TopicId, String> {
-        let (source, target, round_us) = (&self.source, &self.target, point.time_us);
-        source.progress().begin(0);
+        target: &ClusterTopics,
+    ) -> BTreeMap<TopicId, Error> {
+        let (route, round_us) = (&self.route, point.time_us);
+        route.source.progress().begin(0);
         let mut known = std::mem::take(&mut self.topics);
         let copies = stream::iter(&mut point.topics).map(|topic| {
             let mut mirrored = known.remove(&topic.id).unwrap_or_default();
             Box::pin(async move {
-                let present = standby.topics.get(&topic.name);
-                let copied = mirrored
-                    .copy_records((source, target), topic, present, round_us)
-                    .await;
-                (
-                    topic.id,
-                    mirrored,
-                    copied.map_err(|error| lack(&topic.name, &error)),
-                )
+                let present = target.definitions.get(&topic.name);
+                let copied = mirrored.copy_records(route, topic, present, round_us).await;
+                (topic.id, mirrored, copied)
             })
         });
+        let results = tokio::select! {
+            results = copies.buffer_unordered(TOPICS_MAX).collect::<Vec<_>>() => results,
+            never = route.follow_revocations() => match never {},
+        };
         let mut failures = BTreeMap::new();
-        for (id, mirrored, copied) in copies
-            .buffer_unordered(TOPICS_MAX)
-            .collect::<Vec<_>>()
-            .await
-        {
+        for (id, mirrored, copied) in results {
             self.topics.insert(id, mirrored);
-            failures.extend(copied.err().map(|why| (id, why)));
+            failures.extend(copied.err().map(|error| (id, error)));
         }
         failures
     }
 
-    /// Returns what has failed.
-    async fn copy_positions(&mut self, mut point: Point) -> Vec<String> {
-        let mut lacks = Vec::new();
+    /// Removes the positions of groups that the target refuses from `point`, and returns the topics that had one.
+    async fn copy_groups(
+        &mut self,
+        point: &mut Point,
+        result: &mut Completeness,
+    ) -> BTreeSet<TopicId> {
         let partitions = point.topics.iter().flat_map(|topic| &topic.partitions);
         let positions = partitions.flat_map(|partition| &partition.positions);
         let used: BTreeSet<_> = positions.map(|position| position.group.clone()).collect();
-        point
-            .groups
-            .retain(|group| self.patterns.is_none() || used.contains(&group.name));
-        let mut known = std::mem::take(&mut self.groups);
-        for group in point.groups {
+        let mut groups = std::mem::take(&mut point.groups);
+        groups.retain(|group| self.pairing.patterns.is_none() || used.contains(&group.name));
+        let (mut known, mut unfinished) = (std::mem::take(&mut self.groups), BTreeSet::new());
+        for group in groups {
             if known.remove(&group.name).as_ref() != Some(&group)
                 && let Err(error) = self
+                    .route
                     .target
                     .create_groups(std::slice::from_ref(&group), true)
                     .await
             {
-                lacks.push(lack(&format!("the group {}", group.name), &error));
-                for partition in point
-                    .topics
-                    .iter_mut()
-                    .flat_map(|topic| &mut topic.partitions)
-                {
-                    partition
-                        .positions
-                        .retain(|position| position.group != group.name);
+                result.add(lack(&format!("the group {}", group.name), &error));
+                for topic in &mut point.topics {
+                    for partition in &mut topic.partitions {
+                        let removed = partition
+                            .positions
+                            .extract_if(.., |position| position.group == group.name);
+                        unfinished.extend(removed.map(|_| topic.id));
+                    }
                 }
                 continue;
             }
             self.groups.insert(group.name.clone(), group);
         }
+        unfinished
+    }
+
+    /// Returns the ids of the copies that have all records and positions of `point`, by the ids of their sources.
+    async fn copy_positions(
+        &mut self,
+        point: &Point,
+        positions: Positions,
+        result: &mut Completeness,
+    ) -> BTreeMap<TopicId, TopicId> {
         let by_id: BTreeMap<_, _> = point.topics.iter().map(|topic| (topic.id, topic)).collect();
         let topics = self
             .topics
             .iter_mut()
             .filter_map(|(id, mirrored)| Some((*by_id.get(id)?, mirrored)));
         let writes = stream::iter(topics).map(|(topic, mirrored)| async move {
-            let written = Box::pin(mirrored.copy_positions(topic)).await;
-            written.err().map(|error| lack(&topic.name, &error))
+            (
+                topic,
+                Box::pin(mirrored.copy_positions(topic, positions)).await,
+            )
         });
-        let failed: Vec<_> = writes.buffer_unordered(TOPICS_MAX).collect().await;
-        if failed.iter().any(Option::is_some) {
-            // A group may have been deleted in the standby.
-            self.groups.clear();
+        let mut complete = BTreeMap::new();
+        for (topic, written) in writes
+            .buffer_unordered(TOPICS_MAX)
+            .collect::<Vec<_>>()
+            .await
+        {
+            match written {
+                Ok(copy) => complete.extend(copy.map(|copy| (topic.id, copy))),
+                Err(error) => {
+                    // A group may have been deleted in the standby.
+                    self.groups.clear();
+                    result.add(lack(&topic.name, &error));
+                }
+            }
         }
-        lacks.extend(failed.into_iter().flatten());
-        lacks
+        complete
     }
 }
 
@@ -297,28 +375,5 @@ fn lack(subject: &str, error: &Error) -> String {
     match error.help() {
         Some(help) => format!("{subject}: {error}; {help}"),
         None => format!("{subject}: {error}"),
-    }
-}
-
-impl Standby {
-    async fn of(target: &TargetCluster) -> Result<Self> {
-        let copies = target.client().copies();
-        // In this order, so that a copy that another mirror creates meanwhile does not look like an ordinary topic.
-        let topics = copies.topics().await?.into_iter();
-        let copies = copies.list().await?.into_iter();
-        Ok(Self {
-            topics: topics.map(|topic| (topic.name.clone(), topic)).collect(),
-            copies: copies.map(|copy| (copy.name.clone(), copy)).collect(),
-        })
-    }
-
-    /// Whether some of these topics have a copy, and none of those is read-only.
-    fn has_promoted_all(&self, sources: &BTreeSet<TopicId>) -> bool {
-        let mut own = self
-            .copies
-            .values()
-            .filter(|copy| sources.contains(&copy.source))
-            .peekable();
-        own.peek().is_some() && own.all(|copy| !copy.read_only)
     }
 }

@@ -4,9 +4,18 @@ use quorate::copy::TopicDefinition;
 use quorate_protocol::{AckLevel, StorageMode, TopicId, TopicSettings};
 
 use crate::error::{Error, Result};
+use crate::mirror::route::Route;
 use crate::point::{PartitionPoint, TopicPoint};
-use crate::source::{SourceCluster, TopicRead};
+use crate::source::TopicRead;
 use crate::target::{TargetCluster, TargetTopic};
+
+/// Whether a round writes the positions of groups.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Positions {
+    Follow,
+    /// A topic lacks records, among which the results of any group may be.
+    Wait,
+}
 
 /// What a mirror knows about one copy. It forgets that after an error, and asks the target again.
 #[derive(Debug, Default)]
@@ -35,11 +44,23 @@ impl MirroredTopic {
     /// Creates or changes the copy, which is `present`, and writes the records that it lacks. Afterwards, `topic` says what it holds.
     pub(super) async fn copy_records(
         &mut self,
-        (source, target): (&SourceCluster, &TargetCluster),
+        route: &Route,
         topic: &mut TopicPoint,
         present: Option<&TopicDefinition>,
         round_us: u64,
     ) -> Result<()> {
+        let Route {
+            source,
+            target,
+            target_name,
+            ..
+        } = route;
+        let cannot_continue = |reason: &str| {
+            Error::refused(
+                reason,
+                format!("delete the copy in {target_name}, and the mirror makes a new one"),
+            )
+        };
         if let Some((_, reason)) = &self.stopped {
             return Err(cannot_continue(reason));
         }
@@ -57,7 +78,7 @@ impl MirroredTopic {
             topic.settings.storage == StorageMode::MEMORY || topic.settings.flush_interval_us > 0;
         let mut open = match self.open.take() {
             Some(open) if open.held.len() == topic.partitions.len() && !is_weak => open,
-            earlier => OpenCopy::of((source, target), topic, earlier).await?,
+            earlier => OpenCopy::of(route, topic, earlier).await?,
         };
         let ranges = topic.partitions.iter().zip(&open.held);
         let offsets =
@@ -81,22 +102,58 @@ impl MirroredTopic {
     }
 
     /// Writes the positions and log starts that have changed. The log start follows only now, because it may have passed the
-    /// earlier positions.
-    pub(super) async fn copy_positions(&mut self, topic: &TopicPoint) -> Result<()> {
-        if let Some(mut open) = self.open.take() {
-            open.writer
-                .finish_since(&topic.partitions, &open.written)
-                .await?;
-            open.written.clone_from(&topic.partitions);
-            self.open = Some(open);
-        }
-        Ok(())
+    /// earlier positions. Returns the id of the copy if it has all records and positions of `topic`.
+    pub(super) async fn copy_positions(
+        &mut self,
+        topic: &TopicPoint,
+        positions: Positions,
+    ) -> Result<Option<TopicId>> {
+        let Some(mut open) = self.open.take() else {
+            return Ok(None);
+        };
+        let pairs = topic.partitions.iter().zip(&open.written);
+        let next: Vec<_> = match positions {
+            Positions::Follow => topic.partitions.clone(),
+            Positions::Wait => pairs
+                .map(|(wanted, written)| with_earlier_positions(wanted, written))
+                .collect(),
+        };
+        open.writer.finish_since(&next, &open.written).await?;
+        let mut pairs = topic.partitions.iter().zip(&next);
+        let is_complete = pairs
+            .all(|(wanted, held)| wanted.lack().is_none() && wanted.positions == held.positions);
+        open.written = next;
+        let id = self.open.insert(open).writer.id();
+        Ok(is_complete.then_some(id))
+    }
+}
+
+/// A partition that keeps the positions of `written`. It follows deletions as far as no group with an outdated position needs the
+/// records.
+fn with_earlier_positions(wanted: &PartitionPoint, written: &PartitionPoint) -> PartitionPoint {
+    let moved = wanted
+        .positions
+        .iter()
+        .filter(|new| !written.positions.contains(new));
+    let needed = moved.map(|new| {
+        let old = written.positions.iter().find(|old| old.group == new.group);
+        old.map_or(written.start, |old| old.committed)
+    });
+    let start = match wanted.lack() {
+        // Its positions may be unknown.
+        Some(_) => written.start,
+        None => needed.fold(wanted.start, Ord::min).max(written.start),
+    };
+    PartitionPoint {
+        start,
+        positions: written.positions.clone(),
+        ..wanted.clone()
     }
 }
 
 impl OpenCopy {
     async fn of(
-        (source, target): (&SourceCluster, &TargetCluster),
+        Route { source, target, .. }: &Route,
         topic: &mut TopicPoint,
         earlier: Option<Self>,
     ) -> Result<Self> {
@@ -134,13 +191,6 @@ impl OpenCopy {
             written,
         })
     }
-}
-
-fn cannot_continue(reason: &str) -> Error {
-    Error::refused(
-        reason,
-        "delete the copy in the standby, and the mirror makes a new one",
-    )
 }
 
 /// Gives a copy the settings of its source. It keeps its own number of replicas.
@@ -190,9 +240,51 @@ fn changeable(settings: &TopicSettings) -> [(&'static str, String); 7] {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::TopicSetting;
+    use quorate_protocol::{Offset, TopicSetting};
 
     use super::*;
+    use crate::point::PositionPoint;
+
+    fn partition(start: u64, committed: &[u64]) -> PartitionPoint {
+        let positions = committed
+            .iter()
+            .enumerate()
+            .map(|(group, committed)| PositionPoint {
+                group: group.to_string(),
+                committed: Offset::new(*committed),
+                cursor: Vec::new(),
+            });
+        PartitionPoint {
+            start: Offset::new(start),
+            positions: positions.collect(),
+            ..PartitionPoint::default()
+        }
+    }
+
+    #[test]
+    fn deletions_stop_at_a_position_that_waits() {
+        let cases: [(&[u64], &[u64], u64); 5] = [
+            (&[], &[], 50),
+            (&[20], &[20], 50),
+            (&[20], &[60], 20),
+            (&[55], &[60], 50),
+            (&[], &[60], 10),
+        ];
+        for (written, wanted, start) in cases {
+            let next = with_earlier_positions(&partition(50, wanted), &partition(10, written));
+            assert_eq!(next, partition(start, written), "{written:?} to {wanted:?}");
+        }
+        let unknown = PartitionPoint {
+            incomplete: Some("no leader".to_owned()),
+            ..partition(50, &[])
+        };
+        assert_eq!(
+            with_earlier_positions(&unknown, &partition(10, &[20]))
+                .start
+                .get(),
+            10
+        );
+    }
 
     #[test]
     fn every_setting_that_can_change_is_followed() {

@@ -1,0 +1,83 @@
+//! The two clusters of a mirror, and the revocations, rules and quotas that go from one to the other.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use crate::error::Result;
+use crate::mirror::standby::Standby;
+use crate::point::AccessPoint;
+use crate::source::SourceCluster;
+use crate::target::TargetCluster;
+
+/// How often revocations are copied during a long round. The first round of a large cluster takes hours.
+const REVOCATIONS_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(super) struct Route {
+    pub(super) source: SourceCluster,
+    pub(super) target: TargetCluster,
+    /// What messages call the clusters.
+    pub(super) source_name: String,
+    pub(super) target_name: String,
+}
+
+impl Route {
+    /// Gives the target the source's revocations. Returns a sentence for each principal that only the target has banned.
+    pub(super) async fn copy_revocations(&self, access: &AccessPoint) -> Result<Vec<String>> {
+        let Self {
+            source_name,
+            target_name,
+            ..
+        } = self;
+        self.target.add_revocations(&access.revocations).await?;
+        let mut bans = self.target.client().admin().revocations().await?;
+        bans.retain(|ban| {
+            let mut known = access.revocations.iter();
+            ban.banned && !known.any(|known| known.banned && known.principal == ban.principal)
+        });
+        let note = |ban: quorate::Revocation| {
+            format!(
+                "{} is banned in {target_name}, but not in {source_name}; a mirror lifts no ban, so run `quorate cert revoke --undo` there",
+                ban.principal
+            )
+        };
+        Ok(bans.into_iter().map(note).collect())
+    }
+
+    /// Copies the revocations again and again. The next round reports a failure that lasts.
+    pub(super) async fn follow_revocations(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(REVOCATIONS_INTERVAL).await;
+            let copied = async {
+                let access = AccessPoint::of(self.source.client()).await?;
+                self.target.add_revocations(&access.revocations).await
+            };
+            if let Err(error) = Box::pin(copied).await {
+                tracing::warn!(%error, "could not copy the revocations; will retry");
+            }
+        }
+    }
+
+    /// Gives the target the source's rules and quotas. Returns the reason if they differ and have to stay as they are.
+    pub(super) async fn copy_rules(
+        &self,
+        access: &AccessPoint,
+        standby: &Standby,
+    ) -> Result<Option<String>> {
+        let (target, target_name) = (&self.target, &self.target_name);
+        let obstacle = match standby {
+            Standby::PartlyPromoted(topic) => Some(format!("its copy {topic} is promoted")),
+            Standby::Unproven if target.client().admin().access_rules().await?.version > 0 => {
+                Some(format!(
+                    "it has rules of its own, and {} has no topic yet",
+                    self.source_name
+                ))
+            }
+            Standby::Unproven | Standby::Passive => None,
+        };
+        let is_same = target.apply_access(access, obstacle.is_none()).await?;
+        Ok(obstacle.filter(|_| !is_same).map(|why| {
+            format!("the rules and quotas of {target_name} are not replaced while {why}")
+        }))
+    }
+}
