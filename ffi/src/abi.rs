@@ -8,14 +8,16 @@
 
 use std::ffi::{c_char, c_void};
 
-/// `QUORATE_OK`, `QUORATE_END`, or a negative `QUORATE_E_...`. A negative status is minus the error
-/// code of the protocol and of `quorate explain`.
+/// `QUORATE_OK`, `QUORATE_END`, `QUORATE_PENDING`, or a negative `QUORATE_E_...`. A negative status
+/// is minus the error code of the protocol and of `quorate explain`.
 pub type quorate_status_t = i32;
 
 /// The call succeeded.
 pub const QUORATE_OK: quorate_status_t = 0;
 /// The subscription has reached the end that `subscribe.until` sets.
 pub const QUORATE_END: quorate_status_t = 1;
+/// The call was deferred with `quorate_defer`, and goes on.
+pub const QUORATE_PENDING: quorate_status_t = 2;
 
 /// The request did not take effect and will not.
 pub const QUORATE_OUTCOME_NOT_APPLIED: u8 = 0;
@@ -114,6 +116,18 @@ pub struct quorate_table_t {
 /// A directory that accepts messages without a broker, and forwards each exactly once. Thread-safe.
 #[derive(Debug)]
 pub struct quorate_spool_t {
+    _never: (),
+}
+
+/// Sends requests, and receives their replies through one topic. Thread-safe.
+#[derive(Debug)]
+pub struct quorate_requester_t {
+    _never: (),
+}
+
+/// A completion queue: reports the calls that `quorate_defer` has started. Thread-safe.
+#[derive(Debug)]
+pub struct quorate_completions_t {
     _never: (),
 }
 

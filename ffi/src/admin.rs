@@ -11,7 +11,7 @@ use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};
 use crate::admin_call::AdminCall;
 use crate::failure::Failure;
 use crate::strings::write_json;
-use crate::{boundary, settings};
+use crate::{boundary, call, settings};
 
 fn existence_hint(topic: &str, action: &str) -> String {
     let hint = "quorate_topic_describe() shows whether it exists";
@@ -38,16 +38,16 @@ pub unsafe extern "C" fn quorate_topic_create(
     config: *const quorate_config_t,
     timeout_ms: i32,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
-        let call = AdminCall::new(client, timeout_ms)?;
+    call::guard(|caller| {
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        let mut request = call.admin.create_topic(topic);
+        let mut request = call.admin().create_topic(topic);
         for (key, value) in settings::section_options(config, "topic")? {
             request = request.set(&key, &value);
         }
-        call.change(request, &existence_hint(topic, "created"))?;
-        Ok(())
+        call.changing(existence_hint(topic, "created"))
+            .run(request, |_created| Ok(()))
     })
 }
 
@@ -74,10 +74,10 @@ pub unsafe extern "C" fn quorate_topic_alter(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(json) };
-        let call = AdminCall::new(client, timeout_ms)?;
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let options = settings::section_options(config, "topic")?;
@@ -85,18 +85,20 @@ pub unsafe extern "C" fn quorate_topic_alter(
             let message = "`config` names no option to change, such as topic.retention_time_ms";
             return Err(Failure::invalid(message));
         }
-        let mut request = call.admin.alter_topic(topic);
+        let mut request = call.admin().alter_topic(topic);
         for (key, value) in options {
             request = request.set(&key, &value);
         }
         let hint = format!(
             "the topic `{topic}` may have been changed: quorate_topic_describe() shows its settings"
         );
-        let altered = match dry_run {
-            0 => call.change(request, &hint)?,
-            _ => call.query(request.dry_run())?,
+        let (call, request) = match dry_run {
+            0 => (call.changing(hint), request),
+            _ => (call, request.dry_run()),
         };
-        write_json(out, &AlteredView::from(&altered))
+        call.run(request, move |altered| {
+            write_json(out, &AlteredView::from(&altered))
+        })
     })
 }
 
@@ -124,27 +126,33 @@ pub unsafe extern "C" fn quorate_topic_delete_records(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(json) };
-        let call = AdminCall::new(client, timeout_ms)?;
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         // SAFETY: guaranteed by the caller.
         let before = unsafe { boundary::text(before, "before") }?;
         let before: Start = before.parse().map_err(Failure::invalid)?;
-        let mut request = call.admin.delete_records(topic, before);
+        let mut request = call.admin().delete_records(topic, before);
         if partition != -1 {
             let partition = u32::try_from(partition)
                 .map_err(|_| Failure::invalid("there is no such partition"))?;
             request = request.partition(partition);
         }
         let hint = format!("records of the topic `{topic}` may have been deleted");
-        let deleted = match dry_run {
-            0 => call.change(request, &hint)?,
-            _ => call.query(request.dry_run())?,
+        let (call, request) = match dry_run {
+            0 => (call.changing(hint), request),
+            _ => (call, request.dry_run()),
         };
-        write_json(out, &DeletedRecordsView::new(topic, dry_run == 0, &deleted))
+        let topic = topic.to_owned();
+        call.run(request, move |deleted| {
+            write_json(
+                out,
+                &DeletedRecordsView::new(&topic, dry_run == 0, &deleted),
+            )
+        })
     })
 }
 
@@ -164,14 +172,13 @@ pub unsafe extern "C" fn quorate_topic_delete(
     topic: *const c_char,
     timeout_ms: i32,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
-        let call = AdminCall::new(client, timeout_ms)?;
+    call::guard(|caller| {
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        call.change(
-            call.admin.delete_topic(topic),
-            &existence_hint(topic, "deleted"),
-        )
+        let request = call.admin().delete_topic(topic);
+        call.changing(existence_hint(topic, "deleted"))
+            .run(request, Ok)
     })
 }
 
@@ -190,12 +197,14 @@ pub unsafe extern "C" fn quorate_topic_list(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
-        let call = AdminCall::new(client, timeout_ms)?;
-        let topics = call.query(call.admin.topics())?;
-        write_json(out, &TopicsView::from(topics.as_slice()))
+        let call = AdminCall::new(caller, client, timeout_ms)?;
+        let admin = call.admin();
+        call.run(async move { admin.topics().await }, move |topics| {
+            write_json(out, &TopicsView::from(topics.as_slice()))
+        })
     })
 }
 
@@ -216,17 +225,17 @@ pub unsafe extern "C" fn quorate_topic_describe(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
-        let call = AdminCall::new(client, timeout_ms)?;
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        let details = call.query(async {
-            let details = call.admin.topic_details(topic).await?;
-            Ok(TopicDetailsView::from(details))
-        })?;
-        write_json(out, &details)
+        let (admin, topic) = (call.admin(), topic.to_owned());
+        let request = async move { admin.topic_details(&topic).await };
+        call.run(request, move |details| {
+            write_json(out, &TopicDetailsView::from(details))
+        })
     })
 }
 
@@ -246,15 +255,16 @@ pub unsafe extern "C" fn quorate_cluster_status(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
-        let call = AdminCall::new(client, timeout_ms)?;
-        let report = call.query(async {
-            let status = call.admin.cluster_status().await?;
-            let partitions = call.admin.cluster_partitions().await?;
+        let call = AdminCall::new(caller, client, timeout_ms)?;
+        let admin = call.admin();
+        let request = async move {
+            let status = admin.cluster_status().await?;
+            let partitions = admin.cluster_partitions().await?;
             Ok(ZonedClusterView::new(&status, &partitions))
-        })?;
-        write_json(out, &report)
+        };
+        call.run(request, move |report| write_json(out, &report))
     })
 }

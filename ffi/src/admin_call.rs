@@ -5,50 +5,67 @@ use std::sync::Arc;
 
 use quorate::{Admin, ErrorCode};
 
-use crate::abi::quorate_client_t;
+use crate::abi::{quorate_client_t, quorate_status_t};
 use crate::boundary::Wait;
+use crate::call::Caller;
 use crate::client::{CLIENTS, Client};
 use crate::failure::Failure;
 
-/// One call from C. Fields are dropped in order, so the client's thread ends last.
+/// One call from C.
 pub(crate) struct AdminCall {
-    pub(crate) admin: Admin,
-    client: Arc<Client>,
+    pub(crate) client: Arc<Client>,
+    caller: Caller,
     wait: Wait,
+    /// None if the request changes nothing.
+    hint: Option<String>,
 }
 
 impl AdminCall {
-    pub(crate) fn new(client: *const quorate_client_t, timeout_ms: i32) -> Result<Self, Failure> {
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+    pub(crate) fn new(
+        caller: Caller,
+        client: *const quorate_client_t,
+        timeout_ms: i32,
+    ) -> Result<Self, Failure> {
         Ok(Self {
-            admin: client.sdk.admin(),
-            client,
-            wait,
+            wait: Wait::new(timeout_ms)?.refuse_try()?,
+            client: CLIENTS.get(client)?,
+            caller,
+            hint: None,
         })
     }
 
-    /// Waits for a request that changes nothing.
-    pub(crate) fn query<T>(
-        &self,
-        request: impl IntoFuture<Output = quorate::Result<T>>,
-    ) -> Result<T, Failure> {
-        let client = &self.client;
-        client
-            .executor
-            .wait(self.wait, &client.closed, request.into_future())
+    pub(crate) fn admin(&self) -> Admin {
+        self.client.sdk.admin()
     }
 
-    /// Waits for a request that changes the cluster. If the wait ends first, the request may still
-    /// take effect: the outcome is unknown, and `hint` tells the program how to find out.
-    pub(crate) fn change<T>(
-        &self,
-        request: impl IntoFuture<Output = quorate::Result<T>>,
-        hint: &str,
-    ) -> Result<T, Failure> {
-        self.query(request).map_err(|failure| match failure.code() {
-            ErrorCode::WAIT_TIMEOUT | ErrorCode::CLOSED => failure.with_unknown_outcome(hint),
+    /// The request changes the cluster. If the wait ends first, the request may still take effect:
+    /// the outcome is unknown, and `hint` tells the program how to find out.
+    pub(crate) fn changing(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into());
+        self
+    }
+
+    /// Waits for a request, and passes its result to `finish`.
+    pub(crate) fn run<T: Send + 'static>(
+        self,
+        request: impl IntoFuture<Output = quorate::Result<T>, IntoFuture: Send + 'static>,
+        finish: impl FnOnce(T) -> Result<(), Failure> + Send + 'static,
+    ) -> Result<quorate_status_t, Failure> {
+        let Self {
+            client,
+            caller,
+            wait,
+            hint,
+        } = self;
+        let explain = move |failure: Failure| match (failure.code(), hint) {
+            (ErrorCode::WAIT_TIMEOUT | ErrorCode::CLOSED, Some(hint)) => {
+                failure.with_unknown_outcome(&hint)
+            }
             _ => failure,
+        };
+        let request = request.into_future();
+        caller.wait(&client.executor, wait, &client.closed, request, |result| {
+            finish(result.map_err(explain)?)
         })
     }
 }

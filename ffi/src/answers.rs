@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::abi::{quorate_batch_t, quorate_status_t};
 use crate::batch::BATCHES;
-use crate::boundary;
 use crate::boundary::Wait;
 use crate::failure::Failure;
 use crate::pending_records::{PendingRecords, ack};
+use crate::{boundary, call};
 
 fn pending_records(batch: *const quorate_batch_t) -> Result<Arc<PendingRecords>, Failure> {
     let batch = BATCHES.get(batch)?;
@@ -46,9 +46,9 @@ pub extern "C" fn quorate_batch_ack_wait(
     batch: *mut quorate_batch_t,
     timeout_ms: i32,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        pending_records(batch)?.ack_wait(None, wait)
+        pending_records(batch)?.ack_wait(caller, None, wait)
     })
 }
 
@@ -75,9 +75,9 @@ pub extern "C" fn quorate_batch_ack_wait_at(
     index: usize,
     timeout_ms: i32,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        pending_records(batch)?.ack_wait(Some(index), wait)
+        pending_records(batch)?.ack_wait(caller, Some(index), wait)
     })
 }
 

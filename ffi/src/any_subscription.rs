@@ -1,8 +1,7 @@
 //! A subscription to one topic, or to several.
 
-use quorate::{Position, Record, Start, Subscription, TopicsSubscription};
+use quorate::{Position, Record, Subscription, TopicsSubscription};
 
-use crate::client::Client;
 use crate::failure::Failure;
 
 /// An open subscription.
@@ -15,18 +14,18 @@ pub(crate) enum AnySubscription {
 impl AnySubscription {
     /// Subscribes to a topic, or to a comma-separated list of topics, whose names may contain `*`.
     pub(crate) async fn open(
-        client: &Client,
-        names: &str,
+        client: quorate::Client,
+        names: String,
         options: Vec<(String, String)>,
     ) -> quorate::Result<Self> {
         if !names.contains([',', '*']) {
-            let mut builder = client.sdk.subscribe(names);
+            let mut builder = client.subscribe(&names);
             for (key, value) in options {
                 builder = builder.set(&key, &value);
             }
             return Ok(Self::Topic(builder.await?));
         }
-        let mut builder = client.sdk.subscribe_topics(names.split(',').map(str::trim));
+        let mut builder = client.subscribe_topics(names.split(',').map(str::trim));
         for (key, value) in options {
             builder = builder.set(&key, &value);
         }
@@ -47,10 +46,6 @@ impl AnySubscription {
         }
     }
 
-    pub(crate) async fn seek(&mut self, start: Start) -> Result<(), Failure> {
-        Ok(self.single()?.seek(start).await?)
-    }
-
     pub(crate) fn position(&mut self) -> Result<Position, Failure> {
         Ok(Position::of(self.single()?))
     }
@@ -63,7 +58,7 @@ impl AnySubscription {
     }
 
     /// The subscription to one topic.
-    fn single(&mut self) -> Result<&mut Subscription, Failure> {
+    pub(crate) fn single(&mut self) -> Result<&mut Subscription, Failure> {
         match self {
             Self::Topic(subscription) => Ok(subscription),
             Self::Topics(_) => {

@@ -102,6 +102,11 @@ impl Batch {
         self.notice.as_deref()
     }
 
+    pub(crate) fn record(&self, index: usize) -> Result<&Record, Failure> {
+        let record = self.records.get(index);
+        record.ok_or_else(|| no_record(index, self.records.len()))
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.views.is_empty() && self.notice.is_none()
     }
@@ -224,10 +229,7 @@ pub unsafe extern "C" fn quorate_batch_derived_id_at(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let batch = BATCHES.get(batch)?;
-        let record = batch
-            .records
-            .get(index)
-            .ok_or_else(|| no_record(index, batch.records.len()))?;
+        let record = batch.record(index)?;
         // SAFETY: guaranteed by the caller.
         unsafe { write_id(id, record.derived_id(number).get()) }
     })
@@ -304,8 +306,7 @@ pub unsafe extern "C" fn quorate_position_advance(
             ))
         })?;
         let batch = BATCHES.get(batch)?;
-        let record = batch.records.get(index);
-        position.advance(record.ok_or_else(|| no_record(index, batch.records.len()))?);
+        position.advance(batch.record(index)?);
         out.set(strings::export(position.to_string())?);
         Ok(())
     })

@@ -24,10 +24,7 @@ pub(crate) fn guard<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, q
 
 #[inline]
 fn stop_panics<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
-        let text = "the library panicked; please report this defect";
-        Err(Failure::new(ErrorCode::INTERNAL, text))
-    })
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(Failure::panicked()))
 }
 
 /// Runs the body of a call on a new thread, which has the thread-local values that the caller lacks.
@@ -170,11 +167,16 @@ pub(crate) struct Out<'a, T> {
     _borrowed: std::marker::PhantomData<&'a mut T>,
 }
 
+// SAFETY: the header requires that the memory for the outputs of a deferred call stays valid until
+// the call is finished, by any thread. Only that thread writes it.
+unsafe impl<T> Send for Out<'_, T> {}
+
 impl<T> Out<'_, T> {
     /// `None` if `pointer` is NULL. Writes nothing.
     ///
     /// # Safety
-    /// `pointer` is NULL, or valid for writes of `T` and used by nothing else during the call.
+    /// `pointer` is NULL, or valid for writes of `T` and used by nothing else until the call has
+    /// returned or, if it is deferred, is finished or cancelled.
     pub(crate) unsafe fn new(pointer: *mut T) -> Option<Self> {
         (!pointer.is_null()).then_some(Self {
             pointer,

@@ -2,21 +2,24 @@
 
 use std::ffi::c_char;
 use std::sync::Arc;
+use std::time::Duration;
 
-use quorate::{ErrorCode, Events};
+use quorate::{CloseReport, ErrorCode, Event, Events, Publish, Receipt};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::abi::{
-    QUORATE_NO_MESSAGE, quorate_client_t, quorate_close_report_t, quorate_config_t,
+    QUORATE_NO_MESSAGE, QUORATE_OK, quorate_client_t, quorate_close_report_t, quorate_config_t,
     quorate_delivery_t, quorate_message_t, quorate_status_t,
 };
 use crate::boundary::{Out, Wait};
+use crate::call::Caller;
 use crate::executor::Executor;
 use crate::failure::Failure;
 use crate::handle::{Kind, Table};
 use crate::settings::{CONFIGS, Settings};
-use crate::{boundary, delivery_reports, log, message, settings};
+use crate::{boundary, call, delivery_reports, log, message, settings};
 
 pub(crate) static CLIENTS: Table<quorate_client_t, Client> = Table::new(Kind::Client);
 
@@ -25,10 +28,104 @@ pub(crate) static CLIENTS: Table<quorate_client_t, Client> = Table::new(Kind::Cl
 pub(crate) struct Client {
     pub(crate) sdk: quorate::Client,
     pub(crate) closed: CancellationToken,
-    pub(crate) events: Mutex<Events>,
+    pub(crate) events: Arc<Mutex<EventReader>>,
+    /// The members of groups that deferred calls are closing. They need the connections.
+    pub(crate) leaving: TaskTracker,
     /// Whether "group.commit" is `on_next` for members whose own options do not set it.
     pub(crate) acks_on_next: bool,
     pub(crate) executor: Arc<Executor>,
+}
+
+/// The events of a client.
+#[derive(Debug)]
+pub(crate) struct EventReader {
+    pub(crate) events: Events,
+    /// An event that has arrived for a call. It stays here if that call is cancelled.
+    pub(crate) arrived: Option<Event>,
+}
+
+impl Client {
+    fn new(sdk: quorate::Client, acks_on_next: bool, executor: Arc<Executor>) -> Self {
+        let events = EventReader {
+            events: sdk.events(),
+            arrived: None,
+        };
+        Self {
+            sdk,
+            closed: CancellationToken::new(),
+            events: Arc::new(Mutex::new(events)),
+            leaving: TaskTracker::new(),
+            acks_on_next,
+            executor,
+        }
+    }
+
+    /// Waits for the receipt of one message, and writes its report to `out`.
+    pub(crate) fn publish(
+        &self,
+        caller: Caller,
+        mut publishing: Publish,
+        wait: Wait,
+        out: Option<Out<'static, quorate_delivery_t>>,
+    ) -> Result<quorate_status_t, Failure> {
+        if let Wait::For(limit) = wait {
+            publishing = publishing.timeout(limit);
+        }
+        // Closing the client ends the publish as well; the result then says whether the message was
+        // sent.
+        let publishing = async move { Ok::<_, Failure>(publishing.await) };
+        let finish = move |published: Result<quorate::Result<Receipt>, Failure>| {
+            let published = published?;
+            let report = delivery_reports::from_result(published.clone(), 0);
+            let failure = published.err().map(Failure::from).map(|failure| {
+                // The time limit of this call has passed, not that of the broker.
+                match failure.code() {
+                    ErrorCode::TIMEOUT if wait != Wait::Forever => {
+                        failure.with_code(ErrorCode::WAIT_TIMEOUT)
+                    }
+                    _ => failure,
+                }
+            });
+            if let Some(out) = out {
+                let status = failure.as_ref().map(Failure::status);
+                out.set(quorate_delivery_t {
+                    status: status.unwrap_or(report.status),
+                    ..report
+                });
+            }
+            failure.map_or(Ok(()), Err)
+        };
+        caller
+            .uncancellable()
+            .wait_to_end(&self.executor, publishing, finish)
+    }
+}
+
+impl Drop for Client {
+    /// Closes a client that never got a handle, so that the brokers need not wait for a timeout.
+    fn drop(&mut self) {
+        if !self.closed.is_cancelled() {
+            let (sdk, thread) = (self.sdk.clone(), Arc::clone(&self.executor));
+            self.executor.spawn(async move {
+                let _thread = thread;
+                // Nothing was sent, so there is nothing to report.
+                let _closed = sdk.close(Duration::ZERO).await.is_ok();
+            });
+        }
+    }
+}
+
+/// Writes the result of closing a client or a producer, if the program has asked for it.
+pub(crate) fn write_close_report(
+    out: Option<Out<'_, quorate_close_report_t>>,
+    closed: &CloseReport,
+) {
+    if let Some(out) = out {
+        out.set(quorate_close_report_t {
+            flushed: closed.flushed,
+            abandoned: closed.abandoned,
+        });
+    }
 }
 
 /// Connects to a cluster and starts the client's thread. Free the client with `quorate_close`. If
@@ -49,7 +146,7 @@ pub unsafe extern "C" fn quorate_connect(
     timeout_ms: i32,
     out: *mut *mut quorate_client_t,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
@@ -67,17 +164,14 @@ pub unsafe extern "C" fn quorate_connect(
         };
         log::start();
         let executor = Executor::start()?;
-        let closed = CancellationToken::new();
-        let sdk = executor.wait(wait, &closed, connector.into_future())?;
-        let client = Client {
-            events: Mutex::new(sdk.events()),
-            sdk,
-            closed,
-            acks_on_next,
-            executor,
-        };
-        out.set(CLIENTS.insert(client)?);
-        Ok(())
+        let thread = Arc::clone(&executor);
+        let connecting =
+            async move { Ok::<_, Failure>(Client::new(connector.await?, acks_on_next, thread)) };
+        let open = CancellationToken::new();
+        caller.wait(&executor, wait, &open, connecting, move |client| {
+            out.set(CLIENTS.insert(client?)?);
+            Ok(())
+        })
     })
 }
 
@@ -86,6 +180,7 @@ pub unsafe extern "C" fn quorate_connect(
 /// and consumers are closed too, but their handles must still be freed with their own close
 /// functions. Close members of consumer groups first: otherwise their latest acknowledgements may
 /// not be stored, and other members get their partitions only after "group.session_timeout_ms".
+/// It waits for members whose closing was deferred with `quorate_defer`.
 /// Calls that are waiting in other threads return `QUORATE_E_CLOSED`. `report` may be NULL. Does
 /// nothing if `client` is NULL.
 /// Call it from any thread, but not from a callback.
@@ -101,26 +196,29 @@ pub unsafe extern "C" fn quorate_close(
     timeout_ms: i32,
     report: *mut quorate_close_report_t,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         if client.is_null() {
-            return Ok(());
+            return Ok(QUORATE_OK);
         }
         let wait = Wait::new(timeout_ms)?;
-        CLIENTS.get(client)?.executor.refuse_in_callback()?;
-        let client = CLIENTS.remove(client)?;
-        let open = CancellationToken::new();
-        let closing = client.sdk.close(wait.limit());
-        let closed = client.executor.wait(Wait::Forever, &open, closing);
-        client.closed.cancel();
-        let closed = closed?;
         // SAFETY: guaranteed by the caller.
-        if let Some(report) = unsafe { Out::new(report) } {
-            report.set(quorate_close_report_t {
-                flushed: closed.flushed,
-                abandoned: closed.abandoned,
-            });
-        }
-        Ok(())
+        let report = unsafe { Out::new(report) };
+        caller.refuse_in_callback(&CLIENTS.get(client)?.executor)?;
+        let client = CLIENTS.remove(client)?;
+        let executor = Arc::clone(&client.executor);
+        let closing = async move {
+            client.leaving.close();
+            client.leaving.wait().await;
+            let closed = client.sdk.close(wait.limit()).await;
+            client.closed.cancel();
+            closed
+        };
+        caller
+            .uncancellable()
+            .wait_to_end(&executor, closing, move |closed| {
+                write_close_report(report, &closed?);
+                Ok(())
+            })
     })
 }
 
@@ -218,7 +316,7 @@ unsafe fn publish(
     timeout_ms: i32,
     out: *mut quorate_delivery_t,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
         let client = CLIENTS.get(client)?;
         // SAFETY: guaranteed by the caller.
@@ -231,35 +329,7 @@ unsafe fn publish(
             Some(MessageCondition::End(offset)) => publishing.expect_end(offset),
             Some(MessageCondition::Newest(newest)) => publishing.expect_newest(newest),
         };
-        if let Wait::For(limit) = wait {
-            publishing = publishing.timeout(limit);
-        }
-        let publishing = async {
-            let published = publishing.await;
-            let report = delivery_reports::from_result(published.clone(), 0);
-            Ok::<_, Failure>((published, report))
-        };
-        // Closing the client ends the publish as well; the result then says whether the message was
-        // sent.
-        let open = CancellationToken::new();
-        let (published, report) = client.executor.wait(Wait::Forever, &open, publishing)?;
-        let failure = published.err().map(Failure::from).map(|failure| {
-            // The time limit of this call has passed, not that of the broker.
-            match failure.code() {
-                ErrorCode::TIMEOUT if wait != Wait::Forever => {
-                    failure.with_code(ErrorCode::WAIT_TIMEOUT)
-                }
-                _ => failure,
-            }
-        });
         // SAFETY: guaranteed by the caller.
-        if let Some(out) = unsafe { Out::new(out) } {
-            let status = failure.as_ref().map(Failure::status);
-            out.set(quorate_delivery_t {
-                status: status.unwrap_or(report.status),
-                ..report
-            });
-        }
-        failure.map_or(Ok(()), Err)
+        client.publish(caller, publishing, wait, unsafe { Out::new(out) })
     })
 }

@@ -13,6 +13,7 @@ use crate::abi::{
 use crate::any_subscription::AnySubscription;
 use crate::batch::{BATCHES, Batch};
 use crate::boundary::{Wait, guard};
+use crate::call::Caller;
 use crate::client::{CLIENTS, Client};
 use crate::event_fd::EventFd;
 use crate::failure::Failure;
@@ -20,7 +21,7 @@ use crate::group_reader::{Demand, Fetched, GroupReader};
 use crate::handle::{Kind, Table};
 use crate::pending_records::PendingRecords;
 use crate::topic_reader::TopicReader;
-use crate::{boundary, message, settings, strings};
+use crate::{boundary, call, message, settings, strings};
 
 pub(crate) static CONSUMERS: Table<quorate_consumer_t, Consumer> = Table::new(Kind::Consumer);
 
@@ -32,6 +33,7 @@ const RECORDS_MAX: usize = 100_000;
 pub(crate) struct Consumer {
     source: RecordSource,
     event: OnceLock<Arc<EventFd>>,
+    /// Cancelled when the consumer or its client is closed.
     closed: CancellationToken,
     client: Arc<Client>,
 }
@@ -44,16 +46,11 @@ pub(crate) enum RecordSource {
 }
 
 impl Consumer {
-    /// `closed` is cancelled when the consumer or its client is closed.
-    pub(crate) fn new(
-        source: RecordSource,
-        closed: CancellationToken,
-        client: Arc<Client>,
-    ) -> Self {
+    pub(crate) fn new(source: RecordSource, client: Arc<Client>) -> Self {
         Self {
             source,
             event: OnceLock::new(),
-            closed,
+            closed: client.closed.child_token(),
             client,
         }
     }
@@ -114,25 +111,14 @@ impl Consumer {
         self.client.executor.wait(wait, &self.closed, work)
     }
 
-    fn seek(&self, start: Start) -> Result<(), Failure> {
+    async fn seek(&self, start: Start) -> Result<(), Failure> {
         let RecordSource::Topic(reader) = &self.source else {
             let text =
                 "this consumer is a member of a group; quorate_group_reset() moves the group";
             return Err(Failure::invalid(text));
         };
-        let result = self.wait(Wait::Forever, reader.seek(start));
-        self.update_event_fd();
-        result
-    }
-
-    fn commit(&self, wait: Wait) -> Result<(), Failure> {
-        let stored = self.wait(wait, self.member()?.commit());
-        stored.map_err(|failure| match failure.code() {
-            ErrorCode::WAIT_TIMEOUT | ErrorCode::WOULD_BLOCK => {
-                failure.with_unknown_outcome("the acknowledgements are still being stored")
-            }
-            _ => failure,
-        })
+        let _update = EventFdUpdate(self);
+        reader.seek(start).await
     }
 
     /// Makes the descriptor readable if records are available. A group member's descriptor stays
@@ -160,11 +146,49 @@ impl Consumer {
         Ok(number)
     }
 
-    pub(crate) fn close(&self, leave: bool, wait: Wait) {
+    /// With `leave`, a named member also releases its partitions. Stops waiting when `wait` is
+    /// over; the member leaves in the background then.
+    pub(crate) fn close(
+        &self,
+        caller: Caller,
+        leave: bool,
+        wait: Wait,
+    ) -> Result<quorate_status_t, Failure> {
         self.closed.cancel();
-        if let RecordSource::Group(member) = &self.source {
-            member.close(leave, wait, &self.client.executor);
-        }
+        let group = match &self.source {
+            RecordSource::Group(member) => member.take_group(),
+            RecordSource::Topic(_) => None,
+        };
+        let Some(group) = group else {
+            return Ok(QUORATE_OK);
+        };
+        let executor = &self.client.executor;
+        let wait = match caller.refuse_in_callback(executor) {
+            Ok(()) => wait,
+            Err(_) => Wait::Try,
+        };
+        let leaving = caller.is_deferred().then(|| self.client.leaving.token());
+        let closing = async move {
+            let _leaving = leaving;
+            match leave {
+                true => group.leave().await,
+                false => group.close().await,
+            }
+            Ok::<_, Failure>(())
+        };
+        let open = CancellationToken::new();
+        caller
+            .uncancellable()
+            .wait(executor, wait, &open, closing, |_in_time| Ok(()))
+    }
+}
+
+/// Updates the descriptor of a consumer when a call ends, also by cancellation.
+struct EventFdUpdate<'a>(&'a Consumer);
+
+impl Drop for EventFdUpdate<'_> {
+    fn drop(&mut self) {
+        self.0.update_event_fd();
     }
 }
 
@@ -192,19 +216,26 @@ pub unsafe extern "C" fn quorate_subscribe(
     config: *const quorate_config_t,
     out: *mut *mut quorate_consumer_t,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let client = CLIENTS.get(client)?;
         // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let options = settings::section_options(config, "subscribe")?;
-        let closed = client.closed.child_token();
-        let opening = AnySubscription::open(&client, topic, options);
-        let subscription = client.executor.wait(Wait::Forever, &closed, opening)?;
-        let source = RecordSource::Topic(Box::new(TopicReader::new(subscription)));
-        out.set(CONSUMERS.insert(Consumer::new(source, closed, client))?);
-        Ok(())
+        let opening = AnySubscription::open(client.sdk.clone(), topic.to_owned(), options);
+        let owner = Arc::clone(&client);
+        caller.wait(
+            &client.executor,
+            Wait::Forever,
+            &client.closed,
+            opening,
+            move |opened| {
+                let source = RecordSource::Topic(Box::new(TopicReader::new(opened?)));
+                out.set(CONSUMERS.insert(Consumer::new(source, owner))?);
+                Ok(())
+            },
+        )
     })
 }
 
@@ -265,12 +296,21 @@ pub unsafe extern "C" fn quorate_consumer_seek(
     consumer: *mut quorate_consumer_t,
     start: *const c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         let consumer = CONSUMERS.get(consumer)?;
         // SAFETY: guaranteed by the caller.
         let start = unsafe { boundary::text(start, "start") }?;
         let start = start.parse::<Start>().map_err(Failure::invalid)?;
-        consumer.seek(start)
+        let moved = Arc::clone(&consumer);
+        let seeking = async move { moved.seek(start).await };
+        let executor = &consumer.client.executor;
+        caller.wait(
+            executor,
+            Wait::Forever,
+            &consumer.closed,
+            seeking,
+            |sought| sought,
+        )
     })
 }
 
@@ -288,9 +328,25 @@ pub extern "C" fn quorate_consumer_commit(
     consumer: *mut quorate_consumer_t,
     timeout_ms: i32,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         let wait = Wait::new(timeout_ms)?;
-        CONSUMERS.get(consumer)?.commit(wait)
+        let consumer = CONSUMERS.get(consumer)?;
+        let member = Arc::clone(&consumer);
+        let storing = async move { member.member()?.commit().await };
+        caller.wait(
+            &consumer.client.executor,
+            wait,
+            &consumer.closed,
+            storing,
+            |stored| {
+                stored.map_err(|failure| match failure.code() {
+                    ErrorCode::WAIT_TIMEOUT | ErrorCode::WOULD_BLOCK => {
+                        failure.with_unknown_outcome("the acknowledgements are still being stored")
+                    }
+                    _ => failure,
+                })
+            },
+        )
     })
 }
 
@@ -366,13 +422,12 @@ pub extern "C" fn quorate_consumer_close(
     consumer: *mut quorate_consumer_t,
     timeout_ms: i32,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         if consumer.is_null() {
-            return Ok(());
+            return Ok(QUORATE_OK);
         }
         let wait = Wait::new(timeout_ms)?;
-        CONSUMERS.remove(consumer)?.close(false, wait);
-        Ok(())
+        CONSUMERS.remove(consumer)?.close(caller, false, wait)
     })
 }
 
@@ -400,7 +455,7 @@ pub unsafe extern "C" fn quorate_read(
     out: *mut *mut quorate_batch_t,
     next_cursor: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         // SAFETY: guaranteed by the caller.
@@ -414,12 +469,20 @@ pub unsafe extern "C" fn quorate_read(
             read = read.set(&key, &value);
         }
         let reading = read.into_future();
-        let page = client.executor.wait(wait, &client.closed, reading)?;
-        out.set(BATCHES.insert(Batch::new(page.records))?);
-        if let (Some(place), Some(cursor)) = (next_cursor, page.next) {
-            place.set(strings::export(cursor.to_string())?);
-        }
-        Ok(())
+        caller.wait(
+            &client.executor,
+            wait,
+            &client.closed,
+            reading,
+            move |page| {
+                let page = page?;
+                out.set(BATCHES.insert(Batch::new(page.records))?);
+                if let (Some(place), Some(cursor)) = (next_cursor, page.next) {
+                    place.set(strings::export(cursor.to_string())?);
+                }
+                Ok(())
+            },
+        )
     })
 }
 
@@ -445,7 +508,7 @@ pub unsafe extern "C" fn quorate_get(
     timeout_ms: i32,
     out: *mut *mut quorate_batch_t,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
@@ -458,8 +521,15 @@ pub unsafe extern "C" fn quorate_get(
             .sdk
             .get(topic, key.unwrap_or_default().to_vec())
             .into_future();
-        let found = client.executor.wait(wait, &client.closed, getting)?;
-        out.set(BATCHES.insert(Batch::new(found.into_iter().collect()))?);
-        Ok(())
+        caller.wait(
+            &client.executor,
+            wait,
+            &client.closed,
+            getting,
+            move |found| {
+                out.set(BATCHES.insert(Batch::new(found?.into_iter().collect()))?);
+                Ok(())
+            },
+        )
     })
 }

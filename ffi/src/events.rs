@@ -1,16 +1,17 @@
 //! Events of a client: connections, leaders, failed deliveries.
 
 use std::ffi::c_char;
+use std::sync::Arc;
 
 use quorate::Event;
 use quorate_json::EventView;
 
 use crate::abi::{quorate_client_t, quorate_status_t};
-use crate::boundary;
 use crate::boundary::Wait;
 use crate::client::CLIENTS;
 use crate::failure::Failure;
 use crate::strings::write_json;
+use crate::{boundary, call};
 
 /// Returns in `*json` the next background event of the client, such as
 /// `{"event":"disconnected","address":"b1:4747","error":{..}}`. Free it with `quorate_string_free`.
@@ -32,18 +33,31 @@ pub unsafe extern "C" fn quorate_next_event(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
         let wait = Wait::new(timeout_ms)?;
         let client = CLIENTS.get(client)?;
-        let next = async {
-            match client.events.lock().await.next().await {
-                None | Some(Event::Closed) => Err(Failure::closed("client")),
-                Some(event) => Ok(event),
+        let reader = Arc::clone(&client.events);
+        let next = async move {
+            let mut reader = reader.lock_owned().await;
+            if reader.arrived.is_none() {
+                reader.arrived = reader.events.next().await;
             }
+            Ok::<_, Failure>(reader)
         };
-        let event = client.executor.wait(wait, &client.closed, next)?;
-        write_json(out, &EventView::from(&event))
+        caller.wait(
+            &client.executor,
+            wait,
+            &client.closed,
+            next,
+            move |reader| {
+                let event = reader?.arrived.take();
+                match event {
+                    None | Some(Event::Closed) => Err(Failure::closed("client")),
+                    Some(event) => write_json(out, &EventView::from(&event)),
+                }
+            },
+        )
     })
 }

@@ -96,19 +96,26 @@ impl Executor {
         if wait != Wait::Try {
             self.refuse_in_callback()?;
         }
-        let limited = async {
-            tokio::select! {
-                biased;
-                done = work => done.map_err(E::into),
-                () = closed.cancelled() => Err(Failure::closed("handle")),
-                failure = timeout(wait) => Err(failure),
-            }
-        };
+        let limited = limited(wait, closed, work);
         let _runtime = self.enter();
         match wait {
             Wait::Try => poll_once(limited),
             _ => block_on(limited),
         }
+    }
+}
+
+/// Runs `work` until it is done, `closed` is cancelled or `wait` is over.
+pub(crate) async fn limited<T, E: Into<Failure>>(
+    wait: Wait,
+    closed: &CancellationToken,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, Failure> {
+    tokio::select! {
+        biased;
+        done = work => done.map_err(E::into),
+        () = closed.cancelled() => Err(Failure::closed("handle")),
+        failure = timeout(wait) => Err(failure),
     }
 }
 

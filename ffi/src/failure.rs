@@ -47,6 +47,11 @@ impl Failure {
         Self::new(ErrorCode::FORKED, text)
     }
 
+    pub(crate) fn panicked() -> Self {
+        let text = "the library panicked; please report this defect";
+        Self::new(ErrorCode::INTERNAL, text)
+    }
+
     /// The call would have to wait.
     pub(crate) fn would_block(what: &str) -> Self {
         Self::new(ErrorCode::WOULD_BLOCK, what).with_outcome(Outcome::NotApplied)

@@ -1,11 +1,13 @@
 //! Joins and leaves consumer groups, and fetches records for parallel handlers.
 
 use std::ffi::c_char;
+use std::sync::Arc;
 
 use quorate::Commit;
 
 use crate::abi::{
-    quorate_batch_t, quorate_client_t, quorate_config_t, quorate_consumer_t, quorate_status_t,
+    QUORATE_OK, quorate_batch_t, quorate_client_t, quorate_config_t, quorate_consumer_t,
+    quorate_status_t,
 };
 use crate::batch::BATCHES;
 use crate::boundary::Wait;
@@ -14,7 +16,7 @@ use crate::consumer::{CONSUMERS, Consumer, RecordSource};
 use crate::failure::Failure;
 use crate::group_reader::{Demand, GroupReader};
 use crate::strings::write_json;
-use crate::{boundary, settings};
+use crate::{boundary, call, settings};
 
 /// The maximum number of topics of a member. A larger number is refused before the array is read.
 const TOPICS_MAX: usize = 64;
@@ -66,7 +68,7 @@ pub unsafe extern "C" fn quorate_group_join(
     config: *const quorate_config_t,
     out: *mut *mut quorate_consumer_t,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let client = CLIENTS.get(client)?;
@@ -85,12 +87,19 @@ pub unsafe extern "C" fn quorate_group_join(
         if acks_on_next {
             builder = builder.commit(Commit::OnAck);
         }
-        let closed = client.closed.child_token();
         let joining = builder.into_future();
-        let joined = client.executor.wait(Wait::Forever, &closed, joining)?;
-        let source = RecordSource::Group(Box::new(GroupReader::new(joined, acks_on_next)));
-        out.set(CONSUMERS.insert(Consumer::new(source, closed, client))?);
-        Ok(())
+        let owner = Arc::clone(&client);
+        caller.wait(
+            &client.executor,
+            Wait::Forever,
+            &client.closed,
+            joining,
+            move |joined| {
+                let source = RecordSource::Group(Box::new(GroupReader::new(joined?, acks_on_next)));
+                out.set(CONSUMERS.insert(Consumer::new(source, owner))?);
+                Ok(())
+            },
+        )
     })
 }
 
@@ -156,12 +165,11 @@ pub extern "C" fn quorate_consumer_leave(
     consumer: *mut quorate_consumer_t,
     timeout_ms: i32,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         if consumer.is_null() {
-            return Ok(());
+            return Ok(QUORATE_OK);
         }
         let wait = Wait::new(timeout_ms)?;
-        CONSUMERS.remove(consumer)?.close(true, wait);
-        Ok(())
+        CONSUMERS.remove(consumer)?.close(caller, true, wait)
     })
 }

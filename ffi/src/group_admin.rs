@@ -11,9 +11,9 @@ use quorate_json::{ConfiguredGroupView, GroupDescriptionView, GroupsView, ResetV
 use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};
 use crate::admin_call::AdminCall;
 use crate::failure::Failure;
-use crate::group_parked::quorate_group_aside_page;
+use crate::group_parked::{quorate_group_aside_page, write_count};
 use crate::strings::write_json;
-use crate::{boundary, settings};
+use crate::{boundary, call, settings};
 
 /// Returns all consumer groups in `*json`, in the format of `quorate group list --json`. Free it
 /// with `quorate_string_free`.
@@ -30,12 +30,14 @@ pub unsafe extern "C" fn quorate_group_list(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
-        let call = AdminCall::new(client, timeout_ms)?;
-        let groups = call.query(call.admin.groups())?;
-        write_json(out, &GroupsView::from(groups.as_slice()))
+        let call = AdminCall::new(caller, client, timeout_ms)?;
+        let admin = call.admin();
+        call.run(async move { admin.groups().await }, move |groups| {
+            write_json(out, &GroupsView::from(groups.as_slice()))
+        })
     })
 }
 
@@ -56,14 +58,17 @@ pub unsafe extern "C" fn quorate_group_describe(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
-        let call = AdminCall::new(client, timeout_ms)?;
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
-        let description = call.query(call.admin.group(group))?;
-        write_json(out, &GroupDescriptionView::from(&description))
+        let (admin, group) = (call.admin(), group.to_owned());
+        call.run(
+            async move { admin.group(&group).await },
+            move |description| write_json(out, &GroupDescriptionView::from(&description)),
+        )
     })
 }
 
@@ -77,19 +82,20 @@ unsafe fn configure(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(json) };
-        let call = AdminCall::new(client, timeout_ms)?;
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
-        let mut request = begin(&call.admin, group);
+        let mut request = begin(&call.admin(), group);
         for (key, value) in settings::section_options(config, "group")? {
             request = request.set(&key, &value);
         }
         let hint = "the settings may have been stored; repeat the call";
-        let stored = call.change(request, hint)?;
-        write_json(out, &ConfiguredGroupView::from(&stored))
+        call.changing(hint).run(request, move |stored| {
+            write_json(out, &ConfiguredGroupView::from(&stored))
+        })
     })
 }
 
@@ -192,26 +198,29 @@ pub unsafe extern "C" fn quorate_group_reset(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(json) };
-        let call = AdminCall::new(client, timeout_ms)?;
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
         // SAFETY: guaranteed by the caller.
         let start = unsafe { boundary::text(start, "start") }?;
         let start: Start = start.parse().map_err(Failure::invalid)?;
-        let mut request = call.admin.reset_group(group, start);
+        let mut request = call.admin().reset_group(group, start);
         // SAFETY: guaranteed by the caller.
         if let Some(topic) = unsafe { boundary::optional_text(topic, "topic") }? {
             request = request.topic(topic);
         }
         let hint = "some positions may have been moved; repeat the call";
-        let moved = match dry_run {
-            0 => call.change(request, hint)?,
-            _ => call.query(request.dry_run())?,
+        let (call, request) = match dry_run {
+            0 => (call.changing(hint), request),
+            _ => (call, request.dry_run()),
         };
-        write_json(out, &ResetView::new(group, dry_run == 0, &moved))
+        let group = group.to_owned();
+        call.run(request, move |moved| {
+            write_json(out, &ResetView::new(&group, dry_run == 0, &moved))
+        })
     })
 }
 
@@ -236,23 +245,26 @@ pub unsafe extern "C" fn quorate_group_redrive(
     timeout_ms: i32,
     records: *mut u64,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(records) };
-        let call = AdminCall::new(client, timeout_ms)?;
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
         // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::optional_text(topic, "topic") }?;
         let hint = "some records may be delivered again; repeat the call";
-        let count = match dry_run {
-            0 => call.change(call.admin.redrive_group(group, topic), hint)?,
-            _ => call.query(call.admin.count_aside(group, topic))?,
-        };
-        if let Some(out) = out {
-            out.set(count);
+        let (admin, group, topic) = (call.admin(), group.to_owned(), topic.map(str::to_owned));
+        match dry_run {
+            0 => {
+                let request = async move { admin.redrive_group(&group, topic.as_deref()).await };
+                call.changing(hint).run(request, write_count(out))
+            }
+            _ => {
+                let request = async move { admin.count_aside(&group, topic.as_deref()).await };
+                call.run(request, write_count(out))
+            }
         }
-        Ok(())
     })
 }
 
@@ -272,13 +284,15 @@ pub unsafe extern "C" fn quorate_group_delete(
     group: *const c_char,
     timeout_ms: i32,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
-        let call = AdminCall::new(client, timeout_ms)?;
+    call::guard(|caller| {
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
         let hint = format!(
             "the group `{group}` may have been deleted: quorate_group_list() shows whether it exists"
         );
-        call.change(call.admin.delete_group(group), &hint)
+        let (admin, group) = (call.admin(), group.to_owned());
+        call.changing(hint)
+            .run(async move { admin.delete_group(&group).await }, Ok)
     })
 }

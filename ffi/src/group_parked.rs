@@ -7,12 +7,25 @@ use quorate_json::AsideView;
 
 use crate::abi::{quorate_client_t, quorate_status_t};
 use crate::admin_call::AdminCall;
-use crate::boundary;
+use crate::boundary::Out;
 use crate::failure::Failure;
 use crate::strings::write_json;
+use crate::{boundary, call};
 
 fn address(text: &str) -> Result<RecordAddress, Failure> {
     text.parse().map_err(|why: String| Failure::invalid(why))
+}
+
+/// Finishes a call whose optional output is a number of records.
+pub(crate) fn write_count(
+    out: Option<Out<'static, u64>>,
+) -> impl FnOnce(u64) -> Result<(), Failure> + Send {
+    move |count| {
+        if let Some(out) = out {
+            out.set(count);
+        }
+        Ok(())
+    }
 }
 
 /// As `quorate_group_aside`, with up to `limit` records (at most 1,024, which 0 selects) after the
@@ -36,10 +49,10 @@ pub unsafe extern "C" fn quorate_group_aside_page(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
-        let call = AdminCall::new(client, timeout_ms)?;
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
         // SAFETY: guaranteed by the caller.
@@ -51,10 +64,16 @@ pub unsafe extern "C" fn quorate_group_aside_page(
             0 => AsideRecords::PAGE_MAX,
             limit => limit,
         };
-        let request = call
-            .admin
-            .list_aside_page(group, topic, after.as_ref(), limit);
-        write_json(out, &AsideView::new(group, &call.query(request)?))
+        let (admin, name, topic) = (call.admin(), group.to_owned(), topic.map(str::to_owned));
+        let request = async move {
+            admin
+                .list_aside_page(&name, topic.as_deref(), after.as_ref(), limit)
+                .await
+        };
+        let group = group.to_owned();
+        call.run(request, move |page| {
+            write_json(out, &AsideView::new(&group, &page))
+        })
     })
 }
 
@@ -78,10 +97,10 @@ pub unsafe extern "C" fn quorate_group_drop(
     timeout_ms: i32,
     count: *mut u64,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(count) };
-        let call = AdminCall::new(client, timeout_ms)?;
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
         // SAFETY: guaranteed by the caller.
@@ -90,11 +109,9 @@ pub unsafe extern "C" fn quorate_group_drop(
             .map(|text| address(text.trim()))
             .collect::<Result<Vec<_>, _>>()?;
         let hint = "records may have been dropped: quorate_group_aside() lists the others";
-        let dropped = call.change(call.admin.drop_aside(group, &records), hint)?;
-        if let Some(out) = out {
-            out.set(dropped);
-        }
-        Ok(())
+        let (admin, group) = (call.admin(), group.to_owned());
+        let request = async move { admin.drop_aside(&group, &records).await };
+        call.changing(hint).run(request, write_count(out))
     })
 }
 
@@ -118,21 +135,18 @@ pub unsafe extern "C" fn quorate_group_redrive_dead_letters(
     timeout_ms: i32,
     count: *mut u64,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(count) };
-        let call = AdminCall::new(client, timeout_ms)?;
+        let call = AdminCall::new(caller, client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
-        let request = call.admin.redrive_dead_letters(group);
+        let request = call.admin().redrive_dead_letters(group);
         let hint = "some letters may have been moved; repeat the call";
-        let moved = match dry_run {
-            0 => call.change(request, hint)?,
-            _ => call.query(request.dry_run())?,
+        let (call, request) = match dry_run {
+            0 => (call.changing(hint), request),
+            _ => (call, request.dry_run()),
         };
-        if let Some(out) = out {
-            out.set(moved);
-        }
-        Ok(())
+        call.run(request, write_count(out))
     })
 }

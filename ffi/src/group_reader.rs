@@ -9,11 +9,8 @@ use parking_lot::Mutex;
 use quorate::{Group, GroupRecord, PartitionNotices};
 use quorate_json::InheritedView;
 use serde_json::json;
-use tokio_util::sync::CancellationToken;
 
-use crate::boundary::Wait;
 use crate::event_fd::EventFd;
-use crate::executor::Executor;
 use crate::failure::Failure;
 use crate::pending_notice::PendingNotice;
 use crate::pending_records::PendingRecords;
@@ -241,28 +238,10 @@ impl GroupReader {
         Ok(json!({"inherited": inherited, "order": order, "partitions": owned.collect::<Vec<_>>()}))
     }
 
-    /// Closes the member; with `leave`, a named one also releases its partitions. Stops waiting
-    /// when `wait` is over; the member leaves in the background then.
-    pub(crate) fn close(&self, leave: bool, wait: Wait, executor: &Executor) {
+    /// Takes the member, to close it. None if that was done before.
+    pub(crate) fn take_group(&self) -> Option<Group> {
         let mut state = self.state.lock();
         state.notices = None;
-        let Some(group) = state.group.take() else {
-            return;
-        };
-        drop(state);
-        let wait = match executor.is_library_thread() {
-            true => Wait::Try,
-            false => wait,
-        };
-        let closing = async {
-            match leave {
-                true => group.leave().await,
-                false => group.close().await,
-            }
-            Ok::<_, Failure>(())
-        };
-        let _in_time = executor
-            .wait(wait, &CancellationToken::new(), closing)
-            .is_ok();
+        state.group.take()
     }
 }

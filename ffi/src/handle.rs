@@ -24,10 +24,12 @@ pub(crate) enum Kind {
     Batch = 9,
     Table = 11,
     Spool = 13,
+    Completions = 15,
+    Requester = 17,
 }
 
 impl Kind {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 9] = [
         Self::Config,
         Self::Client,
         Self::Producer,
@@ -35,6 +37,8 @@ impl Kind {
         Self::Batch,
         Self::Table,
         Self::Spool,
+        Self::Completions,
+        Self::Requester,
     ];
 
     fn name(self) -> &'static str {
@@ -46,11 +50,13 @@ impl Kind {
             Self::Batch => "batch",
             Self::Table => "table",
             Self::Spool => "spool",
+            Self::Completions => "completion queue",
+            Self::Requester => "requester",
         }
     }
 }
 
-const KIND_BITS: u32 = 4;
+const KIND_BITS: u32 = 5;
 const INDEX_BITS: u32 = 16;
 const CHUNK: usize = 256;
 const CHUNKS: usize = 256;
@@ -256,7 +262,7 @@ mod tests {
         let object = Box::new(0u64);
         let address = (&raw const *object).cast::<u8>();
         let odd = std::ptr::without_provenance::<u8>(usize::MAX);
-        let far = std::ptr::without_provenance::<u8>(1 << 20 | 0xfff3);
+        let far = std::ptr::without_provenance::<u8>(1 << 21 | 0x1f_ffe3);
         for wrong in [std::ptr::null(), producer.cast_const(), address, odd, far] {
             assert_eq!(status(table.get(wrong)), QUORATE_E_INVALID_ARGUMENT);
         }

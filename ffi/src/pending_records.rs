@@ -11,7 +11,9 @@ use parking_lot::Mutex;
 use quorate::{ErrorCode, GroupRecord, Record, TopicId};
 use tokio_util::sync::CancellationToken;
 
+use crate::abi::quorate_status_t;
 use crate::boundary::Wait;
+use crate::call::Caller;
 use crate::executor::Executor;
 use crate::failure::Failure;
 use crate::permit::BatchPermit;
@@ -102,20 +104,26 @@ impl PendingRecords {
     }
 
     /// Acknowledges one record or all without an answer, and waits until brokers have stored that.
-    pub(crate) fn ack_wait(&self, index: Option<usize>, wait: Wait) -> Result<(), Failure> {
+    pub(crate) fn ack_wait(
+        &self,
+        caller: Caller,
+        index: Option<usize>,
+        wait: Wait,
+    ) -> Result<quorate_status_t, Failure> {
         self.refuse_if_closed()?;
         // Checked first, because a later failure would drop the records without an answer.
-        self.executor.refuse_in_callback()?;
+        caller.refuse_in_callback(&self.executor)?;
         let storing = ack_and_wait(match index {
             Some(index) => vec![self.take(index)?],
             None => self.take_all(),
         });
-        let stored = self.executor.wait(wait, &self.closed, storing);
-        stored.map_err(|failure| match failure.code() {
-            ErrorCode::WAIT_TIMEOUT | ErrorCode::CLOSED => failure.with_unknown_outcome(
-                "the records are acknowledged, but no broker has confirmed that it is stored",
-            ),
-            _ => failure,
+        caller.wait(&self.executor, wait, &self.closed, storing, |stored| {
+            stored.map_err(|failure| match failure.code() {
+                ErrorCode::WAIT_TIMEOUT | ErrorCode::CLOSED => failure.with_unknown_outcome(
+                    "the records are acknowledged, but no broker has confirmed that it is stored",
+                ),
+                _ => failure,
+            })
         })
     }
 

@@ -8,15 +8,15 @@ use quorate::{ErrorCode, MessageRef, ReportSink};
 use tokio_util::sync::CancellationToken;
 
 use crate::abi::{
-    quorate_client_t, quorate_close_report_t, quorate_config_t, quorate_delivery_t,
+    QUORATE_OK, quorate_client_t, quorate_close_report_t, quorate_config_t, quorate_delivery_t,
     quorate_message_t, quorate_producer_t, quorate_status_t,
 };
 use crate::boundary::{Out, Wait, guard};
-use crate::client::{CLIENTS, Client};
+use crate::client::{CLIENTS, Client, write_close_report};
 use crate::delivery_reports::{DeliveryReports, Function};
 use crate::failure::Failure;
 use crate::handle::{Kind, Table};
-use crate::{boundary, message, settings};
+use crate::{boundary, call, message, settings};
 
 pub(crate) static PRODUCERS: Table<quorate_producer_t, Producer> = Table::new(Kind::Producer);
 
@@ -148,7 +148,7 @@ pub unsafe extern "C" fn quorate_producer_open(
     config: *const quorate_config_t,
     out: *mut *mut quorate_producer_t,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let client = CLIENTS.get(client)?;
@@ -160,17 +160,24 @@ pub unsafe extern "C" fn quorate_producer_open(
         for (key, value) in settings::section_options(config, "producer")? {
             builder = builder.set(&key, &value);
         }
-        let closed = client.closed.child_token();
-        let opening = builder.into_future();
-        let sdk = client.executor.wait(Wait::Forever, &closed, opening)?;
-        let producer = Producer {
-            sdk,
-            reports,
-            closed,
-            client,
+        let owner = Arc::clone(&client);
+        let finish = move |sdk: Result<_, Failure>| {
+            out.set(PRODUCERS.insert(Producer {
+                sdk: sdk?,
+                reports,
+                closed: owner.closed.child_token(),
+                client: owner,
+            })?);
+            Ok(())
         };
-        out.set(PRODUCERS.insert(producer)?);
-        Ok(())
+        let opening = builder.into_future();
+        caller.wait(
+            &client.executor,
+            Wait::Forever,
+            &client.closed,
+            opening,
+            finish,
+        )
     })
 }
 
@@ -354,17 +361,19 @@ pub extern "C" fn quorate_producer_flush(
     producer: *mut quorate_producer_t,
     timeout_ms: i32,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         let wait = Wait::new(timeout_ms)?;
         let producer = PRODUCERS.get(producer)?;
-        let flushing = producer.sdk.flush();
+        let flushed = Arc::clone(&producer);
+        let flushing = async move { flushed.sdk.flush().await };
         let executor = &producer.client.executor;
-        let flushed = executor.wait(wait, &producer.closed, flushing);
-        flushed.map_err(|failure| match failure.code() {
-            ErrorCode::WAIT_TIMEOUT => {
-                failure.with_unknown_outcome("the messages are still being sent")
-            }
-            _ => failure,
+        caller.wait(executor, wait, &producer.closed, flushing, |flushed| {
+            flushed.map_err(|failure| match failure.code() {
+                ErrorCode::WAIT_TIMEOUT => {
+                    failure.with_unknown_outcome("the messages are still being sent")
+                }
+                _ => failure,
+            })
         })
     })
 }
@@ -387,29 +396,26 @@ pub unsafe extern "C" fn quorate_producer_close(
     timeout_ms: i32,
     report: *mut quorate_close_report_t,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         if producer.is_null() {
-            return Ok(());
+            return Ok(QUORATE_OK);
         }
         let wait = Wait::new(timeout_ms)?;
-        PRODUCERS
-            .get(producer)?
-            .client
-            .executor
-            .refuse_in_callback()?;
-        let producer = PRODUCERS.remove(producer)?;
-        let closing = producer.sdk.close_within(wait.limit());
-        let open = CancellationToken::new();
-        let closed = producer.client.executor.wait(Wait::Forever, &open, closing);
-        producer.closed.cancel();
-        let closed = closed?;
         // SAFETY: guaranteed by the caller.
-        if let Some(report) = unsafe { Out::new(report) } {
-            report.set(quorate_close_report_t {
-                flushed: closed.flushed,
-                abandoned: closed.abandoned,
-            });
-        }
-        Ok(())
+        let report = unsafe { Out::new(report) };
+        let executor = Arc::clone(&PRODUCERS.get(producer)?.client.executor);
+        caller.refuse_in_callback(&executor)?;
+        let producer = PRODUCERS.remove(producer)?;
+        let closing = async move {
+            let closed = producer.sdk.close_within(wait.limit()).await;
+            producer.closed.cancel();
+            closed
+        };
+        caller
+            .uncancellable()
+            .wait_to_end(&executor, closing, move |closed| {
+                write_close_report(report, &closed?);
+                Ok(())
+            })
     })
 }

@@ -2,33 +2,42 @@
 
 use std::ffi::c_char;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_json::SpoolView;
-use tokio_util::sync::CancellationToken;
 
-use crate::abi::{quorate_config_t, quorate_message_t, quorate_spool_t, quorate_status_t};
+use crate::abi::{
+    QUORATE_OK, quorate_config_t, quorate_message_t, quorate_spool_t, quorate_status_t,
+};
 use crate::boundary::Wait;
 use crate::executor::Executor;
 use crate::failure::Failure;
 use crate::handle::{Kind, Table};
 use crate::settings::{CONFIGS, Settings};
 use crate::strings::write_json;
-use crate::{boundary, log, message};
+use crate::{boundary, call, log, message};
 
 static SPOOLS: Table<quorate_spool_t, OpenedSpool> = Table::new(Kind::Spool);
 
 /// Fields are dropped in order, so the thread ends last.
 struct OpenedSpool {
     sdk: quorate::Spool,
+    is_closed: AtomicBool,
     executor: Arc<Executor>,
 }
 
-/// Waits for a call of a spool, which has its own time limit and ends when the spool is closed.
-fn finish<T>(
-    executor: &Executor,
-    work: impl Future<Output = quorate::Result<T>>,
-) -> Result<T, Failure> {
-    executor.wait(Wait::Forever, &CancellationToken::new(), work)
+impl Drop for OpenedSpool {
+    /// Closes a spool that never got a handle.
+    fn drop(&mut self) {
+        if !*self.is_closed.get_mut() {
+            let (sdk, thread) = (self.sdk.clone(), Arc::clone(&self.executor));
+            self.executor.spawn(async move {
+                let _thread = thread;
+                // The spool logs a failure.
+                let _closed = sdk.close().await.is_ok();
+            });
+        }
+    }
 }
 
 /// Opens the spool of a topic in `directory`, which is created if it is missing, and starts its
@@ -50,7 +59,7 @@ pub unsafe extern "C" fn quorate_spool_open(
     topic: *const c_char,
     out: *mut *mut quorate_spool_t,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         // SAFETY: guaranteed by the caller.
@@ -67,9 +76,18 @@ pub unsafe extern "C" fn quorate_spool_open(
         };
         log::start();
         let executor = Executor::start()?;
-        let sdk = finish(&executor, connector.spool(directory, topic).into_future())?;
-        out.set(SPOOLS.insert(OpenedSpool { sdk, executor })?);
-        Ok(())
+        let (opening, thread) = (connector.spool(directory, topic), Arc::clone(&executor));
+        let opening = async move {
+            Ok::<_, Failure>(OpenedSpool {
+                sdk: opening.await?,
+                is_closed: AtomicBool::new(false),
+                executor: thread,
+            })
+        };
+        caller.wait_to_end(&executor, opening, move |spool| {
+            out.set(SPOOLS.insert(spool?)?);
+            Ok(())
+        })
     })
 }
 
@@ -93,7 +111,7 @@ pub unsafe extern "C" fn quorate_spool_send(
     timeout_ms: i32,
     first: *mut u64,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let first = unsafe { boundary::optional_out(first) };
         let wait = Wait::new(timeout_ms)?;
@@ -108,11 +126,14 @@ pub unsafe extern "C" fn quorate_spool_send(
                 unsafe { message::read_at(messages, at, stride, add) }?;
             }
         }
-        let numbers = finish(&spool.executor, group.full_timeout(wait.limit()).send())?;
-        if let Some(first) = first {
-            first.set(numbers.start);
-        }
-        Ok(())
+        let sending = group.full_timeout(wait.limit()).into_send();
+        caller.wait_to_end(&spool.executor, sending, move |numbers| {
+            let numbers = numbers?;
+            if let Some(first) = first {
+                first.set(numbers.start);
+            }
+            Ok(())
+        })
     })
 }
 
@@ -128,15 +149,18 @@ pub extern "C" fn quorate_spool_drain(
     spool: *mut quorate_spool_t,
     timeout_ms: i32,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         let wait = Wait::new(timeout_ms)?;
         let spool = SPOOLS.get(spool)?;
-        let drained = finish(&spool.executor, spool.sdk.drain(wait.limit()));
-        drained.map_err(|failure| match failure.code() {
-            quorate::ErrorCode::WAIT_TIMEOUT if wait == Wait::Try => {
-                failure.with_code(quorate::ErrorCode::WOULD_BLOCK)
-            }
-            _ => failure,
+        let sdk = spool.sdk.clone();
+        let draining = async move { sdk.drain(wait.limit()).await };
+        caller.wait_to_end(&spool.executor, draining, move |drained| {
+            drained.map_err(|failure| match failure.code() {
+                quorate::ErrorCode::WAIT_TIMEOUT if wait == Wait::Try => {
+                    failure.with_code(quorate::ErrorCode::WOULD_BLOCK)
+                }
+                _ => failure,
+            })
         })
     })
 }
@@ -155,14 +179,15 @@ pub unsafe extern "C" fn quorate_spool_status(
     spool: *mut quorate_spool_t,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
         let spool = SPOOLS.get(spool)?;
-        write_json(
-            out,
-            &SpoolView::from(&finish(&spool.executor, spool.sdk.status())?),
-        )
+        let sdk = spool.sdk.clone();
+        let reading = async move { sdk.status().await };
+        caller.wait_to_end(&spool.executor, reading, move |status| {
+            write_json(out, &SpoolView::from(&status?))
+        })
     })
 }
 
@@ -175,12 +200,17 @@ pub unsafe extern "C" fn quorate_spool_status(
 /// `QUORATE_E_CLOSED`: it was closed before.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_spool_close(spool: *mut quorate_spool_t) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         if spool.is_null() {
-            return Ok(());
+            return Ok(QUORATE_OK);
         }
-        SPOOLS.get(spool)?.executor.refuse_in_callback()?;
+        caller.refuse_in_callback(&SPOOLS.get(spool)?.executor)?;
         let spool = SPOOLS.remove(spool)?;
-        finish(&spool.executor, spool.sdk.close())
+        spool.is_closed.store(true, Ordering::Relaxed);
+        let sdk = spool.sdk.clone();
+        let closing = async move { sdk.close().await };
+        caller
+            .uncancellable()
+            .wait_to_end(&spool.executor, closing, |closed| closed)
     })
 }

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use quorate::ErrorCode;
 
-use crate::abi::{QUORATE_END, QUORATE_OK, quorate_status_t};
+use crate::abi::{QUORATE_END, QUORATE_OK, QUORATE_PENDING, quorate_status_t};
 
 /// No response arrived before the deadline.
 pub const QUORATE_E_TIMEOUT: quorate_status_t = -0x0101;
@@ -192,6 +192,7 @@ pub extern "C" fn quorate_status_name(status: quorate_status_t) -> *const c_char
     let name: &CStr = match status {
         QUORATE_OK => c"QUORATE_OK",
         QUORATE_END => c"QUORATE_END",
+        QUORATE_PENDING => c"QUORATE_PENDING",
         _ => status_text(status).map_or(c"unassigned", |entry| &entry.name),
     };
     name.as_ptr()
@@ -205,6 +206,7 @@ pub extern "C" fn quorate_strerror(status: quorate_status_t) -> *const c_char {
     let title: &CStr = match status {
         QUORATE_OK => c"success",
         QUORATE_END => c"the subscription has reached its end",
+        QUORATE_PENDING => c"the deferred call goes on",
         _ => status_text(status)
             .map_or(c"an error code that this version does not know", |entry| {
                 &entry.title

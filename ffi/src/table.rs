@@ -16,7 +16,7 @@ use crate::client::{CLIENTS, Client};
 use crate::event_fd::EventFd;
 use crate::failure::Failure;
 use crate::handle::{Kind, Table};
-use crate::{boundary, message};
+use crate::{boundary, call, message};
 
 static TABLES: Table<quorate_table_t, KeyTable> = Table::new(Kind::Table);
 
@@ -73,6 +73,30 @@ impl TableChanges {
     }
 }
 
+/// Gives a loaded table its handle, and follows its changes until it is closed.
+fn insert_table(sdk: quorate::Table, client: Arc<Client>) -> Result<*mut quorate_table_t, Failure> {
+    let changes = Arc::new(TableChanges {
+        latest: Mutex::new(None),
+        event: EventFd::new()?,
+        happened: Notify::new(),
+    });
+    let closed = client.closed.child_token();
+    let followed = sdk.clone();
+    let follower = Arc::clone(&changes);
+    let stop = closed.clone();
+    let executor = Arc::clone(&client.executor);
+    let handle = TABLES.insert(KeyTable {
+        sdk,
+        changes,
+        closed,
+        client,
+    })?;
+    executor.spawn(async move {
+        stop.run_until_cancelled(follower.follow(followed)).await;
+    });
+    Ok(handle)
+}
+
 /// Reads a compacted topic into memory, and follows it afterwards. The memory grows with the number
 /// of keys. Free the table with `quorate_table_close`.
 /// Waits until the table has everything that was acknowledged before. Call it from any thread, but
@@ -91,35 +115,25 @@ pub unsafe extern "C" fn quorate_table_open(
     timeout_ms: i32,
     out: *mut *mut quorate_table_t,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
+    call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
         let client = CLIENTS.get(client)?;
         // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        let closed = client.closed.child_token();
         let opening = client.sdk.table(topic).into_future();
-        let sdk = client.executor.wait(wait, &closed, opening)?;
-        let changes = Arc::new(TableChanges {
-            latest: Mutex::new(None),
-            event: EventFd::new()?,
-            happened: Notify::new(),
-        });
-        let followed = sdk.clone();
-        let follower = Arc::clone(&changes);
-        let stop = closed.clone();
-        let executor = Arc::clone(&client.executor);
-        out.set(TABLES.insert(KeyTable {
-            sdk,
-            changes,
-            closed,
-            client,
-        })?);
-        executor.spawn(async move {
-            stop.run_until_cancelled(follower.follow(followed)).await;
-        });
-        Ok(())
+        let owner = Arc::clone(&client);
+        caller.wait(
+            &client.executor,
+            wait,
+            &client.closed,
+            opening,
+            move |sdk| {
+                out.set(insert_table(sdk?, owner)?);
+                Ok(())
+            },
+        )
     })
 }
 

@@ -133,9 +133,11 @@ impl TopicReader {
 
     pub(crate) async fn seek(&self, start: Start) -> Result<(), Failure> {
         let mut state = self.state.lock().await;
+        let state = &mut *state;
+        let subscription = state.subscription.single()?;
         state.ahead = None;
         state.fatal_error = None;
-        state.subscription.seek(start).await
+        Ok(subscription.seek(start).await?)
     }
 
     /// The position after the records that were taken.

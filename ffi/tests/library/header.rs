@@ -7,7 +7,7 @@ use crate::compilers::{C_STANDARDS, CPP_STANDARDS, Language, compilers};
 use crate::support;
 
 /// The source files, in the order of the header.
-const SOURCES: [&str; 20] = [
+const SOURCES: [&str; 23] = [
     "abi.rs",
     "status.rs",
     "failure.rs",
@@ -15,6 +15,8 @@ const SOURCES: [&str; 20] = [
     "log.rs",
     "settings.rs",
     "client.rs",
+    "call.rs",
+    "completions.rs",
     "events.rs",
     "producer.rs",
     "spool.rs",
@@ -24,6 +26,7 @@ const SOURCES: [&str; 20] = [
     "answers.rs",
     "notices.rs",
     "table.rs",
+    "requester.rs",
     "admin.rs",
     "group_admin.rs",
     "group_parked.rs",

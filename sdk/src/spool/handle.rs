@@ -53,7 +53,8 @@ pub struct Spool {
 #[derive(Debug)]
 struct SpoolHandle {
     shared: Arc<SpoolShared>,
-    calls: mpsc::Sender<SendCall>,
+    /// The lock is fair, so calls keep their order while the channel is full.
+    calls: tokio::sync::Mutex<mpsc::Sender<SendCall>>,
     cancel: CancellationToken,
     /// The result of closing, once the directory is unlocked.
     closed: watch::Receiver<Option<Result<()>>>,
@@ -82,7 +83,7 @@ impl Spool {
         let inherited = shared.ledger.borrow().accepted;
         let inner = SpoolHandle {
             shared: Arc::clone(&shared),
-            calls,
+            calls: tokio::sync::Mutex::new(calls),
             cancel: cancel.clone(),
             closed,
             owns_client,
@@ -180,11 +181,8 @@ impl Spool {
             deadline: now.saturating_add(timeout),
             answer,
         };
-        self.inner
-            .calls
-            .send(call)
-            .await
-            .map_err(|_| Error::closed("spool"))?;
+        let sent = self.inner.calls.lock().await.send(call).await;
+        sent.map_err(|_| Error::closed("spool"))?;
         let unanswered = |_| Err(Error::closed("spool").with_outcome(Outcome::Unknown));
         let answer = answered.await.unwrap_or_else(unanswered);
         answer.map_err(|error| error.in_topic(&shared.topic))
@@ -397,5 +395,13 @@ impl SpoolMessages<'_> {
         self.spool
             .submit(self.bodies.finish(), self.full_timeout)
             .await
+    }
+
+    /// As [`send`](Self::send), but the future does not borrow the spool. For the C library.
+    #[doc(hidden)]
+    pub fn into_send(self) -> impl Future<Output = Result<Range<u64>>> + Send + use<> {
+        let (spool, bodies) = (self.spool.clone(), self.bodies.finish());
+        let timeout = self.full_timeout;
+        async move { spool.submit(bodies, timeout).await }
     }
 }
