@@ -13,7 +13,6 @@ use quorate_protocol::{
     similar_names,
 };
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -24,6 +23,7 @@ use crate::connection::{Dialer, Environment, Link};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus, QuotaLimit};
 use crate::expiry::Expiry;
+use crate::keyed_semaphore::KeyedSemaphore;
 use crate::pool::Pool;
 use crate::random::{random, random_id};
 use crate::stats::Counters;
@@ -36,7 +36,12 @@ pub(crate) const ANSWER_WAIT: Duration = Duration::from_millis(300);
 /// How long the other broker may take.
 pub(crate) const PROBE_LIMIT: Duration = Duration::from_secs(1);
 
-const LOOKUPS_MAX: usize = 32;
+/// Lookups of keys at a time at one broker, which takes 64 requests of a connection. More than `SAME_CALLS_MAX`, so that one
+/// partition that does not answer leaves room for the others.
+const LOOKUPS_MAX: usize = 48;
+/// Reads or lookups of one partition at a time, and admin requests of one kind. Without a limit, a burst of calls would open
+/// connections until the broker refuses them.
+const SAME_CALLS_MAX: usize = 32;
 
 /// The options, connections, topology and tasks of one client.
 #[derive(Debug, Clone)]
@@ -56,15 +61,39 @@ pub(crate) struct Core {
     pub(crate) cancel: CancellationToken,
     pub(crate) budget: Arc<MemoryBudget>,
     /// Allows one metadata request per topic at a time. The other callers wait for its answer.
-    asking: Arc<Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>>,
+    asking: KeyedSemaphore<String>,
     /// Lookups of keys at a time: brokers limit the requests of a connection.
-    pub(crate) lookups: Arc<Semaphore>,
+    pub(crate) lookups: KeyedSemaphore<BrokerId>,
+    /// Each caller has its own, so that its quota delays no other caller.
+    pub(crate) turns: CallTurns,
     /// Topics whose leader another broker is being asked for.
     pub(crate) probing: Arc<Mutex<BTreeSet<String>>>,
     /// Brokers that have failed this client as followers, and until when it reads from leaders instead.
     pub(crate) failed_followers: Arc<Mutex<BTreeMap<BrokerId, Duration>>>,
     /// Warns that `client.zone` has no replica.
     pub(crate) zone_warning: Arc<Once>,
+}
+
+/// Limits the calls of the same kind that are in progress. The others wait, within their timeouts.
+#[derive(Debug, Clone)]
+pub(crate) struct CallTurns {
+    pub(crate) reads: KeyedSemaphore<(TopicId, PartitionId)>,
+    pub(crate) lookups: KeyedSemaphore<(TopicId, PartitionId)>,
+    /// By operation, and by broker if the request is for a certain one.
+    pub(crate) admin_requests: KeyedSemaphore<(u16, Option<BrokerId>)>,
+    /// By topic: one call opens the producer that `Client::publish` keeps.
+    pub(crate) kept_producers: KeyedSemaphore<String>,
+}
+
+impl CallTurns {
+    fn new() -> Self {
+        Self {
+            reads: KeyedSemaphore::new(SAME_CALLS_MAX),
+            lookups: KeyedSemaphore::new(SAME_CALLS_MAX),
+            admin_requests: KeyedSemaphore::new(SAME_CALLS_MAX),
+            kept_producers: KeyedSemaphore::new(1),
+        }
+    }
 }
 
 impl Core {
@@ -135,8 +164,9 @@ impl Core {
             tracker,
             executor: Handle::current(),
             cancel,
-            asking: Arc::default(),
-            lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
+            asking: KeyedSemaphore::new(1),
+            lookups: KeyedSemaphore::new(LOOKUPS_MAX),
+            turns: CallTurns::new(),
             probing: Arc::default(),
             failed_followers: Arc::default(),
             zone_warning: Arc::new(Once::new()),
@@ -148,6 +178,7 @@ impl Core {
         let caller = Some(Arc::new(Text::clipped(caller)));
         Arc::new(Self {
             caller,
+            turns: CallTurns::new(),
             ..self.clone()
         })
     }
@@ -187,18 +218,12 @@ impl Core {
         if let Some(topic) = self.topology.topic(name) {
             return Ok(topic);
         }
-        let asking = {
-            let mut asking = self.asking.lock();
-            // Names may come from untrusted input, so only those that a caller waits for are kept.
-            asking.retain(|_, asked| Arc::strong_count(asked) > 1);
-            Arc::clone(asking.entry(name.to_owned()).or_default())
-        };
-        if let Ok(_turn) = asking.try_lock() {
+        if let Some(_turn) = self.asking.try_acquire(name.to_owned()) {
             return self.find_topic(&valid, create).await;
         }
         // The wait counts, or the calls for a cluster that is down would fail one request timeout after the other.
         let in_turn = Box::pin(async {
-            let _turn = asking.lock().await;
+            let _turn = self.asking.acquire(name.to_owned()).await;
             self.find_topic(&valid, create).await
         });
         let found = self.executor.timeout(self.pool.request_timeout(), in_turn);

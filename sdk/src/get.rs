@@ -16,6 +16,7 @@ use crate::consumer::{BatchReader, RecordOrigin};
 use crate::error::{Error, Result, in_topic};
 use crate::reader::Read;
 use crate::record::Record;
+use crate::timers::Timers;
 use crate::topology::PartitionRef;
 
 /// How long the leader may take to answer before the stream is opened.
@@ -56,6 +57,8 @@ impl Get {
     async fn get(self) -> Result<Option<Record>> {
         let _pending = self.handle.core.pool.begin_request();
         let core = &self.handle.core;
+        let (start, limit) = (core.clock.monotonic(), core.options.client.request_timeout);
+        let spent = || core.clock.monotonic().saturating_sub(start);
         let mut topic = core.topic(&self.topic, false).await?;
         for _ in 0..TOPICS_MAX {
             let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
@@ -65,11 +68,12 @@ impl Get {
                 topic: topic.id,
                 partition: PartitionId::new(partition),
             };
-            if let Some(found) = self.ask_leader(place).await {
+            let left = limit.saturating_sub(spent());
+            if let Ok(Some(found)) = core.executor.timeout(left, self.ask_leader(place)).await {
                 return Ok(found);
             }
             let read = Read::new(&self.handle, &self.topic).partition(partition);
-            let page = read.newest_of(self.key.clone()).await;
+            let page = read.newest_of(self.key.clone(), spent()).await;
             // The read follows the name to a topic that was created again, where the key may have another partition.
             match core.topology.last_known(&self.topic) {
                 Some(now) if now.id != topic.id => topic = now,
@@ -89,9 +93,10 @@ impl Get {
             partition: place.partition,
             key: Blob::new(self.key.clone()).ok()?,
         };
+        let _partition_turn = core.turns.lookups.acquire((place.topic, place.partition)).await;
         let leader = core.topology.attempt(place).leader?;
         let link = core.pool.connection_to(leader).await.ok()?;
-        let _turn = core.lookups.acquire().await.ok()?;
+        let _turn = core.lookups.acquire(leader).await;
         let asking = async {
             let answer = core.request(&link, rpc::FIND_NEWEST, &request, ANSWER_LIMIT);
             Ok::<NewestFound, Rejected>(answer.await?)

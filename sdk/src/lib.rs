@@ -24,6 +24,7 @@ mod inherited;
 mod issued_positions;
 #[cfg(feature = "json")]
 mod json;
+mod keyed_semaphore;
 mod leadership;
 mod level;
 mod message;

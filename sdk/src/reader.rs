@@ -4,7 +4,7 @@ use std::future::IntoFuture;
 use std::ops::{Bound, RangeBounds};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -59,6 +59,8 @@ pub struct Read {
     topic_id: Option<TopicId>,
     /// Only the newest record of this key.
     key: Option<Bytes>,
+    /// The part of the timeout that the lookup of the key has used before this read.
+    spent: Duration,
     error: Option<Error>,
 }
 
@@ -70,6 +72,7 @@ impl Read {
             topic: topic.to_owned(),
             topic_id: None,
             key: None,
+            spent: Duration::ZERO,
             error: None,
         };
         read.at_cursor()
@@ -185,7 +188,8 @@ impl Read {
     }
 
     /// A page with only the newest record of a key.
-    pub(crate) fn newest_of(mut self, key: Bytes) -> Self {
+    pub(crate) fn newest_of(mut self, key: Bytes, spent: Duration) -> Self {
+        self.spent = spent;
         self.key = Some(key);
         self.from(Start::Earliest).until(End::Tail).limit(1)
     }
@@ -198,7 +202,7 @@ impl Read {
         let limit = core.options.client.request_timeout;
         let _pending = core.pool.begin_request();
         let mut refused = None;
-        let time = (core.clock.monotonic(), limit);
+        let time = (core.clock.monotonic(), limit.saturating_sub(self.spent));
         let throttled = Mutex::default();
         let reading = self.retrying(&mut refused, &throttled);
         if let Some(page) = within_unthrottled(&core.executor, time, &throttled, reading).await {
@@ -297,6 +301,8 @@ impl Read {
         broker: BrokerId,
         throttled: &Mutex<ThrottledTime>,
     ) -> Result<Page, Rejected> {
+        let turns = &self.handle.core.turns;
+        let _turn = turns.reads.acquire((open.topic, open.partition)).await;
         let (link, _slot) = self.handle.core.pool.stream_slot(Some(broker)).await?;
         let (mut sender, mut receiver) = link.open_raw(&open, PRIORITY_READ).await?;
         sender.finish();

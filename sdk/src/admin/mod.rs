@@ -363,6 +363,7 @@ impl Admin {
     ) -> Result<(Bytes, TaggedFields)> {
         let core = &self.handle.core;
         let limit = core.options.client.request_timeout;
+        let _turn = core.turns.admin_requests.acquire((op.code, broker)).await;
         let (link, _slot) = core.pool.stream_slot(broker).await?;
         *asked = Some(link.broker);
         let open = StreamOpen {

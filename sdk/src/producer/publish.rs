@@ -174,16 +174,17 @@ async fn kept(
     if let Some(shared) = found {
         return Ok(Producer { shared });
     }
+    let _turn = owner.core().turns.kept_producers.acquire(topic.to_owned()).await;
+    // Another call may have opened one meanwhile.
+    let found = owner.producers().lock().kept(&key);
+    if let Some(shared) = found {
+        return Ok(Producer { shared });
+    }
     let mut builder = ProducerBuilder::new(Arc::clone(owner), topic).kept_by_client();
     if let Some(ack) = ack {
         builder = builder.ack(ack);
     }
     let producer = builder.await?;
-    let mut producers = owner.producers().lock();
-    // Another call may have opened one meanwhile.
-    if let Some(shared) = producers.kept(&key) {
-        return Ok(Producer { shared });
-    }
-    producers.keep(key, &producer.shared);
+    owner.producers().lock().keep(key, &producer.shared);
     Ok(producer)
 }
