@@ -93,7 +93,11 @@ impl Get {
             partition: place.partition,
             key: Blob::new(self.key.clone()).ok()?,
         };
-        let _partition_turn = core.turns.lookups.acquire((place.topic, place.partition)).await;
+        let _partition_turn = core
+            .turns
+            .lookups
+            .acquire((place.topic, place.partition))
+            .await;
         let leader = core.topology.attempt(place).leader?;
         let link = core.pool.connection_to(leader).await.ok()?;
         let _turn = core.lookups.acquire(leader).await;

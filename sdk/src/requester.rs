@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use quorate_protocol::{ErrorCode, MessageId, Outcome};
+use quorate_protocol::{EXPIRES_HEADER, ErrorCode, MessageId, Outcome};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -25,6 +25,9 @@ use crate::timers::Timers;
 const REPLY_TO: &str = "quorate-reply-to";
 /// The header of a request and of its reply with the id of the request.
 const REQUEST: &str = "quorate-request";
+
+/// A request that may wait longer than this, a hundred years, does not expire.
+const EXPIRY_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The requests that wait for a reply.
 type WaitingRequests = Arc<Mutex<HashMap<MessageId, oneshot::Sender<Record>>>>;
@@ -66,6 +69,9 @@ pub struct OpenRequester {
 ///
 /// Waits at most `client.request_timeout_ms`, or as long as [`Self::timeout`] says. If the future
 /// is dropped, the request may or may not be sent, and its reply is ignored.
+///
+/// The request [expires](Message::expires_at) when that time is over, unless the message has an
+/// expiry of its own.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct Ask {
@@ -183,8 +189,8 @@ impl Ask {
             waiting: &requester.waiting,
             id,
         };
-        let message = self
-            .message
+        let now_us = requester.handle.core.clock.wall_micros();
+        let message = expiring(self.message, now_us, self.timeout)
             .header_from(REPLY_TO, requester.reply_topic.as_bytes())
             .header_from(REQUEST, id.to_string());
         let asking = async {
@@ -209,11 +215,23 @@ impl Ask {
             let message = format!("no reply to the request within {:?}", self.timeout);
             let error = Error::new(ErrorCode::TIMEOUT, message);
             Err(error.with_unknown_outcome(
-                "the request may be handled later",
+                "the request may have been handled",
                 "check that a program answers requests in this topic: quorate topic describe",
             ))
         });
         answered.map_err(|error| error.in_topic(&topic))
+    }
+}
+
+/// Keeps a request from being delivered when nobody waits for its reply.
+fn expiring(message: Message, now_us: u64, timeout: Duration) -> Message {
+    let has_expiry = message
+        .headers
+        .iter()
+        .any(|(name, _)| name == EXPIRES_HEADER);
+    match has_expiry || timeout > EXPIRY_MAX {
+        true => message,
+        false => message.expires_at(UNIX_EPOCH + Duration::from_micros(now_us) + timeout),
     }
 }
 
@@ -248,4 +266,24 @@ pub(crate) fn reply(
         topic,
         message.header_from(REQUEST, id.to_string()),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn request_expires_with_its_timeout_or_its_own_time() {
+        let expiries = |message: Message, timeout: Duration| -> Vec<Bytes> {
+            let headers = expiring(message, 1_000_000, timeout).headers.into_iter();
+            headers.filter_map(|(_, time)| time).collect()
+        };
+        let second = Duration::from_secs(1);
+        assert_eq!(expiries(Message::empty(), second), ["2000000"]);
+        let own = Message::empty().expires_at(UNIX_EPOCH + 9 * second);
+        assert_eq!(expiries(own, second), ["9000000"]);
+        assert!(expiries(Message::empty(), EXPIRY_MAX + second).is_empty());
+    }
 }

@@ -174,7 +174,12 @@ async fn kept(
     if let Some(shared) = found {
         return Ok(Producer { shared });
     }
-    let _turn = owner.core().turns.kept_producers.acquire(topic.to_owned()).await;
+    let _turn = owner
+        .core()
+        .turns
+        .kept_producers
+        .acquire(topic.to_owned())
+        .await;
     // Another call may have opened one meanwhile.
     let found = owner.producers().lock().kept(&key);
     if let Some(shared) = found {
