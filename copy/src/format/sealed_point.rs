@@ -1,13 +1,15 @@
 //! The part of a point that an encrypted backup hides: what a writer never needs again.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes};
-use quorate_protocol::{BATCH_BYTES_MAX, Codec, compress, decompress};
+use quorate_protocol::{BATCH_BYTES_MAX, Codec, GroupPosition, compress, decompress};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
-use crate::point::{AccessPoint, GroupPoint, Point};
+use crate::point::{AccessPoint, GroupPoint, Point, PositionPoint};
 use crate::store::Cipher;
 
 /// The field of a stored point that holds the encrypted part, in base64.
@@ -21,16 +23,26 @@ pub(super) struct SealedPoint {
 struct Hidden {
     groups: Vec<GroupPoint>,
     access: Option<AccessPoint>,
+    /// The positions that have reasons for parked records, by their index among all positions.
+    positions: BTreeMap<usize, PositionPoint>,
 }
 
 impl SealedPoint {
     /// Splits a point into its readable and its encrypted part.
     pub(super) fn split(point: &Point, cipher: &Cipher) -> Result<(Point, Self)> {
         let mut readable = point.clone();
-        let hidden = Hidden {
+        let mut hidden = Hidden {
             groups: point.groups.clone(),
             access: readable.access.take(),
+            positions: BTreeMap::new(),
         };
+        for (index, position) in positions(&mut readable).enumerate() {
+            let cursor = without_reasons(&position.cursor);
+            if cursor != position.cursor {
+                hidden.positions.insert(index, position.clone());
+                position.cursor = cursor;
+            }
+        }
         for group in &mut readable.groups {
             group.settings.clear();
             group.authors = Default::default();
@@ -49,10 +61,31 @@ impl SealedPoint {
         let damaged = || Error::damaged(name, "is damaged: its encrypted part is invalid");
         let block = STANDARD.decode(sealed).map_err(|_| damaged())?;
         let text = unpack(cipher.open(name, block.into())?).ok_or_else(damaged)?;
-        let hidden: Hidden = serde_json::from_slice(&text).map_err(|_| damaged())?;
+        let mut hidden: Hidden = serde_json::from_slice(&text).map_err(|_| damaged())?;
         (point.groups, point.access) = (hidden.groups, hidden.access);
-        Ok(())
+        for (index, position) in positions(point).enumerate() {
+            if let Some(whole) = hidden.positions.remove(&index) {
+                *position = whole;
+            }
+        }
+        hidden.positions.is_empty().then_some(()).ok_or_else(damaged)
     }
+}
+
+fn positions(point: &mut Point) -> impl Iterator<Item = &mut PositionPoint> {
+    let partitions = point.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    partitions.flat_map(|partition| &mut partition.positions)
+}
+
+/// The reason of a failure often quotes its record. Of bytes that are no position, nothing is left.
+fn without_reasons(cursor: &[u8]) -> Vec<u8> {
+    let Ok(whole) = GroupPosition::from_bytes(cursor) else {
+        return Vec::new();
+    };
+    let failed = whole.failed().iter().map(|(offset, failed)| (*offset, *failed));
+    let (open, parked) = (whole.open().iter().copied(), whole.parked().iter().copied());
+    let position = GroupPosition::new(whole.reach(), open, parked, failed, std::iter::empty());
+    position.to_bytes().to_vec()
 }
 
 /// The length before compression and an LZ4 block, or 0 and a text that is too long for one.

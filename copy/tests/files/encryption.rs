@@ -1,8 +1,10 @@
 //! An encrypted backup is written with a public key alone.
 
+use std::iter::{empty, once};
 use std::path::Path;
 
-use quorate_copy::{Backup, BackupWriter, CopyProgress, Error, Store, Verification};
+use quorate_copy::{Backup, BackupWriter, CopyProgress, Error, PositionPoint, Store, Verification};
+use quorate_protocol::{GroupPosition, Offset, ParkedReason};
 
 use crate::golden::with_every_field;
 use crate::sample::{CLUSTER, TOPIC, add, contents, data_file, round};
@@ -29,7 +31,12 @@ async fn verify(directory: &Path) -> Verification {
 async fn store_sees_no_record_key_or_rule() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = writer(dir.path()).await;
-    let point = with_every_field(round(&writer, 3, 5, 10).await);
+    let mut point = with_every_field(round(&writer, 3, 5, 10).await);
+    let parked = (Offset::new(3), Offset::new(4));
+    let reason = ParkedReason { attempts: 1, reason: "cannot parse the value".to_owned() };
+    let position = GroupPosition::new(parked.1, empty(), once(parked), empty(), once((parked.0, reason)));
+    let positions = &mut point.topics[0].partitions[0].positions;
+    positions.push(PositionPoint::of("jobs".to_owned(), &position));
     let point = writer.commit(point).await.unwrap();
     assert_eq!(verify(dir.path()).await.last_good.as_ref(), Some(point));
     for (name, bytes) in contents(dir.path()) {
@@ -43,6 +50,11 @@ async fn store_sees_no_record_key_or_rule() {
             "{name}"
         );
     }
+
+    let without_key = Store::directory(dir.path()).without_decryption();
+    let readable = Backup::open(without_key).await.unwrap().point(1).await.unwrap();
+    let position = readable.topics[0].partitions[0].positions[1].decode().unwrap();
+    assert_eq!((position.parked(), position.reasons().len()), (&[parked][..], 0));
 
     // Without backup.json, a point still tells that it needs a key.
     std::fs::remove_file(dir.path().join("backup.json")).unwrap();
