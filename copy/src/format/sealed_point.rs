@@ -68,12 +68,19 @@ impl SealedPoint {
                 *position = whole;
             }
         }
-        hidden.positions.is_empty().then_some(()).ok_or_else(damaged)
+        hidden
+            .positions
+            .is_empty()
+            .then_some(())
+            .ok_or_else(damaged)
     }
 }
 
 fn positions(point: &mut Point) -> impl Iterator<Item = &mut PositionPoint> {
-    let partitions = point.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    let partitions = point
+        .topics
+        .iter_mut()
+        .flat_map(|topic| &mut topic.partitions);
     partitions.flat_map(|partition| &mut partition.positions)
 }
 
@@ -82,7 +89,10 @@ fn without_reasons(cursor: &[u8]) -> Vec<u8> {
     let Ok(whole) = GroupPosition::from_bytes(cursor) else {
         return Vec::new();
     };
-    let failed = whole.failed().iter().map(|(offset, failed)| (*offset, *failed));
+    let failed = whole
+        .failed()
+        .iter()
+        .map(|(offset, failed)| (*offset, *failed));
     let (open, parked) = (whole.open().iter().copied(), whole.parked().iter().copied());
     let position = GroupPosition::new(whole.reach(), open, parked, failed, std::iter::empty());
     position.to_bytes().to_vec()

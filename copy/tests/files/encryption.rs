@@ -33,8 +33,17 @@ async fn store_sees_no_record_key_or_rule() {
     let mut writer = writer(dir.path()).await;
     let mut point = with_every_field(round(&writer, 3, 5, 10).await);
     let parked = (Offset::new(3), Offset::new(4));
-    let reason = ParkedReason { attempts: 1, reason: "cannot parse the value".to_owned() };
-    let position = GroupPosition::new(parked.1, empty(), once(parked), empty(), once((parked.0, reason)));
+    let reason = ParkedReason {
+        attempts: 1,
+        reason: "cannot parse the value".to_owned(),
+    };
+    let position = GroupPosition::new(
+        parked.1,
+        empty(),
+        once(parked),
+        empty(),
+        once((parked.0, reason)),
+    );
     let positions = &mut point.topics[0].partitions[0].positions;
     positions.push(PositionPoint::of("jobs".to_owned(), &position));
     let point = writer.commit(point).await.unwrap();
@@ -52,9 +61,19 @@ async fn store_sees_no_record_key_or_rule() {
     }
 
     let without_key = Store::directory(dir.path()).without_decryption();
-    let readable = Backup::open(without_key).await.unwrap().point(1).await.unwrap();
-    let position = readable.topics[0].partitions[0].positions[1].decode().unwrap();
-    assert_eq!((position.parked(), position.reasons().len()), (&[parked][..], 0));
+    let readable = Backup::open(without_key)
+        .await
+        .unwrap()
+        .point(1)
+        .await
+        .unwrap();
+    let position = readable.topics[0].partitions[0].positions[1]
+        .decode()
+        .unwrap();
+    assert_eq!(
+        (position.parked(), position.reasons().len()),
+        (&[parked][..], 0)
+    );
 
     // Without backup.json, a point still tells that it needs a key.
     std::fs::remove_file(dir.path().join("backup.json")).unwrap();
