@@ -1,14 +1,18 @@
 //! Copies a cluster into a backup, one round at a time.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use quorate_protocol::internal::micros;
 use quorate_protocol::{PartitionId, RecordBatch};
+use tokio::time::Instant;
 
-use crate::backup::{BackupWriter, TopicWriter};
+use crate::backup::{BackupWriter, Expiry, TopicWriter};
+use crate::clock;
 use crate::completeness::Completeness;
 use crate::error::{Error, Result};
-use crate::point::{Files, Point, TopicPoint};
+use crate::point::{Files, Notes, PartitionPoint, Point, TopicPoint};
 use crate::source::{Sink, SourceCluster, TopicRead, keep_earlier_positions};
 use crate::store::Store;
 
@@ -19,6 +23,15 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// A topic is copied anew when its files are this many times its size, plus [`WASTE_BYTES`].
 const WASTE_FACTOR: u64 = 3;
 const WASTE_BYTES: u64 = 64 * 1024 * 1024;
+/// The files are listed this often, and a second later for each GiB, because a listing takes longer the more there are.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(300);
+/// However short `--keep` is, a compacted topic is copied anew at most this often.
+const RENEWAL_MIN: Duration = Duration::from_secs(3600);
+/// A record whose time is further ahead of the cluster does not move the time of a point.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
+/// Below this level the cluster can go back to version 0.3, which reads no merged files.
+const MERGING_LEVEL: u16 = 4;
 
 /// Adds points to the backup of a cluster.
 #[derive(Debug)]
@@ -27,16 +40,23 @@ pub struct BackupJob {
     writer: BackupWriter,
     /// Whether the last round has failed, so that the store may hold more than the writer knows.
     failed: bool,
+    checked: Instant,
+    keep: Option<Duration>,
+    feature_level: u16,
+    /// What the last survey and the last finished round have found.
+    notes: Notes,
+    result: Completeness,
 }
 
 impl BackupJob {
     /// Opens the backup of `source` in `store`, or creates it.
     ///
     /// # Errors
-    /// The client is no administrator, or as for [`BackupWriter::open`].
+    /// The client may not back up the cluster, or as for [`BackupWriter::open`].
     pub async fn open(source: SourceCluster, store: Store) -> Result<Self> {
         // A client that may not copy leaves no files.
         source.client().copies().groups().await?;
+        let feature_level = source.inventory().await?.feature_level;
         let cluster = source.client().admin().cluster().await?;
         let id = cluster.id.ok_or_else(|| {
             Error::refused(
@@ -45,15 +65,22 @@ impl BackupJob {
             )
         })?;
         let writer = BackupWriter::open(store, &cluster.name, id).await?;
-        let complete = writer.previous().filter(|point| point.lacks().is_empty());
-        let until = complete.map(|point| point.time_us);
-        source
-            .progress()
-            .update(|counters| counters.complete_until_us = until);
+        if let Some(point) = writer.previous()
+            && point.lacks().is_empty()
+            && writer.previous_notes().lacks.is_empty()
+            && point.time_us <= source.now_us()
+        {
+            source.set_complete_until(point.time_us);
+        }
         Ok(Self {
             source,
             writer,
             failed: false,
+            checked: clock::now(),
+            keep: None,
+            feature_level,
+            notes: Notes::default(),
+            result: Completeness::default(),
         })
     }
 
@@ -64,16 +91,45 @@ impl BackupJob {
         self.writer.previous().is_none()
     }
 
+    /// Copies each compacted topic anew after this time, so that the values of deleted keys can expire.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_keep(mut self, keep: Option<Duration>) -> Self {
+        self.keep = keep;
+        self
+    }
+
     /// Copies what is new, and writes a point. With `skip_idle` there is no point if nothing has changed since a recent one.
     ///
     /// # Errors
     /// The cluster does not answer, or the store cannot be written. The next round continues after the last file.
     pub async fn round(&mut self, skip_idle: bool) -> Result<Option<Point>> {
-        let result = Box::pin(self.try_round(skip_idle)).await;
-        self.failed = result.is_err();
-        self.source
-            .record(result.as_ref().ok().map(|(_, result)| result));
-        result.map(|(point, _)| point)
+        let written = Box::pin(self.try_round(skip_idle)).await;
+        self.failed = written.is_err();
+        self.source.record(written.is_ok().then_some(&self.result));
+        self.count_losses();
+        written
+    }
+
+    /// The result of the last finished round, and the notes of its point.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn last_round(&self) -> (&Completeness, &Notes) {
+        (&self.result, &self.notes)
+    }
+
+    /// Merges small files, if the feature level of the cluster allows it.
+    ///
+    /// # Errors
+    /// As for [`BackupWriter::merge`].
+    #[doc(hidden)]
+    pub async fn merge(&mut self) -> Result<()> {
+        if self.feature_level < MERGING_LEVEL {
+            return Ok(());
+        }
+        let result = Box::pin(self.writer.merge()).await;
+        self.count_losses();
+        result
     }
 
     /// Deletes what is not needed to restore any time of the last `keep`. Returns the number of deleted points.
@@ -81,13 +137,23 @@ impl BackupJob {
     /// # Errors
     /// As for [`BackupWriter::expire`].
     pub async fn expire(&mut self, keep: Duration) -> Result<u64> {
-        let keep = u64::try_from(keep.as_micros()).unwrap_or(u64::MAX);
-        let result = self
-            .writer
-            .expire(self.source.now_us().saturating_sub(keep))
-            .await;
-        self.failed |= result.is_err();
-        result
+        Ok(self.prune(keep).await?.points)
+    }
+
+    /// Like [`Self::expire`], with all of its outcome.
+    ///
+    /// # Errors
+    /// As for [`BackupWriter::expire`].
+    #[doc(hidden)]
+    pub async fn prune(&mut self, keep: Duration) -> Result<Expiry> {
+        // The point of the last round is not from the future, even if the clocks of the brokers differ a little.
+        let finished_us = self.writer.previous().map_or(0, |point| point.finished_us);
+        let now_us = self.source.now_us();
+        let now_us = finished_us.clamp(now_us, now_us + micros(CLOCK_SKEW_MAX));
+        let since_us = now_us.saturating_sub(micros(keep));
+        self.writer
+            .expire_at(since_us, now_us, Some(&self.notes))
+            .await
     }
 
     /// Lets the next writer begin at once.
@@ -98,44 +164,133 @@ impl BackupJob {
         self.writer.close().await
     }
 
-    async fn try_round(&mut self, skip_idle: bool) -> Result<(Option<Point>, Completeness)> {
+    fn count_losses(&self) {
+        let losses = self.writer.take_losses();
+        self.source
+            .progress()
+            .update(|counters| counters.lost_files += losses);
+    }
+
+    async fn try_round(&mut self, skip_idle: bool) -> Result<Option<Point>> {
         if self.failed {
             self.writer.reload().await?;
         }
+        if clock::now().duration_since(self.checked) >= check_interval(self.writer.previous()) {
+            self.writer.check().await?;
+            self.checked = clock::now();
+        }
         let (mut point, census) = self.source.survey_all().await?;
+        self.feature_level = census.feature_level;
+        let reasons = BTreeMap::new();
+        self.notes = self.notes_of(&point, &Completeness::of(&census, &point, &reasons));
+        point.new_bytes = self.copy_topics(&mut point).await?;
+        self.result = self.source.compare(&census, &mut point, &reasons).await?;
+        self.notes = self.notes_of(&point, &self.result);
+        let previous = self.writer.previous();
+        keep_earlier_positions(&mut point, previous);
+        let appended = point.topics.iter().flat_map(|topic| &topic.partitions);
+        let appended = appended.filter_map(|partition| Some(partition.last?.appended_us));
+        // The leader of a partition may be a little ahead of the broker that has told the time.
+        let now_us = self.source.now_us();
+        point.finished_us = appended
+            .fold(now_us, u64::max)
+            .min(now_us + micros(CLOCK_SKEW_MAX));
+        let is_recent = |previous: &Point| {
+            previous.time_us <= now_us && self.source.age_of(previous.time_us) < IDLE_INTERVAL
+        };
+        if skip_idle
+            && self.notes == *self.writer.previous_notes()
+            && previous.is_some_and(|previous| is_recent(previous) && is_same(&point, previous))
+        {
+            self.writer.mark_checked();
+            return Ok(None);
+        }
+        let point = self.writer.commit_with(point, self.notes.clone()).await?;
+        Ok(Some(point.clone()))
+    }
+
+    fn notes_of(&self, point: &Point, result: &Completeness) -> Notes {
+        let of_partitions = point.lacks();
+        let lacks = result
+            .lacks
+            .iter()
+            .filter(|lack| !of_partitions.contains(lack));
+        let compacted = point
+            .topics
+            .iter()
+            .filter(|topic| topic.settings.is_compacted());
+        let chains = compacted.map(|topic| {
+            let began_us = self.chain_began_us(topic, &topic.files);
+            (topic.id.to_string(), began_us.unwrap_or(point.time_us))
+        });
+        Notes {
+            lacks: lacks.cloned().collect(),
+            left_out: result.left_out.iter().map(ToString::to_string).collect(),
+            has_unnamed: result.has_unnamed,
+            chains_us: chains.collect(),
+            ..Notes::default()
+        }
+    }
+
+    /// When the chain of a compacted topic began, if the last point has the same one.
+    fn chain_began_us(&self, topic: &TopicPoint, files: &Files) -> Option<u64> {
+        let before = self.writer.previous()?.topic(topic.id)?;
+        let began_us = self
+            .writer
+            .previous_notes()
+            .chains_us
+            .get(&topic.id.to_string());
+        began_us
+            .copied()
+            .filter(|_| before.files.chain == files.chain)
+    }
+
+    /// Returns the size of the new files.
+    async fn copy_topics(&self, point: &mut Point) -> Result<u64> {
         let previous = self.writer.previous();
         self.source
             .progress()
-            .begin(offsets_to_read(&point, previous));
-        let (this, round_us) = (&*self, point.time_us);
-        let copies =
-            stream::iter(&mut point.topics).map(|topic| Box::pin(this.copy_topic(topic, round_us)));
+            .begin(offsets_to_read(point, previous));
+        for before in previous.into_iter().flat_map(|point| &point.topics) {
+            let at = point
+                .topics
+                .binary_search_by(|topic| topic.name.cmp(&before.name));
+            if at.is_ok_and(|at| {
+                point
+                    .topics
+                    .get(at)
+                    .is_some_and(|topic| topic.id != before.id)
+            }) {
+                tracing::warn!(
+                    "the topic {} was deleted and created again; only earlier points have the old one",
+                    before.name
+                );
+            }
+        }
+        let round_us = point.time_us;
+        let copies = stream::iter(&mut point.topics).map(|topic| {
+            Box::pin(async move {
+                let surveyed = topic.partitions.clone();
+                match self.copy_topic(topic, round_us).await {
+                    // The writer has noted the damage, and begins a new chain.
+                    Err(Error::Damaged { .. }) => {
+                        topic.partitions = surveyed;
+                        self.copy_topic(topic, round_us).await
+                    }
+                    other => other,
+                }
+            })
+        });
         // A failure cancels no other topic, whose file could otherwise appear during the next round.
-        let mut results = copies.buffer_unordered(TOPICS_MAX);
-        let mut new_bytes: Result<u64> = Ok(0);
-        while let Some(result) = results.next().await {
-            new_bytes = new_bytes.and_then(|sum| Ok(sum + result?));
-        }
-        drop(results);
-        point.new_bytes = new_bytes?;
-        let reasons = std::collections::BTreeMap::new();
-        let result = self.source.compare(&census, &mut point, &reasons).await?;
-        keep_earlier_positions(&mut point, previous);
-        point.finished_us = self.source.now_us();
-        let is_recent = |previous: &Point| self.source.age_of(previous.time_us) < IDLE_INTERVAL;
-        if skip_idle
-            && previous.is_some_and(|previous| is_recent(previous) && is_same(&point, previous))
-        {
-            return Ok((None, result));
-        }
-        Ok((Some(self.writer.commit(point).await?.clone()), result))
+        let results: Vec<_> = copies.buffer_unordered(TOPICS_MAX).collect().await;
+        results.into_iter().sum()
     }
 
     async fn copy_topic(&self, topic: &mut TopicPoint, round_us: u64) -> Result<u64> {
         let mut files = self.writer.topic(topic.id, round_us).await?;
-        let mut outcome = match self.is_wasteful(topic, files.files()).await {
-            true => TopicRead::Anew("its files hold mostly deleted records".to_owned()),
-            false => self.read(topic, &mut files, round_us).await?,
+        let mut outcome = match self.reason_for_new_chain(topic, files.files()).await {
+            Some(reason) => TopicRead::Anew(reason.to_owned()),
+            None => self.read(topic, &mut files, round_us).await?,
         };
         // With nothing held, the next reading cannot differ from the copy.
         while let TopicRead::Anew(reason) = outcome {
@@ -153,22 +308,45 @@ impl BackupJob {
         files.finish(topic).await
     }
 
+    async fn reason_for_new_chain(
+        &self,
+        topic: &TopicPoint,
+        files: &Files,
+    ) -> Option<&'static str> {
+        if topic
+            .partitions
+            .iter()
+            .any(|partition| partition.incomplete.is_some())
+        {
+            return None;
+        }
+        let age = self
+            .chain_began_us(topic, files)
+            .map(|began_us| self.source.age_of(began_us));
+        if files.chain < files.next && age.is_some_and(|age| is_due_for_renewal(age, self.keep)) {
+            return Some(
+                "its files are older than --keep, and may hold the values of deleted keys",
+            );
+        }
+        let is_wasteful = self.is_wasteful(topic, files).await;
+        is_wasteful.then_some("its files hold mostly deleted records")
+    }
+
     async fn read(
         &self,
         topic: &mut TopicPoint,
         files: &mut TopicWriter<'_>,
         round_us: u64,
     ) -> Result<TopicRead> {
-        let held = files.held().to_vec();
+        let mut held = files.held().to_vec();
+        let now_us = self.source.now_us();
+        held.iter_mut()
+            .for_each(|held| distrust_future(held, now_us));
         self.source.read_topic(topic, &held, round_us, files).await
     }
 
     async fn is_wasteful(&self, topic: &TopicPoint, files: &Files) -> bool {
-        let complete = topic
-            .partitions
-            .iter()
-            .all(|partition| partition.incomplete.is_none());
-        if !complete || files.first_batch_bytes == 0 || !exceeds(files, files.first_batch_bytes) {
+        if files.first_batch_bytes == 0 || !exceeds(files, files.first_batch_bytes) {
             return false;
         }
         // Without the size, the question is asked again in the next round.
@@ -187,6 +365,23 @@ impl Sink for TopicWriter<'_> {
     async fn push(&mut self, partition: PartitionId, batch: &RecordBatch) -> Result<()> {
         Self::push(self, partition, batch).await
     }
+}
+
+/// A time from the future would hide that tombstones have expired since the partition was read.
+fn distrust_future(held: &mut PartitionPoint, now_us: u64) {
+    if held.read_us > now_us + micros(CLOCK_SKEW_MAX) {
+        held.read_us = held.last.map_or(1, |last| last.appended_us);
+    }
+}
+
+fn check_interval(newest: Option<&Point>) -> Duration {
+    let topics = newest.into_iter().flat_map(|point| &point.topics);
+    let bytes: u64 = topics.map(|topic| topic.files.batch_bytes).sum();
+    (CHECK_INTERVAL + Duration::from_secs(bytes >> 30)).min(CHECK_INTERVAL_MAX)
+}
+
+fn is_due_for_renewal(age: Duration, keep: Option<Duration>) -> bool {
+    keep.is_some_and(|keep| age > keep.max(RENEWAL_MIN))
 }
 
 const fn exceeds(files: &Files, topic_bytes: u64) -> bool {
@@ -221,6 +416,16 @@ fn is_same(one: &Point, other: &Point) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn compacted_topic_is_renewed_just_beyond_keep() {
+        let (day, tick) = (24 * RENEWAL_MIN, Duration::from_micros(1));
+        for (keep, limit) in [(day, day), (Duration::ZERO, RENEWAL_MIN)] {
+            assert!(!is_due_for_renewal(limit, Some(keep)));
+            assert!(is_due_for_renewal(limit + tick, Some(keep)));
+        }
+        assert!(!is_due_for_renewal(Duration::MAX, None));
+    }
 
     #[test]
     fn files_are_wasteful_just_beyond_the_limit() {

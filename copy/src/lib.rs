@@ -20,7 +20,7 @@ mod store;
 mod target;
 mod task;
 
-pub use backup::{Backup, BackupWriter, TopicWriter, Verification};
+pub use backup::{Backup, BackupWriter, Expiry, TopicWriter, Verification};
 pub use completeness::{Census, Completeness};
 pub use create::BackupJob;
 pub use error::{Error, Result};

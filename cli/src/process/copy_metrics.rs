@@ -141,6 +141,11 @@ impl CopyMetrics {
                 "Rounds that ended with an error.",
             ),
             (
+                "lost_files_total",
+                counters.lost_files.to_string(),
+                "Files of the backup that were found missing or damaged.",
+            ),
+            (
                 "records_total",
                 counters.records.to_string(),
                 "Copied records.",

@@ -6,10 +6,13 @@
 )]
 
 #[cfg(feature = "s3")]
+mod age;
+#[cfg(feature = "s3")]
 mod bucket;
 mod encryption;
 mod failures;
 mod groups;
+mod keeping;
 #[cfg(feature = "s3")]
 mod mock;
 mod records;

@@ -1,11 +1,16 @@
-//! The files of a backup as a whole: reading, writing, checking and expiring them.
+//! The files of a backup as a whole: reading, writing, merging, checking and expiring them.
 
 mod expiry;
+mod fetch;
+mod layout;
+mod merge;
 mod reader;
+mod sweep;
 mod topic_writer;
 mod verify;
 mod writer;
 
+pub use expiry::Expiry;
 pub use reader::Backup;
 pub use topic_writer::TopicWriter;
 pub use verify::Verification;

@@ -2,19 +2,23 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use quorate_protocol::{ClusterId, TopicId};
 
+use crate::backup::fetch::{Fetched, PointBlock, fetch_all, fetch_from};
+use crate::backup::layout::{Series, SingleFiles, extent};
 use crate::error::{Error, Result};
 use crate::format::data_file::DataFile;
-use crate::format::document::{self, Head};
-use crate::format::{FIRST_VERSION, HEAD, POINTS, data_name, point_name};
+use crate::format::document::{Head, Pruned};
+use crate::format::{FIRST_VERSION, HEAD, PRUNED, data_name};
 use crate::point::{Notes, Point};
 use crate::store::Store;
 use crate::task::{Task, blocking};
 
-/// How many data files are fetched and checked at the same time.
-const READ_AHEAD: usize = 3;
+/// How many tasks check and decompress the files of one series at the same time.
+const DECODERS_MAX: usize = 3;
+/// A task takes small files until they have this size as they are stored. LZ4 expands that to at most 16 MiB.
+const DECODED_BYTES: usize = 64 * 1024;
 
 /// A backup, with the points that it had when it was opened.
 #[derive(Clone, Debug)]
@@ -44,30 +48,34 @@ impl Backup {
     }
 
     pub(super) async fn find(store: Store) -> Result<Option<Self>> {
-        let bytes = store.get(HEAD).await?;
-        let listed = store.numbers(POINTS).await?;
-        let head = match bytes {
-            Some(bytes) => Head::decode(&bytes),
-            None if listed.is_none() => return Ok(None),
-            None => Err(Error::damaged(HEAD, "is missing")),
-        };
-        let (oldest, newest) = listed.unwrap_or((1, 0));
-        match head {
-            Ok(mut head) => {
-                head.newest_point = head.newest_point.max(newest);
-                Ok(Some(Self {
+        let (bytes, pruned) = tokio::try_join!(store.get(HEAD), store.get(PRUNED))?;
+        let head = bytes.as_deref().map(Head::decode);
+        let damage = match head {
+            Some(Ok(mut head)) => {
+                let mut later = SingleFiles::new(&store, Series::Points);
+                while let Some(point) = later.first_from(head.newest_point + 1).await? {
+                    head.newest_point = point.numbers.start;
+                }
+                // `backup.json` repeats that number, so damage of this file loses nothing.
+                if let Some(Ok(pruned)) = pruned.as_deref().map(Pruned::decode) {
+                    head.oldest_point = head.oldest_point.max(pruned.oldest_point);
+                }
+                return Ok(Some(Self {
                     store,
                     head,
                     head_damage: None,
-                }))
+                }));
             }
-            Err(damage @ Error::Damaged { .. }) => Ok(Some(Self::without_head(
-                store,
-                oldest..=newest,
-                damage.to_string(),
-            ))),
-            Err(error) => Err(error),
-        }
+            Some(Err(damage @ Error::Damaged { .. })) => damage,
+            Some(Err(error)) => return Err(error),
+            None => Error::damaged(HEAD, "is missing"),
+        };
+        let stored = match extent(&store, Series::Points).await? {
+            None if bytes.is_none() => return Ok(None),
+            stored => stored.unwrap_or(1..1),
+        };
+        let points = stored.start..=stored.end - 1;
+        Ok(Some(Self::without_head(store, points, damage.to_string())))
     }
 
     /// A backup of which only the numbers of its points are known.
@@ -126,16 +134,52 @@ impl Backup {
     /// As for [`Self::point`].
     #[doc(hidden)]
     pub async fn point_with_notes(&self, number: u64) -> Result<(Point, Notes)> {
-        let name = point_name(number);
-        let bytes = self.store.get(&name).await?;
-        let bytes = bytes.ok_or_else(|| Error::damaged(&name, "is missing"))?;
-        document::decode_point(number, &bytes, self.store.cipher())
+        let entry = fetch_from(&self.store, Series::Points, number)
+            .await?
+            .into_iter()
+            .next();
+        let Some(entry) = entry else {
+            unreachable!("a number that no file has is reported as missing");
+        };
+        entry.into_points()?.point(number, self.store.cipher())
     }
 
     /// Reads all points, oldest first.
     pub fn all_points(&self) -> impl Stream<Item = Result<Point>> + Unpin {
-        let points = stream::iter(self.points()).map(|number| self.point(number));
-        points.buffered(8)
+        let all = self.head.oldest_point..self.head.newest_point + 1;
+        self.points_in(all).map_ok(|(point, _)| point)
+    }
+
+    /// Reads these points with their notes, oldest first. One error may stand for several points.
+    #[doc(hidden)]
+    pub fn points_in(
+        &self,
+        wanted: Range<u64>,
+    ) -> impl Stream<Item = Result<(Point, Notes)>> + Unpin + use<> {
+        let cipher = self.store.cipher().clone();
+        self.point_blocks(wanted.clone())
+            .flat_map(move |block| match block {
+                Ok((numbers, Ok(block))) => {
+                    let numbers = numbers.start.max(wanted.start)..numbers.end.min(wanted.end);
+                    let cipher = cipher.clone();
+                    stream::iter(numbers.map(move |number| block.point(number, &cipher)))
+                        .left_stream()
+                }
+                Ok((_, Err(error))) | Err(error) => stream::iter([Err(error)]).right_stream(),
+            })
+    }
+
+    /// The blocks with these points. The inner error is damage.
+    pub(super) fn point_blocks(
+        &self,
+        wanted: Range<u64>,
+    ) -> impl Stream<Item = Result<(Range<u64>, Result<PointBlock>)>> + Unpin + use<> {
+        decoded(
+            self.store.clone(),
+            Series::Points,
+            wanted,
+            Fetched::into_points,
+        )
     }
 
     /// Reads the data files with these numbers, in order.
@@ -144,19 +188,60 @@ impl Backup {
         topic: TopicId,
         numbers: Range<u64>,
     ) -> impl Stream<Item = Result<DataFile>> + Unpin {
-        // Tasks go on while the caller works on an earlier file.
-        let tasks = stream::iter(numbers).map(move |number| {
-            let store = self.store.clone();
-            let task = Task::spawn(async move { read_file(&store, topic, number).await });
-            async move {
-                let missing = || Error::damaged(&data_name(topic, number), "is missing");
-                task.join().await?.ok_or_else(missing)
-            }
-        });
-        tasks.buffered(READ_AHEAD)
+        self.numbered_files(topic, numbers).map(|file| file?.1)
+    }
+
+    /// The inner error is the damage of the files with the numbers beside it.
+    pub(super) fn numbered_files(
+        &self,
+        topic: TopicId,
+        numbers: Range<u64>,
+    ) -> impl Stream<Item = Result<(Range<u64>, Result<DataFile>)>> + Unpin + use<> {
+        let cipher = self.store.cipher().clone();
+        let decode = move |entry: Fetched| entry.into_file(topic, &cipher);
+        decoded(self.store.clone(), Series::Topic(topic), numbers, decode)
     }
 }
 
+fn decoded<T, F>(
+    store: Store,
+    series: Series,
+    wanted: Range<u64>,
+    decode: F,
+) -> stream::BoxStream<'static, Result<(Range<u64>, Result<T>)>>
+where
+    T: Send + 'static,
+    F: Fn(Fetched) -> Result<T> + Clone + Send + 'static,
+{
+    let portions = fetch_all(store, series, wanted).map_ok(|entries| {
+        let mut entries = entries.into_iter();
+        stream::iter(std::iter::from_fn(move || {
+            let (mut portion, mut bytes) = (Vec::new(), 0);
+            while bytes < DECODED_BYTES
+                && let Some(entry) = entries.next()
+            {
+                bytes += entry.len();
+                portion.push(entry);
+            }
+            (!portion.is_empty()).then_some(Ok::<_, Error>(portion))
+        }))
+    });
+    let tasks = portions.try_flatten().map_ok(move |portion: Vec<Fetched>| {
+        let decode = decode.clone();
+        let work = move || {
+            let all = portion
+                .into_iter()
+                .map(|entry| (entry.numbers.clone(), decode(entry)));
+            Ok(all.collect::<Vec<_>>())
+        };
+        Task::spawn(blocking(work)).join()
+    });
+    let portions = tasks.try_buffered(DECODERS_MAX);
+    let items = portions.map_ok(|portion| stream::iter(portion).map(Ok::<_, Error>));
+    items.try_flatten().boxed()
+}
+
+/// Reads a data file that is not merged.
 pub(super) async fn read_file(
     store: &Store,
     topic: TopicId,

@@ -1,21 +1,34 @@
 //! Writes the data files of one topic. While one file is filled, the one before is compressed and
 //! hashed, and the one before that is stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 use quorate_protocol::{Offset, PartitionId, RecordBatch, TopicId};
 
+use crate::backup::fetch::fetch_from;
+use crate::backup::layout::{PieceKind, Series, extent, layout, merged_files};
 use crate::backup::reader::read_file;
 use crate::backup::writer::BackupWriter;
 use crate::error::{Error, Result};
 use crate::format::data_file::{DataFile, FileBody, FileHeader};
-use crate::format::{data_name, topic_directory};
+use crate::format::data_name;
 use crate::point::{Files, PartitionPoint, TopicPoint};
 use crate::task::{Task, blocking};
 
-/// For each topic the number of its first needed file, the size of its batches, and their ends.
-pub(super) type FirstFiles = Mutex<BTreeMap<TopicId, (u64, u64, BTreeMap<PartitionId, Offset>)>>;
+/// How many of the first files of a topic are remembered, so that a merged file is not read again in each round.
+const FIRST_FILES_MAX: usize = 256;
+
+/// The first files that each topic needs.
+pub(super) type FirstFiles = Mutex<BTreeMap<TopicId, VecDeque<FileEnds>>>;
+
+/// What decides whether a file is still needed.
+#[derive(Debug)]
+pub(super) struct FileEnds {
+    number: u64,
+    batch_bytes: u64,
+    ends: BTreeMap<PartitionId, Offset>,
+}
 
 /// A file that has its hash, and is being stored.
 #[derive(Debug)]
@@ -60,23 +73,28 @@ impl<'a> TopicWriter<'a> {
             new_bytes: 0,
         };
         let mut listed_next = 0;
+        let series = Series::Topic(id);
         if earlier.is_none()
-            && let Some((lowest, highest)) = store.numbers(&topic_directory(id)).await?
+            && let Some(stored) = extent(store, series).await?
         {
-            listed_next = highest + 1;
-            this.begin_chain(lowest);
+            // Only the files of a point are merged, so those of an interrupted round come after them.
+            let merged = merged_files(store, series).await?.into_iter();
+            listed_next = stored.end;
+            this.begin_chain(
+                merged.fold(stored.start, |first, piece| first.max(piece.numbers.end)),
+            );
         }
         // Whether the files so far lack nothing, so that the next one can follow them.
         let mut whole = true;
-        if let Some(topic) = earlier.filter(|_| writer.inherited) {
-            let needed = topic.files.first..topic.files.next;
-            let mut listed = store.list(&topic_directory(id)).await?;
-            listed.retain(|number| needed.contains(number));
-            if (listed.len() as u64) < needed.end.saturating_sub(needed.start) {
-                tracing::warn!("copying the topic {} anew: a file is missing", topic.name);
-                this.begin_chain(needed.end);
-                whole = false;
-            }
+        if let Some(topic) = earlier
+            && this.has_lost_file().await?
+        {
+            tracing::warn!(
+                "copying the topic {} anew: a file is missing or damaged",
+                topic.name
+            );
+            this.begin_chain(topic.files.next);
+            whole = false;
         }
         loop {
             let number = this.files.next;
@@ -104,6 +122,18 @@ impl<'a> TopicWriter<'a> {
                 }
             }
         }
+    }
+
+    async fn has_lost_file(&self) -> Result<bool> {
+        let (series, needed) = (Series::Topic(self.id), self.files.first..self.files.next);
+        if self.writer.unchecked && !self.writer.is_damaged(series, &needed) {
+            let pieces = layout(&self.writer.backup.store, series, needed.clone()).await?;
+            if let Some(piece) = pieces.iter().find(|piece| piece.kind == PieceKind::Missing) {
+                let damage = Error::damaged(&piece.name(series), "is missing");
+                self.writer.note_damage(series, piece.used.start, &damage);
+            }
+        }
+        Ok(self.writer.is_damaged(series, &needed))
     }
 
     /// What the files hold of each partition, before this round.
@@ -239,28 +269,58 @@ impl<'a> TopicWriter<'a> {
     /// Moves `first` past the files whose records are all before the log start.
     async fn skip_deleted(&mut self, partitions: &[PartitionPoint]) -> Result<()> {
         let any_deleted = partitions.iter().any(|point| point.start > Offset::ZERO);
+        let mut known = self
+            .writer
+            .first_files
+            .lock()
+            .remove(&self.id)
+            .unwrap_or_default();
+        known.retain(|file| file.number >= self.files.first);
         while any_deleted && self.files.first < self.files.next {
-            let first = self.files.first;
-            let cached = self.writer.first_files.lock().remove(&self.id);
-            let (bytes, ends) = match cached {
-                Some((number, bytes, ends)) if number == first => (bytes, ends),
-                _ => match read_file(&self.writer.backup.store, self.id, first).await? {
-                    Some(file) => (file.batch_bytes, file.ends()),
-                    None => return Err(Error::damaged(&data_name(self.id, first), "is missing")),
-                },
+            let Some(file) = known.front().filter(|file| file.number == self.files.first) else {
+                known = self.read_ends().await?;
+                continue;
             };
-            let needed = ends.iter().any(|(partition, end)| {
+            let needed = file.ends.iter().any(|(partition, end)| {
                 let point = partitions.get(partition.get() as usize);
                 point.is_none_or(|point| *end > point.start)
             });
             if needed {
-                let mut cache = self.writer.first_files.lock();
-                cache.insert(self.id, (first, bytes, ends));
                 break;
             }
             self.files.first += 1;
-            self.files.batch_bytes = self.files.batch_bytes.saturating_sub(bytes);
+            self.files.batch_bytes = self.files.batch_bytes.saturating_sub(file.batch_bytes);
+            known.pop_front();
         }
+        self.writer.first_files.lock().insert(self.id, known);
         Ok(())
+    }
+
+    /// Reads the first needed file, and the next ones that are stored with it.
+    async fn read_ends(&self) -> Result<VecDeque<FileEnds>> {
+        let (store, id, first) = (&self.writer.backup.store, self.id, self.files.first);
+        let entries = fetch_from(store, Series::Topic(id), first).await?;
+        let cipher = store.cipher().clone();
+        let read = blocking(move || {
+            let mut known = VecDeque::new();
+            for entry in entries.into_iter().take(FIRST_FILES_MAX) {
+                match entry.into_file(id, &cipher) {
+                    Ok(file) => known.push_back(FileEnds {
+                        number: file.header.number,
+                        batch_bytes: file.batch_bytes,
+                        ends: file.ends(),
+                    }),
+                    Err(error) if known.is_empty() => return Err(error),
+                    // It is reported when it is the first one.
+                    Err(_) => break,
+                }
+            }
+            Ok(known)
+        });
+        read.await.inspect_err(|error| {
+            if matches!(error, Error::Damaged { .. }) {
+                self.writer.note_damage(Series::Topic(id), first, error);
+            }
+        })
     }
 }

@@ -1,19 +1,30 @@
-//! Reads every byte that the points of a backup need, once.
+//! Reads every byte that the points of a backup need.
+//!
+//! The points are read in windows. For each window the files of several topics are read at once, and compared with each single
+//! point and with the last point of each merged block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_protocol::{Offset, PartitionId, TopicId};
 
+use crate::backup::fetch::{PointBlock, overlap};
+use crate::backup::layout::Series;
+use crate::backup::merge::has_same_chains;
 use crate::backup::reader::Backup;
 use crate::error::{Error, Result};
-use crate::format::document::Head;
-use crate::format::{HEAD, data_name, point_name};
+use crate::format::data_file::DataFile;
+use crate::format::{data_name, point_name};
 use crate::point::{Point, TopicPoint};
 use crate::progress::CopyProgress;
 
 /// How many problems are named. The others are counted.
 const NAMED_MAX: usize = 100;
+/// How many points and partitions a window holds together: about 40 MiB.
+const WINDOW_MAX: usize = 65_536;
+/// How many topics are read at the same time.
+const TOPICS_MAX: usize = 4;
 
 /// The result of [`Backup::verify`].
 #[derive(Clone, Debug, Default)]
@@ -31,12 +42,42 @@ pub struct Verification {
     pub damaged: u64,
     /// The newest point whose files are all intact.
     pub last_good: Option<Point>,
+    /// The time from which on all points are intact; `None` if the newest one is not.
+    #[doc(hidden)]
+    pub good_since_us: Option<u64>,
+}
+
+/// Points whose files are not read yet.
+#[derive(Default)]
+struct PointWindow {
+    /// The numbers of the points, and when they finished.
+    points: Vec<(u64, u64)>,
+    topics: BTreeMap<TopicId, Vec<(u64, TopicPoint)>>,
+    size: usize,
+    findings: Findings,
+}
+
+#[derive(Default)]
+struct Findings {
+    files: u64,
+    bytes: u64,
+    problems: Vec<Problem>,
+    bad_points: BTreeSet<u64>,
+}
+
+struct Problem {
+    series: Series,
+    numbers: Range<u64>,
+    /// The point for which the files were read.
+    point: u64,
+    /// `None` if each of the files is missing.
+    text: Option<String>,
 }
 
 /// What has been read of a topic's files.
 #[derive(Default)]
 struct CheckedFiles {
-    chain: u64,
+    chain: Option<u64>,
     next: u64,
     /// The hash of the file before `next`, if that was read.
     sha256: Option<String>,
@@ -45,16 +86,45 @@ struct CheckedFiles {
     ranges: BTreeMap<PartitionId, (Offset, Offset)>,
 }
 
-impl Verification {
+struct Verifier<'a> {
+    backup: &'a Backup,
+    progress: &'a CopyProgress,
+    found: Verification,
+    window: PointWindow,
+    topics: BTreeMap<TopicId, CheckedFiles>,
+    /// The point that was added to the window last.
+    last: Option<Point>,
+    last_good: Option<u64>,
+    /// The first point after `last_good` that is known to be bad.
+    next_bad: Option<u64>,
+    /// The numbers of all damaged files.
+    damaged: Vec<(Series, Range<u64>)>,
+    /// A writer with `--keep` may have deleted the points before this one meanwhile.
+    oldest: u64,
+}
+
+impl Findings {
     /// Notes damage, and returns any other error.
-    fn note(&mut self, error: Error) -> Result<()> {
-        let Error::Damaged { .. } = error else {
+    fn note(
+        &mut self,
+        series: Series,
+        numbers: Range<u64>,
+        point: u64,
+        error: Error,
+    ) -> Result<()> {
+        let Error::Damaged { problem, .. } = &error else {
             return Err(error);
         };
-        self.damaged += 1;
-        if self.damage.len() < NAMED_MAX {
-            self.damage.push(error.to_string());
+        let text = (!problem.starts_with("is missing")).then(|| error.to_string());
+        if series == Series::Points {
+            self.bad_points.insert(point);
         }
+        self.problems.push(Problem {
+            series,
+            numbers,
+            point,
+            text,
+        });
         Ok(())
     }
 }
@@ -76,101 +146,257 @@ impl Backup {
                 .map(|topic| topic.files.batch_bytes)
                 .sum(),
         );
-        let mut topics = BTreeMap::<TopicId, CheckedFiles>::new();
-        for number in self.points() {
-            let mut of_point = Verification::default();
-            let point = self
-                .check_point(number, &mut topics, &mut of_point, progress)
-                .await?;
-            // A writer with `--keep` may have deleted the point meanwhile.
-            if of_point.damaged > 0 && self.has_expired(number).await? {
-                topics.clear();
-                continue;
-            }
-            let free = NAMED_MAX.saturating_sub(found.damage.len());
-            found.damage.extend(of_point.damage.into_iter().take(free));
-            found.damaged += of_point.damaged;
-            found.files += of_point.files;
-            found.bytes += of_point.bytes;
-            found.points += 1;
-            found.last_good = point.or(found.last_good);
-        }
-        Ok(found)
-    }
-
-    async fn has_expired(&self, number: u64) -> Result<bool> {
-        let bytes = self.store.get(HEAD).await?;
-        let head = bytes.and_then(|bytes| Head::decode(&bytes).ok());
-        Ok(head.is_some_and(|head| head.oldest_point > number))
-    }
-
-    /// Returns the point if it can be restored.
-    async fn check_point(
-        &self,
-        number: u64,
-        topics: &mut BTreeMap<TopicId, CheckedFiles>,
-        found: &mut Verification,
-        progress: &CopyProgress,
-    ) -> Result<Option<Point>> {
-        let point = match self.point(number).await {
-            Ok(point) => point,
-            Err(error) => return found.note(error).map(|()| None),
+        let mut verifier = Verifier {
+            backup: self,
+            progress,
+            found,
+            window: PointWindow::default(),
+            topics: BTreeMap::new(),
+            last: None,
+            last_good: None,
+            next_bad: None,
+            damaged: Vec::new(),
+            oldest: self.head.oldest_point,
         };
-        let mut good = true;
-        for topic in &point.topics {
-            let checked = topics.entry(topic.id).or_default();
-            self.check_files(topic, checked, found, progress).await?;
+        let wanted = self.head.oldest_point..self.head.newest_point + 1;
+        let mut blocks = self.point_blocks(wanted.clone());
+        while let Some((numbers, block)) = blocks.try_next().await? {
+            let numbers = numbers.start.max(wanted.start)..numbers.end.min(wanted.end);
+            if let Err(error) = block.and_then(|block| verifier.add_block(&block, &numbers)) {
+                let first = numbers.start;
+                verifier.window.points.push((first, 0));
+                verifier
+                    .window
+                    .findings
+                    .note(Series::Points, numbers, first, error)?;
+            }
+            if verifier.window.size >= WINDOW_MAX {
+                Box::pin(verifier.check_window()).await?;
+            }
+        }
+        Box::pin(verifier.check_window()).await?;
+        Box::pin(verifier.finish()).await
+    }
+
+    /// Reads the files that these states of one chain need, and compares each state with them.
+    async fn check_chain(
+        &self,
+        states: &[(u64, TopicPoint)],
+        checked: &mut CheckedFiles,
+        findings: &mut Findings,
+        progress: &CopyProgress,
+    ) -> Result<()> {
+        let Some(((_, first), (_, last))) = states.first().zip(states.last()) else {
+            return Ok(());
+        };
+        if checked.chain != Some(first.files.chain) || checked.next == 0 {
+            *checked = CheckedFiles {
+                chain: Some(first.files.chain),
+                next: first.files.first,
+                ..CheckedFiles::default()
+            };
+        }
+        let mut files = self.numbered_files(first.id, checked.next..last.files.next);
+        for (point, topic) in states {
+            while checked.next < topic.files.next
+                && let Some((numbers, file)) = files.try_next().await?
+            {
+                checked.next = numbers.end;
+                let before = checked.sha256.take();
+                match file.and_then(|file| file.following(before.as_deref())) {
+                    Ok(file) => {
+                        findings.files += 1;
+                        findings.bytes += file.stored_bytes;
+                        progress.update(|counters| counters.done += file.batch_bytes);
+                        checked.add(file);
+                    }
+                    Err(error) => {
+                        checked.last_damaged = Some(numbers.end - 1);
+                        findings.note(Series::Topic(topic.id), numbers, *point, error)?;
+                    }
+                }
+            }
             if checked
                 .last_damaged
                 .is_some_and(|file| file >= topic.files.first)
             {
-                good = false;
+                findings.bad_points.insert(*point);
             } else if let Some(problem) = mismatch(topic, checked) {
-                found.note(Error::damaged(&point_name(number), problem))?;
-                good = false;
+                let error = Error::damaged(&point_name(*point), problem);
+                findings.note(Series::Points, *point..*point + 1, *point, error)?;
             }
-        }
-        Ok(good.then_some(point))
-    }
-
-    async fn check_files(
-        &self,
-        topic: &TopicPoint,
-        checked: &mut CheckedFiles,
-        found: &mut Verification,
-        progress: &CopyProgress,
-    ) -> Result<()> {
-        if checked.chain != topic.files.chain || checked.next == 0 {
-            *checked = CheckedFiles {
-                chain: topic.files.chain,
-                next: topic.files.first,
-                ..CheckedFiles::default()
-            };
-        }
-        let mut files = self.files(topic.id, checked.next..topic.files.next);
-        while let Some(file) = files.next().await {
-            let number = checked.next;
-            checked.next += 1;
-            let before = checked.sha256.take();
-            let file = match file.and_then(|file| file.following(before.as_deref())) {
-                Ok(file) => file,
-                Err(error) => {
-                    checked.last_damaged = Some(number);
-                    found.note(error)?;
-                    continue;
-                }
-            };
-            for (partition, batch) in &file.batches {
-                let (from, to) = (batch.base_offset(), batch.next_offset());
-                let range = checked.ranges.entry(*partition).or_insert((from, to));
-                *range = (if from > range.1 { from } else { range.0 }, to);
-            }
-            found.files += 1;
-            found.bytes += file.stored_bytes;
-            progress.update(|counters| counters.done += file.batch_bytes);
-            checked.sha256 = Some(file.sha256);
         }
         Ok(())
+    }
+}
+
+impl CheckedFiles {
+    fn add(&mut self, file: DataFile) {
+        for (partition, batch) in &file.batches {
+            let (from, to) = (batch.base_offset(), batch.next_offset());
+            let range = self.ranges.entry(*partition).or_insert((from, to));
+            *range = (if from > range.1 { from } else { range.0 }, to);
+        }
+        self.sha256 = Some(file.sha256);
+    }
+}
+
+impl Verifier<'_> {
+    fn add_block(&mut self, block: &PointBlock, numbers: &Range<u64>) -> Result<()> {
+        let cipher = self.backup.store.cipher();
+        let (last, _) = block.point(numbers.end - 1, cipher)?;
+        let continues = self.last.as_ref().is_some_and(|before| {
+            before.number + 1 == numbers.start && has_same_chains(before, &last)
+        });
+        if !continues && numbers.start < last.number {
+            self.add_point(&block.point(numbers.start, cipher)?.0);
+        }
+        self.add_point(&last);
+        self.last = Some(last);
+        Ok(())
+    }
+
+    fn add_point(&mut self, point: &Point) {
+        let window = &mut self.window;
+        window.points.push((point.number, point.finished_us));
+        window.size += 1;
+        for mut topic in point.topics.iter().cloned() {
+            window.size += topic.partitions.len();
+            for partition in &mut topic.partitions {
+                partition.positions = Vec::new();
+            }
+            let states = window.topics.entry(topic.id).or_default();
+            states.push((point.number, topic));
+        }
+    }
+
+    async fn check_window(&mut self) -> Result<()> {
+        let PointWindow {
+            points,
+            topics,
+            findings: mut all,
+            ..
+        } = std::mem::take(&mut self.window);
+        let (backup, progress) = (self.backup, self.progress);
+        let mut known = std::mem::take(&mut self.topics);
+        let checks = stream::iter(topics).map(|(id, states)| {
+            let mut checked = known.remove(&id).unwrap_or_default();
+            Box::pin(async move {
+                let mut findings = Findings::default();
+                for chain in
+                    states.chunk_by(|(_, one), (_, next)| one.files.chain == next.files.chain)
+                {
+                    backup
+                        .check_chain(chain, &mut checked, &mut findings, progress)
+                        .await?;
+                }
+                Result::<_>::Ok((id, checked, findings))
+            })
+        });
+        let results: Vec<_> = checks.buffer_unordered(TOPICS_MAX).try_collect().await?;
+        for (id, checked, findings) in results {
+            self.topics.insert(id, checked);
+            self.found.files += findings.files;
+            self.found.bytes += findings.bytes;
+            all.problems.extend(findings.problems);
+            all.bad_points.extend(findings.bad_points);
+        }
+        self.drop_expired(&mut all.problems).await?;
+        for (number, finished_us) in points {
+            if all.bad_points.contains(&number) {
+                self.next_bad = self.next_bad.or(Some(number));
+                self.found.good_since_us = None;
+            } else {
+                (self.last_good, self.next_bad) = (Some(number), None);
+                self.found.good_since_us = self.found.good_since_us.or(Some(finished_us));
+            }
+        }
+        all.problems
+            .sort_by_key(|problem| (problem.point, problem.series));
+        for problem in all.problems {
+            self.report(problem);
+        }
+        Ok(())
+    }
+
+    /// Forgets the files that have gone because their points have expired since the backup was opened.
+    async fn drop_expired(&mut self, problems: &mut Vec<Problem>) -> Result<()> {
+        if problems.is_empty() {
+            return Ok(());
+        }
+        let now = Backup::find(self.backup.store.clone()).await?;
+        let Some(now) = now.filter(|now| {
+            now.damage().is_none() && now.head.oldest_point > self.backup.head.oldest_point
+        }) else {
+            return Ok(());
+        };
+        self.oldest = now.head.oldest_point;
+        let oldest = match now.point(self.oldest).await {
+            Err(Error::Damaged { .. }) => Point::default(),
+            other => other?,
+        };
+        problems.retain_mut(|problem| {
+            let first = match problem.series {
+                Series::Points => self.oldest,
+                Series::Topic(id) => match oldest.topic(id) {
+                    Some(topic) => topic.files.first,
+                    None => return problem.point >= self.oldest,
+                },
+            };
+            problem.numbers.start = problem.numbers.start.max(first);
+            !problem.numbers.is_empty()
+        });
+        Ok(())
+    }
+
+    fn report(&mut self, problem: Problem) {
+        let Problem {
+            series,
+            numbers,
+            text,
+            ..
+        } = problem;
+        let free = NAMED_MAX.saturating_sub(self.found.damage.len());
+        if text.is_some() {
+            self.found.damaged += 1;
+            self.found.damage.extend(text.into_iter().take(free));
+        } else {
+            self.found.damaged += numbers.end - numbers.start;
+            let missing = numbers
+                .clone()
+                .map(|number| format!("{} is missing", series.name(number)));
+            self.found.damage.extend(missing.take(free));
+        }
+        self.damaged.push((series, numbers));
+    }
+
+    /// Finds the last good point exactly. It may be in the middle of a block.
+    async fn finish(mut self) -> Result<Verification> {
+        let end = self.backup.head.newest_point + 1;
+        self.found.points = end.saturating_sub(self.oldest);
+        if self.next_bad.is_none() {
+            self.found.last_good = self.last;
+            return Ok(self.found);
+        }
+        let first = self.last_good.unwrap_or_default().max(self.oldest);
+        let mut points = self.backup.points_in(first..self.next_bad.unwrap_or(end));
+        while let Some(point) = points.next().await {
+            let point = match point {
+                Err(Error::Damaged { .. }) => break,
+                other => other?.0,
+            };
+            let is_damaged = |topic: &TopicPoint| {
+                let needed = topic.files.first..topic.files.next;
+                let mut damaged = self.damaged.iter();
+                damaged.any(|(series, numbers)| {
+                    *series == Series::Topic(topic.id) && overlap(numbers, &needed)
+                })
+            };
+            if !point.topics.iter().any(is_damaged) {
+                self.found.last_good = Some(point);
+            }
+        }
+        Ok(self.found)
     }
 }
 

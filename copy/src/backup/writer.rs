@@ -1,12 +1,18 @@
 //! Adds points to a backup.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
 use quorate_protocol::{ClusterId, TopicId};
 
+use crate::backup::layout::{PieceKind, Series, layout};
 use crate::backup::reader::Backup;
 use crate::backup::topic_writer::{FirstFiles, TopicWriter};
 use crate::error::{Error, Result};
 use crate::format::document::{self, Head};
-use crate::format::{FIRST_VERSION, HEAD, POINTS, point_name};
+use crate::format::{FIRST_VERSION, HEAD, point_name};
 use crate::point::{Notes, Point};
 use crate::store::{Store, WriteLock};
 
@@ -14,13 +20,21 @@ use crate::store::{Store, WriteLock};
 #[derive(Debug)]
 pub struct BackupWriter {
     pub(super) backup: Backup,
-    /// The oldest point whose file may exist, which is an expired one if a writer was killed.
-    pub(super) oldest_stored: u64,
     pub(super) first_files: FirstFiles,
     previous: Option<Point>,
-    /// Whether `previous` was found in the store, where its files may have been lost since.
-    pub(super) inherited: bool,
-    lock: WriteLock,
+    previous_notes: Notes,
+    /// Whether the next round lists the files of `previous`, because they may have been lost.
+    pub(super) unchecked: bool,
+    /// The files that were found missing or damaged, and how many of them are not reported yet.
+    damaged: Mutex<BTreeSet<(Series, u64)>>,
+    losses: AtomicU64,
+    /// How many points were missing at the last check.
+    missing_points: u64,
+    /// The number up to which each series was last merged.
+    pub(super) merged_until: BTreeMap<Series, u64>,
+    pub(super) has_failed_to_delete: AtomicBool,
+    /// `None` if a directory has changed, and the new one is not locked yet.
+    lock: Option<WriteLock>,
 }
 
 impl BackupWriter {
@@ -31,14 +45,23 @@ impl BackupWriter {
     pub async fn open(store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Self> {
         let mut store = store.without_decryption();
         let lock = WriteLock::take(&mut store).await?;
-        match load(store, cluster, cluster_id).await {
-            Ok((backup, previous, oldest_stored)) => Ok(Self {
+        let loaded = async {
+            let backup = load(store, cluster, cluster_id).await?;
+            Result::<_>::Ok((newest_of(&backup).await?, backup))
+        };
+        match Box::pin(loaded).await {
+            Ok(((previous, previous_notes), backup)) => Ok(Self {
                 backup,
-                oldest_stored,
                 first_files: FirstFiles::default(),
                 previous,
-                inherited: true,
-                lock,
+                previous_notes,
+                unchecked: true,
+                damaged: Mutex::default(),
+                losses: AtomicU64::new(0),
+                missing_points: 0,
+                merged_until: BTreeMap::new(),
+                has_failed_to_delete: AtomicBool::new(false),
+                lock: Some(lock),
             }),
             Err(error) => lock.release().await.and(Err(error)),
         }
@@ -73,6 +96,8 @@ impl BackupWriter {
     /// As for [`Self::commit`].
     #[doc(hidden)]
     pub async fn commit_with(&mut self, mut point: Point, notes: Notes) -> Result<&Point> {
+        let stored = self.backup.store.get(HEAD).await?;
+        self.follow(stored.and_then(|bytes| Head::decode(&bytes).ok()).as_ref())?;
         point.number = self.next_number();
         let name = point_name(point.number);
         let bytes = document::encode_point(&point, &notes, self.backup.store.cipher())?;
@@ -81,7 +106,19 @@ impl BackupWriter {
         self.first_files
             .lock()
             .retain(|id, _| point.topic(*id).is_some());
-        self.inherited = false;
+        let is_current = |series: &Series, number: u64| match series {
+            Series::Points => number >= self.backup.head.oldest_point,
+            Series::Topic(id) => point
+                .topic(*id)
+                .is_some_and(|topic| number >= topic.files.chain),
+        };
+        self.damaged
+            .lock()
+            .retain(|(series, number)| is_current(series, *number));
+        self.merged_until
+            .retain(|series, number| is_current(series, *number));
+        self.unchecked = false;
+        self.previous_notes = notes;
         let point = self.previous.insert(point);
         write_head(&self.backup).await?;
         Ok(point)
@@ -92,10 +129,136 @@ impl BackupWriter {
     /// # Errors
     /// As for [`Self::open`].
     pub async fn reload(&mut self) -> Result<()> {
+        self.unchecked = true;
+        let found = Backup::find(self.backup.store.clone()).await?;
+        let known = self.backup.head.newest_point;
+        let is_own = found.as_ref().is_some_and(|found| {
+            found.damage().is_none() && (known..=known + 1).contains(&found.head.newest_point)
+        });
+        // The kernel locks a directory and not its path, where a file system may have been mounted or unmounted.
+        if !is_own && matches!(self.lock, Some(WriteLock::Kernel(_))) {
+            self.lock = None;
+        }
+        if self.lock.is_none() {
+            self.lock = Some(WriteLock::take(&mut self.backup.store).await?);
+        }
+        match &found {
+            Some(found) if found.damage().is_none() => {}
+            _ => {
+                self.replace_lost_head(found.map(|found| found.head))
+                    .await?
+            }
+        }
         let Backup { store, head, .. } = &self.backup;
-        (self.backup, self.previous, self.oldest_stored) =
-            load(store.clone(), &head.cluster, head.cluster_id).await?;
+        let backup = load(store.clone(), &head.cluster, head.cluster_id).await?;
+        if backup.head.newest_point != known {
+            (self.previous, self.previous_notes) = newest_of(&backup).await?;
+            self.first_files.lock().clear();
+            self.damaged.lock().clear();
+        }
+        self.backup = backup;
         Ok(())
+    }
+
+    /// `listed` has the numbers of the points that are left.
+    async fn replace_lost_head(&mut self, listed: Option<Head>) -> Result<()> {
+        tracing::warn!(
+            "{} has lost {HEAD}; writing it again",
+            self.backup.location()
+        );
+        *self.losses.get_mut() += 1;
+        let mut repaired = self.backup.clone();
+        let head = &mut repaired.head;
+        match listed {
+            Some(listed) => head.newest_point = head.newest_point.max(listed.newest_point),
+            None => head.oldest_point = head.newest_point + 1,
+        }
+        write_head(&repaired).await
+    }
+
+    /// Looks for lost points, and lets the next round look for lost data files.
+    ///
+    /// # Errors
+    /// The store cannot be read, or has lost `backup.json`. [`Self::reload`] repairs that.
+    #[doc(hidden)]
+    pub async fn check(&mut self) -> Result<()> {
+        self.unchecked = true;
+        let found = Backup::find(self.backup.store.clone()).await?;
+        let found = found.filter(|found| found.damage().is_none());
+        self.follow(found.as_ref().map(|found| &found.head))?;
+        let all = self.backup.head.oldest_point..self.next_number();
+        let pieces = layout(&self.backup.store, Series::Points, all)
+            .await?
+            .into_iter();
+        // The oldest points may just have been pruned.
+        let pieces = pieces.skip_while(|piece| {
+            piece.kind == PieceKind::Missing && piece.used.end < self.next_number()
+        });
+        let missing = pieces.filter(|piece| piece.kind == PieceKind::Missing);
+        let missing: u64 = missing.map(|piece| piece.used.end - piece.used.start).sum();
+        if missing > self.missing_points {
+            tracing::warn!(
+                missing,
+                "points of the backup are lost; `quorate backup verify` names them"
+            );
+            *self.losses.get_mut() += missing - self.missing_points;
+        }
+        self.missing_points = missing;
+        Ok(())
+    }
+
+    /// Ends the listing that [`Self::check`] has asked for, after a round that has found everything and writes no point.
+    pub(crate) const fn mark_checked(&mut self) {
+        self.unchecked = false;
+    }
+
+    /// Takes over what `backup prune` has expired. Fails if `stored` is not what this writer has left.
+    fn follow(&mut self, stored: Option<&Head>) -> Result<()> {
+        let own = &mut self.backup.head;
+        // `backup prune` may have written back the state from just before the last point.
+        let is_own = |stored: &&Head| {
+            stored.cluster_id == own.cluster_id
+                && own.newest_point.abs_diff(stored.newest_point) <= 1
+        };
+        let Some(stored) = stored.filter(is_own) else {
+            let action = format!("continue the backup in {}", self.backup.store.location());
+            return Err(Error::store(
+                action,
+                format!("{HEAD} is missing or has changed"),
+            ));
+        };
+        own.oldest_point = own.oldest_point.max(stored.oldest_point);
+        Ok(())
+    }
+
+    pub(super) fn note_damage(&self, series: Series, number: u64, damage: &Error) {
+        if self.damaged.lock().insert((series, number)) {
+            tracing::warn!("{damage}");
+            self.losses.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn is_damaged(&self, series: Series, numbers: &Range<u64>) -> bool {
+        let keys = (series, numbers.start)..(series, numbers.end.max(numbers.start));
+        self.damaged.lock().range(keys).next().is_some()
+    }
+
+    pub(super) fn damaged_files(&self) -> Vec<(TopicId, Range<u64>)> {
+        let damaged = self.damaged.lock();
+        let files = damaged.iter().filter_map(|(series, number)| match series {
+            Series::Topic(id) => Some((*id, *number..number + 1)),
+            Series::Points => None,
+        });
+        files.collect()
+    }
+
+    /// How many files were found missing or damaged since the last call.
+    pub(crate) fn take_losses(&self) -> u64 {
+        self.losses.swap(0, Ordering::Relaxed)
+    }
+
+    pub(crate) const fn previous_notes(&self) -> &Notes {
+        &self.previous_notes
     }
 
     /// Lets the next writer begin at once.
@@ -103,7 +266,10 @@ impl BackupWriter {
     /// # Errors
     /// The store cannot be written.
     pub async fn close(self) -> Result<()> {
-        self.lock.release().await
+        match self.lock {
+            Some(lock) => lock.release().await,
+            None => Ok(()),
+        }
     }
 
     pub(super) const fn next_number(&self) -> u64 {
@@ -116,12 +282,8 @@ pub(super) async fn write_head(backup: &Backup) -> Result<()> {
     backup.store.replace(HEAD, bytes).await
 }
 
-/// The backup, its newest point, and the number of its oldest point file.
-async fn load(
-    store: Store,
-    cluster: &str,
-    cluster_id: ClusterId,
-) -> Result<(Backup, Option<Point>, u64)> {
+/// Opens the backup of this cluster, or creates it.
+async fn load(store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Backup> {
     let Some(backup) = Backup::find(store.clone()).await? else {
         store.check_unused().await?;
         let head = Head {
@@ -138,13 +300,10 @@ async fn load(
             head,
             head_damage: None,
         };
-        return Ok((backup, None, 1));
+        return Ok(backup);
     };
     let location = store.location();
-    let refused = |why: String| {
-        let message = format!("cannot continue the backup in {location}: {why}");
-        Error::refused(message, "keep it, and choose an empty destination")
-    };
+    let refused = |why: String| cannot_continue(location, &why);
     if let Some(damage) = &backup.head_damage {
         return Err(refused(damage.clone()));
     }
@@ -156,13 +315,23 @@ async fn load(
         )));
     }
     store.cipher().check_writer(location, &head.recipients)?;
-    let previous = match head.newest_point {
-        0 => None,
-        newest => match backup.point(newest).await {
-            Err(damage @ Error::Damaged { .. }) => return Err(refused(damage.to_string())),
-            other => Some(other?),
-        },
-    };
-    let oldest_stored = store.numbers(POINTS).await?.map_or(1, |(oldest, _)| oldest);
-    Ok((backup, previous, oldest_stored))
+    Ok(backup)
+}
+
+async fn newest_of(backup: &Backup) -> Result<(Option<Point>, Notes)> {
+    if backup.points().is_empty() {
+        return Ok((None, Notes::default()));
+    }
+    match backup.point_with_notes(backup.head.newest_point).await {
+        Ok((point, notes)) => Ok((Some(point), notes)),
+        Err(damage @ Error::Damaged { .. }) => {
+            Err(cannot_continue(backup.location(), &damage.to_string()))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn cannot_continue(location: &str, why: &str) -> Error {
+    let message = format!("cannot continue the backup in {location}: {why}");
+    Error::refused(message, "keep it, and choose an empty destination")
 }

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use crate::error::{Error, Result};
 use crate::format::sealed_point::SealedPoint;
 use crate::format::{
-    ENCRYPTED_VERSION, FIRST_VERSION, HEAD, VERSION, newer_format, point_name, sha256,
+    ENCRYPTED_VERSION, FIRST_VERSION, HEAD, PRUNED, VERSION, newer_format, point_name, sha256,
 };
 use crate::point::{Notes, Point, as_text};
 use crate::store::Cipher;
@@ -30,6 +30,19 @@ pub(crate) struct Head {
     /// The format that a reader of the backup must know. It stands in the envelope.
     #[serde(skip)]
     pub(crate) format: u32,
+}
+
+/// The content of `pruned.json`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Pruned {
+    /// Points before this one have expired, whatever `backup.json` says.
+    pub(crate) oldest_point: u64,
+}
+
+impl Pruned {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self> {
+        parse(PRUNED, open(PRUNED, bytes)?.1)
+    }
 }
 
 #[derive(Serialize)]
@@ -116,7 +129,7 @@ pub(crate) fn encode_as(format: u32, content: &impl Serialize) -> Result<Bytes> 
 }
 
 /// The format and the content of a file whose checksum is right.
-pub(crate) fn open<'a>(name: &str, bytes: &'a [u8]) -> Result<(u32, &'a str)> {
+fn open<'a>(name: &str, bytes: &'a [u8]) -> Result<(u32, &'a str)> {
     let envelope: Envelope<'_> = parse_bytes(name, bytes)?;
     if envelope.format > VERSION {
         return Err(newer_format(name, envelope.format));
@@ -128,7 +141,7 @@ pub(crate) fn open<'a>(name: &str, bytes: &'a [u8]) -> Result<(u32, &'a str)> {
     Ok((envelope.format, content))
 }
 
-pub(crate) fn parse<T: DeserializeOwned>(name: &str, content: &str) -> Result<T> {
+fn parse<T: DeserializeOwned>(name: &str, content: &str) -> Result<T> {
     parse_bytes(name, content.as_bytes())
 }
 

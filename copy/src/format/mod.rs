@@ -2,6 +2,7 @@
 
 pub(crate) mod data_file;
 pub(crate) mod document;
+pub(crate) mod merged;
 mod sealed_point;
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -17,6 +18,8 @@ pub(crate) const FIRST_VERSION: u32 = 1;
 /// The format of the files of an encrypted backup.
 const ENCRYPTED_VERSION: u32 = 2;
 pub(crate) const HEAD: &str = "backup.json";
+pub(crate) const PRUNED: &str = "pruned.json";
+pub(crate) const MERGED: &str = "merged";
 pub(crate) const POINTS: &str = "points";
 
 pub(crate) fn point_name(number: u64) -> String {

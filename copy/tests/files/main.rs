@@ -9,5 +9,7 @@
 mod damage;
 mod encryption;
 mod golden;
+mod merging;
+mod pruning;
 mod sample;
 mod writing;

@@ -5,16 +5,15 @@ use std::time::Duration;
 
 use quorate::{Client, ErrorCode};
 use quorate_copy::{BackupJob, CopyProgress, Error, SourceCluster, Store};
-use quorate_protocol::quantity::counted;
 use quorate_protocol::{TopicPatterns, matches_pattern};
 
 use crate::client::settings::{self, PrivateKey, Target};
 use crate::commands::backup::keys::Recipients;
 use crate::commands::backup::point::PointOutput;
-use crate::commands::backup::progress;
 use crate::commands::backup::retry::{RETRY, until_started};
 use crate::commands::backup::store::{S3Arguments, note_new_backup};
 use crate::commands::backup::topics::patterns;
+use crate::commands::backup::{progress, prune};
 use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
@@ -24,6 +23,10 @@ use crate::process::signals::Stop;
 use crate::process::{clock, runtime};
 
 const EVERY_MIN: Duration = Duration::from_millis(100);
+/// `--follow` expires points twenty times within `--keep`, and at least this often.
+const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+/// While the store fails, which a full one does, points are expired this often.
+const EXPIRY_RETRY: Duration = Duration::from_secs(60);
 
 /// Arguments of `backup create`.
 #[derive(Debug, clap::Args)]
@@ -44,7 +47,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", value_parser = every, default_value = "10s", requires = "follow")]
     every: Duration,
     /// Delete what is not needed to restore any moment of this last period, such as 30d
-    #[arg(long, value_name = "TIME", value_parser = keep)]
+    #[arg(long, value_name = "TIME", value_parser = prune::keep)]
     keep: Option<Duration>,
     #[command(flatten)]
     target: Target,
@@ -68,14 +71,6 @@ pub(crate) fn rate(text: &str) -> Result<NonZeroU64, String> {
 pub(crate) fn every(text: &str) -> Result<Duration, String> {
     let time = Some(values::duration(text)?).filter(|time| *time >= EVERY_MIN);
     time.ok_or_else(|| format!("expected at least {EVERY_MIN:?}"))
-}
-
-/// A number alone would be seconds, and would delete what was meant to be kept for days.
-fn keep(text: &str) -> Result<Duration, String> {
-    match text.ends_with(|last: char| last.is_ascii_digit()) {
-        true => Err("expected a time with its unit, such as 30d or 12h".to_owned()),
-        false => values::duration(text),
-    }
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
@@ -136,11 +131,11 @@ async fn open(
 ) -> Result<BackupJob, Failure> {
     // A follower may wait for its topics; a single run would report success for a typing error.
     if !arguments.follow && topics.is_some() {
-        let existing = client.copies().topics().await?;
+        let all = client.admin().inventory().await?;
         let matches = |pattern: &&String| {
-            existing
-                .iter()
-                .any(|topic| matches_pattern(pattern, &topic.name))
+            let hidden = all.hidden.iter().map(|(_, name, _)| name);
+            let mut names = all.topics.iter().map(|topic| &topic.name).chain(hidden);
+            names.any(|name| matches_pattern(pattern, name))
         };
         if let Some(pattern) = arguments.topics.iter().find(|pattern| !matches(pattern)) {
             let failure = Failure::new(
@@ -152,7 +147,9 @@ async fn open(
         }
     }
     let source = SourceCluster::new(client, topics, arguments.rate, progress.clone());
-    Ok(BackupJob::open(source, store).await?)
+    Ok(BackupJob::open(source, store)
+        .await?
+        .with_keep(arguments.keep))
 }
 
 async fn rounds(
@@ -161,40 +158,54 @@ async fn rounds(
     progress: &CopyProgress,
     output: &Output,
 ) -> Result<Exit, Failure> {
+    let (mut expired, mut may_repeat) = (None, true);
     loop {
         let began = clock::now();
-        let (exit, pause) =
-            match progress::show(output, progress, job.round(arguments.follow)).await {
-                Ok(None) => (Exit::Done, arguments.every),
-                Ok(Some(point)) => {
-                    let printed = PointOutput::of(&point);
-                    printed.print(output)?;
-                    output.flush()?;
-                    // An incomplete point is no replacement for older ones.
-                    let whole =
-                        printed.incomplete.is_empty() && expire(job, arguments.keep, output).await;
-                    let exit = if whole && printed.missed.is_empty() {
-                        Exit::Done
-                    } else {
-                        Exit::Partly
-                    };
-                    (exit, arguments.every)
-                }
-                Err(error) if !arguments.follow || is_final(&error) => return Err(error.into()),
-                Err(error) => {
-                    output.warning(&error.into());
-                    if let Some(lag) = progress.lag().filter(|_| !output.is_json()) {
-                        output.note(format_args!(
-                            "the backup is {} s behind; trying again",
-                            lag.as_secs()
-                        ));
-                    }
-                    (Exit::Failed, arguments.every.min(RETRY))
-                }
-            };
-        if !arguments.follow {
-            return Ok(exit);
+        let result = progress::show(output, progress, job.round(arguments.follow)).await;
+        if let Ok(Some(point)) = &result {
+            PointOutput::of(point, job.last_round().1).print(output)?;
+            output.flush()?;
         }
+        let keep = arguments.keep.filter(|keep| {
+            let interval = match &result {
+                Ok(_) => EXPIRY_INTERVAL_MAX,
+                Err(Error::Store { .. }) => EXPIRY_RETRY,
+                Err(_) => return false,
+            };
+            !arguments.follow
+                || expired.is_none_or(|at| clock::since(at) >= interval.min(*keep / 20))
+        });
+        expired = keep.map_or(expired, |_| Some(began));
+        let (has_expired, freed_files) = expire(job, keep, output).await;
+        let pause = match result {
+            Ok(_) => {
+                let has_merged = merge(job, output).await;
+                if !arguments.follow {
+                    let is_done = job.last_round().0.is_lossless() && has_expired && has_merged;
+                    return Ok(if is_done { Exit::Done } else { Exit::Partly });
+                }
+                arguments.every
+            }
+            // The store may have been full.
+            Err(error)
+                if !arguments.follow && freed_files > 0 && std::mem::take(&mut may_repeat) =>
+            {
+                output.warning(&error.into());
+                output.note("trying again with the space of the deleted points");
+                Duration::ZERO
+            }
+            Err(error) if !arguments.follow || is_final(&error) => return Err(error.into()),
+            Err(error) => {
+                output.warning(&error.into());
+                if let Some(lag) = progress.lag() {
+                    output.note(format_args!(
+                        "the backup is {} s behind; trying again",
+                        lag.as_secs()
+                    ));
+                }
+                arguments.every.min(RETRY)
+            }
+        };
         tokio::time::sleep(pause.saturating_sub(clock::since(began))).await;
     }
 }
@@ -203,24 +214,38 @@ async fn rounds(
 fn is_final(error: &Error) -> bool {
     match error {
         Error::Cluster(error) => !error.is_retryable(),
-        Error::Store { .. } => false,
+        Error::Store { .. } | Error::Damaged { .. } => false,
         _ => true,
     }
 }
 
-/// Returns whether it has succeeded.
-async fn expire(job: &mut BackupJob, keep: Option<Duration>, output: &Output) -> bool {
+/// Returns whether all old points are gone, and the number of deleted files.
+async fn expire(job: &mut BackupJob, keep: Option<Duration>, output: &Output) -> (bool, u64) {
     let Some(keep) = keep else {
-        return true;
+        return (true, 0);
     };
-    match job.expire(keep).await {
-        Ok(points) => tracing::info!("deleted {}", counted(points, "old point")),
+    match Box::pin(job.prune(keep)).await {
+        Ok(expiry) => {
+            if expiry.points + expiry.files > 0 {
+                output.note(format_args!("--keep deleted {}", prune::describe(&expiry)));
+            }
+            (prune::exit_of(&expiry, output) == Exit::Done, expiry.files)
+        }
         Err(error) => {
-            output.warning(
-                &Failure::from(error).with_cause("--keep could not delete the old points"),
-            );
-            return false;
+            let cause = "--keep could not delete the old points; without the right to delete, leave that to `quorate backup prune`";
+            output.warning(&Failure::from(error).with_cause(cause));
+            (false, 0)
         }
     }
-    true
+}
+
+/// Returns whether it has succeeded.
+async fn merge(job: &mut BackupJob, output: &Output) -> bool {
+    let Err(error) = job.merge().await else {
+        return true;
+    };
+    output.warning(
+        &Failure::from(error).with_cause("small files could not be merged; the points are valid"),
+    );
+    false
 }

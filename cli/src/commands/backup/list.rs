@@ -43,10 +43,10 @@ pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failur
             let points = counted(backup.points().count(), "point");
             output.note(format_args!("cluster {name} ({id}): {points}"));
         }
-        let mut points = backup.all_points();
+        let mut points = backup.points_in(*backup.points().start()..backup.points().end() + 1);
         while let Some(point) = points.next().await {
             match point {
-                Ok(point) => {
+                Ok((point, notes)) => {
                     let has = |chosen: &TopicPatterns| {
                         point
                             .topics
@@ -54,7 +54,7 @@ pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failur
                             .any(|topic| chosen.match_topic(&topic.name))
                     };
                     if topics.as_ref().is_none_or(has) {
-                        PointOutput::of(&point).print(output)?;
+                        PointOutput::of(&point, &notes).print(output)?;
                     }
                 }
                 Err(damage @ Error::Damaged { .. }) => {

@@ -5,6 +5,7 @@ pub(super) mod keys;
 mod list;
 mod point;
 pub(super) mod progress;
+mod prune;
 mod restore;
 pub(super) mod retry;
 pub(super) mod store;
@@ -24,6 +25,8 @@ pub(crate) enum Command {
     List(list::Arguments),
     /// Read every byte of a backup; exit status 1 if it is damaged or too old
     Verify(verify::Arguments),
+    /// Delete old points and the small files that were merged; a running writer need not stop
+    Prune(prune::Arguments),
     /// Restore topics with their offsets, times, message ids and the positions of groups
     Restore(restore::Arguments),
 }
@@ -34,6 +37,7 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
         Command::Create(arguments) => create::run(&arguments, invocation),
         Command::List(arguments) => list::run(&arguments, &invocation.output),
         Command::Verify(arguments) => verify::run(&arguments, &invocation.output),
+        Command::Prune(arguments) => prune::run(&arguments, &invocation.output),
         Command::Restore(arguments) => restore::run(&arguments, invocation),
     }
 }

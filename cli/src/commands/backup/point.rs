@@ -1,7 +1,7 @@
 //! How the commands print a point.
 
-use quorate_copy::Point;
 use quorate_copy::clock::time_of;
+use quorate_copy::{Notes, Point};
 use quorate_protocol::quantity::{counted, rounded_size};
 use serde::Serialize;
 
@@ -17,16 +17,16 @@ pub(super) struct PointOutput<'a> {
     topics: Vec<&'a str>,
     groups: usize,
     new_bytes: u64,
-    /// The partitions that could not be read to their end.
+    /// The topics that the round has missed, and the partitions that could not be read to their end.
     pub(super) incomplete: Vec<String>,
     /// The ranges that were deleted before they were copied.
-    pub(super) missed: Vec<String>,
+    missed: Vec<String>,
     #[serde(skip)]
     short_time: String,
 }
 
 impl<'a> PointOutput<'a> {
-    pub(super) fn of(point: &'a Point) -> Self {
+    pub(super) fn of(point: &'a Point, notes: &Notes) -> Self {
         Self {
             point: point.number,
             time: quorate_json::timestamp(time_of(point.time_us)),
@@ -38,7 +38,7 @@ impl<'a> PointOutput<'a> {
                 .collect(),
             groups: point.groups.len(),
             new_bytes: point.new_bytes,
-            incomplete: point.lacks(),
+            incomplete: [notes.lacks.clone(), point.lacks()].concat(),
             missed: point.missed(),
             short_time: quorate_json::seconds(time_of(point.time_us)),
         }

@@ -23,9 +23,7 @@ pub(crate) async fn until_started<T>(
             Err(failure) if keeps_trying && failure.may_pass() => {
                 progress.update(|counters| counters.failed_rounds += 1);
                 output.warning(&failure);
-                if !output.is_json() {
-                    output.note("cannot start yet; trying again");
-                }
+                output.note("cannot start yet; trying again");
                 tokio::time::sleep(RETRY).await;
             }
             result => return result,

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate::ErrorCode;
 use quorate_copy::clock::now_us;
-use quorate_copy::{Backup, CopyProgress, Verification};
+use quorate_copy::{Backup, CopyProgress, Notes, Verification};
+use quorate_protocol::internal::shell_word;
 use quorate_protocol::quantity::{counted, rounded_size};
 use serde::Serialize;
 
@@ -16,6 +17,10 @@ use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::output::Output;
 use crate::process::runtime;
+
+/// How far the clock of the cluster may be ahead of this machine's.
+const AHEAD_MAX: Duration = Duration::from_secs(60);
+const SEE_LOG: &str = "check that `quorate backup create` runs, and read its log";
 
 /// Arguments of `backup verify`.
 #[derive(Debug, clap::Args)]
@@ -50,44 +55,90 @@ pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failur
         let began_us = now_us();
         let (backup, progress) = (Backup::open(store).await?, CopyProgress::default());
         let found = progress::show(output, &progress, Box::pin(backup.verify(&progress))).await?;
-        print(&found, output)?;
-        let again = "check that `quorate backup create` runs, and read its log";
-        let failed =
-            |message: String| Failure::local(message).with_code(ErrorCode::PRECONDITION_FAILED);
-        match &found.last_good {
-            last_good if found.damaged > 0 => {
-                let help = match last_good {
-                    Some(point) => format!("start a backup in an empty destination; `quorate backup restore --point {}` works", point.number),
-                    None => "start a backup in an empty destination; --topics may still restore intact topics".to_owned(),
-                };
-                let message = format!(
-                    "the backup is damaged: {}",
-                    counted(found.damaged, "problem")
-                );
-                Err(Failure::local(message)
-                    .with_code(ErrorCode::CORRUPT_BATCH)
-                    .with_help(help))
-            }
-            None => Err(failed("the backup has no point".to_owned()).with_help(again)),
-            Some(point) => {
-                let age = Duration::from_micros(began_us.saturating_sub(point.time_us));
-                if let Some(max) = arguments.max_age.filter(|max| age > *max) {
-                    let message =
-                        format!("the newest point is {age:.1?} old, and --max-age is {max:?}");
-                    return Err(failed(message).with_help(again));
-                }
-                Ok(if point.lacks().is_empty() {
-                    Exit::Done
-                } else {
-                    Exit::Partly
-                })
-            }
+        let notes = match &found.last_good {
+            Some(point) => backup.point_with_notes(point.number).await?.1,
+            None => Notes::default(),
+        };
+        let last_good = found
+            .last_good
+            .as_ref()
+            .map(|point| PointOutput::of(point, &notes));
+        let is_complete = last_good
+            .as_ref()
+            .is_some_and(|point| point.incomplete.is_empty());
+        print(&found, last_good, output)?;
+        if found.damaged > 0 {
+            let message = format!(
+                "the backup is damaged: {}",
+                counted(found.damaged, "problem")
+            );
+            let failure = Failure::local(message).with_code(ErrorCode::CORRUPT_BATCH);
+            return Err(failure.with_help(repair(&found, &backup)));
         }
+        let Some(point) = &found.last_good else {
+            return Err(failed("the backup has no point".to_owned()).with_help(SEE_LOG));
+        };
+        if let Some(max) = arguments.max_age {
+            check_age(point.time_us, began_us, max)?;
+        }
+        Ok(if is_complete {
+            Exit::Done
+        } else {
+            Exit::Partly
+        })
     })
 }
 
-fn print(found: &Verification, output: &Output) -> Result<(), Failure> {
-    let last_good = found.last_good.as_ref().map(PointOutput::of);
+fn failed(message: String) -> Failure {
+    Failure::local(message).with_code(ErrorCode::PRECONDITION_FAILED)
+}
+
+fn check_age(time_us: u64, now_us: u64, max: Duration) -> Result<(), Failure> {
+    let distance = Duration::from_micros(time_us.abs_diff(now_us));
+    if time_us > now_us && distance > AHEAD_MAX {
+        let message =
+            format!("the newest point is {distance:.1?} in the future, so its age is not known");
+        return Err(
+            failed(message).with_help("check the clocks of this machine and of the cluster")
+        );
+    }
+    if time_us < now_us && distance > max {
+        let message = format!("the newest point is {distance:.1?} old, and --max-age is {max:?}");
+        return Err(failed(message).with_help(SEE_LOG));
+    }
+    Ok(())
+}
+
+/// What to do about a damaged backup.
+fn repair(found: &Verification, backup: &Backup) -> String {
+    let place = shell_word(backup.location());
+    let anew = match backup.damage() {
+        Some(_) => "start a backup in an empty destination",
+        None => {
+            "delete the damaged data files, and `quorate backup create` copies their topics anew"
+        }
+    };
+    match (&found.last_good, found.good_since_us) {
+        (Some(newest), Some(since_us)) if backup.damage().is_none() => {
+            let intact = Duration::from_micros(newest.finished_us.saturating_sub(since_us));
+            format!(
+                "the newest point is intact; `quorate backup prune {place} --keep {}s` deletes the points up to the last damaged one",
+                intact.as_secs()
+            )
+        }
+        (Some(point), _) => format!(
+            "{anew}; `quorate backup restore {place} --point {}` works",
+            point.number
+        ),
+        (None, _) => format!("{anew}; --topics may still restore intact topics"),
+    }
+}
+
+fn print(
+    found: &Verification,
+    last_good: Option<PointOutput<'_>>,
+    output: &Output,
+) -> Result<(), Failure> {
     if output.is_json() {
         return output.object(&VerifyOutput {
             points: found.points,
@@ -113,5 +164,18 @@ fn print(found: &Verification, output: &Output) -> Result<(), Failure> {
             .bytes(b"last good ")
             .and_then(|()| point.print(output)),
         None => output.line("no point is intact"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn point_that_is_too_old_or_from_the_future_fails() {
+        let (now_us, max) = (100_000_000, Duration::from_secs(1));
+        let passes = |time_us| check_age(time_us, now_us, max).is_ok();
+        assert!(passes(99_000_000) && !passes(98_999_999));
+        assert!(passes(160_000_000) && !passes(160_000_001));
     }
 }
