@@ -200,9 +200,9 @@ impl Output {
         self.print_error(format_args!("{text}"));
     }
 
-    /// A progress bar for `total` bytes; hidden if standard error is not a terminal.
+    /// A progress bar for `total` bytes; hidden without any, and if standard error is not a terminal.
     pub(crate) fn progress(&self, total: u64) -> ProgressBar {
-        if self.json || self.quiet || !io::stderr().is_terminal() {
+        if total == 0 || self.json || self.quiet || !io::stderr().is_terminal() {
             return ProgressBar::hidden();
         }
         let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::stderr());

@@ -136,9 +136,18 @@ fn broker_needs_no_reader_of_its_log() {
 
 #[quorate_tests::test]
 fn shutdown_ends_in_time_although_a_client_is_suspended() {
+    stop_beside_a_suspended_client("limits.shutdown_ms_max=2s");
+}
+
+#[quorate_tests::test]
+fn shutdown_does_not_wait_for_a_silent_client() {
+    stop_beside_a_suspended_client("limits.shutdown_ms_max=10m");
+}
+
+fn stop_beside_a_suspended_client(limit: &str) {
     let home = home();
     let mut serve = home.command(&SERVE);
-    serve.args(["--init", "--set", "limits.shutdown_ms_max=2s"]);
+    serve.args(["--init", "--set", limit]);
     let mut broker = Broker::start(&home, &mut serve);
     for arguments in [
         &["topic", "create", "orders"][..],

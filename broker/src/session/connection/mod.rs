@@ -35,6 +35,10 @@ const OWNER_LOOKUPS_MAX: usize = 100;
 const LOGGED_CHARACTERS_MAX: usize = 256;
 /// How long the control stream may take to deliver its last frames before the connection is closed.
 const FINAL_FRAMES_TIMEOUT: Duration = Duration::from_secs(1);
+/// A client whose transport acknowledges nothing for this long, and a few round trips, after the
+/// notice of a shutdown has ended without closing its connection.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+const SILENCE_ROUND_TRIPS: u32 = 8;
 
 /// What the exchange of Hello and HelloAck established.
 #[derive(Debug)]
@@ -188,9 +192,23 @@ impl Session {
             }
         };
         // Streams that are unfinished at the deadline end with the connection.
-        drop(tokio::time::timeout(deadline, self.finish_streams()).await);
+        tokio::select! {
+            biased;
+            _ = tokio::time::timeout(deadline, self.finish_streams()) => {}
+            () = self.stays_silent() => return,
+        }
         self.over.cancel();
         tokio::time::sleep(FINAL_FRAMES_TIMEOUT).await;
+    }
+
+    /// Resolves if nothing arrives from the client in the next moments, and otherwise never. A
+    /// client that waits for a slow acknowledgement may be silent later.
+    async fn stays_silent(&self) {
+        let before = self.connection.stats();
+        tokio::time::sleep(SILENCE_MAX + before.rtt * SILENCE_ROUND_TRIPS).await;
+        if self.connection.stats().received_bytes != before.received_bytes {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// Asks all streams to finish, and waits until they have.
