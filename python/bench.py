@@ -1,31 +1,45 @@
 """Measures how many messages one process publishes and receives: `quorate dev -- python bench.py`.
 
-Prints a line for each way of publishing and reading. Every published message is acknowledged.
+Prints a line for each way of publishing and reading, and two ratios. Every published message is
+acknowledged.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
 import time
 from collections.abc import Awaitable
-from typing import Callable
+from typing import Callable, NamedTuple
 
 import quorate
 
 
-async def _measure(what: str, count: int, work: Callable[[], Awaitable[int]]) -> None:
-    began = time.perf_counter()
+class Cost(NamedTuple):
+    """The seconds that one way has taken."""
+
+    elapsed: float
+    cpu: float
+    """Of the whole process, the library's thread included."""
+
+
+async def _measure(what: str, count: int, work: Callable[[], Awaitable[int]]) -> Cost:
+    gc.collect()
+    began = time.perf_counter(), time.process_time()
     done = await work()
-    seconds = time.perf_counter() - began
+    cost = Cost(time.perf_counter() - began[0], time.process_time() - began[1])
     if done != count:
         raise SystemExit(f"{what}: {done} of {count} messages")
-    print(f"{what:<28}{count / seconds:>12,.0f} messages/s")
+    rate, micros = count / cost.elapsed, cost.cpu / count * 1e6
+    print(f"{what:<28}{rate:>12,.0f} messages/s {micros:>7.2f} µs of CPU time each")
+    return cost
 
 
 async def main(count: int, size: int) -> None:
     """Publishes `count` messages in each way and reads them again."""
     value = b"x" * size
+    keys = [f"customer-{number}" for number in range(1000)]
     topic = f"bench-{time.time_ns()}"
 
     async with quorate.Client() as client:
@@ -42,8 +56,17 @@ async def main(count: int, size: int) -> None:
                     await producer.drain()
                 return len(await asyncio.gather(*deliveries))
 
+            async def send_keyed() -> int:
+                deliveries = []
+                for number in range(count):
+                    key, headers = keys[number % len(keys)], {"origin": "till-7"}
+                    deliveries.append(producer.send(value, key=key, headers=headers))
+                    await producer.drain()
+                return len(await asyncio.gather(*deliveries))
+
             await _measure("send_many", count, send_many)
-            await _measure("send", count, send)
+            plain = await _measure("send", count, send)
+            keyed = await _measure("send, key and header", count, send_keyed)
 
         async def batches() -> int:
             records = client.subscribe(topic, start="earliest", until=f"offset:{count}").batches()
@@ -61,14 +84,16 @@ async def main(count: int, size: int) -> None:
                 async for record in member:
                     record.ack()
                     received += 1
-                    if received == count // 10:
+                    if received == count:
                         break
             return received
 
         await _measure("subscribe, batches", count, batches)
-        await _measure("subscribe, single records", count, iterate)
-        await _measure("group, ack of each record", count // 10, group)
+        subscribed = await _measure("subscribe, single records", count, iterate)
+        grouped = await _measure("group, ack of each record", count, group)
         await client.admin.delete_topic(topic)
+    print(f"rate of group / subscribe, single records: {subscribed.elapsed / grouped.elapsed:.2f}")
+    print(f"CPU time of send with key and header / send: {keyed.cpu / plain.cpu:.2f}")
 
 
 if __name__ == "__main__":

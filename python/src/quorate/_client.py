@@ -115,7 +115,7 @@ class Client(BaseClient):
         name = _arguments.text(topic, "topic")
         function, condition = _condition(expect_end, expect_newest)
         times = timestamp, expires_at, delay, deliver_at
-        columns = Columns([], [], [])
+        columns = Columns.empty()
         columns.add(encode(Message(value, key, headers, id, partition, *times)))
         message = Packed(columns)
         await self._ensure_open()

@@ -8,9 +8,10 @@ import re
 import time
 import uuid
 from array import array
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta, timezone
-from itertools import accumulate
+from functools import lru_cache
+from itertools import accumulate, chain
 from typing import NamedTuple, Optional, Union
 
 from quorate import _abi, _arguments
@@ -29,6 +30,9 @@ _SIZE = ctypes.sizeof(_abi.Message)
 _WORDS = _SIZE // 8
 _VALUE = _abi.Message.payload.offset // 8
 _KEY = _abi.Message.key.offset // 8
+_HEADERS = _abi.Message.headers.offset // 8
+_HEADERS_LEN = _abi.Message.headers_len.offset // 4
+_HEADER_SIZE = ctypes.sizeof(_abi.Header)
 
 
 class Message(NamedTuple):
@@ -51,7 +55,6 @@ class Message(NamedTuple):
 class OptionalFields(NamedTuple):
     """The fields that most messages leave unset."""
 
-    headers: list[tuple[bytes, bytes]]
     id: bytes | None
     partition: int | None
     timestamp_us: int
@@ -59,8 +62,10 @@ class OptionalFields(NamedTuple):
     deliver_at_us: int
 
 
-# Value, key and details. Everything is immutable, because the message is copied later.
-Encoded = tuple[Optional[bytes], Optional[bytes], Optional[OptionalFields]]
+# Names, each with a NUL at its end, and values in turn.
+EncodedHeaders = tuple[bytes, ...]
+# Value, key, headers and details. Everything is immutable, because the message is copied later.
+Encoded = tuple[Optional[bytes], Optional[bytes], EncodedHeaders, Optional[OptionalFields]]
 
 
 def as_bytes(part: Data, what: str) -> bytes:
@@ -113,40 +118,63 @@ def _due(delay: Duration | None, deliver_at: datetime | None) -> int:
 def encode(message: Message) -> Encoded:
     """Checks the types of a message and copies what the caller could change."""
     value, key, headers, id, partition, timestamp, expires_at, delay, deliver_at = message
-    if value is not None:
-        value = as_bytes(value, "value")
-    if key is not None:
-        key = as_bytes(key, "key")
     no_times = timestamp is None and expires_at is None and delay is None and deliver_at is None
-    if headers is None and id is None and partition is None and no_times:
-        return value, key, None
+    if id is None and partition is None and no_times:
+        return encode_common(value, key, headers)
     if partition is not None:
         partition = _arguments.integer(partition, "partition", 0, _arguments.PARTITION_MAX)
-    named = headers.items() if isinstance(headers, Mapping) else headers or ()
     details = OptionalFields(
-        list(map(_header, named)),
         None if id is None else message_id(id).bytes,
         partition,
         _micros(timestamp, "timestamp"),
         _micros(expires_at, "expires_at"),
         _due(delay, deliver_at),
     )
-    return value, key, details
+    return encode_common(value, key, headers, details)
 
 
-def _header(pair: tuple[str, Data]) -> tuple[bytes, bytes]:
-    # A string of two characters would unpack as a name and a value.
-    if isinstance(pair, (str, bytes)):
-        raise _arguments.wrong_type("a header", "a pair of a name and a value", pair)
-    name, given = pair
-    encoded = _arguments.text(name, "the name of a header")
-    value = as_bytes(given, f"header {name}")
-    if name in _TIME_HEADERS and not (value.isdigit() and int(value) < 2**64):
-        raise ValueError(
-            f"the header {name} is {given!r}, not whole microseconds since 1970; "
-            f"the argument {_TIME_HEADERS[name]} takes a datetime"
-        )
-    return encoded, value
+def encode_common(
+    value: Data | None,
+    key: Data | None,
+    headers: Headers | None,
+    details: OptionalFields | None = None,
+) -> Encoded:
+    """As `encode`, for the fields that many messages have."""
+    if type(value) is not bytes and value is not None:
+        value = as_bytes(value, "value")
+    if key is not None:
+        key = key.encode() if type(key) is str else as_bytes(key, "key")
+    if headers is None:
+        return value, key, (), details
+    parts: list[bytes] = []
+    # The test for a mapping is slow.
+    for name, given in headers.items() if type(headers) is dict else _pairs(headers):
+        if not isinstance(name, str):
+            raise _arguments.wrong_type("the name of a header", "str", name)
+        if type(given) is str:
+            part = given.encode()
+        else:
+            part = given if type(given) is bytes else as_bytes(given, f"header {name}")
+        if name in _TIME_HEADERS and not (part.isdigit() and int(part) < 2**64):
+            raise ValueError(
+                f"the header {name} is {given!r}, not whole microseconds since 1970; "
+                f"the argument {_TIME_HEADERS[name]} takes a datetime"
+            )
+        parts += _header_name(name), part
+    return value, key, tuple(parts), details
+
+
+def _pairs(headers: Headers) -> Iterator[tuple[str, Data]]:
+    for pair in headers.items() if isinstance(headers, Mapping) else headers:
+        # A string of two characters would unpack as a name and a value.
+        if isinstance(pair, (str, bytes)):
+            raise _arguments.wrong_type("a header", "a pair of a name and a value", pair)
+        yield pair
+
+
+@lru_cache(maxsize=256)
+def _header_name(name: str) -> bytes:
+    return _arguments.text(name, "the name of a header") + b"\0"
 
 
 class Columns(NamedTuple):
@@ -154,18 +182,26 @@ class Columns(NamedTuple):
 
     values: list[bytes | None]
     keys: list[bytes | None]
+    headers: list[EncodedHeaders]
     details: list[OptionalFields | None]
+
+    @staticmethod
+    def empty() -> Columns:
+        """Columns without a message."""
+        return Columns([], [], [], [])
 
     def add(self, message: Encoded) -> None:
         """Adds a message."""
-        value, key, details = message
+        value, key, headers, details = message
         self.values.append(value)
         self.keys.append(key)
+        self.headers.append(headers)
         self.details.append(details)
 
     def part(self, first: int, last: int) -> Columns:
         """The messages from `first` to before `last`."""
-        return Columns(self.values[first:last], self.keys[first:last], self.details[first:last])
+        cut = slice(first, last)
+        return Columns(self.values[cut], self.keys[cut], self.headers[cut], self.details[cut])
 
     def size(self) -> int:
         """The bytes of all values and keys."""
@@ -178,7 +214,7 @@ class Packed:
     __slots__ = ("_kept", "_messages", "count")
 
     def __init__(self, messages: Columns) -> None:
-        values, keys, details = messages
+        values, keys, headers, details = messages
         self.count = len(values)
         self._messages = array("Q", bytes(_SIZE * self.count))
         self._messages[::_WORDS] = array("Q", [_SIZE]) * self.count
@@ -186,6 +222,8 @@ class Packed:
         self._column(_VALUE, values)
         if keys.count(None) < self.count:
             self._column(_KEY, keys)
+        if any(headers):
+            self._headers(headers)
         if details.count(None) < self.count:
             for index, of_message in enumerate(details):
                 if of_message is not None:
@@ -211,6 +249,23 @@ class Packed:
         self._messages[word + 1 :: _WORDS] = lengths
         self._kept.append(joined)
 
+    def _headers(self, headers: list[EncodedHeaders]) -> None:
+        """Makes one array of `quorate_header_t`, and gives each message its part."""
+        parts = list(chain.from_iterable(headers))
+        joined = b"".join(parts)
+        lengths = array("Q", map(len, parts))
+        pointers = array("Q", accumulate(lengths, initial=address(joined)))
+        table = array("Q", bytes(_HEADER_SIZE * (len(parts) // 2)))
+        # The fields are the name, the value and the length of the value.
+        table[0::3], table[1::3], table[2::3] = pointers[:-1:2], pointers[1::2], lengths[1::2]
+        counts = array("I", [len(of_message) // 2 for of_message in headers])
+        sizes = map(_HEADER_SIZE.__mul__, counts[:-1])
+        firsts = array("Q", accumulate(sizes, initial=table.buffer_info()[0]))
+        self._messages[_HEADERS::_WORDS] = firsts
+        halves = memoryview(self._messages).cast("B").cast("I")
+        halves[_HEADERS_LEN :: 2 * _WORDS] = counts
+        self._kept += joined, table
+
     def _details(self, index: int, details: OptionalFields) -> None:
         message = _abi.Message.from_buffer(self._messages, index * _SIZE)
         message.timestamp_us = details.timestamp_us
@@ -222,12 +277,3 @@ class Packed:
         if details.id is not None:
             message.id = address(details.id)
             self._kept.append(details.id)
-        if details.headers:
-            headers = (_abi.Header * len(details.headers))()
-            for header, (name, value) in zip(headers, details.headers):
-                header.name = name
-                header.value = address(value)
-                header.value_len = len(value)
-            message.headers = ctypes.addressof(headers)
-            message.headers_len = len(details.headers)
-            self._kept.extend((headers, details.headers))

@@ -52,7 +52,7 @@ class MessageSource:
             if type(one) is str:
                 one = one.encode()
             if type(one) is bytes:
-                append((one, None, None))
+                append((one, None, (), None))
                 size += len(one)
             else:
                 message = encode(one if isinstance(one, Message) else Message(one))

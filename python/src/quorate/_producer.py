@@ -18,7 +18,7 @@ from quorate._arguments import Duration
 from quorate._base_client import BaseClient
 from quorate._errors import Error, Outcome
 from quorate._library import quick, waiting
-from quorate._message import Data, Encoded, Headers, Id, Message, as_bytes, encode
+from quorate._message import Data, Headers, Id, Message, encode, encode_common
 from quorate._message_source import MessageSource
 from quorate._records import LEVELS, Receipt, receipt
 from quorate._resource import CLOSE_SECONDS, INTERRUPTED_SECONDS, Resource
@@ -134,15 +134,9 @@ class Producer(Resource):
         Raises:
             BufferFullError: too many messages wait for space; `drain` waits for it.
         """
-        plain = headers is None and id is None and partition is None and timestamp is None
-        if (
-            plain
-            and expires_at is None
-            and delay is None
-            and deliver_at is None
-            and type(value) is bytes
-        ):
-            message: Encoded = (value, key if key is None else as_bytes(key, "key"), None)
+        plain = id is None and partition is None and timestamp is None
+        if plain and expires_at is None and delay is None and deliver_at is None:
+            message = encode_common(value, key, headers)
         else:
             times = timestamp, expires_at, delay, deliver_at
             message = encode(Message(value, key, headers, id, partition, *times))

@@ -70,7 +70,7 @@ class SendBatch:
             return False
         # The library has copied them.
         self._packed = None
-        self._messages = Columns([], [], [])
+        self._messages = Columns.empty()
         return True
 
     def settle(self, index: int, results: list[Result]) -> None:
@@ -99,7 +99,7 @@ class SingleSends(SendBatch):
     __slots__ = ("futures",)
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        super().__init__(loop, Chunk(Columns([], [], []), 0))
+        super().__init__(loop, Chunk(Columns.empty(), 0))
         self.futures: list[asyncio.Future[Receipt]] = []
 
     @property

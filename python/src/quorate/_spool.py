@@ -121,7 +121,7 @@ class Spool(Resource):
         if isinstance(messages, (str, bytes, bytearray, memoryview, Message)):
             raise _arguments.wrong_type("messages", "an iterable of messages", messages)
         deadline = _deadline(timeout)
-        columns = Columns([], [], [])
+        columns = Columns.empty()
         for message in messages:
             columns.add(encode(message if isinstance(message, Message) else Message(message)))
         packed = Packed(columns)
