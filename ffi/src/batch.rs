@@ -1,11 +1,13 @@
 //! Batches of records in the layout that C reads. The library owns all memory until the batch is
 //! freed.
 
+use std::collections::BTreeMap;
 use std::ffi::{CString, c_char, c_void};
 use std::ptr::null;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use quorate::{Position, Record, TopicId};
 
 use crate::abi::{
@@ -13,6 +15,7 @@ use crate::abi::{
 };
 use crate::boundary::guard;
 use crate::failure::Failure;
+use crate::group_reader::GroupReader;
 use crate::handle::{Kind, Table};
 use crate::pending_notice::PendingNotice;
 use crate::pending_records::{PendingRecords, no_record};
@@ -20,76 +23,122 @@ use crate::{boundary, strings};
 
 pub(crate) static BATCHES: Table<quorate_batch_t, Batch> = Table::new(Kind::Batch);
 
-/// Records, and the C structures that point into them.
+/// The records that one call has returned, or a notice.
 pub(crate) struct Batch {
-    views: Box<[quorate_record_t]>,
-    records: Vec<Record>,
-    _ids: Vec<[u8; 16]>,
-    _headers: Vec<quorate_header_t>,
-    _texts: Vec<CString>,
+    contents: Mutex<BatchContents>,
     /// None if the records are not from a consumer group.
     pending_records: Option<Arc<PendingRecords>>,
-    /// Empty if the records are not from a consumer group.
-    topic_ids: Vec<TopicId>,
+    /// Where `quorate_batch_advance` takes the next record from, if it may.
+    source: Weak<GroupReader>,
     notice: Option<Box<PendingNotice>>,
 }
 
-// SAFETY: the views point into the other fields, which never change and are dropped together with
-// them. They do not point into `pending_records`, which threads may share: a `Consumer` has the
-// same.
+/// Records, and the C structures that point into them.
+#[derive(Default)]
+struct BatchContents {
+    /// The index of the first record. Those before it were replaced.
+    first: usize,
+    views: Vec<quorate_record_t>,
+    records: Vec<Record>,
+    /// The id of the topic and the attempt of each record; empty if they are not from a group.
+    deliveries: Vec<(TopicId, u32)>,
+    ids: Vec<[u8; 16]>,
+    headers: Vec<quorate_header_t>,
+    texts: CStringStore,
+}
+
+// SAFETY: the views point into the other fields, which change only together with them.
+unsafe impl Send for BatchContents {}
+// SAFETY: threads share the contents through their lock, and `pending_records` and the notice as a
+// `Consumer` does.
 unsafe impl Send for Batch {}
 // SAFETY: as above.
 unsafe impl Sync for Batch {}
 
-impl Batch {
-    pub(crate) fn new(records: Vec<Record>) -> Self {
-        let mut texts = CStringStore::default();
-        let ids: Vec<[u8; 16]> = records
-            .iter()
-            .filter_map(|record| Some(record.id?.get().to_be_bytes()))
-            .collect();
-        let headers: Vec<quorate_header_t> = records
-            .iter()
-            .flat_map(|record| record.headers.iter())
-            .map(|(name, value)| {
-                let (value, value_len) = part(value.map(AsRef::as_ref));
-                quorate_header_t {
-                    name: texts.keep(name),
-                    value,
-                    value_len,
-                }
-            })
-            .collect();
-        let mut id = ids.iter();
-        let mut rest = headers.as_slice();
-        let views = records.iter().map(|record| {
+impl BatchContents {
+    fn add_views(&mut self) {
+        let Self { records, texts, .. } = self;
+        let ids = records.iter().filter_map(|record| record.id);
+        self.ids.extend(ids.map(|id| id.get().to_be_bytes()));
+        for (name, value) in records.iter().flat_map(|record| record.headers.iter()) {
+            let (value, value_len) = part(value.map(AsRef::as_ref));
+            self.headers.push(quorate_header_t {
+                name: texts.keep(name),
+                value,
+                value_len,
+            });
+        }
+        let mut id = self.ids.iter();
+        let mut rest = self.headers.as_slice();
+        self.views.extend(records.iter().map(|record| {
             let own;
             (own, rest) = rest.split_at(record.headers.len());
             let id = record.id.and_then(|_| id.next());
-            view(record, id, own, &mut texts)
+            view(record, id, own, texts)
+        }));
+        for (view, (_, attempt)) in self.views.iter_mut().zip(&self.deliveries) {
+            view.attempt = *attempt;
+        }
+    }
+
+    /// Replaces the records by the unanswered ones of a group, and keeps the memory.
+    fn replace(&mut self, pending_records: &PendingRecords) {
+        self.first += self.views.len();
+        self.views.clear();
+        self.records.clear();
+        self.deliveries.clear();
+        self.ids.clear();
+        self.headers.clear();
+        self.texts.header_names.clear();
+        pending_records.visit(|record| {
+            self.records.push(Record::clone(record));
+            self.deliveries
+                .push((record.place().topic_id, record.attempt()));
         });
-        Self {
-            views: views.collect(),
+        self.add_views();
+    }
+
+    fn len(&self) -> usize {
+        self.first + self.views.len()
+    }
+
+    /// The element of one of the lists for the record at `index`.
+    fn at<'a, T>(&self, list: &'a [T], index: usize) -> Result<&'a T, Failure> {
+        let freed =
+            || Failure::invalid(format!("quorate_batch_advance() has freed record {index}"));
+        let at = index.checked_sub(self.first).ok_or_else(freed)?;
+        list.get(at).ok_or_else(|| no_record(index, self.len()))
+    }
+}
+
+impl Batch {
+    pub(crate) fn new(records: Vec<Record>) -> Self {
+        let mut contents = BatchContents {
             records,
-            _ids: ids,
-            _headers: headers,
-            _texts: texts.texts,
+            ..BatchContents::default()
+        };
+        contents.add_views();
+        Self {
+            contents: Mutex::new(contents),
             pending_records: None,
-            topic_ids: Vec::new(),
+            source: Weak::new(),
             notice: None,
         }
     }
 
     /// A batch of a consumer group, whose records the program has to answer.
-    pub(crate) fn to_answer(pending_records: Arc<PendingRecords>) -> Self {
-        let (records, attempts): (Vec<_>, Vec<_>) = pending_records.copies().into_iter().unzip();
-        let mut batch = Self::new(records);
-        for (view, attempt) in batch.views.iter_mut().zip(attempts) {
-            view.attempt = attempt;
+    pub(crate) fn to_answer(
+        pending_records: Arc<PendingRecords>,
+        source: Weak<GroupReader>,
+    ) -> Self {
+        let mut contents = BatchContents::default();
+        contents.replace(&pending_records);
+        Self {
+            contents: Mutex::new(contents),
+            pending_records: Some(pending_records),
+            source,
+            notice: None,
         }
-        batch.topic_ids = pending_records.topic_ids();
-        batch.pending_records = Some(pending_records);
-        batch
     }
 
     /// A batch of a consumer group that has a notice and no records.
@@ -102,18 +151,30 @@ impl Batch {
         self.notice.as_deref()
     }
 
-    pub(crate) fn record(&self, index: usize) -> Result<&Record, Failure> {
-        let record = self.records.get(index);
-        record.ok_or_else(|| no_record(index, self.records.len()))
+    pub(crate) fn record(&self, index: usize) -> Result<Record, Failure> {
+        let contents = self.contents.lock();
+        contents.at(&contents.records, index).cloned()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.views.is_empty() && self.notice.is_none()
+        self.contents.lock().views.is_empty() && self.notice.is_none()
     }
 
     pub(crate) fn pending_records(&self) -> Option<Arc<PendingRecords>> {
         self.pending_records.clone()
     }
+
+    fn advance(&self) -> Result<*const quorate_record_t, Failure> {
+        let pending_records = self.pending_records.as_ref().ok_or_else(not_of_a_group)?;
+        let mut contents = self.contents.lock();
+        pending_records.advance(|| self.source.upgrade()?.try_record())?;
+        contents.replace(pending_records);
+        Ok(contents.at(&contents.views, contents.first)?)
+    }
+}
+
+fn not_of_a_group() -> Failure {
+    Failure::invalid("the batch is not of a consumer group")
 }
 
 fn view(
@@ -124,9 +185,10 @@ fn view(
 ) -> quorate_record_t {
     let (payload, payload_len) = part(record.value.as_deref());
     let (key, key_len) = part(record.key.as_deref());
+    let (topic, broker) = texts.topic_and_broker(record);
     quorate_record_t {
-        topic: texts.topic(&record.topic),
-        broker: texts.broker(&record.broker),
+        topic,
+        broker,
         payload,
         payload_len,
         key,
@@ -159,53 +221,49 @@ fn part(bytes: Option<&[u8]>) -> (*const c_void, usize) {
     bytes.map_or((null(), 0), |bytes| (bytes.as_ptr().cast(), bytes.len()))
 }
 
-/// NUL-terminated copies of strings. Consecutive records share the copies of their topic and
-/// broker.
+/// NUL-terminated copies of strings. Moving a `CString` does not move its text.
 #[derive(Default)]
 struct CStringStore {
-    texts: Vec<CString>,
-    topic: Option<(Arc<str>, *const c_char)>,
-    broker: Option<(Arc<str>, *const c_char)>,
+    header_names: Vec<CString>,
+    /// Those of topics and brokers stay until the batch is freed, so an address always has the
+    /// same name.
+    names: BTreeMap<Arc<str>, CString>,
+    /// The topic and the broker of the last record, which the next one usually has too.
+    last: [Option<(Arc<str>, *const c_char)>; 2],
 }
 
 impl CStringStore {
-    fn keep(&mut self, text: &str) -> *const c_char {
-        let until_nul = text.split('\0').next().unwrap_or_default();
-        let text = CString::new(until_nul).unwrap_or_default();
-        // Moving the `CString` does not move its text.
+    fn keep(&mut self, header_name: &str) -> *const c_char {
+        let text = until_nul(header_name);
         let pointer = text.as_ptr();
-        self.texts.push(text);
+        self.header_names.push(text);
         pointer
     }
 
-    fn topic(&mut self, name: &Arc<str>) -> *const c_char {
-        match &self.topic {
+    fn topic_and_broker(&mut self, record: &Record) -> (*const c_char, *const c_char) {
+        let mut find = |last: &mut Option<(Arc<str>, *const c_char)>, name: &Arc<str>| match last {
             Some((known, pointer)) if Arc::ptr_eq(known, name) => *pointer,
             _ => {
-                let pointer = self.keep(name);
-                self.topic = Some((Arc::clone(name), pointer));
+                let kept = self.names.entry(Arc::clone(name));
+                let pointer = kept.or_insert_with(|| until_nul(name)).as_ptr();
+                *last = Some((Arc::clone(name), pointer));
                 pointer
             }
-        }
+        };
+        let [topic, broker] = &mut self.last;
+        (find(topic, &record.topic), find(broker, &record.broker))
     }
+}
 
-    fn broker(&mut self, name: &Arc<str>) -> *const c_char {
-        match &self.broker {
-            Some((known, pointer)) if Arc::ptr_eq(known, name) => *pointer,
-            _ => {
-                let pointer = self.keep(name);
-                self.broker = Some((Arc::clone(name), pointer));
-                pointer
-            }
-        }
-    }
+fn until_nul(text: &str) -> CString {
+    CString::new(text.split('\0').next().unwrap_or_default()).unwrap_or_default()
 }
 
 /// Returns the number of records, or 0 if the handle is invalid.
 /// Does not block. Use a batch from one thread at a time.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_batch_len(batch: *const quorate_batch_t) -> usize {
-    guard(|| Ok(BATCHES.get(batch)?.views.len())).unwrap_or(0)
+    guard(|| Ok(BATCHES.get(batch)?.contents.lock().len())).unwrap_or(0)
 }
 
 /// Writes an id made from the record at `index`, counted from 0, and `number` to the 16 bytes at
@@ -254,12 +312,10 @@ pub unsafe extern "C" fn quorate_batch_topic_id_at(
     boundary::guard_status(|| {
         let batch = BATCHES.get(batch)?;
         if batch.pending_records.is_none() {
-            return Err(Failure::invalid("the batch is not of a consumer group"));
+            return Err(not_of_a_group());
         }
-        let topic = batch
-            .topic_ids
-            .get(index)
-            .ok_or_else(|| no_record(index, batch.records.len()))?;
+        let contents = batch.contents.lock();
+        let (topic, _) = contents.at(&contents.deliveries, index)?;
         // SAFETY: guaranteed by the caller.
         unsafe { write_id(id, topic.get()) }
     })
@@ -306,14 +362,14 @@ pub unsafe extern "C" fn quorate_position_advance(
             ))
         })?;
         let batch = BATCHES.get(batch)?;
-        position.advance(batch.record(index)?);
+        position.advance(&batch.record(index)?);
         out.set(strings::export(position.to_string())?);
         Ok(())
     })
 }
 
 /// Returns the record at `index`, counted from 0, or NULL if there is none. The record and
-/// everything it points to stay valid until `quorate_batch_free`.
+/// everything it points to stay valid until `quorate_batch_free` or `quorate_batch_advance`.
 /// Does not block. Use a batch from one thread at a time.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_batch_at(
@@ -322,13 +378,25 @@ pub extern "C" fn quorate_batch_at(
 ) -> *const quorate_record_t {
     let found = guard(|| {
         let batch = BATCHES.get(batch)?;
-        let view = batch
-            .views
-            .get(index)
-            .ok_or_else(|| no_record(index, batch.views.len()))?;
+        let contents = batch.contents.lock();
+        let view = contents.at(&contents.views, index)?;
         Ok(&raw const *view)
     });
     found.unwrap_or(null())
+}
+
+/// A faster way to take a group's records one at a time: once all records of a batch of
+/// `quorate_consumer_next` have an answer, adds the member's next record to it and returns that. The
+/// record has the next index, and is answered like any other. The earlier records are freed, except
+/// for their `topic` and `broker`.
+/// Does not block. Use a batch from one thread at a time.
+///
+/// Returns NULL and changes nothing if a record has no answer, if no further one has arrived, and
+/// always with notices or "group.commit" = "on_next". Continue with `quorate_consumer_next` then,
+/// which also returns the member's errors.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorate_batch_advance(batch: *mut quorate_batch_t) -> *const quorate_record_t {
+    guard(|| BATCHES.get(batch)?.advance()).unwrap_or(null())
 }
 
 /// Frees a batch and everything its records point to. A consumer group delivers the records that

@@ -1,7 +1,7 @@
 //! Consumers: subscribe to a topic, and read pages of a partition.
 
 use std::ffi::{c_char, c_void};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use quorate::{ErrorCode, Start};
 use tokio_util::sync::CancellationToken;
@@ -26,7 +26,7 @@ use crate::{boundary, call, message, settings, strings};
 pub(crate) static CONSUMERS: Table<quorate_consumer_t, Consumer> = Table::new(Kind::Consumer);
 
 /// The maximum number of records in a batch; larger requests are capped.
-const RECORDS_MAX: usize = 100_000;
+pub(crate) const RECORDS_MAX: usize = 100_000;
 
 /// A subscription to a topic, or a member of a consumer group.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(crate) struct Consumer {
 #[derive(Debug)]
 pub(crate) enum RecordSource {
     Topic(Box<TopicReader>),
-    Group(Box<GroupReader>),
+    Group(Arc<GroupReader>),
 }
 
 impl Consumer {
@@ -68,7 +68,7 @@ impl Consumer {
         }
     }
 
-    pub(crate) fn member(&self) -> Result<&GroupReader, Failure> {
+    pub(crate) fn member(&self) -> Result<&Arc<GroupReader>, Failure> {
         match &self.source {
             RecordSource::Group(member) => Ok(member),
             RecordSource::Topic(_) => Err(Failure::invalid(
@@ -81,24 +81,45 @@ impl Consumer {
     pub(crate) fn next_of_group(&self, demand: Demand, wait: Wait) -> Result<Batch, Failure> {
         let member = self.member()?;
         let executor = &self.client.executor;
-        let taken = if let (Wait::Try, Some(event)) = (wait, self.event.get()) {
-            let _timers = executor.enter();
-            member.try_next(demand, event)
-        } else {
-            let taken = self.wait(wait, member.next(demand));
-            self.update_event_fd();
-            taken
+        let taken = match (wait, self.event.get(), demand) {
+            (Wait::Try, Some(event), _) => {
+                let _timers = executor.enter();
+                member.try_next(demand, event)
+            }
+            (Wait::Try, None, Demand::Records(max)) if !self.closed.is_cancelled() => {
+                let nothing = || Err(Failure::would_block("no records are available"));
+                member.take_arrived(max, true).unwrap_or_else(nothing)
+            }
+            _ => {
+                let taken = match (self.wait(wait, member.next(demand)), demand) {
+                    // The time may have run out while the brokers were filling the batch.
+                    (Err(late), Demand::Records(max @ 2..))
+                        if late.code() == ErrorCode::WAIT_TIMEOUT =>
+                    {
+                        member.take_arrived(max, false).unwrap_or(Err(late))
+                    }
+                    (taken, _) => taken,
+                };
+                self.update_event_fd();
+                taken
+            }
         };
         let open = |records, permit| {
             PendingRecords::new(records, permit, self.closed.clone(), Arc::clone(executor))
         };
         Ok(match taken? {
             // So a loop that acknowledges every batch needs no special case for a notice.
-            Fetched::Notice(notice) => Batch::to_answer(open(Vec::new(), None)).with_notice(notice),
+            Fetched::Notice(notice) => {
+                Batch::to_answer(open(Vec::new(), None), Weak::new()).with_notice(notice)
+            }
             Fetched::Records(records, permit) => {
                 let records = open(records, permit);
                 member.track_returned(demand, &records);
-                Batch::to_answer(records)
+                let source = match demand {
+                    Demand::Independent => Weak::new(),
+                    Demand::Records(_) | Demand::Waiting(_) => Arc::downgrade(member),
+                };
+                Batch::to_answer(records, source)
             }
         })
     }
@@ -243,6 +264,9 @@ pub unsafe extern "C" fn quorate_subscribe(
 /// batch with `quorate_batch_free`. A member of a consumer group answers the records first, with
 /// `quorate_batch_ack` for example. It gets no more records while "group.in_flight_max" have no
 /// answer. After `quorate_consumer_enable_notices`, a batch may have a notice instead of records.
+/// A member of a work queue asks the brokers for `max` records, and gets as many if they wait there.
+/// With `timeout_ms` 0 it returns those that have arrived since an earlier call asked for them; see
+/// also `quorate_consumer_fetch`.
 /// Waits for the first record, with `timeout_ms` 0 not at all and with -1 without a limit. Call it
 /// from any thread; each record is returned to one caller.
 ///

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use quorate::Commit;
 
 use crate::abi::{
-    QUORATE_OK, quorate_batch_t, quorate_client_t, quorate_config_t, quorate_consumer_t,
-    quorate_status_t,
+    QUORATE_END, QUORATE_OK, quorate_batch_t, quorate_client_t, quorate_config_t,
+    quorate_consumer_t, quorate_status_t,
 };
 use crate::batch::BATCHES;
 use crate::boundary::Wait;
 use crate::client::CLIENTS;
-use crate::consumer::{CONSUMERS, Consumer, RecordSource};
+use crate::consumer::{CONSUMERS, Consumer, RECORDS_MAX, RecordSource};
 use crate::failure::Failure;
 use crate::group_reader::{Demand, GroupReader};
 use crate::strings::write_json;
@@ -95,7 +95,7 @@ pub unsafe extern "C" fn quorate_group_join(
             &client.closed,
             joining,
             move |joined| {
-                let source = RecordSource::Group(Box::new(GroupReader::new(joined?, acks_on_next)));
+                let source = RecordSource::Group(Arc::new(GroupReader::new(joined?, acks_on_next)));
                 out.set(CONSUMERS.insert(Consumer::new(source, owner))?);
                 Ok(())
             },
@@ -128,6 +128,44 @@ pub unsafe extern "C" fn quorate_consumer_next_independent(
         out.set(BATCHES.insert(consumer.next_of_group(Demand::Independent, wait)?)?);
         Ok(())
     })
+}
+
+/// As `quorate_consumer_next` for a member of a group, but does not wait for new records: returns at
+/// most `max` of the jobs that wait at the brokers of a work queue now. In partition order, it
+/// returns the records that have been received.
+/// Waits for the answers of the brokers, which take a round trip, and a few seconds at most. Call it
+/// from any thread.
+///
+/// Returns `QUORATE_OK`, or `QUORATE_END` with `*out` NULL if no record is waiting.
+/// Errors: those of `quorate_consumer_next`. `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: the
+/// brokers have not answered yet; call it again, for example when `quorate_consumer_event_fd` is
+/// readable. `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
+///
+/// # Safety
+/// `out` is NULL or points to memory for a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_consumer_fetch(
+    consumer: *mut quorate_consumer_t,
+    max: usize,
+    timeout_ms: i32,
+    out: *mut *mut quorate_batch_t,
+) -> quorate_status_t {
+    let taken = boundary::guard(|| {
+        // SAFETY: guaranteed by the caller.
+        let out = unsafe { boundary::out(out, "out") }?;
+        let wait = Wait::new(timeout_ms)?;
+        let consumer = CONSUMERS.get(consumer)?;
+        if max == 0 {
+            return Err(Failure::invalid("max is 0"));
+        }
+        let batch = consumer.next_of_group(Demand::Waiting(max.min(RECORDS_MAX)), wait)?;
+        if batch.is_empty() {
+            return Ok(QUORATE_END);
+        }
+        out.set(BATCHES.insert(batch)?);
+        Ok(QUORATE_OK)
+    });
+    taken.unwrap_or_else(|status| status)
 }
 
 /// Returns in `*json` the order of a member's group and the partitions that the member owns, each

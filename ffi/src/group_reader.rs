@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use parking_lot::Mutex;
-use quorate::{Group, GroupRecord, PartitionNotices};
+use quorate::{BatchWait, Group, GroupRecord, PartitionNotices};
 use quorate_json::InheritedView;
 use serde_json::json;
 
@@ -21,8 +21,19 @@ use crate::permit::{BatchPermit, BatchPermits};
 pub(crate) enum Demand {
     /// At least one record, and at most this many.
     Records(usize),
+    /// At most this many of the records that wait at the brokers now, perhaps none.
+    Waiting(usize),
     /// One record that does not depend on any record that the program has not answered.
     Independent,
+}
+
+impl Demand {
+    const fn wait(self) -> BatchWait {
+        match self {
+            Self::Records(_) | Self::Independent => BatchWait::ForRecords,
+            Self::Waiting(_) => BatchWait::ForBrokers,
+        }
+    }
 }
 
 /// What a call gets from a member.
@@ -49,9 +60,8 @@ struct MemberState {
     /// None unless the program has asked for them.
     notices: Option<PartitionNotices>,
     permits: BatchPermits,
-    /// An error that followed the records of a batch, for the next call. Records are never
-    /// prefetched: one that fails has to block those after it.
-    deferred_error: Option<Failure>,
+    /// Whether the last call for records came from a program that polls without a descriptor.
+    is_polled: bool,
     /// Why the member cannot continue.
     fatal_error: Option<quorate::Error>,
     /// The batches that the next call acknowledges.
@@ -70,23 +80,36 @@ impl MemberState {
         Some(PendingNotice::new(notice, self.permits.begin(true)))
     }
 
-    fn poll_item(
+    fn poll_batch(
         &mut self,
         demand: Demand,
+        wait: BatchWait,
         context: &mut Context<'_>,
-    ) -> Poll<Result<GroupRecord, Failure>> {
-        if let Some(failure) = self.deferred_error.take() {
-            return Poll::Ready(Err(failure));
+    ) -> Poll<Result<Fetched, Failure>> {
+        self.permits.register(context.waker());
+        if let Some(notice) = self.take_notice(context) {
+            return Poll::Ready(Ok(Fetched::Notice(notice)));
         }
         let Some(group) = &mut self.group else {
             return Poll::Ready(Err(Failure::closed("consumer")));
         };
+        if std::mem::take(&mut self.is_polled) {
+            group.stand_by(0);
+        }
         let next = match demand {
-            Demand::Records(_) => pin!(group.next()).poll(context),
-            Demand::Independent => pin!(group.next_independent()).poll(context),
+            Demand::Records(max) | Demand::Waiting(max) => {
+                ready!(group.poll_batch(context, max, usize::MAX, wait))
+            }
+            Demand::Independent => {
+                let next = ready!(pin!(group.next_independent()).poll(context));
+                next.map(|record| Ok(vec![record?]))
+            }
         };
-        Poll::Ready(match ready!(next) {
-            Some(Ok(record)) => Ok(record),
+        Poll::Ready(match next {
+            Some(Ok(records)) => {
+                let permit = (demand == Demand::Independent).then(|| self.permits.begin(false));
+                Ok(Fetched::Records(records, permit))
+            }
             Some(Err(error)) => {
                 if error.gap().is_none() {
                     self.fatal_error = Some(error.clone());
@@ -99,35 +122,6 @@ impl MemberState {
             }),
         })
     }
-
-    fn poll_batch(
-        &mut self,
-        demand: Demand,
-        context: &mut Context<'_>,
-    ) -> Poll<Result<Fetched, Failure>> {
-        self.permits.register(context.waker());
-        if let Some(notice) = self.take_notice(context) {
-            return Poll::Ready(Ok(Fetched::Notice(notice)));
-        }
-        let mut records = vec![ready!(self.poll_item(demand, context))?];
-        let Demand::Records(max) = demand else {
-            return Poll::Ready(Ok(Fetched::Records(
-                records,
-                Some(self.permits.begin(false)),
-            )));
-        };
-        while records.len() < max {
-            match self.poll_item(demand, context) {
-                Poll::Ready(Ok(record)) => records.push(record),
-                Poll::Ready(Err(failure)) => {
-                    self.deferred_error = Some(failure);
-                    break;
-                }
-                Poll::Pending => break,
-            }
-        }
-        Poll::Ready(Ok(Fetched::Records(records, None)))
-    }
 }
 
 impl GroupReader {
@@ -138,7 +132,7 @@ impl GroupReader {
                 group: Some(group),
                 notices: None,
                 permits: BatchPermits::default(),
-                deferred_error: None,
+                is_polled: false,
                 fatal_error: None,
                 returned: Vec::new(),
             }),
@@ -150,7 +144,7 @@ impl GroupReader {
     pub(crate) async fn next(&self, demand: Demand) -> Result<Fetched, Failure> {
         self.ack_returned(demand);
         let _waiter = self.waiter.lock().await;
-        poll_fn(|context| self.state.lock().poll_batch(demand, context)).await
+        poll_fn(|context| self.state.lock().poll_batch(demand, demand.wait(), context)).await
     }
 
     /// The records that are available now. If there are none, `event` is readable when this may
@@ -170,13 +164,47 @@ impl GroupReader {
         let _waiter = self.waiter.try_lock().map_err(|_| nothing())?;
         let waker = Waker::from(Arc::clone(event));
         let mut context = Context::from_waker(&waker);
-        match state.poll_batch(demand, &mut context) {
+        match state.poll_batch(demand, demand.wait(), &mut context) {
             Poll::Ready(taken) => {
                 event.set();
                 taken
             }
             Poll::Pending => Err(nothing()),
         }
+    }
+
+    /// Up to `max` records that have arrived, or a notice, without waiting for the rest of a batch.
+    /// `is_poll`: the program is going to ask like this again, and needs records to be there then.
+    pub(crate) fn take_arrived(
+        &self,
+        max: usize,
+        is_poll: bool,
+    ) -> Option<Result<Fetched, Failure>> {
+        let demand = Demand::Records(max);
+        if is_poll {
+            self.ack_returned(demand);
+        }
+        let _waiter = self.waiter.try_lock().ok()?;
+        let mut state = self.state.lock();
+        let mut context = Context::from_waker(Waker::noop());
+        let polled = state.poll_batch(demand, BatchWait::Never, &mut context);
+        if let Some(group) = state.group.as_ref().filter(|_| is_poll) {
+            group.stand_by(max);
+            state.is_polled = true;
+        }
+        match polled {
+            Poll::Ready(Ok(Fetched::Records(records, _))) if records.is_empty() => None,
+            Poll::Ready(taken) => Some(taken),
+            Poll::Pending => None,
+        }
+    }
+
+    /// The next record if it has arrived, and nothing else is to be done before it. Leaves the
+    /// descriptor and the calls that wait as they are.
+    pub(crate) fn try_record(&self) -> Option<GroupRecord> {
+        let mut state = self.state.lock();
+        let is_plain = !self.acks_on_next && state.notices.is_none();
+        state.group.as_mut().filter(|_| is_plain)?.try_next()
     }
 
     fn ack_returned(&self, demand: Demand) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
-use quorate::{ErrorCode, GroupRecord, Record, TopicId};
+use quorate::{ErrorCode, GroupRecord};
 use tokio_util::sync::CancellationToken;
 
 use crate::abi::quorate_status_t;
@@ -22,12 +22,38 @@ use crate::permit::BatchPermit;
 /// thread that serves them ends last.
 #[derive(Debug)]
 pub(crate) struct PendingRecords {
-    records: Mutex<Vec<Option<GroupRecord>>>,
+    records: Mutex<RecordSlots>,
     /// Dropped after the records.
     _permit: Option<BatchPermit>,
     /// Cancelled when the consumer or its client is closed.
     closed: CancellationToken,
     executor: Arc<Executor>,
+}
+
+#[derive(Debug)]
+struct RecordSlots {
+    /// The index of the first one. Those before it were answered, and are freed.
+    first: usize,
+    slots: Vec<Option<GroupRecord>>,
+}
+
+impl RecordSlots {
+    /// The record at `index`, or `None` if it was answered.
+    fn get(&self, index: usize) -> Result<Option<&GroupRecord>, Failure> {
+        let Some(at) = index.checked_sub(self.first) else {
+            return Ok(None);
+        };
+        let slot = self.slots.get(at);
+        let slot = slot.ok_or_else(|| no_record(index, self.first + self.slots.len()))?;
+        Ok(slot.as_ref())
+    }
+
+    fn take(&mut self, index: usize) -> Result<GroupRecord, Failure> {
+        self.get(index)?;
+        let slot = index.checked_sub(self.first);
+        let record = slot.and_then(|at| self.slots.get_mut(at)?.take());
+        record.ok_or_else(|| answered(index))
+    }
 }
 
 impl PendingRecords {
@@ -38,53 +64,59 @@ impl PendingRecords {
         executor: Arc<Executor>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            records: Mutex::new(records.into_iter().map(Some).collect()),
+            records: Mutex::new(RecordSlots {
+                first: 0,
+                slots: records.into_iter().map(Some).collect(),
+            }),
             _permit: permit,
             closed,
             executor,
         })
     }
 
-    /// Copies of the records, each with the number of its attempt.
-    pub(crate) fn copies(&self) -> Vec<(Record, u32)> {
-        let records = self.records.lock();
-        let open = records.iter().flatten();
-        open.map(|record| (Record::clone(record), record.attempt()))
-            .collect()
+    /// Passes each record without an answer to `visit`.
+    pub(crate) fn visit(&self, visit: impl FnMut(&GroupRecord)) {
+        self.records.lock().slots.iter().flatten().for_each(visit);
     }
 
-    /// The id of each record's topic.
-    pub(crate) fn topic_ids(&self) -> Vec<TopicId> {
-        let records = self.records.lock();
-        let open = records.iter().flatten();
-        open.map(|record| record.place().topic_id).collect()
+    /// Replaces the records, which must all have an answer, by the one that `next` returns.
+    pub(crate) fn advance(
+        &self,
+        next: impl FnOnce() -> Option<GroupRecord>,
+    ) -> Result<(), Failure> {
+        let mut records = self.records.lock();
+        if records.slots.iter().any(Option::is_some) {
+            return Err(Failure::invalid("a record of the batch has no answer yet"));
+        }
+        let nothing = || Failure::would_block("no record is ready; call quorate_consumer_next()");
+        let record = next().ok_or_else(nothing)?;
+        records.first += records.slots.len();
+        records.slots.clear();
+        records.slots.push(Some(record));
+        Ok(())
     }
 
     /// The record at `index`, for its answer.
     pub(crate) fn take(&self, index: usize) -> Result<GroupRecord, Failure> {
         self.refuse_if_closed()?;
-        let mut records = self.records.lock();
-        let record = open(&mut records, index)?.take();
-        drop(records);
-        match record {
-            Some(record) if record.is_owned() => Ok(record),
-            Some(record) => Err(lost(&record)),
-            None => Err(answered(index)),
+        let record = self.records.lock().take(index)?;
+        match record.is_owned() {
+            true => Ok(record),
+            false => Err(lost(&record)),
         }
     }
 
     /// Whether an answer for the record at `index` would count.
     pub(crate) fn is_owned(&self, index: usize) -> Result<bool, Failure> {
         self.refuse_if_closed()?;
-        let mut records = self.records.lock();
-        let record = open(&mut records, index)?.as_ref();
-        Ok(record.is_some_and(GroupRecord::is_owned))
+        let records = self.records.lock();
+        Ok(records.get(index)?.is_some_and(GroupRecord::is_owned))
     }
 
     /// Extends the lease of the record at `index`.
     pub(crate) fn extend(&self, index: usize) -> Result<(), Failure> {
         self.refuse_if_closed()?;
-        match open(&mut self.records.lock(), index)? {
+        match self.records.lock().get(index)? {
             Some(record) if record.extend() => Ok(()),
             Some(record) => Err(lost(record)),
             None => Err(answered(index)),
@@ -129,7 +161,7 @@ impl PendingRecords {
 
     fn take_all(&self) -> Vec<GroupRecord> {
         let mut records = self.records.lock();
-        records.iter_mut().filter_map(Option::take).collect()
+        records.slots.iter_mut().filter_map(Option::take).collect()
     }
 
     fn refuse_if_closed(&self) -> Result<(), Failure> {
@@ -177,14 +209,6 @@ async fn ack_and_wait(records: Vec<GroupRecord>) -> quorate::Result<()> {
         result = result.and(one.await);
     }
     result
-}
-
-fn open(
-    records: &mut [Option<GroupRecord>],
-    index: usize,
-) -> Result<&mut Option<GroupRecord>, Failure> {
-    let len = records.len();
-    records.get_mut(index).ok_or_else(|| no_record(index, len))
 }
 
 fn answered(index: usize) -> Failure {

@@ -151,7 +151,7 @@ pub unsafe extern "C" fn quorate_reply(
         let message = unsafe { message::read(message, |message| Ok(message::owned(message))) }?;
         let reply = client
             .sdk
-            .reply(BATCHES.get(batch)?.record(index)?, message)?;
+            .reply(&BATCHES.get(batch)?.record(index)?, message)?;
         client.publish(caller, reply, wait, out)
     })
 }

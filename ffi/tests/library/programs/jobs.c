@@ -137,6 +137,62 @@ static void independent(void) {
   OK(quorate_consumer_close(member, WAIT));
 }
 
+static void advanced(void) {
+  const char *const options[] = {NULL};
+  const char *const values[] = {"first", "second", "third"};
+  const quorate_record_t *record;
+  quorate_consumer_t *member;
+  quorate_batch_t *batch;
+  const char *topic;
+  uint8_t id[16];
+  size_t i;
+  for (i = 0; i < 3; i++) publish("advanced", "k", values[i]);
+  member = join("advanced", options);
+  batch = take(member, "first");
+  topic = quorate_batch_at(batch, 0)->topic;
+  CHECK(quorate_batch_advance(batch) == NULL && quorate_batch_advance(NULL) == NULL);
+  OK(quorate_batch_requeue_at(batch, 0));
+  for (i = 1; i <= 3; i++) {
+    while ((record = quorate_batch_advance(batch)) == NULL) poll(NULL, 0, 1);
+    CHECK(same(record->payload, record->payload_len, values[i - 1]));
+    CHECK(record->attempt == 1 && record->topic == topic && record == quorate_batch_at(batch, i));
+    CHECK(quorate_batch_len(batch) == i + 1 && quorate_batch_at(batch, i - 1) == NULL);
+    IS(quorate_batch_ack_at(batch, i - 1), QUORATE_E_INVALID_ARGUMENT);
+    IS(quorate_batch_ack_at(batch, i + 1), QUORATE_E_INVALID_ARGUMENT);
+    OK(quorate_batch_topic_id_at(batch, i, id));
+    OK(quorate_batch_ack_at(batch, i));
+  }
+  OK(quorate_consumer_close(member, WAIT));
+  CHECK(quorate_batch_advance(batch) == NULL);
+  quorate_batch_free(batch);
+}
+
+static void polled(void) {
+  const char *const options[] = {"group.order", "none", NULL};
+  quorate_consumer_t *member;
+  quorate_batch_t *batch;
+  int i;
+  for (i = 0; i < 11; i++) publish("polled", "k", "job");
+  member = join("polled", options);
+  IS(quorate_consumer_fetch(member, 0, WAIT, &batch), QUORATE_E_INVALID_ARGUMENT);
+  OK(quorate_consumer_fetch(member, 10, WAIT, &batch));
+  CHECK(quorate_batch_len(batch) == 10);
+  OK(quorate_batch_ack(batch));
+  quorate_batch_free(batch);
+  while (quorate_consumer_next(member, 10, 0, &batch) == QUORATE_E_WOULD_BLOCK) poll(NULL, 0, 1);
+  OK(quorate_batch_ack_wait(batch, WAIT));
+  quorate_batch_free(batch);
+  /* The member gets a job ready for the next poll without being asked. */
+  poll(NULL, 0, 600);
+  publish("polled", "k", "job");
+  while (quorate_consumer_lag(member) == 0) poll(NULL, 0, 1);
+  OK(quorate_consumer_fetch(member, 10, WAIT, &batch));
+  OK(quorate_batch_ack(batch));
+  quorate_batch_free(batch);
+  IS(quorate_consumer_fetch(member, 10, WAIT, &batch), QUORATE_END);
+  OK(quorate_consumer_close(member, WAIT));
+}
+
 static quorate_batch_t *notice(quorate_consumer_t *member, uint32_t change) {
   quorate_batch_t *batch;
   OK(quorate_consumer_next(member, 10, WAIT, &batch));
@@ -223,6 +279,8 @@ int main(void) {
   dead_letters("ordered", "partition");
   delayed();
   independent();
+  advanced();
+  polled();
   table();
   notices();
   OK(quorate_close(client, WAIT, NULL));

@@ -5,11 +5,14 @@ use std::ptr::{null, null_mut};
 use library::answers::{
     quorate_batch_ack, quorate_batch_ack_at, quorate_batch_ack_wait, quorate_batch_ack_wait_at,
     quorate_batch_extend_at, quorate_batch_is_owned_at, quorate_batch_nack_at,
-    quorate_batch_nack_because_at, quorate_batch_reject_at,
+    quorate_batch_nack_because_at, quorate_batch_reject_at, quorate_batch_requeue_at,
 };
-use library::batch::{quorate_batch_derived_id_at, quorate_batch_topic_id_at};
+use library::batch::{
+    quorate_batch_advance, quorate_batch_derived_id_at, quorate_batch_free,
+    quorate_batch_topic_id_at,
+};
 use library::consumer::quorate_consumer_commit;
-use library::group::{quorate_consumer_assignment, quorate_group_join};
+use library::group::{quorate_consumer_assignment, quorate_consumer_fetch, quorate_group_join};
 use library::group_admin::{
     quorate_group_alter, quorate_group_aside, quorate_group_create, quorate_group_delete,
     quorate_group_describe, quorate_group_list, quorate_group_redrive, quorate_group_reset,
@@ -80,8 +83,22 @@ pub fn answer(given: &mut Given<'_>) {
     assert!(quorate_batch_is_owned_at(batch, index) <= 1);
     // Another thread may free the batch, so the notice is not read.
     quorate_batch_notice(batch);
-    is_ok(match given.byte() % 9 {
+    is_ok(match given.byte() % 12 {
         0 => quorate_batch_ack(batch),
+        11 => {
+            let (consumer, mut taken) = (choose(given, HandleKind::Consumer), null_mut());
+            // SAFETY: `taken` is writable.
+            let status =
+                unsafe { quorate_consumer_fetch(consumer, index, given.timeout(), &raw mut taken) };
+            quorate_batch_free(taken);
+            status
+        }
+        9 => quorate_batch_requeue_at(batch, index),
+        10 => {
+            // Another thread may free the batch, so the record is not read.
+            quorate_batch_advance(batch);
+            quorate_batch_ack(batch)
+        }
         1 => quorate_batch_ack_at(batch, index),
         2 => quorate_batch_nack_at(batch, index, given.one_of(&[0, -1, 1, -2, i64::MAX])),
         3 => quorate_batch_ack_wait(batch, given.timeout()),
