@@ -10,8 +10,9 @@
 enum { RECORDS_MAX = 65536, TOPICS_MAX = 64, LINE_BYTES_MAX = 4096 };
 
 static quorate_consumer_t *member;
-/* Each batch has one record. The index is the record's id. */
+/* The batch of each record without an answer, and its index there, by the record's id. */
 static quorate_batch_t *batches[RECORDS_MAX];
+static size_t indexes[RECORDS_MAX];
 static size_t taken;
 
 static void fail(const char *why) {
@@ -63,24 +64,13 @@ static void print_notice(const quorate_notice_t *notice) {
   printf("%s\t%s/%" PRIu32 "\n", change, notice->topic, notice->partition);
 }
 
-/* Notices come the same way as records. */
-static void take(int32_t wait_ms) {
+static void keep(quorate_batch_t *batch, size_t index) {
   if (taken == RECORDS_MAX) {
     fail("too many records");
   }
-  quorate_status_t status = quorate_consumer_next(member, 1, wait_ms, &batches[taken]);
-  if (status == QUORATE_E_WAIT_TIMEOUT || status == QUORATE_E_WOULD_BLOCK) {
-    puts("none");
-    return;
-  }
-  check(status);
-  const quorate_notice_t *notice = quorate_batch_notice(batches[taken]);
-  if (notice != NULL) {
-    print_notice(notice);
-    quorate_batch_free(batches[taken]);
-    return;
-  }
-  const quorate_record_t *record = quorate_batch_at(batches[taken], 0);
+  batches[taken] = batch;
+  indexes[taken] = index;
+  const quorate_record_t *record = quorate_batch_at(batch, index);
   printf("record\t%zu\t%s\t%" PRIu32 "\t%" PRIu64 "\t%" PRIu32, taken++, record->topic,
          record->partition, record->offset, record->attempt);
   print_bytes('\t', record->key, record->key_len);
@@ -92,35 +82,81 @@ static void take(int32_t wait_ms) {
   puts("");
 }
 
+/* Notices come the same way as records. */
+static void take(int32_t wait_ms) {
+  quorate_batch_t *batch;
+  quorate_status_t status = quorate_consumer_next(member, 1, wait_ms, &batch);
+  if (status == QUORATE_E_WAIT_TIMEOUT || status == QUORATE_E_WOULD_BLOCK) {
+    puts("none");
+    return;
+  }
+  check(status);
+  const quorate_notice_t *notice = quorate_batch_notice(batch);
+  if (notice != NULL) {
+    print_notice(notice);
+    quorate_batch_free(batch);
+    return;
+  }
+  keep(batch, 0);
+}
+
+static void take_batch(char *rest) {
+  size_t most = strtoul(field(&rest), NULL, 10);
+  int32_t wait_ms = atoi(field(&rest));
+  quorate_batch_t *batch;
+  quorate_status_t status = wait_ms == 0 ? quorate_consumer_fetch(member, most, -1, &batch)
+                                         : quorate_consumer_next(member, most, wait_ms, &batch);
+  if (status != QUORATE_END) {
+    check(status);
+  }
+  size_t count = status == QUORATE_END ? 0 : quorate_batch_len(batch);
+  printf("batch\t%zu\n", count);
+  for (size_t index = 0; index < count; index++) {
+    keep(batch, index);
+  }
+}
+
+/* Frees the batch of a record with its last answer. Its records have consecutive ids. */
+static void forget(size_t id) {
+  quorate_batch_t *batch = batches[id];
+  batches[id] = NULL;
+  for (size_t index = 0; index < quorate_batch_len(batch); index++) {
+    if (batches[id - indexes[id] + index] != NULL) {
+      return;
+    }
+  }
+  quorate_batch_free(batch);
+}
+
 static quorate_status_t answer(const char *name, char *rest) {
   size_t id = strtoul(field(&rest), NULL, 10);
   if (id >= taken || batches[id] == NULL) {
     fail("no such record");
   }
   quorate_batch_t *batch = batches[id];
+  size_t index = indexes[id];
   if (strcmp(name, "extend") == 0) {
-    return quorate_batch_extend_at(batch, 0);
+    return quorate_batch_extend_at(batch, index);
   }
   const char *delay = field(&rest), *reason = field(&rest);
   int64_t delay_ms = *delay == '\0' ? -1 : atoll(delay);
   quorate_status_t status = QUORATE_OK;
   if (strcmp(name, "ack") == 0) {
-    status = quorate_batch_ack_at(batch, 0);
+    status = quorate_batch_ack_at(batch, index);
   } else if (strcmp(name, "ack_wait") == 0) {
-    status = quorate_batch_ack_wait(batch, -1);
+    status = quorate_batch_ack_wait_at(batch, index, -1);
   } else if (strcmp(name, "nack") == 0) {
-    status = *reason == '\0' ? quorate_batch_nack_at(batch, 0, delay_ms)
-                             : quorate_batch_nack_because_at(batch, 0, reason, delay_ms);
+    status = *reason == '\0' ? quorate_batch_nack_at(batch, index, delay_ms)
+                             : quorate_batch_nack_because_at(batch, index, reason, delay_ms);
   } else if (strcmp(name, "reject") == 0) {
-    status = quorate_batch_reject_at(batch, 0, reason);
+    status = quorate_batch_reject_at(batch, index, reason);
   } else if (strcmp(name, "drop") != 0) {
     fail("unknown command");
   }
   if (status != QUORATE_E_STALE_GENERATION) {
     check(status);
   }
-  quorate_batch_free(batch);
-  batches[id] = NULL;
+  forget(id);
   return status;
 }
 
@@ -148,6 +184,8 @@ int main(int argc, char **argv) {
       fail("the handler has failed");
     } else if (strcmp(command, "take") == 0 || strcmp(command, "notice") == 0) {
       take(atoi(field(&rest)));
+    } else if (strcmp(command, "batch") == 0) {
+      take_batch(rest);
     } else if (strcmp(command, "commit") == 0) {
       check(quorate_consumer_commit(member, -1));
       puts("ok");

@@ -7,6 +7,7 @@ import asyncio
 import itertools
 import os
 import sys
+from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
 
 import quorate
@@ -33,6 +34,9 @@ class Records(Generic[Record]):
         fields += [(record.key or b"").decode(), record.text()]
         fields += [f"{name}={(value or b'').decode()}" for name, value in record.headers]
         return "\t".join(map(str, fields))
+
+    def add_batch(self, records: Sequence[Record | None]) -> str:
+        return "\n".join([f"batch\t{len(records)}", *map(self.add, records)])
 
     def execute(self, words: list[str]) -> str:
         match words:
@@ -72,6 +76,21 @@ def after_timeout(command: str) -> str:
     return notices.pop(0) if command == "notice" and notices else "none"
 
 
+async def cancel_run(group: quorate.Group) -> quorate.GroupRecord:
+    """Returns the record that the handler had."""
+    started: asyncio.Future[quorate.GroupRecord] = asyncio.Future()
+
+    async def handle(record: quorate.GroupRecord) -> None:
+        started.set_result(record)
+        await asyncio.Event().wait()
+
+    running = asyncio.ensure_future(group.run(handle))
+    record = await started
+    running.cancel()
+    await asyncio.wait([running])
+    return record
+
+
 async def with_asyncio(name: str, topics: list[str], options: dict[str, Any]) -> None:
     records = Records[quorate.GroupRecord]()
     async with quorate.Client() as client, client.group(name, topics, **options) as group:
@@ -83,6 +102,15 @@ async def with_asyncio(name: str, topics: list[str], options: dict[str, Any]) ->
                         reply(records.add(await group.next(timeout=int(wait) / 1000)))
                     except TimeoutError:
                         reply(after_timeout(words[0]))
+                case ["batch", "1", "0"]:
+                    try:
+                        reply(records.add_batch([await group.next(timeout=0)]))
+                    except TimeoutError:
+                        reply(records.add_batch([]))
+                case ["batch", most, _]:
+                    reply(records.add_batch(await anext(group.batches(int(most)))))
+                case ["cancel"]:
+                    reply(records.add(await cancel_run(group)))
                 case ["ack_wait", id, _, _]:
                     await records.held.pop(id).ack_wait()
                     reply("ok")
@@ -107,6 +135,13 @@ def with_blocking(name: str, topics: list[str], options: dict[str, Any]) -> None
                         reply(records.add(group.next(timeout=int(wait) / 1000)))
                     except TimeoutError:
                         reply(after_timeout(words[0]))
+                case ["batch", "1", "0"]:
+                    try:
+                        reply(records.add_batch([group.next(timeout=0)]))
+                    except TimeoutError:
+                        reply(records.add_batch([]))
+                case ["batch", most, _]:
+                    reply(records.add_batch(next(group.batches(int(most)))))
                 case ["ack_wait", id, _, _]:
                     records.held.pop(id).ack_wait()
                     reply("ok")

@@ -10,7 +10,7 @@ use std::io;
 use std::io::Write;
 use std::time::Duration;
 
-use quorate::{Client, Group, GroupRecord, PartitionNotices};
+use quorate::{Client, Group, GroupRecord, PartitionNotices, Record};
 use tokio::runtime::Handle;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -77,6 +77,8 @@ impl Driver {
     fn execute(&mut self, words: &[&str]) -> Result<String> {
         match *words {
             ["take", wait] => return self.take(milliseconds(wait)?),
+            ["batch", most, _] => return self.batch(most.parse()?),
+            ["cancel"] => return self.cancel(),
             ["notice", wait] => return self.notice(milliseconds(wait)?),
             ["commit"] => self.runtime.block_on(self.group.commit())?,
             ["extend", id] => {
@@ -118,24 +120,61 @@ impl Driver {
         let Ok(next) = self.runtime.block_on(next) else {
             return Ok("none".to_owned());
         };
-        let record = next.ok_or("the group has ended")??;
-        self.taken += 1;
-        let mut fields = vec![
-            "record".to_owned(),
-            self.taken.to_string(),
-            record.topic.to_string(),
-            record.partition.to_string(),
-            record.offset.to_string(),
-            record.attempt().to_string(),
-            text(record.key.as_deref()),
-            text(record.value.as_deref()),
-        ];
-        for (name, value) in record.headers.iter() {
-            fields.push(format!("{name}={}", text(value.map(AsRef::as_ref))));
-        }
-        self.records.insert(self.taken.to_string(), record);
-        Ok(fields.join("\t"))
+        Ok(self.keep(next.ok_or("the group has ended")??))
     }
+
+    fn batch(&mut self, most: usize) -> Result<String> {
+        let records = self.runtime.block_on(self.group.next_batch(most))?;
+        let mut lines = vec![format!("batch\t{}", records.len())];
+        lines.extend(records.into_iter().map(|record| self.keep(record)));
+        Ok(lines.join("\n"))
+    }
+
+    /// `run` does not tell its handler the attempt; scenarios cancel a first one.
+    fn cancel(&mut self) -> Result<String> {
+        let (started, mut starts) = tokio::sync::mpsc::channel(1);
+        let handler = move |record: Record| {
+            let started = started.clone();
+            async move {
+                started.send(record).await.map_err(|_| "no receiver")?;
+                std::future::pending::<std::result::Result<(), &str>>().await
+            }
+        };
+        let record = self.runtime.block_on(async {
+            let record = tokio::select! {
+                _ = self.group.run(1, std::future::pending(), handler) => None,
+                record = starts.recv() => record,
+            };
+            // The channel is closed when the handler has been dropped.
+            while starts.recv().await.is_some() {}
+            record
+        });
+        Ok(line("", &record.ok_or("the group has ended")?, 1))
+    }
+
+    fn keep(&mut self, record: GroupRecord) -> String {
+        self.taken += 1;
+        let line = line(&self.taken.to_string(), &record, record.attempt());
+        self.records.insert(self.taken.to_string(), record);
+        line
+    }
+}
+
+fn line(id: &str, record: &Record, attempt: u32) -> String {
+    let mut fields = vec![
+        "record".to_owned(),
+        id.to_owned(),
+        record.topic.to_string(),
+        record.partition.to_string(),
+        record.offset.to_string(),
+        attempt.to_string(),
+        text(record.key.as_deref()),
+        text(record.value.as_deref()),
+    ];
+    for (name, value) in record.headers.iter() {
+        fields.push(format!("{name}={}", text(value.map(AsRef::as_ref))));
+    }
+    fields.join("\t")
 }
 
 fn milliseconds(number: &str) -> Result<Duration> {

@@ -52,15 +52,18 @@ class TakeMember(Member):
         _create_group(self._joining, self._shared)
 
     def take(self, seconds: float) -> Delivery | None:
+        return next(iter(self.batch(1, seconds)), None)
+
+    def batch(self, most: int, seconds: float) -> list[Delivery]:
         request = {
             "topics": self._joining.topics,
             "order": self._shared["order"],
-            "max": 1,
+            "max": most,
             "wait_ms": round(seconds * 1000),
             "hold_ms": self._hold_ms,
         }
         records = self._taking.call("POST", f"groups/{self._joining.group}/take", request)
-        return next(map(Delivery.from_json, records["records"]), None)
+        return list(map(Delivery.from_json, records["records"]))
 
     def answer(self, delivery: Delivery, answer: Answer) -> bool:
         path = f"groups/{self._joining.group}/settle"

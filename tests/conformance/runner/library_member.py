@@ -8,6 +8,12 @@ from runner.process import DEADLINE_S, Failure, Process
 from runner.scenario import ROOT
 
 
+def _delivery(fields: list[str]) -> Delivery:
+    _, id, topic, partition, offset, attempt, key, value, *pairs = fields
+    headers = dict(pair.split("=", 1) for pair in pairs)
+    return Delivery(id, topic, int(partition), int(offset), int(attempt), key, value, headers)
+
+
 class LibraryMember(Member):
     def __init__(
         self, command: Sequence[object], environment: Mapping[str, str], joining: Joining
@@ -39,11 +45,15 @@ class LibraryMember(Member):
 
     def take(self, seconds: float) -> Delivery | None:
         result = self._wait_for("take", seconds)
-        if result is None:
-            return None
-        _, id, topic, partition, offset, attempt, key, value, *pairs = result
-        headers = dict(pair.split("=", 1) for pair in pairs)
-        return Delivery(id, topic, int(partition), int(offset), int(attempt), key, value, headers)
+        return None if result is None else _delivery(result)
+
+    def batch(self, most: int, seconds: float) -> list[Delivery]:
+        self._process.write(f"batch\t{most}\t{round(seconds * 1000)}")
+        _, count = self._result(seconds)
+        return [_delivery(self._result()) for _ in range(int(count))]
+
+    def cancel(self) -> Delivery:
+        return _delivery(self._call("cancel"))
 
     def answer(self, delivery: Delivery, answer: Answer) -> bool:
         delay = "" if answer.delay_ms is None else str(answer.delay_ms)

@@ -90,6 +90,14 @@ class Member(ABC):
     def kill(self) -> None:
         """Kills the member without notifying the broker. Also cleans up one that has exited."""
 
+    def batch(self, most: int, seconds: float) -> list[Delivery]:
+        """The records of one call that asks for `most`, and waits `seconds` for the first."""
+        raise NotImplementedError("batch")
+
+    def cancel(self) -> Delivery:
+        """Runs a handler, and cancels the run when the handler has a record. Returns that."""
+        raise NotImplementedError("cancel")
+
     def commit(self) -> None:
         raise NotImplementedError("commit")
 

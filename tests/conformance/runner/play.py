@@ -179,12 +179,28 @@ class Play:
 
     def _take(self, member: Member, seconds: float) -> Delivery | None:
         delivery = member.take(seconds)
-        if delivery is not None:
-            published = self._published.get(delivery.value)
-            headers = {k: v for k, v in delivery.headers.items() if k != "quorate-expires"}
-            if replace(delivery, receipt="", attempt=None, headers=headers) != published:
-                raise Failure(f"got {delivery!r}, but {published!r} was published")
+        return None if delivery is None else self._checked(delivery)
+
+    def _checked(self, delivery: Delivery) -> Delivery:
+        published = self._published.get(delivery.value)
+        headers = {k: v for k, v in delivery.headers.items() if k != "quorate-expires"}
+        if replace(delivery, receipt="", attempt=None, headers=headers) != published:
+            raise Failure(f"got {delivery!r}, but {published!r} was published")
         return delivery
+
+    def do_batch(self, labels: Values, max: int, by: str = "", waits: bool = True) -> None:
+        member, expected = self._member(by), expand(labels)
+        batch = [*map(self._checked, member.batch(max, DEADLINE_S if waits else 0))]
+        batch.sort(key=lambda delivery: delivery.offset)
+        if len(batch) != len(expected) or not all(map(_is, batch, expected)):
+            raise Failure(f"got {len(batch)} records: {_brief(batch)}")
+        self._held |= {
+            label: (member, delivery) for label, delivery in zip(expected, batch, strict=True)
+        }
+
+    def do_cancel(self, label: str, by: str = "") -> None:
+        if not _is(delivery := self._checked(self._member(by).cancel()), label):
+            raise Failure(f"the handler got {delivery}")
 
     def do_take(
         self,

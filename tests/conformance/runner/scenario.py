@@ -13,7 +13,7 @@ ROOT = SUITE.parent.parent
 ORDERS = ["partition", "none", "key"]
 ANSWERS = ["ack", "ack_wait", "nack", "reject", "extend", "drop"]
 # Steps, and answers in `serve`, that are a capability by the same name.
-ACTIONS = [*ANSWERS, "commit", "leave", "kill", "raise", "notices", "ends", "stop_broker"]
+ACTIONS = [*ANSWERS, "commit", "leave", "kill", "raise", "cancel", "notices", "ends", "stop_broker"]
 # Settings whose values are a capability each.
 CHOICES = {"order": ORDERS, "commit": ["on_ack", "on_next", "manual"]}
 OTHER_CAPABILITIES = [
@@ -23,6 +23,8 @@ OTHER_CAPABILITIES = [
     "hold",
     "hold several of a partition",
     "pull",
+    "batch",
+    "batch without waiting",
     "close without an answer",
     "first crash counts",
 ]
@@ -113,6 +115,8 @@ def _step_needs(step: Step, order: str) -> Iterator[str]:
         yield from argument.values()
     if verb == "take" and "then" not in step:
         yield "hold"
+    if verb == "batch":
+        yield "batch" if step.get("waits", True) else "batch without waiting"
     if verb == "join":
         yield from _settings_need(step.get("settings", {}))
         if step.get("holds", 1) > 1 and order == "partition":
