@@ -16,7 +16,7 @@ use x509_parser::x509::X509Name;
 use crate::files;
 use crate::files::KeyFileError;
 use crate::identity::Identity;
-use crate::template::{DEVELOPMENT_UNIT, Host};
+use crate::template::{DEVELOPMENT_UNIT, Host, backdated_by};
 
 /// Why a certificate or key cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -65,6 +65,9 @@ pub struct CertificateReport {
     pub development: bool,
     /// Lower-case hexadecimal.
     pub serial: String,
+    /// When it was issued, as revocations count it.
+    #[doc(hidden)]
+    pub issued: SystemTime,
     /// Start of validity.
     pub not_before: SystemTime,
     /// End of validity.
@@ -194,15 +197,19 @@ pub(crate) fn report(certificate: &X509Certificate<'_>) -> CertificateReport {
         [uri] => Identity::parse(uri),
         _ => None,
     };
+    let mut issuers = certificate.issuer().iter_common_name();
+    let issuer = issuers.next().and_then(|name| name.as_str().ok());
+    let not_before = system_time(certificate.validity().not_before);
     CertificateReport {
         identity,
+        issued: not_before + backdated_by(issuer.unwrap_or_default()),
         uris,
         subject: certificate.subject().to_string(),
         issuer: certificate.issuer().to_string(),
         authority: certificate.is_ca(),
         development: is_development(certificate.subject()),
         serial: hexadecimal(certificate.raw_serial()),
-        not_before: system_time(certificate.validity().not_before),
+        not_before,
         not_after: system_time(certificate.validity().not_after),
         sans,
         usages: usages(certificate),

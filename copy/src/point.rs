@@ -38,6 +38,9 @@ pub struct Notes {
     /// What the round lacked, other than the partitions that [`Point::lacks`] names: hidden topics, and names without a topic.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<String>,
+    /// Set if the point comes from a data directory that has lost changes of its metadata. It then has no access rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata_damage: Option<String>,
     /// The ids of the topics that the cluster had and the point lacks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) left_out: Vec<String>,

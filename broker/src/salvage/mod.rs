@@ -151,6 +151,13 @@ impl Survivor {
         &self.topology
     }
 
+    /// Whether [`Self::topology`] has every change in the log of the metadata.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_all_metadata(&self) -> bool {
+        self.has_all_metadata
+    }
+
     /// When the last entry of the metadata was appended.
     #[must_use]
     pub const fn metadata_time(&self) -> HybridTime {

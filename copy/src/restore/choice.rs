@@ -5,8 +5,12 @@ use std::ops::Range;
 use futures_util::TryStreamExt;
 
 use crate::backup::Backup;
+use crate::clock;
 use crate::error::{Error, Result};
-use crate::point::{Files, PartitionPoint, Point, TopicPoint};
+use crate::point::{Files, Notes, PartitionPoint, Point, RevocationPoint, TopicPoint};
+
+/// How far the time of a point may be ahead of this machine before it counts as wrong.
+const CLOCK_SKEW_US: u64 = 5 * 60 * 1_000_000;
 
 /// Which state of a backup is restored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,8 +30,16 @@ pub(super) struct ChosenPoints {
     pub(super) backup: Backup,
     pub(super) base: Option<Point>,
     /// Points with records up to the time of [`RestoreTime::Until`], the best one first.
-    pub(super) later: Vec<Point>,
+    later: Vec<Point>,
+    /// Those of `base` and `later`.
+    pub(super) notes: Vec<Notes>,
+    /// Those of these points, and of the newest one that can be read.
+    pub(super) revocations: Vec<RevocationPoint>,
+    /// Why the newest point cannot be read.
+    pub(super) newest_damage: Option<String>,
     until_us: Option<u64>,
+    /// A point with a later time was dated by a wrong clock. Version 0.3 took the time from the host of the backup.
+    latest_us: u64,
 }
 
 /// One backup's version of a topic.
@@ -36,6 +48,7 @@ pub(super) struct Offer {
     pub(super) backup: Backup,
     pub(super) base: TopicPoint,
     pub(super) time_us: u64,
+    pub(super) has_intact_metadata: bool,
     pub(super) extension: Option<Extension>,
     pub(super) lacks: Vec<String>,
 }
@@ -44,8 +57,18 @@ pub(super) struct Offer {
 #[derive(Clone, Debug)]
 pub(super) struct Extension {
     pub(super) until_us: u64,
+    /// The files have all records up to this time, which is not after `until_us`.
+    pub(super) reach_us: u64,
     pub(super) files: Range<u64>,
     pub(super) later: TopicPoint,
+}
+
+impl Offer {
+    /// The time up to which the records are restored.
+    pub(super) fn reach_us(&self) -> u64 {
+        let extension = self.extension.as_ref();
+        extension.map_or(self.time_us, |extension| extension.reach_us)
+    }
 }
 
 impl ChosenPoints {
@@ -69,27 +92,63 @@ impl ChosenPoints {
             RestoreTime::Point(number) => (number, None),
             RestoreTime::Newest => (newest, None),
             RestoreTime::Until(until) => {
-                let after = first_where(&backup, |point| point.finished_us > until).await?;
+                let after = first_where(&backup, |point| is_after(point, until)).await?;
                 (after - 1, Some(until))
             }
         };
+        let mut notes = Vec::new();
+        let mut base_point = None;
+        if base >= oldest {
+            let (point, noted) = backup.point_with_notes(base).await?;
+            base_point = Some(point);
+            notes.push(noted);
+        }
+        let (last, newest_damage) = newest_after(&backup, base).await?;
+        let last_us = last.as_ref().or(base_point.as_ref());
+        let now_us = clock::now_us().saturating_add(CLOCK_SKEW_US);
+        let latest_us = last_us.map_or(now_us, |point| point.time_us.min(now_us));
         let mut later = Vec::new();
         if let Some(until) = until_us.filter(|_| base < newest) {
-            let best = first_where(&backup, |point| point.time_us >= until).await?;
+            let best = first_where(&backup, |point| reach_us(point, latest_us) >= until).await?;
             for number in [best.clamp(base + 1, newest), base + 1] {
-                later.push(backup.point(number).await?);
+                let (point, noted) = backup.point_with_notes(number).await?;
+                later.push(point);
+                notes.push(noted);
             }
         }
-        let base = match base >= oldest {
-            true => Some(backup.point(base).await?),
-            false => None,
-        };
+        let read = base_point.iter().chain(&later).chain(&last);
+        let accesses = read.filter_map(|point| point.access.as_ref());
+        let revocations = accesses.flat_map(|access| access.revocations.clone());
         Ok(Self {
+            revocations: revocations.collect(),
             backup,
-            base,
+            base: base_point,
             later,
+            notes,
+            newest_damage,
             until_us,
+            latest_us,
         })
+    }
+
+    /// The point whose groups and rules are restored.
+    pub(super) fn state(&self) -> Option<&Point> {
+        self.base.as_ref().or_else(|| self.later.last())
+    }
+
+    /// The time of the chosen point; `None` if all are later than wanted.
+    pub(super) fn time_us(&self) -> Option<u64> {
+        Some(reach_us(self.base.as_ref()?, self.latest_us))
+    }
+
+    /// Why the data directory from which this backup was made has lost changes of its metadata.
+    pub(super) fn metadata_damage(&self) -> Option<&str> {
+        let mut notes = self.notes.iter();
+        notes.find_map(|notes| notes.metadata_damage.as_deref())
+    }
+
+    pub(super) fn has_intact_metadata(&self) -> bool {
+        self.metadata_damage().is_none() && self.state().is_some_and(|point| point.access.is_some())
     }
 
     /// The topics whose names are `chosen`.
@@ -97,7 +156,8 @@ impl ChosenPoints {
         let mut offers = Vec::new();
         if let Some(point) = &self.base {
             let topics = point.topics.iter().filter(|topic| chosen(&topic.name));
-            offers.extend(topics.map(|topic| self.offer(topic.clone(), point.time_us)));
+            let time_us = reach_us(point, self.latest_us);
+            offers.extend(topics.map(|topic| self.offer(topic.clone(), time_us)));
         }
         for topic in self.later.iter().flat_map(|point| &point.topics) {
             let known = offers.iter().any(|offer| offer.base.name == topic.name);
@@ -125,6 +185,7 @@ impl ChosenPoints {
             backup: self.backup.clone(),
             base,
             time_us,
+            has_intact_metadata: self.has_intact_metadata(),
             extension: None,
             lacks: Vec::new(),
         };
@@ -132,13 +193,15 @@ impl ChosenPoints {
             return offer;
         };
         let base = &mut offer.base;
-        let later = self.later.iter().find_map(|point| point.topic(base.id));
-        match later.filter(|later| later.files.chain == base.files.chain) {
-            Some(later) => {
+        let mut points = self.later.iter();
+        let later = points.find_map(|point| Some((point, point.topic(base.id)?)));
+        match later.filter(|(_, later)| later.files.chain == base.files.chain) {
+            Some((point, later)) => {
                 let count = later.partitions.len().max(base.partitions.len());
                 base.partitions.resize_with(count, PartitionPoint::default);
                 offer.extension = Some(Extension {
                     until_us,
+                    reach_us: reach_us(point, self.latest_us).min(until_us),
                     files: base.files.next..later.files.next,
                     later: later.clone(),
                 });
@@ -173,6 +236,38 @@ impl ChosenPoints {
     }
 }
 
+/// When the newest record of a point was appended, by the clock of the cluster.
+fn last_append_us(point: &Point) -> u64 {
+    let partitions = point.topics.iter().flat_map(|topic| &topic.partitions);
+    let times = partitions.filter_map(|partition| Some(partition.last?.appended_us));
+    times.max().unwrap_or(0)
+}
+
+/// Whether a point may have something from `time_us` or later. Its records tell even if its own time is wrong.
+fn is_after(point: &Point, time_us: u64) -> bool {
+    point.finished_us > time_us || last_append_us(point) >= time_us
+}
+
+/// The time up to which a point has all records. A time after `latest_us` is wrong.
+fn reach_us(point: &Point, latest_us: u64) -> u64 {
+    match point.time_us <= latest_us {
+        true => point.time_us,
+        false => last_append_us(point),
+    }
+}
+
+/// The newest point after `base` that can be read, and why the newest of all cannot.
+async fn newest_after(backup: &Backup, base: u64) -> Result<(Option<Point>, Option<String>)> {
+    let mut damage = None;
+    for number in (base + 1..=*backup.points().end()).rev() {
+        match backup.point(number).await {
+            Err(error @ Error::Damaged { .. }) => damage = damage.or(Some(error.to_string())),
+            point => return Ok((Some(point?), damage)),
+        }
+    }
+    Ok((None, damage))
+}
+
 /// The topic with empty partitions at its log starts.
 fn before_first_record(topic: &TopicPoint) -> TopicPoint {
     let empty = topic.partitions.iter().map(|partition| PartitionPoint {
@@ -204,4 +299,75 @@ async fn first_where(backup: &Backup, holds: impl Fn(&Point) -> bool) -> Result<
         }
     }
     Ok(low)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::{ClusterId, Offset, TopicId, TopicSettings};
+
+    use super::*;
+    use crate::backup::BackupWriter;
+    use crate::point::LastBatch;
+    use crate::store::Store;
+
+    /// A backup with points of these times, and with these append times of their last records.
+    async fn backup(dir: &tempfile::TempDir, points: &[(u64, u64)]) -> Backup {
+        let store = Store::directory(dir.path());
+        let opened = BackupWriter::open(store.clone(), "prod", ClusterId::new(1));
+        let mut writer = opened.await.unwrap();
+        for &(time_us, appended_us) in points {
+            let offset = Offset::ZERO;
+            let partition = PartitionPoint {
+                last: Some(LastBatch {
+                    offset,
+                    appended_us,
+                }),
+                ..PartitionPoint::default()
+            };
+            let topic = TopicPoint {
+                name: "orders".to_owned(),
+                id: TopicId::new(1),
+                replicas: 1,
+                settings: TopicSettings::default(),
+                partitions: vec![partition],
+                files: Files::default(),
+            };
+            let point = Point {
+                time_us,
+                finished_us: time_us,
+                topics: vec![topic],
+                ..Point::default()
+            };
+            writer.commit(point).await.unwrap();
+        }
+        writer.close().await.unwrap();
+        Backup::open(store).await.unwrap()
+    }
+
+    /// The number of the chosen point, that of the point which extends it, and up to when the records are restored.
+    async fn until(points: &[(u64, u64)], until_us: u64) -> (u64, Option<u64>, u64) {
+        let dir = tempfile::tempdir().unwrap();
+        let chosen = ChosenPoints::of(backup(&dir, points).await, RestoreTime::Until(until_us));
+        let chosen = chosen.await.unwrap();
+        let offers = chosen.offers(|_| true).await.unwrap();
+        let later = chosen.later.first().map(|point| point.number);
+        (chosen.base.unwrap().number, later, offers[0].reach_us())
+    }
+
+    #[tokio::test]
+    async fn point_of_a_slow_clock_is_judged_by_its_records() {
+        let points = [(10, 100), (20, 300)];
+        assert_eq!(until(&points, 200).await, (1, Some(2), 20));
+    }
+
+    #[tokio::test]
+    async fn point_of_a_fast_clock_vouches_only_for_its_records() {
+        let points = [(100, 90), (900, 150), (300, 290)];
+        assert_eq!(until(&points, 200).await, (1, Some(3), 200));
+        let now_us = clock::now_us();
+        let points = [(100, 90), (now_us + CLOCK_SKEW_US, 150)];
+        assert_eq!(until(&points, 200).await, (1, Some(2), 200));
+        let points = [(100, 90), (now_us + 2 * CLOCK_SKEW_US, 150)];
+        assert_eq!(until(&points, 200).await, (1, Some(2), 150));
+    }
 }

@@ -1,17 +1,20 @@
 //! Copies backups into a cluster: a plan, the records and positions, then the promotion.
 
+mod access;
+mod check;
 mod choice;
+mod held;
 mod plan;
 mod records;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_protocol::TopicId;
 
-use crate::clock;
-use crate::error::{Error, Result};
+use crate::error::Result;
+use crate::point::RevocationPoint;
 use crate::progress::CopyProgress;
 use crate::target::TargetCluster;
 pub use choice::RestoreTime;
@@ -23,68 +26,25 @@ const TOPICS_MAX: usize = 2;
 const CHANGES_MAX: usize = 8;
 
 impl RestorePlan {
-    /// Refuses names that are taken, and notes the topics that an interrupted run has finished. Changes nothing.
-    ///
-    /// # Errors
-    /// A name is taken, the target has too few brokers, or it does not answer.
-    pub async fn check(&mut self, target: &TargetCluster) -> Result<()> {
-        let copies = target.client().copies();
-        let (existing, copied) = (copies.topics().await?, copies.list().await?);
-        let mut taken = Vec::new();
-        for topic in &mut self.topics {
-            let copy = copied
-                .iter()
-                .find(|copy| copy.name == topic.name && copy.source == topic.point.id);
-            topic.promoted = copy.is_some_and(|copy| !copy.read_only);
-            if copy.is_none() && existing.iter().any(|other| other.name == topic.name) {
-                taken.push(topic.name.clone());
-            }
-        }
-        // Only a run that was killed between two promotions leaves some topics promoted and others read-only.
-        let is_interrupted = |topic: &PlannedTopic| {
-            !topic.promoted && copied.iter().any(|copy| copy.name == topic.name)
-        };
-        if !self.topics.iter().any(is_interrupted) {
-            let promoted = self.topics.iter().filter(|topic| topic.promoted);
-            taken.extend(promoted.map(|topic| topic.name.clone()));
-        }
-        if let Some(first) = taken.first() {
-            let others = match taken.len() - 1 {
-                0 => String::new(),
-                more => format!(", and {more} more of the backup"),
-            };
-            return Err(Error::refused(
-                format!(
-                    "the topic {first} exists in the cluster{others}; a restore never changes an existing topic"
-                ),
-                "choose other topics with --topics, restore one under another name with --as, or delete it first",
-            ));
-        }
-        let is_planned = |name: &str| self.topics.iter().any(|topic| topic.name == name);
-        self.has_other_topics = !existing.iter().all(|topic| is_planned(&topic.name));
-        let topics = self.topics.iter().map(|topic| &topic.point);
-        target.check_replicas(topics).await
-    }
-
     /// Whether [`Self::write`] replaces the access rules and quotas of the target.
     #[must_use]
     pub const fn replaces_rules(&self) -> bool {
-        self.access.is_some() && (self.force_rules || !self.has_other_topics)
+        self.access.replaces_rules()
     }
 
-    /// Writes rules, groups, records and positions. The topics stay read-only.
+    /// The revocations that [`Self::write`] adds to those of the target.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn revocations(&self) -> &[RevocationPoint] {
+        &self.access.revocations
+    }
+
+    /// Writes rules, revocations, groups, records and positions. The topics stay read-only.
     ///
     /// # Errors
     /// A file is damaged, or the target refuses a change. The same plan continues where this one has stopped.
     pub async fn write(&mut self, target: &TargetCluster, progress: &CopyProgress) -> Result<()> {
-        if let Some(access) = &self.access
-            && !target.apply_access(access, self.replaces_rules()).await?
-        {
-            self.lacks.push(
-                "the access rules and quotas were not restored, because the cluster has other topics; --rules replaces them"
-                    .to_owned(),
-            );
-        }
+        self.access.begin(target).await?;
         let all = self.topics.iter().flat_map(|topic| &topic.point.partitions);
         let positions = all.flat_map(|partition| &partition.positions);
         let needed: BTreeSet<_> = positions.map(|position| &position.group).collect();
@@ -103,10 +63,25 @@ impl RestorePlan {
             Result::<_>::Ok((topic, copy))
         });
         let created: Vec<_> = created.buffered(CHANGES_MAX).try_collect().await?;
-        let written =
-            stream::iter(created).map(|(topic, copy)| Box::pin(topic.write(copy, progress)));
+        let written = stream::iter(created)
+            .map(|(topic, copy)| Box::pin(topic.write(target, copy, progress)));
         let lacks: Vec<_> = written.buffer_unordered(TOPICS_MAX).try_collect().await?;
         self.lacks.extend(lacks.into_iter().flatten());
+        self.mark_complete(target).await?;
+        self.access.lift_denials(target, false).await
+    }
+
+    /// Stores up to when the written topics are complete. `quorate topic promote` asks before it takes one of the others.
+    async fn mark_complete(&self, target: &TargetCluster) -> Result<()> {
+        let mut by_time = BTreeMap::<_, Vec<_>>::new();
+        for topic in self.topics.iter().filter(|topic| topic.is_complete) {
+            if let Some((until_us, copy)) = topic.reach_us().zip(topic.copy) {
+                by_time.entry(until_us).or_default().push(copy);
+            }
+        }
+        for (until_us, copies) in by_time {
+            target.mark_complete(&copies, until_us).await?;
+        }
         Ok(())
     }
 
@@ -115,14 +90,15 @@ impl RestorePlan {
     /// # Errors
     /// The target does not answer.
     pub async fn expiring(&self, target: &TargetCluster) -> Result<Vec<String>> {
-        let existing = target.client().copies().topics().await?;
+        let existing = target.client().admin().inventory().await?;
         let expiring = self.topics.iter().filter_map(|topic| {
-            let settings = existing
-                .iter()
-                .find(|other| other.name == topic.name)?
-                .settings;
+            // The restored rules may hide the topic.
+            let mut visible = existing.topics.iter();
+            let present = visible.find(|other| other.name == topic.name);
+            let settings = present.map_or(topic.point.settings, |present| present.settings);
             let retention = Duration::from_millis(settings.retention_time_ms);
-            let too_old = !retention.is_zero() && clock::age_of(topic.oldest_us?) > retention;
+            let age = Duration::from_micros(existing.now_us.saturating_sub(topic.oldest_us?));
+            let too_old = !retention.is_zero() && age > retention;
             (too_old && !settings.is_compacted()).then(|| {
                 format!(
                     "{} has records that are older than its retention time of {retention:?}",
@@ -145,6 +121,8 @@ impl RestorePlan {
             .collect();
         let promoted = stream::iter(written)
             .map(|(name, id)| async move { target.promote(name, id).await.map(drop) });
-        promoted.buffer_unordered(CHANGES_MAX).try_collect().await
+        self.access.lift_denials(target, true).await?;
+        let promoted: Result<()> = promoted.buffer_unordered(CHANGES_MAX).try_collect().await;
+        promoted.and(self.access.lift_denials(target, false).await)
     }
 }

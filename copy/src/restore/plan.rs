@@ -1,13 +1,15 @@
 //! Decides what a restore writes: which topics, and from which backup each partition.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_protocol::{TopicId, TopicName, TopicPatterns, matches_pattern};
+use quorate_protocol::quantity::counted;
+use quorate_protocol::{TopicId, TopicName, TopicPatterns, is_pattern, matches_pattern};
 
 use crate::backup::Backup;
 use crate::error::{Error, Result};
-use crate::point::{AccessPoint, GroupPoint, PartitionPoint, TopicPoint};
+use crate::point::{GroupPoint, PartitionPoint, TopicPoint};
+use crate::restore::access::PlannedAccess;
 use crate::restore::choice::{ChosenPoints, Offer, RestoreTime};
 
 /// What is to be restored.
@@ -24,6 +26,8 @@ pub struct RestoreOptions {
     pub allow_empty: bool,
     /// Replace the rules and quotas of the target in any case.
     pub rules: bool,
+    /// Leave out the topics that the target has.
+    pub skip_existing: bool,
 }
 
 /// What a restore writes, and after the writing what it has written.
@@ -34,11 +38,12 @@ pub struct RestorePlan {
     pub topics: Vec<PlannedTopic>,
     /// One sentence for each thing that the result lacks.
     pub lacks: Vec<String>,
+    /// The topics that are left out, because the target has them.
+    pub skipped: Vec<String>,
     pub(super) groups: Vec<GroupPoint>,
-    pub(super) access: Option<AccessPoint>,
+    pub(super) access: PlannedAccess,
     pub(super) is_whole: bool,
-    pub(super) force_rules: bool,
-    pub(super) has_other_topics: bool,
+    pub(super) skips_existing: bool,
 }
 
 /// One topic of a restore.
@@ -58,6 +63,8 @@ pub struct PlannedTopic {
     pub(super) origins: Vec<Option<usize>>,
     /// The append time of the oldest written record.
     pub(super) oldest_us: Option<u64>,
+    /// Whether nothing is known that the topic lacks.
+    pub(super) is_complete: bool,
 }
 
 impl RestorePlan {
@@ -67,19 +74,12 @@ impl RestorePlan {
     /// A point is damaged, a chosen topic is in no backup, or a partition is in none and `allow_empty` is not set.
     pub async fn new(backups: Vec<Backup>, options: &RestoreOptions) -> Result<Self> {
         check_same_cluster(&backups)?;
-        let damage = |backup: &Backup| {
-            Some(format!(
-                "{}: {}, so later points may be lost",
-                backup.location(),
-                backup.damage()?
-            ))
-        };
-        let mut lacks: Vec<_> = backups.iter().filter_map(damage).collect();
         let mut sources = Vec::new();
         for backup in backups {
             sources.push(ChosenPoints::of(backup, options.time).await?);
         }
-        sources.sort_by_key(|source| Reverse(source.base.as_ref().map(|point| point.time_us)));
+        sources.sort_by_key(|source| Reverse((source.has_intact_metadata(), source.time_us())));
+        let mut lacks: Vec<_> = sources.iter().flat_map(damage_of).collect();
         let chosen = |name: &str| options.topics.iter().all(|topics| topics.match_topic(name));
         let mut offers = BTreeMap::<String, Vec<Offer>>::new();
         for source in &sources {
@@ -102,28 +102,33 @@ impl RestorePlan {
             warn_of_deleted(&topics, newest);
         }
         check_choice(&mut topics, options)?;
-        let points = || {
-            sources
-                .iter()
-                .filter_map(|source| source.base.as_ref().or_else(|| source.later.last()))
-        };
+        for source in &sources {
+            lacks.extend(lacks_of_rounds(source, &topics, options));
+        }
+        if let RestoreTime::Until(until_us) = options.time {
+            lacks.extend(ends_before(&topics, until_us));
+        }
         let mut groups = BTreeMap::new();
-        for group in points().flat_map(|point| &point.groups) {
+        let points = sources.iter().filter_map(ChosenPoints::state);
+        for group in points.flat_map(|point| &point.groups) {
             groups.entry(&group.name).or_insert(group);
         }
         let is_whole = options.topics.is_none();
-        let access = points().find_map(|point| point.access.clone());
-        if access.is_none() && (is_whole || options.rules) {
-            lacks.push("no backup has the access rules, quotas and revocations".to_owned());
+        let mut access = PlannedAccess::of(&sources, is_whole || options.rules, options.rules);
+        if access.is_lost() {
+            lacks.push("no backup has the access rules, quotas and revocations intact".to_owned());
+        }
+        if topics.iter().any(PlannedTopic::is_unnamed) {
+            access.deny_unnamed();
         }
         Ok(Self {
             topics,
             lacks,
+            skipped: Vec::new(),
             groups: groups.into_values().cloned().collect(),
-            access: access.filter(|_| is_whole || options.rules),
+            access,
             is_whole,
-            force_rules: options.rules,
-            has_other_topics: false,
+            skips_existing: options.skip_existing,
         })
     }
 }
@@ -133,17 +138,27 @@ impl PlannedTopic {
     #[must_use]
     pub fn origin(&self, partition: usize) -> Option<(&str, u64)> {
         let offer = self.offers.get((*self.origins.get(partition)?)?)?;
-        let until = offer.extension.as_ref().map(|extension| extension.until_us);
-        Some((offer.backup.location(), until.unwrap_or(offer.time_us)))
+        Some((offer.backup.location(), offer.reach_us()))
+    }
+
+    /// The time up to which all partitions have their records.
+    pub(super) fn reach_us(&self) -> Option<u64> {
+        self.used_offers().map(Offer::reach_us).min()
+    }
+
+    fn used_offers(&self) -> impl Iterator<Item = &Offer> {
+        let offers = self.offers.iter().enumerate();
+        offers.filter_map(|(index, offer)| self.origins.contains(&Some(index)).then_some(offer))
+    }
+
+    /// Whether `quorate cluster recover` has found the log, but not its topic.
+    fn is_unnamed(&self) -> bool {
+        let is_lost = self.offers.iter().all(|offer| !offer.has_intact_metadata);
+        is_lost && self.name.starts_with("unnamed.")
     }
 
     pub(super) fn batch_bytes(&self) -> u64 {
-        let used = self
-            .offers
-            .iter()
-            .enumerate()
-            .filter(|(index, _)| self.origins.contains(&Some(*index)));
-        let sizes = used.map(|(_, offer)| {
+        let sizes = self.used_offers().map(|offer| {
             let later = offer
                 .extension
                 .as_ref()
@@ -153,7 +168,7 @@ impl PlannedTopic {
         sizes.sum()
     }
 
-    /// `offers` are ordered from the newest, whose id and settings count.
+    /// `offers` are ordered from the newest with intact metadata, whose id and settings count.
     fn merge(
         mut offers: Vec<Offer>,
         allow_empty: bool,
@@ -162,6 +177,8 @@ impl PlannedTopic {
         let Some(mut point) = offers.first().map(|offer| offer.base.clone()) else {
             return Ok(None);
         };
+        let earlier_lacks = lacks.len();
+        lacks.extend(other_of_same_name(&offers));
         offers.retain(|offer| offer.base.id == point.id);
         let count = offers.iter().map(|offer| offer.base.partitions.len()).max();
         point.partitions.clear();
@@ -171,7 +188,8 @@ impl PlannedTopic {
                 let partition = offer.base.partitions.get(number)?;
                 (!partition.absent).then_some((index, partition))
             });
-            let best = held.min_by_key(|(_, partition)| Reverse((partition.term, partition.end)));
+            let best = held
+                .min_by_key(|(_, held)| Reverse((held.term, held.end, held.incomplete.is_none())));
             let place = format!("{}/{number}", point.name);
             match best {
                 Some((index, partition)) => {
@@ -191,16 +209,10 @@ impl PlannedTopic {
                 }
             }
             origins.push(best.map(|(index, _)| index));
-            point
-                .partitions
-                .push(best.map_or_else(PartitionPoint::default, |(_, best)| best.clone()));
+            let best = best.map(|(index, best)| with_lost_positions(best, &offers, index, number));
+            point.partitions.push(best.unwrap_or_default());
         }
-        let used = offers
-            .iter()
-            .enumerate()
-            .filter(|(index, _)| origins.contains(&Some(*index)));
-        lacks.extend(used.flat_map(|(_, offer)| offer.lacks.clone()));
-        Ok(Some(Self {
+        let mut topic = Self {
             name: point.name.clone(),
             point,
             promoted: false,
@@ -208,8 +220,118 @@ impl PlannedTopic {
             offers,
             origins,
             oldest_us: None,
-        }))
+            is_complete: false,
+        };
+        lacks.extend(topic.used_offers().flat_map(|offer| offer.lacks.clone()));
+        topic.is_complete = lacks.len() == earlier_lacks;
+        Ok(Some(topic))
     }
+}
+
+/// A source with damaged metadata may not know a group, whose position then comes from another source.
+fn with_lost_positions(
+    best: &PartitionPoint,
+    offers: &[Offer],
+    chosen: usize,
+    number: usize,
+) -> PartitionPoint {
+    let mut partition = best.clone();
+    if offers
+        .get(chosen)
+        .is_some_and(|offer| offer.has_intact_metadata)
+    {
+        return partition;
+    }
+    let others = offers
+        .iter()
+        .filter_map(|offer| offer.base.partitions.get(number));
+    let earlier = others.filter(|other| other.end <= best.end);
+    for position in earlier.flat_map(|other| &other.positions) {
+        if partition
+            .positions
+            .iter()
+            .all(|known| known.group != position.group)
+        {
+            partition.positions.push(position.clone());
+        }
+    }
+    partition
+}
+
+/// Names a topic that loses against an older one of its name only because the metadata of its source is damaged.
+fn other_of_same_name(offers: &[Offer]) -> Option<String> {
+    let (first, others) = offers.split_first()?;
+    let other = others.iter().find(|other| {
+        other.base.id != first.base.id
+            && !other.has_intact_metadata
+            && other.time_us > first.time_us
+    })?;
+    let (name, location) = (&other.base.name, other.backup.location());
+    Some(format!(
+        "{location} has another topic named {name}, which may be newer; restore it from there with --topics and --as"
+    ))
+}
+
+/// What is wrong with a source as a whole.
+fn damage_of(source: &ChosenPoints) -> Vec<String> {
+    let location = source.backup.location();
+    let all = [
+        (source.backup.damage(), "later points may be lost"),
+        (
+            source.newest_damage.as_deref(),
+            "the newest revocations may be missing",
+        ),
+        (
+            source.metadata_damage(),
+            "its access rules are not used, and the newest revocations may be missing",
+        ),
+    ];
+    all.into_iter()
+        .filter_map(|(why, cost)| Some(format!("{location}: {}, so {cost}", why?)))
+        .collect()
+}
+
+/// The wanted topics that the cluster had, and that the rounds of a source could not copy.
+fn lacks_of_rounds(
+    source: &ChosenPoints,
+    topics: &[PlannedTopic],
+    options: &RestoreOptions,
+) -> BTreeSet<String> {
+    let mut lacks = BTreeSet::new();
+    for notes in &source.notes {
+        for lack in &notes.lacks {
+            // A sentence about one topic begins with its name. The advice after the semicolon is for the backup.
+            let lack = lack.split("; ").next().unwrap_or_default();
+            let name = lack.split(' ').next().unwrap_or_default();
+            let is_wanted = options.topics.as_ref().is_none_or(|wanted| {
+                let has_pattern = wanted.as_slice().iter().any(|topic| is_pattern(topic));
+                wanted.match_topic(name) || (notes.has_unnamed && has_pattern)
+            });
+            let is_in_newer = topics.iter().any(|topic| {
+                topic.point.name == name && topic.is_complete && topic.reach_us() > source.time_us()
+            });
+            if is_wanted && !is_in_newer {
+                let location = source.backup.location();
+                lacks.insert(format!("when {location} was written, {lack}"));
+            }
+        }
+    }
+    lacks
+}
+
+/// The sources that end before the wanted time.
+fn ends_before(topics: &[PlannedTopic], until_us: u64) -> Vec<String> {
+    let used = topics.iter().flat_map(PlannedTopic::used_offers);
+    let mut reaches = BTreeMap::new();
+    for offer in used.filter(|offer| offer.lacks.is_empty() && offer.reach_us() < until_us) {
+        let reach_us = reaches.entry(offer.backup.location()).or_insert(until_us);
+        *reach_us = offer.reach_us().min(*reach_us);
+    }
+    let lacks = reaches.into_iter().map(|(location, reach_us)| {
+        let seconds = counted((until_us - reach_us).div_ceil(1_000_000), "second");
+        format!("{location} ends {seconds} before that time, so the records of that period may be missing")
+    });
+    lacks.collect()
 }
 
 /// What a source that is newer than the `chosen` one lacks of a partition. Its later records may then be in no source.
@@ -250,7 +372,9 @@ fn check_same_cluster(backups: &[Backup]) -> Result<()> {
 /// A source may hold only some topics, so one that the newest source lacks is restored nevertheless.
 fn warn_of_deleted(topics: &[PlannedTopic], newest: &ChosenPoints) {
     let location = newest.backup.location();
-    let is_there = |offer: &Offer| offer.backup.location() == location;
+    let is_there = |offer: &Offer| {
+        offer.backup.location() == location || Some(offer.time_us) > newest.time_us()
+    };
     for topic in topics
         .iter()
         .filter(|topic| !topic.offers.iter().any(is_there))
@@ -307,7 +431,7 @@ mod tests {
     use quorate_protocol::{Offset, TopicSettings};
 
     use super::*;
-    use crate::point::Files;
+    use crate::point::{Files, PositionPoint};
     use crate::store::Store;
 
     fn offer(location: &str, time_us: u64, end: u64, incomplete: Option<&str>) -> Offer {
@@ -327,9 +451,44 @@ mod tests {
                 files: Files::default(),
             },
             time_us,
+            has_intact_metadata: true,
             extension: None,
             lacks: Vec::new(),
         }
+    }
+
+    #[test]
+    fn intact_source_wins_over_a_damaged_one_of_the_same_end() {
+        for damaged in [0, 1] {
+            let mut offers = vec![offer("intact", 2, 5, None)];
+            offers.insert(damaged, offer("damaged", 2, 5, Some("a block is lost")));
+            let mut lacks = Vec::new();
+            let topic = PlannedTopic::merge(offers, false, &mut lacks);
+            let topic = topic.unwrap().unwrap();
+            assert_eq!(topic.origin(0), Some(("intact", 2)));
+            assert!(lacks.is_empty() && topic.is_complete, "{lacks:?}");
+        }
+    }
+
+    #[test]
+    fn damaged_metadata_decides_neither_positions_nor_the_topic() {
+        let (mut backup, mut rescue) = (offer("backup", 1, 5, None), offer("rescue", 2, 9, None));
+        let positions = vec![PositionPoint {
+            group: "billing".to_owned(),
+            committed: Offset::new(3),
+            cursor: Vec::new(),
+        }];
+        backup.base.partitions[0].positions.clone_from(&positions);
+        rescue.has_intact_metadata = false;
+        let mut lacks = Vec::new();
+        let both = PlannedTopic::merge(vec![backup.clone(), rescue.clone()], false, &mut lacks);
+        let both = both.unwrap().unwrap();
+        assert_eq!(both.origin(0), Some(("rescue", 2)));
+        assert_eq!(both.point.partitions[0].positions, positions);
+        rescue.base.id = TopicId::new(2);
+        let older = PlannedTopic::merge(vec![backup, rescue], false, &mut lacks);
+        assert_eq!(older.unwrap().unwrap().origin(0), Some(("backup", 1)));
+        assert!(matches!(&lacks[..], [lack] if lack.contains("another topic named orders")));
     }
 
     #[test]

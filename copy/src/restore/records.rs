@@ -10,9 +10,10 @@ use crate::format::{data_name, topic_directory};
 use crate::point::{LastBatch, PartitionPoint};
 use crate::progress::CopyProgress;
 use crate::restore::choice::{Extension, Offer};
+use crate::restore::held::HeldRecords;
 use crate::restore::plan::PlannedTopic;
 use crate::source::Sink;
-use crate::target::TargetTopic;
+use crate::target::{TargetCluster, TargetTopic};
 
 /// The restore of one partition.
 struct Filling {
@@ -22,6 +23,7 @@ struct Filling {
     next: Offset,
     /// What an interrupted run has written.
     held: PartitionPoint,
+    held_records: HeldRecords,
     stop: Option<Stop>,
 }
 
@@ -45,18 +47,20 @@ impl PlannedTopic {
     /// Returns what the topic lacks.
     pub(super) async fn write(
         &mut self,
+        target: &TargetCluster,
         copy: TargetTopic,
         progress: &CopyProgress,
     ) -> Result<Vec<String>> {
         let planned = self.point.partitions.iter().zip(&self.origins);
-        let partitions = planned
-            .zip(copy.held().await?)
-            .map(|((point, origin), held)| Filling {
-                origin: *origin,
-                next: point.start,
-                held,
-                stop: None,
-            });
+        let (copies, id) = (target.client().copies(), copy.id());
+        let numbered = (0..).zip(planned.zip(copy.held().await?));
+        let partitions = numbered.map(|(number, ((point, origin), held))| Filling {
+            origin: *origin,
+            next: point.start,
+            held_records: HeldRecords::new(copies.partition(&self.name, id, number), held.end),
+            held,
+            stop: None,
+        });
         let mut restore = TopicRestore {
             name: &self.name,
             compacted: self.point.settings.is_compacted(),
@@ -82,7 +86,24 @@ impl PlannedTopic {
         }
         restore.copy.finish(&self.point.partitions).await?;
         (self.copy, self.oldest_us) = (Some(restore.copy.id()), restore.oldest_us);
+        self.is_complete &= lacks.is_empty();
         Ok(lacks)
+    }
+}
+
+impl Filling {
+    /// Continues at `next`. The backup has no records before it, if the topic is compacted.
+    async fn skip_to(&mut self, next: Offset, name: &str) -> Result<()> {
+        if !self.held_records.allow(self.next..next).await? {
+            return Err(Error::refused(
+                format!(
+                    "the read-only topic {name} has records that compaction has removed from the backup, so keys that were deleted could return"
+                ),
+                format!("delete it with `quorate topic delete {name}`, and repeat the command"),
+            ));
+        }
+        self.next = next;
+        Ok(())
     }
 }
 
@@ -110,7 +131,7 @@ impl TopicRestore<'_> {
                 );
                 return Err(Error::damaged(&topic_directory(offer.base.id), problem));
             }
-            filling.next = point.end;
+            filling.skip_to(point.end, self.name).await?;
         }
         Ok(())
     }
@@ -200,6 +221,7 @@ impl TopicRestore<'_> {
         if filling.held.last.is_some_and(differs) {
             return Err(other_state(self.name));
         }
+        filling.skip_to(batch.base_offset(), self.name).await?;
         filling.next = batch.next_offset();
         self.oldest_us = Some(
             self.oldest_us

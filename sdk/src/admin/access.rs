@@ -26,8 +26,8 @@ pub struct AccessRule {
     pub denies: bool,
     /// The principals: `client/billing`, a prefix such as `client/team-a/*`, or `*`.
     pub principals: String,
-    /// The actions: `publish`, `consume`, `see`, `create`, `alter`, `delete`, `all` of these, or
-    /// `monitor`; several are separated by commas.
+    /// The actions: `publish`, `consume`, `see`, `create`, `alter`, `delete`, `all` of these,
+    /// `monitor` or `backup`; several are separated by commas.
     pub actions: String,
     /// The topics: a name, a prefix such as `orders.*`, or `*`.
     pub on: String,

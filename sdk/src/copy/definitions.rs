@@ -175,17 +175,7 @@ impl Copies {
     /// # Errors
     /// Another topic or a promoted copy has the name (`AlreadyExists`), or as for [`Admin::create_topic`].
     pub async fn create(&self, name: &str, source: &TopicDefinition) -> Result<CreatedTopic> {
-        let request = CreateCopy {
-            topic: CreateTopic {
-                name: valid(name)?.to_text(),
-                partitions: source.partitions,
-                replicas: source.replicas,
-                settings: source.settings,
-                if_not_exists: true,
-                dry_run: false,
-            },
-            source: source.id,
-        };
+        let request = creation(name, source, false)?;
         let maybe_done = format!("the copy `{name}` may have been created");
         let created = self.change(rpc::CREATE_COPY, &request, maybe_done).await;
         let created = created.map_err(|error| error.in_topic(name))?;
@@ -196,6 +186,21 @@ impl Copies {
             replicas: created.replicas,
             created: created.created,
         })
+    }
+
+    /// Checks whether the cluster accepts the partitions, replicas and settings of such a copy, and creates nothing.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// As for [`Self::create`], except that the name may be taken.
+    pub async fn check_create(&self, name: &str, source: &TopicDefinition) -> Result<()> {
+        let request = creation(name, source, true)?;
+        match self.ask(rpc::CREATE_COPY, &request).await {
+            // Version 0.3 gives this answer to every dry run that has passed.
+            Err(error) if error.code() == ErrorCode::ALREADY_EXISTS => Ok(()),
+            answer => answer.map(drop),
+        }
     }
 
     /// Ends the read-only state of a copy for good, and waits until every partition accepts publishers. Returns the offset at which
@@ -226,7 +231,7 @@ impl Copies {
     /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
-    /// No broker answers, or this client is no administrator.
+    /// No broker answers, or this client may not make backups.
     pub async fn groups(&self) -> Result<Vec<GroupDefinition>> {
         let mut groups: Vec<GroupDefinition> = Vec::new();
         loop {
@@ -383,6 +388,20 @@ impl From<&DefinedGroup> for GroupDefinition {
             authors: authors.map(ToString::to_string),
         }
     }
+}
+
+fn creation(name: &str, source: &TopicDefinition, dry_run: bool) -> Result<CreateCopy> {
+    Ok(CreateCopy {
+        topic: CreateTopic {
+            name: valid(name)?.to_text(),
+            partitions: source.partitions,
+            replicas: source.replicas,
+            settings: source.settings,
+            if_not_exists: true,
+            dry_run,
+        },
+        source: source.id,
+    })
 }
 
 fn text<const N: usize>(text: &str, what: &str) -> Result<Text<N>> {

@@ -1,4 +1,4 @@
-//! Copies of topics: what backup, restore and mirror are built on. For administrators; not part of the stable interface.
+//! Copies of topics: what backup, restore and mirror are built on. Reading needs the right `backup`, and writing an administrator. Not part of the stable interface.
 //!
 //! Reading works at every feature level. Writing needs level 3, and fails with `FeatureNotFinalized` below it.
 //!

@@ -95,7 +95,7 @@ impl StoredPartition {
     /// The future may be dropped at any time.
     ///
     /// # Errors
-    /// The topic was deleted, the partition has no leader, this client is no administrator, or the broker is older than 0.3
+    /// The topic was deleted, the partition has no leader, this client may not make backups, or the broker is older than 0.3
     /// (`UnsupportedVersion`).
     pub async fn state(&self) -> Result<PartitionState> {
         self.state_by(false, false).await

@@ -31,7 +31,7 @@ impl Metadata {
         };
         let topic = self.create_topic_as(&request.topic, wrap).await?;
         let what = match self.topology().copies.get(&topic.id) {
-            _ if topic.created => return Ok(topic),
+            _ if topic.created || request.topic.dry_run => return Ok(topic),
             Some(copy) if copy.source != source => "is a copy of another topic",
             Some(copy) if copy.promoted => "is a copy that was promoted",
             Some(_) => return Ok(topic),

@@ -18,6 +18,7 @@ pub(super) fn is_audited(request: &ClientRequest) -> bool {
 fn is_change(request: &ClientRequest) -> bool {
     let is_dry_run = match request {
         ClientRequest::CreateTopic(wanted, _) => wanted.dry_run,
+        ClientRequest::CreateCopy(wanted, _) => wanted.topic.dry_run,
         ClientRequest::AlterTopic(wanted, _) => wanted.dry_run,
         ClientRequest::DeleteTopic(wanted, _) => wanted.dry_run,
         ClientRequest::DeleteRecords(wanted, _) => wanted.dry_run,

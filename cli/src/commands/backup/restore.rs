@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
-use std::time::SystemTime;
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate::Client;
+use quorate_broker::auth::{Credential, Principal, Revocation, Revocations, TrustDomain};
 use quorate_copy::clock::{micros_of, time_of};
 use quorate_copy::{Backup, CopyProgress, PlannedTopic, RestoreOptions, RestorePlan, RestoreTime};
 use quorate_protocol::quantity::counted;
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::commands::backup::keys::Identities;
 use crate::commands::backup::progress;
 use crate::commands::backup::store::S3Arguments;
@@ -30,6 +32,9 @@ pub(crate) struct Arguments {
     /// Restore only these topics and their groups: names or patterns, separated by commas
     #[arg(long, value_name = "TOPICS", value_delimiter = ',')]
     topics: Vec<String>,
+    /// Leave out the topics that the cluster has, such as those of an earlier restore with --topics
+    #[arg(long)]
+    skip_existing: bool,
     /// Give the only topic this name
     #[arg(long = "as", value_name = "NAME")]
     rename: Option<String>,
@@ -70,7 +75,9 @@ pub(crate) struct Arguments {
 #[derive(Serialize)]
 struct RestoreOutput<'a> {
     topics: Vec<RestoredTopic<'a>>,
+    skipped: &'a [String],
     rules_replaced: bool,
+    revocations_added: usize,
     read_only: bool,
     dry_run: bool,
     lacks: &'a [String],
@@ -108,6 +115,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     options.topics = patterns(&arguments.topics)?;
     options.rename.clone_from(&arguments.rename);
     (options.allow_empty, options.rules) = (arguments.allow_empty, arguments.rules);
+    options.skip_existing = arguments.skip_existing;
     options.time = match (arguments.point, arguments.until) {
         (Some(number), _) => RestoreTime::Point(number),
         (None, Some(time)) => RestoreTime::Until(micros_of(time)),
@@ -131,7 +139,14 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         }
         let plan = RestorePlan::new(backups, &options).await?;
         let work = async |client: &Client| {
-            Box::pin(restore(plan, client, arguments, &invocation.output)).await
+            Box::pin(restore(
+                plan,
+                client,
+                &settings,
+                arguments,
+                &invocation.output,
+            ))
+            .await
         };
         settings.with_client(work).await
     })
@@ -140,11 +155,22 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
 async fn restore(
     mut plan: RestorePlan,
     client: &Client,
+    settings: &Settings,
     arguments: &Arguments,
     output: &Output,
 ) -> Result<Exit, Failure> {
     let target = quorate_copy::TargetCluster::new(client).with_replicas(arguments.replicas);
     plan.check(&target).await?;
+    if let Some(name) = own_revoked_name(&plan, settings) {
+        let message = format!(
+            "the backup revokes the certificate of {name}, with which this restore runs; nothing was changed"
+        );
+        return Err(quorate_copy::Error::refused(
+            message,
+            "restore as another administrator: `quorate cert token --role admin --name NAME` prints the token for `quorate join`",
+        )
+        .into());
+    }
     let mut read_only = arguments.read_only;
     if !arguments.dry_run {
         let progress = CopyProgress::default();
@@ -168,7 +194,9 @@ async fn restore(
             .iter()
             .map(RestoredTopic::of)
             .collect::<Result<_, _>>()?,
+        skipped: &plan.skipped,
         rules_replaced: plan.replaces_rules(),
+        revocations_added: plan.revocations().len(),
         read_only,
         dry_run: arguments.dry_run,
         lacks: &plan.lacks,
@@ -182,6 +210,32 @@ async fn restore(
     } else {
         Exit::Partly
     })
+}
+
+/// The principal of this command, if the revocations of the plan would lock it out. It may be the only administrator.
+fn own_revoked_name(plan: &RestorePlan, settings: &Settings) -> Option<String> {
+    let certificate = quorate_certs::inspect(Path::new(settings.get("client.cert_file")?)).ok()?;
+    let identity = certificate.identity?;
+    let name = format!("{}/{}", identity.role(), identity.name());
+    let own = plan.revocations().iter();
+    let own = own.filter(|revocation| revocation.principal == name);
+    let list = own.map(|revocation| Revocation {
+        principal: name.clone(),
+        serial: revocation.serial.clone().unwrap_or_default(),
+        issued_until_us: revocation.issued_until_us,
+        banned: revocation.banned,
+    });
+    let revocations = Revocations {
+        version: 1,
+        list: list.collect(),
+    };
+    let domain = TrustDomain::parse(identity.cluster()).ok()?;
+    let checked = revocations.check(Credential {
+        principal: &Principal::named(&name, &domain).ok()?,
+        issued: certificate.issued.duration_since(UNIX_EPOCH).ok(),
+        serial: &certificate.serial,
+    });
+    checked.is_err().then_some(name)
 }
 
 fn accepts_retention(expiring: &[String], yes: bool, output: &Output) -> Result<bool, Failure> {
@@ -266,14 +320,25 @@ fn print(
             ))?;
         }
     }
+    print_summary(restored, arguments, output)
+}
+
+fn print_summary(
+    restored: &RestoreOutput<'_>,
+    arguments: &Arguments,
+    output: &Output,
+) -> Result<(), Failure> {
+    for topic in restored.skipped {
+        output.line(format_args!("{topic}: skipped, because it exists"))?;
+    }
     for lack in restored.lacks {
         output.line(format_args!("incomplete: {lack}"))?;
     }
     let topics = counted(restored.topics.len(), "topic");
-    let rules = if restored.rules_replaced {
-        ", with the access rules, quotas and revocations"
-    } else {
-        ""
+    let rules = match (restored.rules_replaced, restored.revocations_added) {
+        (true, _) => ", with the access rules, quotas and revocations".to_owned(),
+        (false, 0) => String::new(),
+        (false, added) => format!(", with {}", counted(added, "revocation")),
     };
     output.line(match (restored.dry_run, restored.read_only) {
         (true, _) if arguments.until.is_some() => {

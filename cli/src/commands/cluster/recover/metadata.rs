@@ -58,6 +58,11 @@ pub(super) fn groups(topology: &Topology) -> Vec<GroupPoint> {
         .collect()
 }
 
+pub(super) fn rule_text(rule: &RulePoint) -> String {
+    let effect = if rule.denies { "deny" } else { "allow" };
+    format!("{effect} {} {} {}", rule.principals, rule.actions, rule.on)
+}
+
 pub(super) fn access(topology: &Topology) -> AccessPoint {
     let rules = topology.access_rules().rules.iter().map(|rule| RulePoint {
         denies: rule.denies,

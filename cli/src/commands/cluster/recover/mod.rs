@@ -7,7 +7,7 @@ use std::path::{PathBuf, absolute};
 use std::sync::Arc;
 
 use quorate_broker::salvage::{LOST_HEADER, OnGap, SalvageError, Survivor};
-use quorate_copy::{BackupWriter, Point, Store};
+use quorate_copy::{BackupWriter, Notes, Point, Store};
 use quorate_protocol::internal::shell_word;
 use quorate_protocol::quantity::counted;
 use serde::Serialize;
@@ -48,6 +48,8 @@ struct RecoverOutput {
     /// Whether the directory has every partition, and no damage.
     complete: bool,
     metadata_damage: Vec<String>,
+    /// The access rules from before the damage of the metadata. A restore does not use them.
+    rules_left_out: Vec<String>,
     partitions: Vec<RecoveredPartition>,
 }
 
@@ -126,6 +128,17 @@ async fn write(
         access: (survivor.topology().epoch() > 0).then(|| metadata::access(survivor.topology())),
         ..Point::default()
     };
+    let mut notes = Notes::default();
+    let mut rules_left_out = Vec::new();
+    if !survivor.has_all_metadata() {
+        notes.metadata_damage = Some("its metadata is damaged".to_owned());
+        // A lost change may have removed one of them. Without rules, even a restore of version 0.3 opens no cluster.
+        let rules = point
+            .access
+            .iter_mut()
+            .flat_map(|access| access.rules.drain(..));
+        rules_left_out = rules.map(|rule| metadata::rule_text(&rule)).collect();
+    }
     for (mut topic, groups) in topics {
         point.new_bytes += recovery.write_topic(writer, &mut topic, &groups).await?;
         point.topics.push(topic);
@@ -136,7 +149,7 @@ async fn write(
     let appended = partitions.iter().map(|partition| partition.appended_us);
     point.time_us = appended.fold(survivor.metadata_time().micros(), u64::max);
     point.finished_us = point.time_us;
-    let point = writer.commit(point).await?;
+    let point = writer.commit_with(point, notes).await?;
     Ok(RecoverOutput {
         into,
         topics: point.topics.len(),
@@ -147,6 +160,7 @@ async fn write(
                 .iter()
                 .all(|partition| partition.lacks.is_empty()),
         metadata_damage: survivor.damage().to_vec(),
+        rules_left_out,
         partitions,
     })
 }
@@ -157,6 +171,11 @@ fn print(result: &RecoverOutput, output: &Output) -> Result<(), Failure> {
     }
     for damage in &result.metadata_damage {
         output.line(format_args!("metadata: {damage}"))?;
+    }
+    for rule in &result.rules_left_out {
+        output.line(format_args!(
+            "metadata: this rule is left out, because a lost change may have removed it: {rule}"
+        ))?;
     }
     for partition in &result.partitions {
         let name = format!("{}/{}", partition.topic, partition.partition);

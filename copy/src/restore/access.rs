@@ -1,0 +1,209 @@
+//! Decides who has access after a restore. Revocations are only added, and rules come only from intact metadata.
+
+use quorate_protocol::ClusterId;
+
+use crate::error::Result;
+use crate::point::{AccessPoint, RevocationPoint, RulePoint};
+use crate::restore::choice::ChosenPoints;
+use crate::revocations;
+use crate::target::TargetCluster;
+
+/// The id of the rule with which a new cluster allows everything. Ids are never reused.
+const OPEN_RULE: u32 = 1;
+/// The actions of which a denial keeps an administrator from writing a copy.
+const NEEDED_ACTIONS: [&str; 4] = ["all", "see", "consume", "backup"];
+
+/// The rules, quotas and revocations of a restore.
+#[derive(Debug)]
+pub(super) struct PlannedAccess {
+    rules: PlannedRules,
+    /// Those of all sources; after [`Self::check`], those that the target lacks.
+    pub(super) revocations: Vec<RevocationPoint>,
+    source: Option<ClusterId>,
+    is_forced: bool,
+    /// Whether the target serves other topics, whose clients depend on its rules.
+    is_in_use: bool,
+}
+
+#[derive(Debug)]
+enum PlannedRules {
+    /// Only some topics are restored.
+    Unwanted,
+    /// Without revocations.
+    Intact(AccessPoint),
+    /// No source has them intact.
+    Lost,
+}
+
+impl PlannedAccess {
+    /// `sources` are ordered from the best. `wants_rules` is false if the target keeps its rules in any case.
+    pub(super) fn of(sources: &[ChosenPoints], wants_rules: bool, is_forced: bool) -> Self {
+        let mut intact = sources.iter().filter(|source| source.has_intact_metadata());
+        let rules = match intact.find_map(|source| source.state()?.access.clone()) {
+            _ if !wants_rules => PlannedRules::Unwanted,
+            Some(access) => PlannedRules::Intact(AccessPoint {
+                revocations: Vec::new(),
+                ..access
+            }),
+            None => PlannedRules::Lost,
+        };
+        let mut ids = sources
+            .iter()
+            .filter_map(|source| Some(source.backup.cluster()?.1));
+        Self {
+            rules,
+            revocations: revocations::unite(sources.iter().flat_map(|source| &source.revocations)),
+            source: ids.find(|id| id.get() != 0),
+            is_forced,
+            is_in_use: false,
+        }
+    }
+
+    pub(super) const fn is_lost(&self) -> bool {
+        matches!(self.rules, PlannedRules::Lost)
+    }
+
+    pub(super) const fn replaces_rules(&self) -> bool {
+        matches!(self.rules, PlannedRules::Intact(_)) && (self.is_forced || !self.is_in_use)
+    }
+
+    /// Keeps clients from the topics whose names are lost: the rules that denied them to some cannot apply.
+    pub(super) fn deny_unnamed(&mut self) {
+        if let PlannedRules::Intact(access) = &mut self.rules {
+            access.rules.push(RulePoint {
+                denies: true,
+                principals: "client/*".to_owned(),
+                actions: "all".to_owned(),
+                on: "unnamed.*".to_owned(),
+                note: "added by a restore: the names of these topics were lost".to_owned(),
+            });
+        }
+    }
+
+    /// Compares the plan with the target, and returns what the result will lack. `has_restored`: the target has topics of an
+    /// earlier restore.
+    pub(super) async fn check(
+        &mut self,
+        target: &TargetCluster,
+        has_other_topics: bool,
+        has_restored: bool,
+    ) -> Result<Option<String>> {
+        let present = AccessPoint::of(target.client()).await?;
+        let admin = target.client().admin();
+        // The source itself has every revocation that its administrators have not lifted.
+        let is_source = self.source.is_some() && self.source == admin.cluster().await?.id;
+        self.revocations = match is_source {
+            true => Vec::new(),
+            false => revocations::missing(&present.revocations, &self.revocations),
+        };
+        let rules = admin.access_rules().await?.rules;
+        let has_own_rules = rules.iter().any(|rule| rule.id != OPEN_RULE);
+        let is_open = rules.iter().any(|rule| rule.id == OPEN_RULE);
+        self.is_in_use = has_other_topics || (has_restored && has_own_rules);
+        let lack = match &self.rules {
+            PlannedRules::Intact(access) if !self.replaces_rules() => {
+                let is_same = target.apply_access(access, false).await?;
+                (!is_same).then_some(
+                    "the access rules and quotas were not restored, because the cluster has other topics; --rules replaces them",
+                )
+            }
+            PlannedRules::Lost if is_open && self.is_in_use => Some(
+                "the cluster has other topics and stays open, so every client may read the restored ones; `quorate acl remove 1` closes it",
+            ),
+            PlannedRules::Lost if is_open => Some(
+                "the restore closes the cluster, because its rules are not known; admit its clients with `quorate acl allow`",
+            ),
+            _ => None,
+        };
+        Ok(lack.map(str::to_owned))
+    }
+
+    /// Comes before the first record.
+    pub(super) async fn begin(&self, target: &TargetCluster) -> Result<()> {
+        match &self.rules {
+            PlannedRules::Intact(access) if self.replaces_rules() => {
+                target.apply_access(&for_writing(access), true).await?;
+            }
+            PlannedRules::Lost if !self.is_in_use => close(target).await?,
+            _ => {}
+        }
+        target.add_revocations(&self.revocations).await
+    }
+
+    /// Lifts the denials that keep the administrator from the topics, or with `lifted` false puts them back.
+    pub(super) async fn lift_denials(&self, target: &TargetCluster, lifted: bool) -> Result<()> {
+        if let PlannedRules::Intact(access) = &self.rules
+            && self.replaces_rules()
+        {
+            let without = for_writing(access);
+            if without != *access {
+                let wanted = if lifted { &without } else { access };
+                target.apply_access(wanted, true).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn close(target: &TargetCluster) -> Result<()> {
+    let admin = target.client().admin();
+    let rules = admin.access_rules().await?.rules;
+    if rules.iter().any(|rule| rule.id == OPEN_RULE) {
+        admin.change_access().remove(OPEN_RULE).await?;
+    }
+    Ok(())
+}
+
+/// The same for all clients, but without the denials that would stop the restore. An administrator can remove those in any case.
+fn for_writing(access: &AccessPoint) -> AccessPoint {
+    let mut access = access.clone();
+    access.rules.retain_mut(|rule| {
+        let mut actions = rule.actions.split(',');
+        let is_in_the_way = rule.denies
+            && !rule.on.starts_with("group:")
+            && actions.any(|action| NEEDED_ACTIONS.contains(&action));
+        if is_in_the_way && rule.principals == "*" {
+            "client/*".clone_into(&mut rule.principals);
+        }
+        // Other principals begin with a part of `client` or of `admin`.
+        !is_in_the_way || rule.principals.starts_with('c')
+    });
+    access
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn access(rules: &[&str]) -> AccessPoint {
+        let rule = |text: &&str| {
+            let words: Vec<_> = text.split(' ').collect();
+            RulePoint {
+                denies: words[0] == "deny",
+                principals: words[1].to_owned(),
+                actions: words[2].to_owned(),
+                on: words[3].to_owned(),
+                note: String::new(),
+            }
+        };
+        AccessPoint {
+            rules: rules.iter().map(rule).collect(),
+            ..AccessPoint::default()
+        }
+    }
+
+    #[test]
+    fn only_denials_that_stop_the_administrator_are_lifted() {
+        let kept = [
+            "allow * all *",
+            "deny * publish *",
+            "deny * consume group:a",
+            "deny client/a all orders",
+        ];
+        assert_eq!(for_writing(&access(&kept)), access(&kept));
+        assert_eq!(
+            for_writing(&access(&["deny * publish,consume a", "deny adm* see b"])),
+            access(&["deny client/* publish,consume a"])
+        );
+    }
+}
