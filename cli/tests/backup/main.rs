@@ -5,17 +5,21 @@
     reason = "a test fails by panicking"
 )]
 
+mod access;
 #[cfg(feature = "s3")]
 mod age;
 #[cfg(feature = "s3")]
 mod bucket;
 mod encryption;
+mod estate;
 mod failures;
 mod groups;
 mod keeping;
 #[cfg(feature = "s3")]
 mod mock;
 mod records;
+mod restoring;
+mod sequences;
 mod site;
 #[cfg(feature = "s3")]
 mod stores;

@@ -1,0 +1,147 @@
+//! What a restore refuses, what it reports as missing, and what goes on after it.
+
+use std::time::Duration;
+
+use quorate::Start;
+use quorate_tests::now;
+use serde_json::json;
+
+use crate::estate::{Cluster, Estate, FILLER};
+
+/// Whether each copy has been marked as complete, in the order of their names.
+async fn marked(cluster: &Cluster) -> Vec<bool> {
+    let listed = cluster.client.copies().list_with_marks().await.unwrap();
+    let marks = listed.marks.unwrap();
+    let copies = listed.copies.iter();
+    copies.map(|copy| marks.contains_key(&copy.id)).collect()
+}
+
+#[quorate_tests::test]
+async fn stale_compacted_copy_is_not_continued() {
+    let estate = Estate::new();
+    let (prod, standby) = (estate.cluster().await, estate.cluster().await);
+    let setup = [
+        "topic create users --storage compacted",
+        "pub users secret --key ann",
+        "pub users kept --key bob",
+    ];
+    estate.must(&prod, &setup).await;
+    let mirror = format!("mirror --from {} --to {} --once", prod.name, standby.name);
+    estate.run(&mirror).await.says(0, "");
+    let users = || prod.client.admin().alter_topic("users");
+    let tombstone = prod.set_user("ann", None).await;
+    let brief = users().retention_time(Duration::from_millis(1));
+    brief.await.unwrap();
+    prod.compact_away(tombstone).await;
+    let long = users().retention_time(Duration::from_secs(86_400));
+    long.await.unwrap();
+    estate.must(&prod, &["backup create b"]).await;
+    // The first attempt must not write what hides the gap from the second.
+    for _ in 0..2 {
+        let refused = estate.on(&standby, "backup restore b").await;
+        refused.says(1, "keys that were deleted could return");
+    }
+
+    // A copy that was made from the backup is continued, also past a gap.
+    let again = ["topic delete users --yes", "backup restore b --read-only"];
+    estate.must(&standby, &again).await;
+    let replaced = prod.set_user(FILLER, Some("replaced")).await;
+    prod.compact_away(replaced).await;
+    estate.must(&prod, &["backup create b"]).await;
+    estate.must(&standby, &["backup restore b"]).await;
+    let users = standby.users().await;
+    assert_eq!(users, [("bob".to_owned(), "kept".to_owned())].into());
+}
+
+#[quorate_tests::test]
+async fn restore_checks_limits_and_names_what_it_lacks() {
+    let estate = Estate::new();
+    let large = [
+        ("limits.record_bytes_max", "2MiB"),
+        ("limits.batch_bytes_max", "2MiB"),
+    ];
+    let (prod, new) = (estate.cluster_with(&large).await, estate.cluster().await);
+    let setup = [
+        "topic create large --set topic.record_bytes_max=2MiB",
+        "topic create urgent",
+        "topic create other",
+        "pub urgent first",
+        "backup create b",
+        "topic delete large --yes",
+        "acl allow client/shop all urgent",
+        "backup create b",
+        "pub urgent second",
+        "acl deny admin/* all other",
+    ];
+    estate.must(&prod, &setup).await;
+    estate.on(&prod, "backup create b").await.says(3, "other");
+    for option in ["--dry-run", ""] {
+        let line = format!("backup restore b --point 1 {option}");
+        let refused = estate.on(&new, &line).await;
+        refused.says(1, "does not accept the topic large: ");
+        refused.says(1, "limits.record_bytes_max");
+    }
+    assert!(new.client.admin().topics().await.unwrap().is_empty());
+    let hidden = estate.on(&new, "backup restore b --dry-run").await;
+    hidden.says(3, "other is hidden by an access rule");
+    let late = quorate_json::timestamp(now() + Duration::from_secs(3600));
+    let line = format!("backup restore b --topics urgent --until {late} --dry-run");
+    estate
+        .on(&new, &line)
+        .await
+        .says(3, "seconds before that time");
+
+    let urgent = ["backup restore b --point 2 --topics urgent"];
+    estate.must(&new, &urgent).await;
+    assert_eq!(marked(&new).await, [true]);
+    let rest = "backup restore b --point 2";
+    estate.on(&new, rest).await.says(1, "--skip-existing");
+    let line = format!("{rest} --skip-existing --json");
+    let restored = estate.on(&new, &line).await.object(0);
+    assert_eq!(restored["skipped"], json!(["urgent"]));
+    assert_eq!(restored["topics"][0]["topic"], "other");
+    assert_eq!(restored["rules_replaced"], true);
+    let line = "backup restore b --topics urgent --skip-existing";
+    estate
+        .on(&new, line)
+        .await
+        .says(3, "urgent is left as it is");
+}
+
+#[quorate_tests::test]
+async fn dead_letters_are_not_moved_again_after_restores() {
+    let estate = Estate::new();
+    let mut cluster = estate.cluster().await;
+    let setup = [
+        "topic create jobs --dedup-window 1ms",
+        "topic create failed",
+        "group create pay order=none dead_letter=failed",
+        "pub jobs first",
+    ];
+    estate.must(&cluster, &setup).await;
+    let reject = async |cluster: &Cluster| {
+        let member = cluster.client.group("pay").topics(["jobs"]);
+        let mut member = member.from(Start::Earliest).await.unwrap();
+        member.next().await.unwrap().unwrap().reject("it fails");
+        member.commit().await.unwrap();
+        member.leave().await;
+    };
+    reject(&cluster).await;
+    let redrive = |cluster: &Cluster| cluster.client.admin().redrive_dead_letters("pay");
+    assert_eq!(redrive(&cluster).await.unwrap(), 1);
+    for backup in ["one", "two"] {
+        let (create, restore) = (
+            format!("backup create {backup}"),
+            format!("backup restore {backup}"),
+        );
+        estate.must(&cluster, &[&create]).await;
+        cluster.stop().await;
+        cluster = estate.cluster().await;
+        estate.must(&cluster, &[&restore]).await;
+        assert_eq!(redrive(&cluster).dry_run().await.unwrap(), 0);
+    }
+    reject(&cluster).await;
+    assert_eq!(redrive(&cluster).dry_run().await.unwrap(), 1);
+    assert_eq!(redrive(&cluster).await.unwrap(), 1);
+    assert_eq!(cluster.values("jobs").await.len(), 3);
+}
