@@ -209,7 +209,7 @@ async fn records_of_other_publishers_arrive_with_their_type() {
     for payload in [
         json!("3 apples"),
         json!({"pears":2}),
-        json!("[1]"),
+        json!([1]),
         json!(null),
     ] {
         let event = socket.next().await;
