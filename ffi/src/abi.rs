@@ -39,6 +39,10 @@ pub const QUORATE_LEVEL_QUORUM: u8 = 3;
 pub const QUORATE_DUPLICATE: u8 = 1;
 /// `quorate_delivery_t.flags`: `offset`, `term` and `timestamp_us` are unknown.
 pub const QUORATE_NO_OFFSET: u8 = 2;
+/// `quorate_delivery_t.flags`: `term` and `timestamp_us` are unknown.
+pub const QUORATE_NO_TIMESTAMP: u8 = 4;
+/// `quorate_delivery_t.partition` after a failed `quorate_publish`: the partition is unknown.
+pub const QUORATE_NO_PARTITION: u32 = 0xFFFF_FFFF;
 /// For `quorate_publish_after`: the key has no message.
 pub const QUORATE_NO_MESSAGE: u64 = u64::MAX;
 /// `quorate_message_t.flags`: send the message to `partition`, whatever its key is.
@@ -53,6 +57,13 @@ pub const QUORATE_PARTITION_ASSIGNED: u32 = 1;
 pub const QUORATE_PARTITION_REVOKED: u32 = 2;
 /// `quorate_notice_t.change`: another member may own the partition already; a commit is too late.
 pub const QUORATE_PARTITION_LOST: u32 = 3;
+
+/// `quorate_client_state`: connected to at least one broker.
+pub const QUORATE_STATE_CONNECTED: i32 = 1;
+/// `quorate_client_state`: not connected, or not yet. The client keeps trying.
+pub const QUORATE_STATE_RECONNECTING: i32 = 2;
+/// `quorate_client_state`: no broker accepts the client, usually because of its certificate.
+pub const QUORATE_STATE_REFUSED: i32 = 3;
 
 /// Only errors.
 pub const QUORATE_LOG_ERROR: i32 = 1;
@@ -203,21 +214,21 @@ pub struct quorate_delivery_t {
     pub user_data: *mut c_void,
     /// The message's offset in the partition; see `QUORATE_NO_OFFSET`.
     pub offset: u64,
-    /// When the leader appended the message, in microseconds since the Unix epoch. Unknown, and 0,
-    /// if `term` is 0.
+    /// When the leader appended the message, in microseconds since the Unix epoch; see
+    /// `QUORATE_NO_TIMESTAMP`.
     pub timestamp_us: i64,
-    /// The leader's term, which is at least 1. 0 means unknown: with `QUORATE_NO_OFFSET`, and for a
-    /// duplicate of which the broker has reported only the offset.
+    /// The leader's term, which is at least 1. It is 0 with `QUORATE_NO_TIMESTAMP`: without an
+    /// offset, and for a duplicate of which the broker has reported only the offset.
     pub term: u64,
     /// `QUORATE_OK`, or why the message failed.
     pub status: quorate_status_t,
-    /// The message's partition.
+    /// The message's partition, or `QUORATE_NO_PARTITION`.
     pub partition: u32,
     /// `QUORATE_LEVEL_...`: how durable the message is.
     pub level: u8,
     /// `QUORATE_OUTCOME_...`: whether the message was stored.
     pub outcome: u8,
-    /// A combination of `QUORATE_DUPLICATE` and `QUORATE_NO_OFFSET`.
+    /// A combination of `QUORATE_DUPLICATE`, `QUORATE_NO_OFFSET` and `QUORATE_NO_TIMESTAMP`.
     pub flags: u8,
     /// Always 0.
     pub reserved: [u8; 5],

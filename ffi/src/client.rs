@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::abi::{
-    QUORATE_NO_MESSAGE, QUORATE_OK, quorate_client_t, quorate_close_report_t, quorate_config_t,
-    quorate_delivery_t, quorate_message_t, quorate_status_t,
+    QUORATE_NO_MESSAGE, QUORATE_NO_PARTITION, QUORATE_OK, quorate_client_t, quorate_close_report_t,
+    quorate_config_t, quorate_delivery_t, quorate_message_t, quorate_status_t,
 };
 use crate::boundary::{Out, Wait};
 use crate::call::Caller;
@@ -76,7 +76,7 @@ impl Client {
         let publishing = async move { Ok::<_, Failure>(publishing.await) };
         let finish = move |published: Result<quorate::Result<Receipt>, Failure>| {
             let published = published?;
-            let report = delivery_reports::from_result(published.clone(), 0);
+            let report = delivery_reports::from_result(published.clone(), QUORATE_NO_PARTITION);
             let failure = published.err().map(Failure::from).map(|failure| {
                 // The time limit of this call has passed, not that of the broker.
                 match failure.code() {
@@ -132,7 +132,9 @@ pub(crate) fn write_close_report(
 /// `config` is NULL, the options come from the current context and the environment, as with
 /// `quorate_config_load(config, NULL)`; otherwise only from `config`.
 /// Waits until a broker has accepted the client. With `timeout_ms` -1, `client.connect_timeout_ms`
-/// is the limit. Call it from any thread, but not from a callback.
+/// is the limit. With "client.connect" = "lazy", it only checks that a server is named and that the
+/// identity is usable, and `timeout_ms` may be 0; the client connects in the background. Call it
+/// from any thread, but not from a callback.
 ///
 /// Errors, with `*out` NULL: `QUORATE_E_CONNECT`, `QUORATE_E_TLS`, `QUORATE_E_IDENTITY_FILES`,
 /// `QUORATE_E_WAIT_TIMEOUT`, or the reason why the broker refused the client, such as
@@ -149,18 +151,21 @@ pub unsafe extern "C" fn quorate_connect(
     call::guard(|caller| {
         // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
+        let wait = Wait::new(timeout_ms)?;
         let connect_with = |settings: &Settings| {
+            if !settings.connects_lazily() {
+                wait.refuse_try()?;
+            }
             let acks_on_next = settings::acks_on_next(&settings.section("group"));
-            (settings.connector(), acks_on_next.unwrap_or_default())
+            Ok::<_, Failure>((settings.connector(), acks_on_next.unwrap_or_default()))
         };
         let (connector, acks_on_next) = match config.is_null() {
             true => {
                 let mut settings = Settings::new();
                 settings.load(None)?;
-                connect_with(&settings)
+                connect_with(&settings)?
             }
-            false => connect_with(&CONFIGS.get(config)?.lock()),
+            false => connect_with(&CONFIGS.get(config)?.lock())?,
         };
         log::start();
         let executor = Executor::start()?;

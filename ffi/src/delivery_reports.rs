@@ -14,7 +14,8 @@ use tokio::sync::Notify;
 
 use crate::abi::{
     QUORATE_DUPLICATE, QUORATE_LEVEL_LEADER, QUORATE_LEVEL_NONE, QUORATE_LEVEL_QUORUM,
-    QUORATE_LEVEL_QUORUM_MEMORY, QUORATE_NO_OFFSET, QUORATE_OK, quorate_delivery_t,
+    QUORATE_LEVEL_QUORUM_MEMORY, QUORATE_NO_OFFSET, QUORATE_NO_TIMESTAMP, QUORATE_OK,
+    quorate_delivery_t,
 };
 use crate::event_fd::EventFd;
 use crate::failure::Failure;
@@ -184,13 +185,14 @@ pub(crate) fn from_error(code: ErrorCode, outcome: u8, partition: u32) -> quorat
         partition,
         level: QUORATE_LEVEL_NONE,
         outcome,
-        flags: QUORATE_NO_OFFSET,
+        flags: QUORATE_NO_OFFSET | QUORATE_NO_TIMESTAMP,
         reserved: [0; 5],
     }
 }
 
 fn from_receipt(receipt: &Receipt) -> quorate_delivery_t {
     let level = level(receipt);
+    let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
     let micros = receipt.timestamp.map(crate::batch::micros);
     quorate_delivery_t {
         user_data: std::ptr::null_mut(),
@@ -205,15 +207,9 @@ fn from_receipt(receipt: &Receipt) -> quorate_delivery_t {
             QUORATE_LEVEL_NONE => failure::outcome(Outcome::Unknown),
             _ => failure::outcome(Outcome::Applied),
         },
-        flags: if receipt.duplicate {
-            QUORATE_DUPLICATE
-        } else {
-            0
-        } | if receipt.offset.is_none() {
-            QUORATE_NO_OFFSET
-        } else {
-            0
-        },
+        flags: flag(receipt.duplicate, QUORATE_DUPLICATE)
+            | flag(receipt.offset.is_none(), QUORATE_NO_OFFSET)
+            | flag(micros.is_none(), QUORATE_NO_TIMESTAMP),
         reserved: [0; 5],
     }
 }

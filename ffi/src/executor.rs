@@ -1,13 +1,14 @@
 //! The library's thread: one per client. Other threads wait here for its results.
 
-use std::sync::{Arc, Condvar, PoisonError};
+use std::io;
+use std::sync::{Arc, Condvar, PoisonError, mpsc};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::{ErrorCode, Outcome};
-use tokio::runtime::{Builder, EnterGuard, Handle};
+use tokio::runtime::{Builder, EnterGuard, Handle, Runtime};
 use tokio_util::sync::CancellationToken;
 
 use crate::boundary::Wait;
@@ -29,27 +30,32 @@ pub(crate) struct Executor {
 
 impl Executor {
     pub(crate) fn start() -> Result<Arc<Self>, Failure> {
-        let failed = |error: std::io::Error| {
+        let failed = |error: io::Error| {
             let text = format!("cannot start the library's thread: {error}");
             Failure::new(ErrorCode::INTERNAL, text)
         };
         let id = ExecutorId::new();
-        // The runtime's threads for files and host names inherit the signal mask of its main
-        // thread, because the client starts them only from tasks.
-        let runtime = Builder::new_current_thread()
-            .enable_all()
-            .thread_name("quorate-io")
-            .on_thread_start(move || threads::set_owner(Some(id)))
-            .build()
-            .map_err(failed)?;
-        let handle = runtime.handle().clone();
         let stop = CancellationToken::new();
         let stopped = stop.clone();
+        let (report, started) = mpsc::sync_channel(1);
+        // Built on its own thread: tokio calls `std::thread::current`, which panics in the last
+        // destructors of a caller's thread.
         let serve = move || {
-            runtime.block_on(stopped.cancelled());
-            runtime.shutdown_timeout(LOOKUP_WAIT_MAX);
+            let (runtime, handle) = match build_runtime(id) {
+                Ok(runtime) => {
+                    let handle = runtime.handle().clone();
+                    (Some(runtime), Ok(handle))
+                }
+                Err(error) => (None, Err(error)),
+            };
+            if let (Ok(()), Some(runtime)) = (report.send(handle), runtime) {
+                runtime.block_on(stopped.cancelled());
+                runtime.shutdown_timeout(LOOKUP_WAIT_MAX);
+            }
         };
         let thread = threads::spawn(id, serve).map_err(failed)?;
+        let handle = started.recv().map_err(io::Error::other).flatten();
+        let handle = handle.map_err(failed)?;
         fork::add_thread(id, handle.clone());
         Ok(Arc::new(Self {
             handle,
@@ -140,6 +146,16 @@ fn poll_once<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Fai
         Poll::Ready(done) => done,
         Poll::Pending => Err(Failure::would_block("this call would have to wait")),
     }
+}
+
+/// The runtime's threads for files and host names inherit the signal mask of its main thread,
+/// because the client starts them only from tasks.
+fn build_runtime(id: ExecutorId) -> io::Result<Runtime> {
+    Builder::new_current_thread()
+        .enable_all()
+        .thread_name("quorate-io")
+        .on_thread_start(move || threads::set_owner(Some(id)))
+        .build()
 }
 
 /// Polls a future on the current thread until it is ready. tokio's `block_on` needs a thread-local

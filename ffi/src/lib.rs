@@ -28,6 +28,7 @@ pub mod group_admin;
 pub mod group_parked;
 mod group_reader;
 mod handle;
+pub mod health;
 pub mod log;
 mod message;
 pub mod notices;

@@ -58,6 +58,11 @@ impl Settings {
         self.builder.clone()
     }
 
+    pub(crate) fn connects_lazily(&self) -> bool {
+        let mut options = self.options.iter();
+        options.any(|(key, value)| key == "client.connect" && value == "lazy")
+    }
+
     /// The options of one section.
     pub(crate) fn section(&self, section: &str) -> Vec<(String, String)> {
         let options = self.options.iter();

@@ -7,7 +7,7 @@ use crate::compilers::{C_STANDARDS, CPP_STANDARDS, Language, compilers};
 use crate::support;
 
 /// The source files, in the order of the header.
-const SOURCES: [&str; 23] = [
+const SOURCES: [&str; 24] = [
     "abi.rs",
     "status.rs",
     "failure.rs",
@@ -18,6 +18,7 @@ const SOURCES: [&str; 23] = [
     "call.rs",
     "completions.rs",
     "events.rs",
+    "health.rs",
     "producer.rs",
     "spool.rs",
     "consumer.rs",

@@ -8,6 +8,7 @@ use library::admin::{
     quorate_cluster_status, quorate_topic_alter, quorate_topic_create, quorate_topic_delete,
     quorate_topic_delete_records, quorate_topic_describe, quorate_topic_list,
 };
+use library::health::{quorate_client_state, quorate_ping};
 use library::strings::quorate_string_free;
 
 use crate::answers::{is_ok, text};
@@ -15,7 +16,7 @@ use crate::given::Given;
 use crate::handles::{HandleKind, choose, handles};
 use crate::{Call, TOPIC, groups};
 
-pub const CALLS: [Call; 17] = [
+pub const CALLS: [Call; 18] = [
     delete_records,
     string_free,
     topic_describe,
@@ -33,6 +34,7 @@ pub const CALLS: [Call; 17] = [
     groups::delete,
     groups::aside_page,
     groups::drop_or_move,
+    health,
 ];
 
 /// Makes a call that returns a text.
@@ -52,6 +54,15 @@ pub fn call_for_text(
         text(json);
     }
     handles().add(HandleKind::Text, json);
+}
+
+fn health(given: &mut Given<'_>) {
+    let client = choose(given, HandleKind::Client);
+    is_ok(quorate_ping(client, given.timeout()));
+    let mut state = -1;
+    // SAFETY: `state` is writable.
+    let is_open = is_ok(unsafe { quorate_client_state(client, &raw mut state) });
+    assert_eq!(is_open, state > 0);
 }
 
 fn topic_list(given: &mut Given<'_>) {
