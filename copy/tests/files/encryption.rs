@@ -7,6 +7,7 @@ use quorate_copy::{Backup, BackupWriter, CopyProgress, Error, PositionPoint, Sto
 use quorate_protocol::{GroupPosition, Offset, ParkedReason};
 
 use crate::golden::with_every_field;
+use crate::merging::{grow, prune};
 use crate::sample::{CLUSTER, TOPIC, add, contents, data_file, round};
 
 const PUBLIC: &str = "age10cp8kh6cskd0cgmq2rjludpf6u7pfxprrqw5vtpnv0a73lcf7yaqa2pqkx";
@@ -112,4 +113,33 @@ async fn plain_file_is_not_taken_into_an_encrypted_backup() {
     let writer = writer(dir.path()).await;
     std::fs::rename(plain.path().join("topics"), dir.path().join("topics")).unwrap();
     assert!(writer.topic(TOPIC, 2).await.unwrap().held().is_empty());
+}
+
+#[tokio::test]
+async fn files_of_several_runs_are_merged_and_pruned_without_a_key() {
+    let dir = tempfile::tempdir().unwrap();
+    grow(&mut writer(dir.path()).await, 1..=10).await;
+    let mut second = writer(dir.path()).await;
+    grow(&mut second, 11..=20).await;
+    second.merge().await.unwrap();
+    assert!(!data_file(dir.path(), 0).exists());
+    let found = verify(dir.path()).await;
+    assert_eq!((found.points, found.files, found.damaged), (20, 20, 0));
+    assert_eq!(prune(dir.path(), Some(0), false).await.points, 19);
+    let found = verify(dir.path()).await;
+    assert_eq!((found.points, found.files, found.damaged), (1, 20, 0));
+}
+
+/// Keys and nonces are random, so this backup is only read.
+#[tokio::test]
+async fn golden_encrypted_backup_is_read() {
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/format-2-encrypted");
+    let found = verify(&golden).await;
+    assert_eq!((found.points, found.files, found.damaged), (1, 1, 0));
+    let point = found.last_good.unwrap();
+    assert_eq!(point.topics[0].partitions[0].end.get(), 2);
+    assert_eq!(
+        point.access.unwrap().revocations[0].principal,
+        "client/thief"
+    );
 }
