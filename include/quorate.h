@@ -114,6 +114,9 @@ typedef struct quorate_batch_t quorate_batch_t;
 /** A client of one cluster, with the thread that serves its connections. Thread-safe. */
 typedef struct quorate_client_t quorate_client_t;
 
+/** A completion queue: reports the calls that `quorate_defer` has started. Thread-safe. */
+typedef struct quorate_completions_t quorate_completions_t;
+
 /** A set of options: text values under `section.key`. */
 typedef struct quorate_config_t quorate_config_t;
 
@@ -126,6 +129,9 @@ typedef struct quorate_consumer_t quorate_consumer_t;
 /** Publishes messages to one topic, in order. Thread-safe. */
 typedef struct quorate_producer_t quorate_producer_t;
 
+/** Sends requests, and receives their replies through one topic. Thread-safe. */
+typedef struct quorate_requester_t quorate_requester_t;
+
 /**
  * A directory that accepts messages without a broker, and forwards each exactly once. Thread-safe.
  */
@@ -135,8 +141,8 @@ typedef struct quorate_spool_t quorate_spool_t;
 typedef struct quorate_table_t quorate_table_t;
 
 /**
- * `QUORATE_OK`, `QUORATE_END`, or a negative `QUORATE_E_...`. A negative status is minus the error
- * code of the protocol and of `quorate explain`.
+ * `QUORATE_OK`, `QUORATE_END`, `QUORATE_PENDING`, or a negative `QUORATE_E_...`. A negative status
+ * is minus the error code of the protocol and of `quorate explain`.
  */
 typedef int32_t quorate_status_t;
 
@@ -290,6 +296,9 @@ typedef struct quorate_notice_t {
 
 /** The subscription has reached the end that `subscribe.until` sets. */
 #define QUORATE_END 1
+
+/** The call was deferred with `quorate_defer`, and goes on. */
+#define QUORATE_PENDING 2
 
 /** No response arrived before the deadline. */
 #define QUORATE_E_TIMEOUT (-0x0101)
@@ -635,6 +644,7 @@ quorate_status_t quorate_connect(const struct quorate_config_t *config,
  * and consumers are closed too, but their handles must still be freed with their own close
  * functions. Close members of consumer groups first: otherwise their latest acknowledgements may
  * not be stored, and other members get their partitions only after "group.session_timeout_ms".
+ * It waits for members whose closing was deferred with `quorate_defer`.
  * Calls that are waiting in other threads return `QUORATE_E_CLOSED`. `report` may be NULL. Does
  * nothing if `client` is NULL.
  * Call it from any thread, but not from a callback.
@@ -708,11 +718,92 @@ quorate_status_t quorate_publish_after(struct quorate_client_t *client,
                                        struct quorate_delivery_t *out);
 
 /**
+ * Makes this thread's next waiting call return `QUORATE_PENDING` instead of waiting. The call goes
+ * on in the library's thread, with its usual time limit. When `quorate_completions_poll` has
+ * returned `id`, `quorate_completions_finish` gives its result. Any other status than
+ * `QUORATE_PENDING` is the result, and `id` is not used. The inputs of the call are copied as
+ * always, but the memory for its outputs must stay valid until it is finished or cancelled.
+ *
+ * This applies to every function that can wait, whatever its `timeout_ms` is, except those that
+ * have a descriptor of their own: `quorate_producer_send`, `quorate_producer_send_batch`,
+ * `quorate_producer_poll`, `quorate_consumer_next`, `quorate_consumer_next_independent` and
+ * `quorate_table_changed`. A callback may make deferred calls. If `completions` is NULL, the next
+ * call waits as usual.
+ * Does not block. Call it from any thread.
+ *
+ * Errors are returned by the deferred call, which then has done nothing:
+ * `QUORATE_E_INVALID_ARGUMENT`: another call of the queue has this `id`. `QUORATE_E_OVERLOADED`:
+ * the queue has 1,048,576 calls. `QUORATE_E_CLOSED`: the queue was freed.
+ */
+void quorate_defer(struct quorate_completions_t *completions, uint64_t id);
+
+/**
+ * Creates a completion queue for the calls that `quorate_defer` starts. One queue can serve any
+ * number of clients and spools. Free it with `quorate_completions_free`. Returns NULL only if
+ * 65,536 queues are in use.
+ * Does not block. Call it from any thread.
+ */
+struct quorate_completions_t *quorate_completions_new(void);
+
+/**
+ * Returns a file descriptor that is readable while `quorate_completions_poll` has calls to report,
+ * for `poll` or `epoll`. Every call returns the same descriptor. It belongs to the library until
+ * the queue is freed: do not read, write or close it.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: returns -1; `quorate_last_error()` has the reason.
+ */
+int32_t quorate_completions_event_fd(struct quorate_completions_t *completions);
+
+/**
+ * Writes the ids of up to `cap` complete calls to `ids`, lowest first, and returns their number,
+ * which may be 0. Each call is reported once. Finish or cancel it afterwards.
+ * Does not block. Call it from any thread.
+ *
+ * Errors, as negative numbers: `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_CLOSED`.
+ *
+ * Preconditions:
+ * `ids` is NULL or an array of `cap` numbers.
+ */
+ptrdiff_t quorate_completions_poll(struct quorate_completions_t *completions,
+                                   uint64_t *ids,
+                                   size_t cap);
+
+/**
+ * Gives the result of a complete call as if the call returned now: writes its outputs, sets this
+ * thread's last error, and returns its status. Afterwards `id` can be used again.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: those of the call. `QUORATE_E_WOULD_BLOCK`: `quorate_completions_poll` has not reported
+ * the call, which goes on. `QUORATE_E_INVALID_ARGUMENT`: the queue has no such call.
+ */
+quorate_status_t quorate_completions_finish(struct quorate_completions_t *completions, uint64_t id);
+
+/**
+ * Cancels a call that was not finished, whether or not it is complete. Its outputs are never
+ * written, and what it has opened is closed. Afterwards `id` can be used again. An event stays for
+ * the next `quorate_next_event`. Publishing and closing go on in the background; any other change
+ * may or may not take effect.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_INVALID_ARGUMENT`: the queue has no such call.
+ */
+quorate_status_t quorate_completions_cancel(struct quorate_completions_t *completions, uint64_t id);
+
+/**
+ * Cancels all calls of a queue, closes its descriptor and frees it. Does nothing if `completions`
+ * is NULL or was freed before.
+ * Does not block. Call it from any thread.
+ */
+void quorate_completions_free(struct quorate_completions_t *completions);
+
+/**
  * Returns in `*json` the next background event of the client, such as
  * `{"event":"disconnected","address":"b1:4747","error":{..}}`. Free it with `quorate_string_free`.
  * The events are `connected`, `disconnected`, `reconnecting`, `leader_changed`, `topic_created`,
  * `throttled`, `quota_reached`, `delivery_failed`, `unavailable`, `lagging`, `settings_inherited`,
- * `certificate_expiring`, `certificate_renewed` and `draining`; later versions may have others.
+ * `dead_letter_failed`, `certificate_expiring`, `certificate_renewed` and `draining`; later versions
+ * may have others.
  * The client keeps the latest 256 since `quorate_connect`, and each is returned to one caller.
  * Waits for an event, with `timeout_ms` 0 not at all and with -1 without a limit. Call it from any
  * thread.
@@ -976,6 +1067,9 @@ quorate_status_t quorate_subscribe(struct quorate_client_t *client,
  * batch with `quorate_batch_free`. A member of a consumer group answers the records first, with
  * `quorate_batch_ack` for example. It gets no more records while "group.in_flight_max" have no
  * answer. After `quorate_consumer_enable_notices`, a batch may have a notice instead of records.
+ * A member of a work queue asks the brokers for `max` records, and gets as many if they wait there.
+ * With `timeout_ms` 0 it returns those that have arrived since an earlier call asked for them; see
+ * also `quorate_consumer_fetch`.
  * Waits for the first record, with `timeout_ms` 0 not at all and with -1 without a limit. Call it
  * from any thread; each record is returned to one caller.
  *
@@ -1159,6 +1253,26 @@ quorate_status_t quorate_consumer_next_independent(struct quorate_consumer_t *co
                                                    struct quorate_batch_t **out);
 
 /**
+ * As `quorate_consumer_next` for a member of a group, but does not wait for new records: returns at
+ * most `max` of the jobs that wait at the brokers of a work queue now. In partition order, it
+ * returns the records that have been received.
+ * Waits for the answers of the brokers, which take a round trip, and a few seconds at most. Call it
+ * from any thread.
+ *
+ * Returns `QUORATE_OK`, or `QUORATE_END` with `*out` NULL if no record is waiting.
+ * Errors: those of `quorate_consumer_next`. `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: the
+ * brokers have not answered yet; call it again, for example when `quorate_consumer_event_fd` is
+ * readable. `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
+ *
+ * Preconditions:
+ * `out` is NULL or points to memory for a handle.
+ */
+quorate_status_t quorate_consumer_fetch(struct quorate_consumer_t *consumer,
+                                        size_t max,
+                                        int32_t timeout_ms,
+                                        struct quorate_batch_t **out);
+
+/**
  * Returns in `*json` the order of a member's group and the partitions that the member owns, each
  * with the offset of its first record that is not done:
  * `{"inherited":[],"order":"partition","partitions":[{"offset":42,"partition":0,"topic":"orders"}]}`.
@@ -1247,10 +1361,23 @@ quorate_status_t quorate_position_advance(const char *position,
 
 /**
  * Returns the record at `index`, counted from 0, or NULL if there is none. The record and
- * everything it points to stay valid until `quorate_batch_free`.
+ * everything it points to stay valid until `quorate_batch_free` or `quorate_batch_advance`.
  * Does not block. Use a batch from one thread at a time.
  */
 const struct quorate_record_t *quorate_batch_at(const struct quorate_batch_t *batch, size_t index);
+
+/**
+ * A faster way to take a group's records one at a time: once all records of a batch of
+ * `quorate_consumer_next` have an answer, adds the member's next record to it and returns that. The
+ * record has the next index, and is answered like any other. The earlier records are freed, except
+ * for their `topic` and `broker`.
+ * Does not block. Use a batch from one thread at a time.
+ *
+ * Returns NULL and changes nothing if a record has no answer, if no further one has arrived, and
+ * always with notices or "group.commit" = "on_next". Continue with `quorate_consumer_next` then,
+ * which also returns the member's errors.
+ */
+const struct quorate_record_t *quorate_batch_advance(struct quorate_batch_t *batch);
 
 /**
  * Frees a batch and everything its records point to. A consumer group delivers the records that
@@ -1364,6 +1491,15 @@ quorate_status_t quorate_batch_reject_at(struct quorate_batch_t *batch,
                                          const char *why);
 
 /**
+ * Gives the record at `index` back without counting an attempt, for a program that is shutting
+ * down or whose handler was cancelled. The group delivers it again at once, perhaps to this member.
+ * Does not block. Use a batch from one thread at a time.
+ *
+ * Errors: those of `quorate_batch_ack_at`.
+ */
+quorate_status_t quorate_batch_requeue_at(struct quorate_batch_t *batch, size_t index);
+
+/**
  * Makes a member of a consumer group report its assigned and revoked partitions: besides
  * records, `quorate_consumer_next` then returns batches that have no records but a notice; see
  * `quorate_batch_notice`. Call it before the first records are taken. A work queue has no notices.
@@ -1461,6 +1597,70 @@ int32_t quorate_table_event_fd(struct quorate_table_t *table);
  * Errors: `QUORATE_E_CLOSED`: the table was closed before.
  */
 quorate_status_t quorate_table_close(struct quorate_table_t *table);
+
+/**
+ * Opens a requester, which receives the replies to its requests through `reply_topic`. It reads
+ * all replies in that topic, so give each application that gets many replies its own topic. Free it
+ * with `quorate_requester_close`.
+ * Waits for the brokers, at most `client.request_timeout_ms`. Call it from any thread, but not
+ * from a callback.
+ *
+ * Errors, with `*out` NULL: those of `quorate_subscribe`.
+ *
+ * Preconditions:
+ * `reply_topic` is NULL or NUL-terminated. `out` is NULL or points to memory for a handle.
+ */
+quorate_status_t quorate_requester_open(struct quorate_client_t *client,
+                                        const char *reply_topic,
+                                        struct quorate_requester_t **out);
+
+/**
+ * Publishes a request to `topic` and returns its reply as a batch of one record. Free the batch
+ * with `quorate_batch_free`. The request expires with the time limit, unless the message has
+ * `expires_at_us`.
+ * Waits for the reply. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+ * from any thread, but not from a callback.
+ *
+ * Errors, with `*out` NULL: those of `quorate_publish`. `QUORATE_E_WAIT_TIMEOUT`, or
+ * `QUORATE_E_TIMEOUT` with `timeout_ms` -1: no reply has arrived; the request may have been handled.
+ *
+ * Preconditions:
+ * `topic` is NULL or NUL-terminated. `message` is as for `quorate_producer_send`. `out` is NULL or
+ * points to memory for a handle.
+ */
+quorate_status_t quorate_request(struct quorate_requester_t *requester,
+                                 const char *topic,
+                                 const struct quorate_message_t *message,
+                                 int32_t timeout_ms,
+                                 struct quorate_batch_t **out);
+
+/**
+ * Publishes the reply to the request at `index` of a batch, to the topic that the request names in
+ * its header "quorate-reply-to". If requests come from applications with fewer rights than this
+ * one, check that header first. `out` is as for `quorate_publish`.
+ * Waits as `quorate_publish` does. Call it from any thread, but not from a callback.
+ *
+ * Errors: those of `quorate_publish`. `QUORATE_E_INVALID_ARGUMENT`: there is no such record, or it
+ * is not a request.
+ *
+ * Preconditions:
+ * As for `quorate_publish`.
+ */
+quorate_status_t quorate_reply(struct quorate_client_t *client,
+                               const struct quorate_batch_t *batch,
+                               size_t index,
+                               const struct quorate_message_t *message,
+                               int32_t timeout_ms,
+                               struct quorate_delivery_t *out);
+
+/**
+ * Closes a requester and frees it. Requests that are waiting return `QUORATE_E_CLOSED`. Does
+ * nothing if `requester` is NULL.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_CLOSED`: the requester was closed before.
+ */
+quorate_status_t quorate_requester_close(struct quorate_requester_t *requester);
 
 /**
  * Creates a topic. If `config` is NULL, the client's `topic.*` options apply; otherwise the

@@ -37,6 +37,7 @@ from quorate._message import Message, message_id
 from quorate._position import SubscriptionPosition
 from quorate._producer import CloseReport, Producer
 from quorate._records import Receipt, Record
+from quorate._requester import Requester
 from quorate._spool import Spool
 from quorate._subscription import Page, Read, Subscription
 from quorate._table import Table
@@ -73,6 +74,7 @@ __all__ = [
     "Receipt",
     "Record",
     "Reject",
+    "Requester",
     "Spool",
     "SpoolFullError",
     "Subscription",

@@ -46,6 +46,7 @@ VERSION_NUMBER = 400
 ABI_VERSION = 0
 OK = 0
 END = 1
+PENDING = 2
 E_TIMEOUT = -0x0101
 E_NOT_ENOUGH_REPLICAS = -0x0102
 E_AMBIGUOUS_COMMIT = -0x0103
@@ -229,6 +230,7 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_batch_ack_at": (c_int32, [c_void_p, c_size_t]),
     "quorate_batch_ack_wait": (c_int32, [c_void_p, c_int32]),
     "quorate_batch_ack_wait_at": (c_int32, [c_void_p, c_size_t, c_int32]),
+    "quorate_batch_advance": (c_void_p, [c_void_p]),
     "quorate_batch_at": (c_void_p, [c_void_p, c_size_t]),
     "quorate_batch_derived_id_at": (c_int32, [c_void_p, c_size_t, c_uint32, c_void_p]),
     "quorate_batch_extend_at": (c_int32, [c_void_p, c_size_t]),
@@ -239,9 +241,16 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_batch_nack_because_at": (c_int32, [c_void_p, c_size_t, c_char_p, c_int64]),
     "quorate_batch_notice": (c_void_p, [c_void_p]),
     "quorate_batch_reject_at": (c_int32, [c_void_p, c_size_t, c_char_p]),
+    "quorate_batch_requeue_at": (c_int32, [c_void_p, c_size_t]),
     "quorate_batch_topic_id_at": (c_int32, [c_void_p, c_size_t, c_void_p]),
     "quorate_close": (c_int32, [c_void_p, c_int32, c_void_p]),
     "quorate_cluster_status": (c_int32, [c_void_p, c_int32, POINTER(c_void_p)]),
+    "quorate_completions_cancel": (c_int32, [c_void_p, c_uint64]),
+    "quorate_completions_event_fd": (c_int32, [c_void_p]),
+    "quorate_completions_finish": (c_int32, [c_void_p, c_uint64]),
+    "quorate_completions_free": (None, [c_void_p]),
+    "quorate_completions_new": (c_void_p, []),
+    "quorate_completions_poll": (c_ssize_t, [c_void_p, POINTER(c_uint64), c_size_t]),
     "quorate_config_free": (None, [c_void_p]),
     "quorate_config_load": (c_int32, [c_void_p, c_char_p]),
     "quorate_config_new": (c_void_p, []),
@@ -252,12 +261,14 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_consumer_commit": (c_int32, [c_void_p, c_int32]),
     "quorate_consumer_enable_notices": (c_int32, [c_void_p]),
     "quorate_consumer_event_fd": (c_int32, [c_void_p]),
+    "quorate_consumer_fetch": (c_int32, [c_void_p, c_size_t, c_int32, POINTER(c_void_p)]),
     "quorate_consumer_lag": (c_uint64, [c_void_p]),
     "quorate_consumer_leave": (c_int32, [c_void_p, c_int32]),
     "quorate_consumer_next": (c_int32, [c_void_p, c_size_t, c_int32, POINTER(c_void_p)]),
     "quorate_consumer_next_independent": (c_int32, [c_void_p, c_int32, POINTER(c_void_p)]),
     "quorate_consumer_position": (c_int32, [c_void_p, POINTER(c_void_p)]),
     "quorate_consumer_seek": (c_int32, [c_void_p, c_char_p]),
+    "quorate_defer": (None, [c_void_p, c_uint64]),
     "quorate_get": (c_int32, [c_void_p, c_char_p, c_void_p, c_size_t, c_int32, POINTER(c_void_p)]),
     "quorate_group_alter": (c_int32, [c_void_p, c_char_p, c_void_p, c_int32, POINTER(c_void_p)]),
     "quorate_group_aside": (c_int32, [c_void_p, c_char_p, c_char_p, c_int32, POINTER(c_void_p)]),
@@ -310,6 +321,10 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
         c_int32,
         [c_void_p, c_char_p, c_void_p, c_int32, POINTER(c_void_p), POINTER(c_void_p)],
     ),
+    "quorate_reply": (c_int32, [c_void_p, c_void_p, c_size_t, c_void_p, c_int32, c_void_p]),
+    "quorate_request": (c_int32, [c_void_p, c_char_p, c_void_p, c_int32, POINTER(c_void_p)]),
+    "quorate_requester_close": (c_int32, [c_void_p]),
+    "quorate_requester_open": (c_int32, [c_void_p, c_char_p, POINTER(c_void_p)]),
     "quorate_set_log": (c_int32, [c_void_p, c_void_p, c_int32]),
     "quorate_spool_close": (c_int32, [c_void_p]),
     "quorate_spool_drain": (c_int32, [c_void_p, c_int32]),

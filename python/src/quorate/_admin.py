@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import ctypes
 import json
-from typing import Any, Callable, TypeVar
+from contextlib import ExitStack
+from typing import Any
 
 from quorate import _arguments, _errors, _options
 from quorate._arguments import flag, optional_text, text
 from quorate._base_client import BaseClient
-from quorate._library import quick, waiting
+from quorate._calls import Call
+from quorate._library import quick
 
 Json = dict[str, Any]
-T = TypeVar("T")
 
 
 class Admin:
@@ -39,21 +40,13 @@ class Admin:
                 `retention_time_ms="7d"`.
         """
         named = _options.of_section("topic", options)
-
-        def create(client: int) -> bool:
-            with _options.config(named) as config:
-                status = waiting.quorate_topic_create(
-                    client, text(topic, "topic"), config.handle, -1
-                )
-                try:
-                    _errors.check(status)
-                except _errors.AlreadyExistsError:
-                    if not if_not_exists:
-                        raise
-                    return False
-                return True
-
-        return await self._run(create)
+        try:
+            await self._run(quick.quorate_topic_create, text(topic, "topic"), named, -1)
+        except _errors.AlreadyExistsError:
+            if not if_not_exists:
+                raise
+            return False
+        return True
 
     async def alter_topic(
         self, /, topic: str, *, dry_run: bool = False, **options: _options.Value | None
@@ -68,26 +61,13 @@ class Admin:
             options: those of the section `topic`, such as `retention_time_ms="30d"`.
         """
         named = _options.of_section("topic", options)
-
-        def alter(client: int) -> Json:
-            with _options.config(named) as config:
-                return request_json(
-                    waiting.quorate_topic_alter,
-                    client,
-                    text(topic, "topic"),
-                    config.handle,
-                    flag(dry_run, "dry_run"),
-                )
-
-        return await self._run(alter)
+        return await self._json(
+            quick.quorate_topic_alter, text(topic, "topic"), named, flag(dry_run, "dry_run")
+        )
 
     async def delete_topic(self, topic: str) -> None:
         """Deletes a topic with all its records."""
-        await self._run(
-            lambda client: _errors.check(
-                waiting.quorate_topic_delete(client, text(topic, "topic"), -1)
-            )
-        )
+        await self._run(quick.quorate_topic_delete, text(topic, "topic"), -1)
 
     async def delete_records(
         self,
@@ -109,22 +89,22 @@ class Admin:
         number = -1
         if partition is not None:
             number = _arguments.integer(partition, "partition", 0, _arguments.PARTITION_MAX)
-        function = waiting.quorate_topic_delete_records
+        function = quick.quorate_topic_delete_records
         return await self._json(
             function, text(topic, "topic"), start, number, flag(dry_run, "dry_run")
         )
 
     async def list_topics(self) -> list[Json]:
         """All topics."""
-        return (await self._json(waiting.quorate_topic_list))["topics"]  # type: ignore[no-any-return]
+        return (await self._json(quick.quorate_topic_list))["topics"]  # type: ignore[no-any-return]
 
     async def describe_topic(self, topic: str) -> Json:
         """A topic, its settings and its partitions."""
-        return await self._json(waiting.quorate_topic_describe, text(topic, "topic"))
+        return await self._json(quick.quorate_topic_describe, text(topic, "topic"))
 
     async def cluster_status(self) -> Json:
         """The brokers and their health."""
-        return await self._json(waiting.quorate_cluster_status)
+        return await self._json(quick.quorate_cluster_status)
 
     async def create_group(self, /, group: str, **options: _options.Value | None) -> Json:
         """Creates a consumer group before its first member joins. Returns its settings.
@@ -133,11 +113,11 @@ class Admin:
             group: its name. A group that exists with these settings is left as it is.
             options: those of the section `group` that all members share, such as `order="none"`.
         """
-        return await self._configure_group(waiting.quorate_group_create, group, options)
+        return await self._configure_group(quick.quorate_group_create, group, options)
 
     async def alter_group(self, /, group: str, **options: _options.Value | None) -> Json:
         """Changes the named settings of a consumer group, such as `retry_attempts_max=3`."""
-        return await self._configure_group(waiting.quorate_group_alter, group, options)
+        return await self._configure_group(quick.quorate_group_alter, group, options)
 
     async def list_aside(
         self, group: str, *, topic: str | None = None, after: str | None = None, limit: int = 1024
@@ -154,7 +134,7 @@ class Admin:
         only = optional_text(topic, "topic")
         last = optional_text(after, "after")
         return await self._json(
-            waiting.quorate_group_aside_page, text(group, "group"), only, last, limit
+            quick.quorate_group_aside_page, text(group, "group"), only, last, limit
         )
 
     async def drop_aside(self, group: str, *records: str) -> int:
@@ -163,15 +143,15 @@ class Admin:
         Returns their number. If one of them is not parked, none is dropped.
         """
         named = b",".join(text(record, "record") for record in records)
-        return await self._count(waiting.quorate_group_drop, text(group, "group"), named)
+        return await self._count(quick.quorate_group_drop, text(group, "group"), named)
 
     async def list_groups(self) -> list[Json]:
         """All consumer groups."""
-        return (await self._json(waiting.quorate_group_list))["groups"]  # type: ignore[no-any-return]
+        return (await self._json(quick.quorate_group_list))["groups"]  # type: ignore[no-any-return]
 
     async def describe_group(self, group: str) -> Json:
         """The members of a consumer group, and its position in each partition."""
-        return await self._json(waiting.quorate_group_describe, text(group, "group"))
+        return await self._json(quick.quorate_group_describe, text(group, "group"))
 
     async def reset_group(
         self,
@@ -192,7 +172,7 @@ class Admin:
         only = optional_text(topic, "topic")
         start = text(_options.position(to), "to")
         return await self._json(
-            waiting.quorate_group_reset, text(group, "group"), only, start, flag(dry_run, "dry_run")
+            quick.quorate_group_reset, text(group, "group"), only, start, flag(dry_run, "dry_run")
         )
 
     async def redrive_group(
@@ -201,7 +181,7 @@ class Admin:
         """Redelivers the parked records of a consumer group. Returns their number."""
         only = optional_text(topic, "topic")
         return await self._count(
-            waiting.quorate_group_redrive, text(group, "group"), only, flag(dry_run, "dry_run")
+            quick.quorate_group_redrive, text(group, "group"), only, flag(dry_run, "dry_run")
         )
 
     async def redrive_dead_letters(self, group: str, *, dry_run: bool = False) -> int:
@@ -209,54 +189,50 @@ class Admin:
 
         Returns their number. Other groups of these topics get the copies too.
         """
-        function = waiting.quorate_group_redrive_dead_letters
+        function = quick.quorate_group_redrive_dead_letters
         return await self._count(function, text(group, "group"), flag(dry_run, "dry_run"))
 
     async def delete_group(self, group: str) -> None:
         """Deletes a consumer group and its positions. Its members stop with an error."""
-        await self._run(
-            lambda client: _errors.check(
-                waiting.quorate_group_delete(client, text(group, "group"), -1)
-            )
-        )
-
-    async def _count(self, function: Any, *arguments: object) -> int:
-        def call(client: int) -> int:
-            count = ctypes.c_uint64()
-            _errors.check(function(client, *arguments, -1, ctypes.byref(count)))
-            return count.value
-
-        return await self._run(call)
+        await self._run(quick.quorate_group_delete, text(group, "group"), -1)
 
     async def _configure_group(
         self, function: Any, group: str, options: dict[str, _options.Value | None]
     ) -> Json:
         named = _options.of_section("group", options)
+        return await self._json(function, text(group, "group"), named)
 
-        def configure(client: int) -> Json:
-            with _options.config(named) as config:
-                return request_json(function, client, text(group, "group"), config.handle)
-
-        return await self._run(configure)
-
-    async def _run(self, work: Callable[[int], T]) -> T:
-        await self._client._ensure_open()
-        handle = self._client._check()
-        return await self._client._workers.run(lambda: work(handle))
+    async def _count(self, function: Any, *arguments: object) -> int:
+        count = ctypes.c_uint64()
+        await self._run(function, *arguments, -1, ctypes.byref(count))
+        return count.value
 
     async def _json(self, function: Any, *arguments: object) -> Json:
-        return await self._run(lambda client: request_json(function, client, *arguments))
+        pointer = ctypes.c_void_p()
+        await self._run(function, *arguments, -1, ctypes.byref(pointer))
+        return take_json(pointer)
 
-
-def request_json(function: Any, *arguments: object) -> Json:
-    """Calls a function of the library that waits for a broker and returns JSON."""
-    return call_json(function, *arguments, -1)
+    async def _run(self, function: Any, *arguments: object) -> None:
+        """Calls a function of the client. A dictionary among the arguments is a set of options."""
+        await self._client._ensure_open()
+        with ExitStack() as configs:
+            passed = [
+                configs.enter_context(_options.config(one)).handle if isinstance(one, dict) else one
+                for one in arguments
+            ]
+            call = Call(function, self._client._check(), *passed)
+        await call
 
 
 def call_json(function: Any, *arguments: object) -> Json:
-    """Calls a function of the library that returns JSON in its last argument."""
+    """Calls a function of the library that returns JSON in its last argument, and does not wait."""
     pointer = ctypes.c_void_p()
     _errors.check(function(*arguments, ctypes.byref(pointer)))
+    return take_json(pointer)
+
+
+def take_json(pointer: ctypes.c_void_p) -> Json:
+    """Parses a string of the library, and frees it."""
     try:
         parsed: Json = json.loads(ctypes.string_at(pointer))
         return parsed

@@ -69,6 +69,11 @@ def seconds(value: Duration, what: str) -> float:
     return number
 
 
+def milliseconds(value: Duration, what: str) -> int:
+    """A time limit for the library, which takes 1 ms to about 24 days."""
+    return math.ceil(min(max(_seconds(value, what) * 1000, 1), COUNT_MAX))
+
+
 def time_limit(value: Duration | None) -> float | None:
     """The argument `timeout`, in seconds. None and infinity are no limit.
 

@@ -6,21 +6,22 @@ import asyncio
 import ctypes
 import math
 import warnings
-from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal
 
 from quorate import _abi, _arguments, _errors, _options
-from quorate._admin import Admin, Json, request_json
+from quorate._admin import Admin, Json, take_json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient
+from quorate._calls import Call, close_in_background
 from quorate._group import Group, Listener
-from quorate._library import waiting
+from quorate._library import quick
 from quorate._message import Columns, Data, Headers, Id, Message, Packed, as_bytes, encode
 from quorate._options import Position, Value
 from quorate._producer import Producer
-from quorate._records import Receipt, Record, call_records, receipt
+from quorate._records import Receipt, Record, receipt, take_records
+from quorate._requester import Requester, address_reply
 from quorate._resource import CLOSE_SECONDS, INTERRUPTED_SECONDS
 from quorate._subscription import Read, Subscription
 from quorate._table import Table
@@ -63,22 +64,15 @@ class Client(BaseClient):
         self._context = context
         named = dict(zip(_options.IDENTITY, (servers, ca_file, cert_file, key_file)))
         self._options = {**_options.of_section("client", {**named, **options}), **(settings or {})}
-        # Events that arrived after the task that waited for them was cancelled.
-        self._undelivered_events: deque[Json] = deque()
 
     @property
     def admin(self) -> Admin:
         """Topics, consumer groups and the state of the cluster."""
         return Admin(self)
 
-    async def _open(self) -> int:
-        def connect() -> int:
-            handle = ctypes.c_void_p()
-            with _options.client_config(self._context, self._options) as config:
-                _errors.check(waiting.quorate_connect(config.handle, -1, ctypes.byref(handle)))
-            return handle.value or 0
-
-        return await self._workers.run(connect, dispose=_close)
+    def _start_open(self, out: object) -> Call:
+        with _options.client_config(self._context, self._options) as config:
+            return Call(quick.quorate_connect, config.handle, -1, out)
 
     def producer(self, topic: str, **options: Value | None) -> Producer:
         """A producer for a topic: `async with client.producer("orders") as producer`.
@@ -119,23 +113,41 @@ class Client(BaseClient):
         columns.add(encode(Message(value, key, headers, id, partition, *times)))
         message = Packed(columns)
         await self._ensure_open()
-        client = self._check()
+        report = _abi.Delivery()
+        out = ctypes.byref(report)
+        await Call(function, self._check(), name, message.address(0), *condition, -1, out)
+        return receipt(
+            topic,
+            report.partition,
+            report.offset,
+            report.term,
+            report.timestamp_us,
+            report.level,
+            report.flags,
+        )
 
-        def publish() -> Receipt:
-            report = _abi.Delivery()
-            out = ctypes.byref(report)
-            _errors.check(function(client, name, message.address(0), *condition, -1, out))
-            return receipt(
-                topic,
-                report.partition,
-                report.offset,
-                report.term,
-                report.timestamp_us,
-                report.level,
-                report.flags,
-            )
+    def requester(self, reply_topic: str) -> Requester:
+        """Sends requests whose replies come through a topic: `await client.requester("replies")`.
 
-        return await self._workers.run(publish)
+        It reads all replies in that topic, so give each busy application its own.
+        """
+        return Requester(self, reply_topic)
+
+    async def reply(
+        self,
+        request: Record,
+        value: Data | None,
+        *,
+        key: Data | None = None,
+        headers: Headers | None = None,
+    ) -> Receipt:
+        """Publishes the reply to a request of a `Requester`, in any language.
+
+        The request names the topic in its header `quorate-reply-to`. If requests come from
+        applications with fewer rights than this one, check that header first.
+        """
+        topic, addressed = address_reply(request, headers)
+        return await self.publish(topic, value, key=key, headers=addressed)
 
     async def get(self, topic: str, key: str | bytes) -> Record | None:
         """The newest message of a key in a compacted topic. None if it has none, or is deleted.
@@ -145,10 +157,10 @@ class Client(BaseClient):
         name = _arguments.text(topic, "topic")
         wanted = as_bytes(key, "key")
         await self._ensure_open()
-        client = self._check()
-        found = await self._workers.run(
-            lambda: call_records(waiting.quorate_get, client, name, wanted, len(wanted), -1)
-        )
+        batch = ctypes.c_void_p()
+        out = ctypes.byref(batch)
+        await Call(quick.quorate_get, self._check(), name, wanted, len(wanted), -1, out)
+        found = take_records(batch)
         return found[0] if found else None
 
     def table(self, topic: str) -> Table:
@@ -236,16 +248,12 @@ class Client(BaseClient):
         await self._ensure_open()
         client = self._check()
         while True:
-            while self._undelivered_events:
-                yield self._undelivered_events.popleft()
+            event = ctypes.c_void_p()
             try:
-                event = await self._workers.run(
-                    lambda: request_json(waiting.quorate_next_event, client),
-                    dispose=self._undelivered_events.append,
-                )
+                await Call(quick.quorate_next_event, client, -1, ctypes.byref(event))
             except _errors.ClosedError:
                 return
-            yield event
+            yield take_json(event)
 
     def _record_failure(self, error: BaseException) -> None:
         for child in list(self._children):
@@ -259,24 +267,35 @@ class Client(BaseClient):
         """Closes the groups, producers and subscriptions that are open, then the connections.
 
         Waits at most `timeout` seconds for the receipts of messages that were sent. Closing again
-        does nothing.
+        does nothing. If the task is cancelled, everything is closed without waiting for receipts.
         """
         _arguments.time_limit(timeout)
         if self._handle is None or self._is_inherited():
-            self._closed = True
+            self._take_handle()
             return
-        handle = self._check()
+        self._check()
         children = list(self._children)
-        # Handlers of a group may still publish.
-        await asyncio.gather(*(child.close() for child in children if isinstance(child, Group)))
-        await asyncio.gather(
-            *(child.close(timeout) for child in children if isinstance(child, Producer))
-        )
-        for child in children:
-            await child.close()
-        self._handle = None
-        self._closed = True
-        await asyncio.shield(self._workers.run(lambda: _close(handle), urgent=True))
+        try:
+            # Handlers of a group may still publish.
+            await asyncio.gather(*(one.close() for one in children if isinstance(one, Group)))
+            await asyncio.gather(
+                *(one.close(timeout) for one in list(self._children) if isinstance(one, Producer))
+            )
+        except BaseException:
+            self._release()
+            raise
+        if (handle := self._release_children()) is not None:
+            await Call(quick.quorate_close, handle, 0, None)
+
+    def _release_children(self) -> int | None:
+        """Closes everything but the connections, without waiting. Returns the client's handle."""
+        for child in list(self._children):
+            child._release()
+        return self._take_handle()
+
+    def _release(self) -> None:
+        if (handle := self._release_children()) is not None:
+            _close(handle)
 
     def __del__(self) -> None:
         self._release_unclosed(_close)
@@ -292,17 +311,17 @@ def _condition(end: int | None, newest: int | str | None) -> tuple[Any, tuple[in
         )
     if newest is None or newest is _NO_CONDITION:
         if end is None:
-            return waiting.quorate_publish, ()
+            return quick.quorate_publish, ()
         end = _arguments.integer(end, "expect_end", 0, _arguments.OFFSET_MAX)
-        return waiting.quorate_publish_at, (end,)
+        return quick.quorate_publish_at, (end,)
     if end is not None:
         raise ValueError("a message has expect_end or expect_newest, not both")
     if not isinstance(newest, str):
         newest = _arguments.integer(newest, "expect_newest", 0, _arguments.OFFSET_MAX)
-        return waiting.quorate_publish_after, (newest,)
+        return quick.quorate_publish_after, (newest,)
     if newest != "none":
         raise ValueError(f'expect_newest is {newest!r}; it must be an offset or "none"')
-    return waiting.quorate_publish_after, (_abi.NO_MESSAGE,)
+    return quick.quorate_publish_after, (_abi.NO_MESSAGE,)
 
 
 def _range(
@@ -319,4 +338,4 @@ def _range(
 
 
 def _close(handle: int) -> None:
-    waiting.quorate_close(handle, 0, None)
+    close_in_background(quick.quorate_close, handle, 0, None)

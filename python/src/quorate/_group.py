@@ -14,12 +14,12 @@ from typing import Any, Callable, Union
 from quorate import _arguments, _errors, _handlers, _options
 from quorate._admin import Admin, Json, call_json
 from quorate._arguments import Duration
-from quorate._base_client import BaseClient
+from quorate._base_client import BaseClient, ClientResource
+from quorate._calls import Call, close_in_background
 from quorate._group_record import GroupRecord, PartitionNotice, PendingBatch
 from quorate._handlers import logger
-from quorate._library import quick, waiting
+from quorate._library import quick
 from quorate._poller import Poller
-from quorate._resource import Resource
 from quorate._unanswered import nack_if_skipped, record_of_failure
 
 Handler = Callable[[GroupRecord], Union[Awaitable[object], object]]
@@ -36,7 +36,7 @@ _RECORDS_PER_TURN = 50
 _DROP_SECONDS = 0.5
 
 
-class Group(Resource):
+class Group(ClientResource):
     """A member of a consumer group. `Client.group` creates it.
 
     Iterate it with `async for` and answer each record, or pass a handler to `run`. An exception
@@ -82,35 +82,25 @@ class Group(Resource):
             if listener is not None:
                 _handlers.check(listener, what, awaited=awaited)
 
-    async def _open(self) -> int:
-        name = _arguments.text(self.name, "name")
+    def _start_open(self, out: object) -> Call:
+        client, name = self._client._check(), _arguments.text(self.name, "name")
         topics = [_arguments.text(topic, "a topic") for topic in self.topics]
-        await self._client._ensure_open()
-        client = self._client._check()
+        names = (ctypes.c_char_p * len(topics))(*topics)
+        with _options.config(self._options) as config:
+            join = quick.quorate_group_join
+            return Call(join, client, name, names, len(names), config.handle, out)
 
-        def join() -> int:
-            handle = ctypes.c_void_p()
-            names = (ctypes.c_char_p * len(topics))(*topics)
-            with _options.config(self._options) as config:
-                _errors.check(
-                    waiting.quorate_group_join(
-                        client, name, names, len(names), config.handle, ctypes.byref(handle)
-                    )
-                )
-            if self._on_assigned is not None or self._on_revoked is not None:
-                _errors.check(quick.quorate_consumer_enable_notices(handle))
-            return handle.value or 0
-
-        handle = await self._client._workers.run(join, dispose=_close)
+    def _opened(self, handle: int) -> None:
+        super()._opened(handle)
+        if self._on_assigned is not None or self._on_revoked is not None:
+            _errors.check(quick.quorate_consumer_enable_notices(handle))
         self._poller = Poller(quick.quorate_consumer_event_fd(handle))
         if self._stopped:
             self._poller.close()
-        self._client._children.add(self)
         _log_inherited(self.name, handle)
         self._topic_check = asyncio.ensure_future(
             _check_topics(self._client, self.name, self.topics)
         )
-        return handle
 
     # Taking records
 
@@ -321,10 +311,7 @@ class Group(Resource):
         Needed only with the option `commit="manual"`, or to be certain.
         """
         await self._ensure_open()
-        handle = self._check()
-        await self._client._workers.run(
-            lambda: _errors.check(waiting.quorate_consumer_commit(handle, -1))
-        )
+        await Call(quick.quorate_consumer_commit, self._check(), -1)
 
     @property
     def lag(self) -> int:
@@ -374,26 +361,40 @@ class Group(Resource):
         With `commit="manual"` it stores nothing. A named member keeps its partitions until its
         session times out. Takes at most 5 seconds. Records without an answer are delivered again.
         """
-        await self._end(_close)
+        await self._end(quick.quorate_consumer_close)
 
     async def leave(self) -> None:
         """As `close`, but a named member also releases its partitions."""
-        await self._end(lambda handle: waiting.quorate_consumer_leave(handle, _CLOSE_MS))
+        await self._end(quick.quorate_consumer_leave)
 
-    async def _end(self, end: Callable[[int], object]) -> None:
+    async def _end(self, end: Callable[..., int]) -> None:
+        with self._ending() as handle:
+            if handle is not None:
+                await Call(end, handle, _CLOSE_MS)
+
+    def _release(self) -> None:
+        with self._ending() as handle:
+            if handle is not None:
+                _close(handle)
+
+    @contextmanager
+    def _ending(self) -> Iterator[int | None]:
+        """Yields the handle to close, if there is one."""
         handle = self._take_handle()
-        if handle is not None and self._poller is not None:
+        if handle is None:
+            yield None
+            return
+        if self._poller is not None:
             self._poller.close()
-            self._client._children.discard(self)
-            if not self._release_dropped_on_close:
-                self._fail_dropped()
-            if self._topic_check is not None:
-                self._topic_check.cancel()
-            try:
-                await asyncio.shield(self._client._workers.run(lambda: end(handle), urgent=True))
-            finally:
-                self._unconfirmed_notice = None
-                self._fail_dropped()
+        if not self._release_dropped_on_close:
+            self._fail_dropped()
+        if self._topic_check is not None:
+            self._topic_check.cancel()
+        try:
+            yield handle
+        finally:
+            self._unconfirmed_notice = None
+            self._fail_dropped()
 
     def __del__(self) -> None:
         self._release_unclosed(_close)
@@ -442,4 +443,4 @@ async def _check_topics(client: BaseClient, group: str, topics: Sequence[str]) -
 
 
 def _close(handle: int) -> None:
-    waiting.quorate_consumer_close(handle, _CLOSE_MS)
+    close_in_background(quick.quorate_consumer_close, handle, _CLOSE_MS)

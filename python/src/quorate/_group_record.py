@@ -8,8 +8,8 @@ from typing import Any, Callable, Literal, NamedTuple, Protocol, TypeVar
 
 from quorate import _abi, _arguments, _errors
 from quorate._arguments import Duration
-from quorate._base_client import BaseClient
-from quorate._library import quick, waiting
+from quorate._calls import Call
+from quorate._library import quick
 from quorate._records import Record, decode
 
 R = TypeVar("R", bound="GroupRecord")
@@ -35,8 +35,6 @@ class PartitionNotice(NamedTuple):
 
 class BatchOwner(Protocol):
     """What a batch needs from the `Group` that returned it."""
-
-    _client: BaseClient
 
     def _drop(self, batch: int) -> None: ...
 
@@ -168,18 +166,19 @@ class GroupRecord(Record):
     async def ack_wait(self) -> None:
         """As `ack`, and waits until a majority of the brokers has stored it.
 
-        Raises an error where `ack` returns False.
+        Raises an error where `ack` returns False. If the task is cancelled, the record is still
+        acknowledged.
         """
         batch = self._open()
-
-        def ack() -> None:
-            if not batch.answer(self._index, waiting.quorate_batch_ack_wait_at, -1):
-                message = f"the answer came too late; {self.place} is delivered again"
-                raise _errors.error(_abi.E_STALE_GENERATION, message)
-
         # `run` must not answer it meanwhile.
         self._is_acking = True
-        await batch.group._client._workers.run(ack)
+        try:
+            if batch.handle is None:
+                message = f"the answer came too late; {self.place} is delivered again"
+                raise _errors.error(_abi.E_STALE_GENERATION, message)
+            await Call(quick.quorate_batch_ack_wait_at, batch.handle, self._index, -1)
+        finally:
+            batch.note_answer(self._index)
 
     @property
     def is_answered(self) -> bool:

@@ -53,7 +53,7 @@ def _load() -> tuple[ctypes.PyDLL, ctypes.CDLL]:
 
 
 # `quick` is for functions that return at once. It holds the GIL, which is faster than releasing it
-# and serializes the calls on a batch. `waiting` releases the GIL, for calls that may block.
+# and serializes the calls on a batch. `waiting` releases the GIL, for calls that take long.
 quick, waiting = _load()
 
 

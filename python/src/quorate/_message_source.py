@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import threading
+import time
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -11,7 +13,6 @@ from typing import Callable
 from quorate import _arguments
 from quorate._message import Columns, Data, Encoded, Message, encode
 from quorate._send_batch import BYTES_MAX, MESSAGES_MAX, OVERHEAD_BYTES, BulkSend, Chunk
-from quorate._workers import Workers
 
 # How long buffered messages linger while the iterable blocks.
 _PAUSE_SECONDS = 0.01
@@ -27,14 +28,15 @@ class MessageSource:
         self._may_pause = not isinstance(messages, (list, tuple))
         self._iterator = iter(messages)
         self._taken: deque[Encoded] = deque()
-        self._filling = False
+        self._send: Callable[[], object] | None = None
         # Held by the watcher thread while it sends on behalf of the thread blocked in `fill`.
         self.lock = threading.RLock()
         self.batches: list[BulkSend] = []
 
     def fill(self) -> bool:
         """Takes messages for one call of the library. Returns False at the end of the iterable."""
-        self._filling = True
+        if self._send is not None:
+            _watcher.add(self)
         try:
             return self._fill()
         except BaseException:
@@ -44,7 +46,7 @@ class MessageSource:
             raise
         finally:
             with self.lock:
-                self._filling = False
+                _watcher.filling.discard(self)
 
     def _fill(self) -> bool:
         append, size = self._taken.append, 0
@@ -72,19 +74,47 @@ class MessageSource:
         return Chunk(columns, columns.size() + OVERHEAD_BYTES * len(messages))
 
     @contextmanager
-    def watched(self, workers: Workers, send: Callable[[], object]) -> Iterator[None]:
+    def watched(self, send: Callable[[], object]) -> Iterator[None]:
         """Calls `send` periodically from another thread while `fill` waits for the iterable."""
-        ended = threading.Event()
-
-        def watch() -> None:
-            while not ended.wait(_PAUSE_SECONDS):
-                with self.lock:
-                    if self._filling:
-                        send()
-
-        if self._may_pause:
-            workers.start(watch, urgent=True)
+        self._send = send if self._may_pause else None
         try:
             yield
         finally:
-            ended.set()
+            self._send = None
+
+
+class _Watcher:
+    """One thread for all sources, which runs only while one of them is in `fill`."""
+
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        """Also for a forked child, which does not have the thread."""
+        self.filling: set[MessageSource] = set()
+        self._lock = threading.Lock()
+        self._thread: threading.Thread | None = None
+
+    def add(self, source: MessageSource) -> None:
+        with self._lock:
+            self.filling.add(source)
+            if self._thread is None or not self._thread.is_alive():
+                self._thread = threading.Thread(target=self._watch, name="quorate", daemon=True)
+                self._thread.start()
+
+    def _watch(self) -> None:
+        while True:
+            time.sleep(_PAUSE_SECONDS)
+            with self._lock:
+                sources = self.filling.copy()
+                if not sources:
+                    self._thread = None
+                    return
+            for source in sources:
+                with source.lock:
+                    if source in self.filling and source._send is not None:
+                        source._send()
+
+
+_watcher = _Watcher()
+os.register_at_fork(after_in_child=_watcher.reset)

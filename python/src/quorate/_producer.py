@@ -15,13 +15,14 @@ from typing import Callable, Literal, NamedTuple, overload
 
 from quorate import _abi, _arguments, _errors, _options
 from quorate._arguments import Duration
-from quorate._base_client import BaseClient
+from quorate._base_client import BaseClient, ClientResource
+from quorate._calls import Call, close_in_background
 from quorate._errors import Error, Outcome
-from quorate._library import quick, waiting
+from quorate._library import quick
 from quorate._message import Data, Headers, Id, Message, encode, encode_common
 from quorate._message_source import MessageSource
 from quorate._records import LEVELS, Receipt, receipt
-from quorate._resource import CLOSE_SECONDS, INTERRUPTED_SECONDS, Resource
+from quorate._resource import CLOSE_SECONDS, INTERRUPTED_SECONDS
 from quorate._send_batch import MESSAGES_MAX, BulkSend, Result, SendBatch, SingleSends
 
 _REPORTS_MAX = 2048
@@ -44,7 +45,7 @@ class CloseReport(NamedTuple):
     """Messages without a result. They may have been stored."""
 
 
-class Producer(Resource):
+class Producer(ClientResource):
     """Publishes to one topic, in order. `Client.producer` creates it.
 
     Offsets follow the order of sending, with any number of messages in flight.
@@ -78,25 +79,15 @@ class Producer(Resource):
     def _name(self) -> str:
         return repr(self.topic)
 
-    async def _open(self) -> int:
-        await self._client._ensure_open()
-        client = self._client._check()
-        topic = _arguments.text(self.topic, "topic")
+    def _start_open(self, out: object) -> Call:
+        client, topic = self._client._check(), _arguments.text(self.topic, "topic")
+        with _options.config(self._options) as config:
+            return Call(quick.quorate_producer_open, client, topic, config.handle, out)
 
-        def open() -> int:
-            handle = ctypes.c_void_p()
-            with _options.config(self._options) as config:
-                status = waiting.quorate_producer_open(
-                    client, topic, config.handle, ctypes.byref(handle)
-                )
-                _errors.check(status)
-            return handle.value or 0
-
-        handle = await self._client._workers.run(open, dispose=_close)
-        self._event_fd = quick.quorate_producer_event_fd(handle)
+    def _opened(self, handle: int) -> None:
+        super()._opened(handle)
+        self._event_fd = _errors.check(quick.quorate_producer_event_fd(handle))
         asyncio.get_running_loop().add_reader(self._event_fd, self._take_reports)
-        self._client._children.add(self)
-        return handle
 
     # Sending
 
@@ -195,7 +186,7 @@ class Producer(Resource):
                 while self._queue and self._offer() == _abi.OK:
                     pass
 
-        with source.watched(self._client._workers, send_for_blocked_loop):
+        with source.watched(send_for_blocked_loop):
             more = True
             while more:
                 try:
@@ -399,8 +390,10 @@ class Producer(Resource):
         Messages without a result fail with the outcome `unknown`. Closing again does nothing.
         """
         limit = _arguments.time_limit(timeout)
-        if self._closed or self._handle is None or self._is_inherited():
-            self._closed = True
+        if self._closed:
+            return CloseReport(0, 0)
+        if self._handle is None or self._is_inherited():
+            self._take_handle()
             return CloseReport(0, 0)
         handle = self._check()
         self._singles = None
@@ -413,18 +406,29 @@ class Producer(Resource):
                 self._submit()
                 quick.quorate_producer_flush(handle, 0)
                 await asyncio.wait(waiting_for, timeout=limit)
-        finally:
-            abandoned = self.in_flight
-            self._stop(lambda outcome: _errors.closed(self._kind).copy(outcome))
-            self._client._children.discard(self)
-            release_now = self._client._workers.run(lambda: _close(handle), urgent=True)
-            await asyncio.shield(release_now)
+        except BaseException:
+            self._release()
+            raise
+        abandoned = self.in_flight
+        await Call(quick.quorate_producer_close, self._abandon(), 0, None)
         return CloseReport(before - abandoned, abandoned)
+
+    def _release(self) -> None:
+        if (handle := self._abandon()) is not None:
+            _close(handle)
+
+    def _abandon(self) -> int | None:
+        """Fails the messages without a result. Returns the handle, unless it is closed."""
+        handle = self._take_handle()
+        self._stop(lambda outcome: _errors.closed(self._kind).copy(outcome))
+        return handle
 
     def _stop(self, failure: Callable[[Outcome], Error]) -> None:
         """Stops everything that needs the handle, and fails the messages without a result."""
-        if self._loop is not None and not self._loop.is_closed():
-            self._loop.remove_reader(self._event_fd)
+        # After the close, the number may belong to another descriptor.
+        event_fd, self._event_fd = self._event_fd, -1
+        if event_fd >= 0 and self._loop is not None and not self._loop.is_closed():
+            self._loop.remove_reader(event_fd)
         if self._retry is not None:
             self._retry.cancel()
             self._retry = None
@@ -448,4 +452,4 @@ def receipts(results: list[Result]) -> list[Receipt]:
 
 
 def _close(handle: int) -> None:
-    waiting.quorate_producer_close(handle, 0, None)
+    close_in_background(quick.quorate_producer_close, handle, 0, None)

@@ -137,6 +137,11 @@ def call_records(function: Callable[..., int], *arguments: object) -> list[Recor
     """Calls a function of the library that returns a batch in its last argument."""
     batch = ctypes.c_void_p()
     _errors.check(function(*arguments, ctypes.byref(batch)))
+    return take_records(batch)
+
+
+def take_records(batch: ctypes.c_void_p) -> list[Record]:
+    """Copies the records of a batch, and frees it."""
     try:
         return decode(batch.value or 0)
     finally:

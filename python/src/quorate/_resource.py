@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import os
 import sys
-import threading
 import warnings
 from collections.abc import Generator
-from contextlib import suppress
 from types import TracebackType
 from typing import Any, Callable, TypeVar
 
 from quorate import _errors
+from quorate._calls import Call
 
 Self = TypeVar("Self", bound="Resource")
 
@@ -33,25 +33,47 @@ class Resource:
         self._handle: int | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._process = 0
-        self._opening: asyncio.Lock | None = None
+        self._opening: Call | None = None
+        self._opened_handle = ctypes.c_void_p()
         self._closed = False
 
-    async def _open(self) -> int:
-        """Returns the library's handle."""
+    async def _prepare_open(self) -> None:
+        """Waits for whatever has to be open first."""
+
+    def _start_open(self, out: object) -> Call:
+        """Starts the library's function that writes the handle to `out`."""
+        raise NotImplementedError
+
+    def _opened(self, handle: int) -> None:
+        """Called once, with the new handle. If it raises, the handle is closed."""
+
+    def _release(self) -> None:
+        """Closes without waiting; the library does the rest in the background."""
         raise NotImplementedError
 
     async def _ensure_open(self) -> None:
         self._refuse_if_inherited()
-        if self._handle is not None or self._closed:
-            self._check()
-            return
-        if self._opening is None:
+        if self._handle is None and not self._closed:
+            await self._prepare_open()
+        if self._handle is None and not self._closed:
+            await self._attempt_to_open()
+        if self._handle is None and not self._closed:
+            self._handle = self._opened_handle.value or 0
+            try:
+                self._opened(self._handle)
+            except BaseException:
+                self._release()
+                raise
+        self._check()
+
+    def _attempt_to_open(self) -> Call:
+        """Tasks that use this first at the same time share one attempt, and its time limit."""
+        if self._opening is None or self._opening.has_ended:
             self._loop, self._process = asyncio.get_running_loop(), os.getpid()
-            self._opening = asyncio.Lock()
-        # Two tasks may use it first at the same time.
-        async with self._opening:
-            if self._handle is None and not self._closed:
-                self._handle = await self._open()
+            self._opening = self._start_open(ctypes.byref(self._opened_handle))
+        elif asyncio.get_running_loop() is not self._loop:
+            raise self._other_loop()
+        return self._opening
 
     def _is_inherited(self) -> bool:
         """Whether this process was forked from the one that has opened it."""
@@ -79,16 +101,23 @@ class Resource:
         if handle is None or self._closed or self._process != os.getpid():
             handle = self._open_handle()
         if asyncio.get_running_loop() is not self._loop:
-            raise RuntimeError(
-                f"the {self._kind} belongs to another event loop; open one in each loop"
-            )
+            raise self._other_loop()
         return handle
+
+    def _other_loop(self) -> RuntimeError:
+        return RuntimeError(
+            f"the {self._kind} belongs to another event loop; open one in each loop"
+        )
 
     def _take_handle(self) -> int | None:
         """Marks this as closed. Returns the handle if this process has to close one."""
         handle, self._handle = self._handle, None
         self._closed = True
-        return None if self._is_inherited() else handle
+        if self._is_inherited():
+            return None
+        if self._opening is not None and not self._opening.has_ended:
+            self._opening.abort(_errors.closed(self._kind))
+        return handle
 
     def __await__(self: Self) -> Generator[Any, None, Self]:
         yield from self._ensure_open().__await__()
@@ -133,9 +162,6 @@ class Resource:
         if handle is None or self._is_inherited():
             return
         warnings.warn(f"unclosed {self!r}", ResourceWarning, stacklevel=2, source=self)
-        if sys.is_finalizing():
-            return
-        # A destructor must not wait. An interpreter that is shutting down starts no thread, and
-        # frees everything.
-        with suppress(RuntimeError):
-            threading.Thread(target=close, args=(handle,), name="quorate", daemon=True).start()
+        # The end of the process frees everything.
+        if not sys.is_finalizing():
+            close(handle)

@@ -4,29 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-import math
 import os
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
-from functools import partial
-from typing import Callable, TypeVar
 
-from quorate import _arguments, _errors, _options
-from quorate._admin import Json, call_json
+from quorate import _abi, _arguments, _errors, _options
+from quorate._admin import Json, take_json
 from quorate._arguments import Duration
-from quorate._library import waiting
+from quorate._calls import Call, close_in_background
+from quorate._library import quick
 from quorate._message import Columns, Data, Headers, Id, Message, Packed, encode
 from quorate._options import Value
 from quorate._resource import Resource
-from quorate._workers import Workers
-
-T = TypeVar("T")
 
 # How long `send` waits for room, in seconds.
 FULL_SECONDS = 30.0
-# The longest call of the library. A longer wait consists of several, so that it can be cancelled.
-_STEP_SECONDS = 0.25
 
 
 class Spool(Resource):
@@ -69,24 +61,16 @@ class Spool(Resource):
         }
         if "spool.full_timeout_ms" in self._options:
             raise ValueError("spool.full_timeout_ms is not used; give `timeout` to `send`")
-        self._workers = Workers()
-        self._turn: asyncio.Lock | None = None
+        # One for each send in progress; done when it has ended.
+        self._sends: set[asyncio.Future[None]] = set()
 
     def _name(self) -> str:
         return f"{self._directory!r} for {self.topic!r}"
 
-    async def _open(self) -> int:
+    def _start_open(self, out: object) -> Call:
         names = _arguments.text(self._directory, "directory"), _arguments.text(self.topic, "topic")
-
-        def open() -> int:
-            handle = ctypes.c_void_p()
-            with _options.client_config(self._context, self._options) as config:
-                opened = waiting.quorate_spool_open(config.handle, *names, ctypes.byref(handle))
-                _errors.check(opened)
-            return handle.value or 0
-
-        self._turn = asyncio.Lock()
-        return await self._workers.run(open, dispose=waiting.quorate_spool_close)
+        with _options.client_config(self._context, self._options) as config:
+            return Call(quick.quorate_spool_open, config.handle, *names, out)
 
     async def send(
         self,
@@ -120,23 +104,22 @@ class Spool(Resource):
         """
         if isinstance(messages, (str, bytes, bytearray, memoryview, Message)):
             raise _arguments.wrong_type("messages", "an iterable of messages", messages)
-        deadline = _deadline(timeout)
+        limit = _arguments.time_limit(timeout)
         columns = Columns.empty()
         for message in messages:
             columns.add(encode(message if isinstance(message, Message) else Message(message)))
         packed = Packed(columns)
         await self._ensure_open()
-        handle = self._check()
-        assert self._turn is not None
-
-        def send(timeout_ms: int) -> range:
-            first = ctypes.c_uint64()
-            arguments = packed.address(0), packed.count, timeout_ms, ctypes.byref(first)
-            _errors.check(waiting.quorate_spool_send(handle, *arguments))
-            return range(first.value, first.value + packed.count)
-
-        async with self._turn:
-            return await self._until(deadline, send, "SpoolFull")
+        first = ctypes.c_uint64()
+        arguments = packed.address(0), packed.count, _timeout_ms(limit), ctypes.byref(first)
+        ended = asyncio.get_running_loop().create_future()
+        self._sends.add(ended)
+        try:
+            await Call(quick.quorate_spool_send, self._check(), *arguments)
+        finally:
+            self._sends.remove(ended)
+            ended.set_result(None)
+        return range(first.value, first.value + packed.count)
 
     async def drain(self, timeout: Duration | None = None) -> None:
         """Waits until the messages so far are in the topic, except for those that `status` counts.
@@ -145,49 +128,42 @@ class Spool(Resource):
         messages then stay in the spool. An error of the kind `SpoolLost` means that nothing waits,
         but `lost_by_cluster` has grown since the spool was opened or this error was last raised.
         """
-        deadline = _deadline(timeout)
-        end = (await self.send_many(())).start
-        handle = self._check()
-
-        def drain(timeout_ms: int) -> None:
-            try:
-                _errors.check(waiting.quorate_spool_drain(handle, max(timeout_ms, 1)))
-            except _errors.TimeoutError:
-                # Messages that other tasks have sent meanwhile do not count.
-                status = call_json(waiting.quorate_spool_status, handle)
-                if status["accepted"] - status["waiting"] < end:
-                    raise
-
-        await self._until(deadline, drain, "WaitTimeout")
-
-    async def _until(self, deadline: float, call: Callable[[int], T], kind: str) -> T:
-        """Repeats a call with short time limits while it fails with an error of this kind."""
-        while True:
-            left = max(deadline - time.monotonic(), 0)
-            try:
-                return await self._workers.run(partial(call, int(min(left, _STEP_SECONDS) * 1000)))
-            except _errors.Error as error:
-                if error.kind != kind or time.monotonic() >= deadline:
-                    raise
+        limit = _arguments.time_limit(timeout)
+        await self._ensure_open()
+        if self._sends:
+            clock = asyncio.get_running_loop().time
+            began = clock()
+            _, unfinished = await asyncio.wait(set(self._sends), timeout=limit)
+            if unfinished:
+                message = f"messages still wait to be written to the spool after {limit} s"
+                raise _errors.error(_abi.E_WAIT_TIMEOUT, message, outcome="unknown")
+            limit = None if limit is None else limit - (clock() - began)
+        await Call(quick.quorate_spool_drain, self._check(), _timeout_ms(limit))
 
     async def status(self) -> Json:
         """What waits and why, with the fields of `quorate spool status --json`."""
         await self._ensure_open()
-        handle = self._check()
-        return await self._workers.run(lambda: call_json(waiting.quorate_spool_status, handle))
+        status = ctypes.c_void_p()
+        await Call(quick.quorate_spool_status, self._check(), ctypes.byref(status))
+        return take_json(status)
 
     async def close(self) -> None:
         """Flushes and unlocks the directory. Waiting messages stay in it: call `drain` first."""
         handle = self._take_handle()
         if handle is not None:
-            await self._workers.run(
-                lambda: _errors.check(waiting.quorate_spool_close(handle)), urgent=True
-            )
+            await Call(quick.quorate_spool_close, handle)
+
+    def _release(self) -> None:
+        if (handle := self._take_handle()) is not None:
+            _close(handle)
 
     def __del__(self) -> None:
-        self._release_unclosed(waiting.quorate_spool_close)
+        self._release_unclosed(_close)
 
 
-def _deadline(timeout: Duration | None) -> float:
-    limit = _arguments.time_limit(timeout)
-    return math.inf if limit is None else time.monotonic() + limit
+def _timeout_ms(limit: float | None) -> int:
+    return -1 if limit is None else _arguments.milliseconds(limit, "timeout")
+
+
+def _close(handle: int) -> None:
+    close_in_background(quick.quorate_spool_close, handle)

@@ -8,20 +8,22 @@ from collections.abc import AsyncIterator, Generator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from quorate import _arguments, _errors, _options
+from quorate import _abi, _arguments, _errors, _options
 from quorate._arguments import Duration
-from quorate._base_client import BaseClient
-from quorate._library import quick, waiting
+from quorate._base_client import BaseClient, ClientResource
+from quorate._calls import Call, close_in_background
+from quorate._library import quick
 from quorate._poller import Poller
 from quorate._position import SubscriptionPosition
-from quorate._records import Record, decode
-from quorate._resource import Resource
+from quorate._records import Record, decode, take_records
 
 # The maximum number of records taken at once; decoding them delays the event loop.
 RECORDS_MAX = 1000
+# How often `position` asks again while a seek is in progress.
+_SEEK_POLL_SECONDS = 0.005
 
 
-class Subscription(Resource):
+class Subscription(ClientResource):
     """The records of a topic, in the order of each partition. `Client.subscribe` creates it.
 
     Iterate it with `async for`. The library reads ahead `subscribe.prefetch_bytes`; while the
@@ -42,23 +44,14 @@ class Subscription(Resource):
     def _name(self) -> str:
         return repr(self.topic)
 
-    async def _open(self) -> int:
-        await self._client._ensure_open()
-        client = self._client._check()
-        topic = _arguments.text(self.topic, "topic")
+    def _start_open(self, out: object) -> Call:
+        client, topic = self._client._check(), _arguments.text(self.topic, "topic")
+        with _options.config(self._options) as config:
+            return Call(quick.quorate_subscribe, client, topic, config.handle, out)
 
-        def subscribe() -> int:
-            handle = ctypes.c_void_p()
-            with _options.config(self._options) as config:
-                _errors.check(
-                    waiting.quorate_subscribe(client, topic, config.handle, ctypes.byref(handle))
-                )
-            return handle.value or 0
-
-        handle = await self._client._workers.run(subscribe, dispose=_close)
+    def _opened(self, handle: int) -> None:
+        super()._opened(handle)
         self._poller = Poller(quick.quorate_consumer_event_fd(handle))
-        self._client._children.add(self)
-        return handle
 
     def __aiter__(self) -> Subscription:
         return self
@@ -107,16 +100,15 @@ class Subscription(Resource):
 
     async def seek(self, start: _options.Position) -> None:
         """Continues at another position in every partition: `earliest`, `latest`, `offset:N`,
-        `time:T`, `last:N` or a time."""
+        `time:T`, `last:N` or a time. If the task is cancelled, the subscription still moves."""
+        await self._seek(start, self._prefetched)
+
+    async def _seek(self, start: _options.Position, prefetched: list[Record]) -> None:
         await self._ensure_open()
-        handle = self._check()
         text = _arguments.text(_options.position(start), "start")
-
-        def seek() -> None:
-            _errors.check(waiting.quorate_consumer_seek(handle, text))
-
-        await self._client._workers.run(seek)
-        self._prefetched.clear()
+        seeking = Call(quick.quorate_consumer_seek, self._check(), text)
+        prefetched.clear()
+        await seeking
 
     async def position(self) -> SubscriptionPosition:
         """The position after the records that the program has taken, for `Client.subscribe`.
@@ -130,7 +122,12 @@ class Subscription(Resource):
         """`prefetched`: records that the program does not have yet, last one first."""
         await self._ensure_open()
         text = ctypes.c_void_p()
-        _errors.check(quick.quorate_consumer_position(self._check(), ctypes.byref(text)))
+        while True:
+            status = quick.quorate_consumer_position(self._check(), ctypes.byref(text))
+            if status != _abi.E_WOULD_BLOCK:
+                break
+            await asyncio.sleep(_SEEK_POLL_SECONDS)
+        _errors.check(status)
         try:
             position = SubscriptionPosition(ctypes.string_at(text).decode())
         finally:
@@ -147,11 +144,14 @@ class Subscription(Resource):
 
     async def close(self) -> None:
         """Ends the subscription, and the loops that iterate it."""
+        self._release()
+
+    def _release(self) -> None:
         handle = self._take_handle()
         self._prefetched.clear()
-        if handle is not None and self._poller is not None:
-            self._poller.close()
-            self._client._children.discard(self)
+        if handle is not None:
+            if self._poller is not None:
+                self._poller.close()
             _close(handle)
 
     def __del__(self) -> None:
@@ -171,7 +171,7 @@ def pop_up_to(prefetched: list[Record], count: int) -> list[Record]:
 
 
 def _close(handle: int) -> None:
-    waiting.quorate_consumer_close(handle, 0)
+    close_in_background(quick.quorate_consumer_close, handle, 0)
 
 
 class Page(NamedTuple):
@@ -214,25 +214,12 @@ class Read:
         await self._client._ensure_open()
         client = self._client._check()
         topic = _arguments.text(self._topic, "topic")
-
-        def read() -> Page:
-            batch, cursor = ctypes.c_void_p(), ctypes.c_void_p()
-            with _options.config(options) as config:
-                _errors.check(
-                    waiting.quorate_read(
-                        client,
-                        topic,
-                        config.handle,
-                        -1,
-                        ctypes.byref(batch),
-                        ctypes.byref(cursor),
-                    )
-                )
-            try:
-                text = ctypes.string_at(cursor).decode() if cursor else None
-                return Page(decode(batch.value or 0), text)
-            finally:
-                quick.quorate_batch_free(batch)
-                quick.quorate_string_free(cursor)
-
-        return await self._client._workers.run(read)
+        batch, cursor = ctypes.c_void_p(), ctypes.c_void_p()
+        out = ctypes.byref(batch), ctypes.byref(cursor)
+        with _options.config(options) as config:
+            reading = Call(quick.quorate_read, client, topic, config.handle, -1, *out)
+        await reading
+        try:
+            return Page(take_records(batch), ctypes.string_at(cursor).decode() if cursor else None)
+        finally:
+            quick.quorate_string_free(cursor)

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import ctypes
-
 from quorate import _arguments, _errors
 from quorate._arguments import Duration
-from quorate._base_client import BaseClient
+from quorate._base_client import BaseClient, ClientResource
+from quorate._calls import Call
 from quorate._library import quick, waiting
 from quorate._message import Data, as_bytes
 from quorate._poller import Poller
 from quorate._records import Record, call_records
-from quorate._resource import Resource
 
 
-class Table(Resource):
+class Table(ClientResource):
     """The newest record of every key of a compacted topic. `Client.table` creates it.
 
     When it is open, it has everything that was acknowledged before. The library's thread keeps it
@@ -32,20 +30,13 @@ class Table(Resource):
     def _name(self) -> str:
         return repr(self.topic)
 
-    async def _open(self) -> int:
+    def _start_open(self, out: object) -> Call:
         topic = _arguments.text(self.topic, "topic")
-        await self._client._ensure_open()
-        client = self._client._check()
+        return Call(quick.quorate_table_open, self._client._check(), topic, -1, out)
 
-        def open() -> int:
-            handle = ctypes.c_void_p()
-            _errors.check(waiting.quorate_table_open(client, topic, -1, ctypes.byref(handle)))
-            return handle.value or 0
-
-        handle = await self._client._workers.run(open, dispose=_close)
+    def _opened(self, handle: int) -> None:
+        super()._opened(handle)
         self._poller = Poller(quick.quorate_table_event_fd(handle))
-        self._client._children.add(self)
-        return handle
 
     def get(self, key: Data) -> Record | None:
         """The newest record of a key. None if it has none, is deleted or has expired."""
@@ -80,10 +71,13 @@ class Table(Resource):
 
     async def close(self) -> None:
         """Frees the records."""
+        self._release()
+
+    def _release(self) -> None:
         handle = self._take_handle()
-        if handle is not None and self._poller is not None:
-            self._poller.close()
-            self._client._children.discard(self)
+        if handle is not None:
+            if self._poller is not None:
+                self._poller.close()
             _close(handle)
 
     def __del__(self) -> None:

@@ -28,6 +28,7 @@ from quorate import (
     _group_record,
     _handlers,
     _producer,
+    _requester,
     _spool,
     _subscription,
     _table,
@@ -92,6 +93,11 @@ class Client(_Resource):
 
     publish = _waiting(_client.Client.publish)
     get = _waiting(_client.Client.get)
+    reply = _waiting(_client.Client.reply)
+
+    def requester(self, reply_topic: str) -> Requester:
+        """Sends requests whose replies come through a topic; see `quorate.Client.requester`."""
+        return Requester(self._portal, self._inner.requester(reply_topic))
 
     def subscribe(
         self,
@@ -240,7 +246,7 @@ class Producer(_Resource):
             if not inner._closed:
                 inner._send_taken(source)
 
-        with source.watched(inner._client._workers, lambda: self._portal.soon(send_meanwhile)):
+        with source.watched(lambda: self._portal.soon(send_meanwhile)):
             more = True
             while more:
                 try:
@@ -314,8 +320,7 @@ class Subscription(_Resource):
 
     def seek(self, start: Position) -> None:
         """Continues at another position in every partition; see `quorate.Subscription.seek`."""
-        self._call(self._inner.seek(start))
-        self._prefetched.clear()
+        self._call(self._inner._seek(start, self._prefetched))
 
 
 class Table(_Resource):
@@ -339,6 +344,15 @@ class Table(_Resource):
         return len(self._inner)
 
     changed = _waiting(_table.Table.changed)
+
+
+class Requester(_Resource):
+    """Sends requests, and receives their replies through one topic; see `quorate.Requester`."""
+
+    _inner: _requester.Requester
+    reply_topic: str = _attribute("reply_topic")
+
+    request = _waiting(_requester.Requester.request)
 
 
 class Spool(_Resource):

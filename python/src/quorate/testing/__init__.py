@@ -15,16 +15,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
 from types import TracebackType
+from typing import Callable, TypeVar
 
 import quorate
 from quorate._options import Value
 from quorate._resource import INTERRUPTED_SECONDS
-from quorate._workers import Workers
 from quorate.testing import blocking
 from quorate.testing._brokers import BaseCluster, Brokers
 
 __all__ = ["Cluster", "blocking"]
+
+_T = TypeVar("_T")
 
 
 class Cluster(BaseCluster):
@@ -37,11 +40,10 @@ class Cluster(BaseCluster):
 
     def __init__(self, brokers: int = 1, *, settings: Mapping[str, Value] | None = None) -> None:
         super().__init__(brokers, settings)
-        self._workers = Workers()
         self._clients: list[quorate.Client] = []
 
     async def __aenter__(self) -> Cluster:
-        self._brokers = await self._workers.run(self._start, dispose=Brokers.close)
+        self._brokers = await _in_thread(self._start, dispose=Brokers.close)
         return self
 
     async def __aexit__(
@@ -55,7 +57,7 @@ class Cluster(BaseCluster):
         try:
             await asyncio.gather(*(client.close(INTERRUPTED_SECONDS) for client in clients))
         finally:
-            await asyncio.shield(self._workers.run(brokers.close, urgent=True))
+            await _in_thread(brokers.close)
 
     async def client(self, settings: Mapping[str, Value] | None = None) -> quorate.Client:
         """A client with an administrator's certificate, which is closed with the cluster.
@@ -70,7 +72,7 @@ class Cluster(BaseCluster):
     async def kill(self, *ids: int) -> None:
         """Kills brokers with SIGKILL; without an id, all."""
         brokers = self._running()
-        await self._workers.run(lambda: brokers.kill(ids or brokers.ids))
+        await _in_thread(lambda: brokers.kill(ids or brokers.ids))
 
     async def restart(self, *ids: int) -> None:
         """Starts brokers with the data that they had, and waits until they are ready.
@@ -79,4 +81,22 @@ class Cluster(BaseCluster):
         with a majority of the others.
         """
         brokers = self._running()
-        await self._workers.run(lambda: brokers.start(ids or brokers.ids))
+        await _in_thread(lambda: brokers.start(ids or brokers.ids))
+
+
+async def _in_thread(work: Callable[[], _T], dispose: Callable[[_T], object] | None = None) -> _T:
+    """Starts or stops processes. After a cancellation that goes on, and `dispose` undoes it."""
+    thread = ThreadPoolExecutor(1, thread_name_prefix="quorate-cluster")
+    running = thread.submit(work)
+
+    def undo(done: Future[_T]) -> None:
+        if dispose is not None and done.exception() is None:
+            dispose(done.result())
+
+    try:
+        return await asyncio.shield(asyncio.wrap_future(running))
+    except asyncio.CancelledError:
+        thread.submit(undo, running)
+        raise
+    finally:
+        thread.shutdown(wait=False)
