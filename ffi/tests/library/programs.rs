@@ -57,6 +57,11 @@ fn patterns_expiry_deletion_and_positions_work() {
 }
 
 #[quorate_tests::test]
+fn deferred_calls_complete_through_their_queue() {
+    run_program("deferred", &SANITIZED);
+}
+
+#[quorate_tests::test]
 fn callback_gets_each_report_once_on_one_thread() {
     run_program("callback", &[]);
 }

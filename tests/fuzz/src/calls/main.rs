@@ -8,6 +8,7 @@
 
 mod admin;
 mod answers;
+mod deferred;
 mod given;
 mod groups;
 mod handles;

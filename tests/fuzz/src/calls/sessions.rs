@@ -19,7 +19,7 @@ use crate::handles::{HandleKind, choose, handles, limit};
 use crate::messages::Messages;
 use crate::producers::delivery;
 
-pub const CALLS: [Call; 10] = [
+pub const CALLS: [Call; 12] = [
     config_set,
     config_new,
     config_set,
@@ -30,6 +30,8 @@ pub const CALLS: [Call; 10] = [
     config_free,
     next_event,
     crate::spools::session,
+    crate::deferred::completions,
+    crate::deferred::requests,
 ];
 
 /// Every server address is replaced by this one, so that no input connects to another machine.
