@@ -67,17 +67,17 @@ async fn merging_keeps_each_point_also_for_an_earlier_reader() {
 async fn prune_frees_the_sources_that_a_writer_has_left() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = writer(dir.path()).await;
-    // As after a kill, or without the right to delete. The fourth merge takes the earlier merged files.
-    for first in [1, 18, 35, 52] {
+    // As after a kill, or without the right to delete. The fifth merge takes the earlier merged files.
+    for first in [1, 18, 35, 52, 69] {
         grow(&mut writer, first..=first + 16).await;
         let before = contents(dir.path());
         writer.merge().await.unwrap();
         put_back(dir.path(), &before);
     }
     let all = contents(dir.path());
-    assert_eq!(verify(dir.path()).await.unwrap().files, 68);
+    assert_eq!(verify(dir.path()).await.unwrap().files, 85);
 
-    let name = merged_data("000000000000-000000000068");
+    let name = merged_data("000000000000-000000000085");
     fs::write(dir.path().join(&name), "torn").unwrap();
     prune(dir.path(), None, false).await;
     assert!(
@@ -97,7 +97,7 @@ async fn prune_frees_the_sources_that_a_writer_has_left() {
     );
     assert!(left.len() <= 7, "{:?}", left.keys());
     let found = verify(dir.path()).await.unwrap();
-    assert_eq!((found.points, found.files, found.damaged), (68, 68, 0));
+    assert_eq!((found.points, found.files, found.damaged), (85, 85, 0));
 }
 
 #[tokio::test]
