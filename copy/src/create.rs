@@ -121,7 +121,7 @@ impl BackupJob {
     /// Merges small files, if the feature level of the cluster allows it.
     ///
     /// # Errors
-    /// As for [`BackupWriter::merge`].
+    /// As for [`BackupWriter::merge`]; or [`Error::Damaged`] if the newest point needs a damaged file, which the next round replaces.
     #[doc(hidden)]
     pub async fn merge(&mut self) -> Result<()> {
         if self.feature_level < MERGING_LEVEL {
@@ -129,7 +129,10 @@ impl BackupJob {
         }
         let result = Box::pin(self.writer.merge()).await;
         self.count_losses();
-        result
+        match self.writer.needs_damaged_file() {
+            true => Err(Error::damaged("the newest point", "needs a damaged file")),
+            false => result,
+        }
     }
 
     /// Deletes what is not needed to restore any time of the last `keep`. Returns the number of deleted points.

@@ -75,10 +75,11 @@ pub(crate) const DERIVED: &[Task<fn() -> Result>] = &[
 pub(crate) const DECISIONS: &[Task<fn() -> Result>] = &[
     Task {
         name: "golden",
-        about: "adds missing golden files of the protocol and the metadata; changes none",
+        about: "adds missing golden files of the protocol, the metadata and backups; changes none",
         action: || {
             // Leaves out the test that lists the files, which would race with their creation.
             test("--test protocol golden::stored_")?;
+            test("--test files merging::golden_")?;
             test("--lib metadata::tests::golden::")
         },
     },

@@ -1,8 +1,14 @@
 //! A backup says what it lacks, keeps the last copy of it, and recovers from trouble with its store.
 
 use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
 
-use quorate_tests::{SmallDisk, could_not_run};
+use quorate::{Client, Message, Storage};
+use quorate_broker::clock::Clock;
+use quorate_broker::{Broker, Environment, InitMode};
+use quorate_copy::{BackupJob, CopyProgress, SourceCluster, Store};
+use quorate_tests::{PATIENCE, SingleBroker, SmallDisk, could_not_run};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::site::{Site, assert_same, files, line_with};
@@ -105,4 +111,94 @@ async fn full_store_is_freed_by_keep() {
         .await
         .says(0, "--keep deleted 1 point");
     site.json(0, &create.replace("create", "verify")).await;
+}
+
+const AHEAD_US: u64 = 2 * 3_600_000_000;
+
+#[derive(Debug)]
+struct Ahead(Arc<dyn Clock>);
+
+impl Clock for Ahead {
+    fn now_micros(&self) -> u64 {
+        self.0.now_micros() + AHEAD_US
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.monotonic()
+    }
+}
+
+async fn open_job(client: &Client, broker: &SingleBroker, progress: &CopyProgress) -> BackupJob {
+    let source = SourceCluster::new(client, None, None, progress.clone());
+    let store = Store::directory(broker.files.dir.path().join("backup"));
+    let job = BackupJob::open(source, store).await.unwrap();
+    job.with_keep(Some(Duration::from_secs(3600)))
+}
+
+#[quorate_tests::test]
+async fn times_and_keep_follow_the_clock_of_the_cluster() {
+    let (settings, progress) = (SingleBroker::of_cluster("prod"), CopyProgress::default());
+    let broker = settings.start().await;
+    let client = settings.builder(broker.client_address()).await.unwrap();
+    client
+        .admin()
+        .create_topic("prices")
+        .storage(Storage::Compacted)
+        .await
+        .unwrap();
+    let producer = client.producer("prices").await.unwrap();
+    producer
+        .send(Message::new("1").key("tea"))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
+    let mut job = open_job(&client, &settings, &progress).await;
+    job.round(false).await.unwrap();
+    let before = job.round(false).await.unwrap().unwrap();
+    job.close().await.unwrap();
+    broker.shut_down(PATIENCE).await.unwrap();
+
+    let mut environment: Environment = settings.environment();
+    environment.clock = Arc::new(Ahead(environment.clock));
+    let broker = Box::pin(Broker::start(
+        settings.config(),
+        InitMode::Init,
+        environment,
+    ))
+    .await
+    .unwrap();
+    let client = settings.builder(broker.client_address()).await.unwrap();
+    let mut job = open_job(&client, &settings, &progress).await;
+    let after = job.round(false).await.unwrap().unwrap();
+    assert!(after.time_us > before.finished_us + AHEAD_US);
+    assert!(progress.get().complete_until_us.unwrap() <= quorate_copy::clock::now_us());
+    let chains = [&before, &after].map(|point| point.topics[0].files.chain);
+    assert_eq!(chains, [0, 1], "the values of deleted keys can expire");
+    assert_eq!(job.expire(Duration::from_secs(3600)).await.unwrap(), 1);
+}
+
+#[quorate_tests::test]
+async fn damage_that_merging_finds_is_repaired_in_the_same_run() {
+    let site = Site::start(1).await;
+    site.json(0, "topic create orders").await;
+    let dest = site.path("backup");
+    let source = SourceCluster::new(&site.client, None, None, CopyProgress::default());
+    let mut job = BackupJob::open(source, Store::directory(&dest))
+        .await
+        .unwrap();
+    for number in 0..16 {
+        site.publish("orders", 1, number..number + 1).await;
+        job.round(false).await.unwrap();
+    }
+    job.close().await.unwrap();
+    quorate_tests::flip(&files(format!("{dest}/topics"))[3], 150);
+    site.run(&format!("backup create {dest}"))
+        .await
+        .says(0, "copying the topic orders anew");
+    let verified = site.run(&format!("backup verify {dest}")).await;
+    verified.says(1, "the newest point is intact; `quorate backup prune");
+    site.json(0, &format!("backup prune {dest} --keep 0s"))
+        .await;
+    site.json(0, &format!("backup verify {dest}")).await;
 }

@@ -17,8 +17,8 @@ use crate::backup::sweep::Sweep;
 use crate::backup::writer::{BackupWriter, write_head};
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::format::document::{self, Pruned};
-use crate::format::{FIRST_VERSION, PRUNED, point_name};
+use crate::format::document::Pruned;
+use crate::format::{PRUNED, point_name};
 use crate::point::{Notes, Point, TopicPoint};
 use crate::store::Store;
 
@@ -280,7 +280,7 @@ impl Backup {
     async fn announce(&self, oldest_point: u64, deleter: Deleter) -> Result<()> {
         if deleter == Deleter::Prune {
             // A running writer may overwrite `backup.json` with what it read a moment before.
-            let bytes = document::encode_as(FIRST_VERSION, &Pruned { oldest_point })?;
+            let bytes = Pruned { oldest_point }.encode()?;
             self.store.replace(PRUNED, bytes).await?;
         }
         let mut current = Self::open_for_deleting(self.store.clone()).await?;

@@ -73,18 +73,26 @@ impl BackupWriter {
 
     /// Returns whether nothing is left to merge.
     async fn merge_series(&self, series: Series, numbers: Range<u64>) -> Result<bool> {
-        let mut pieces = layout(&self.backup.store, series, numbers).await?;
-        for piece in &mut pieces {
-            if self.is_damaged(series, &piece.used) {
-                piece.kind = PieceKind::Missing;
+        let mut merges = 0;
+        'listing: loop {
+            let mut pieces = layout(&self.backup.store, series, numbers.clone()).await?;
+            for piece in &mut pieces {
+                if self.is_damaged(series, &piece.used) {
+                    piece.kind = PieceKind::Missing;
+                }
             }
+            for sources in groups(&pieces) {
+                if merges == MERGES_MAX {
+                    return Ok(false);
+                }
+                merges += 1;
+                // The files on both sides of a damaged one are still merged.
+                if !self.merge_files(series, sources).await? {
+                    continue 'listing;
+                }
+            }
+            return Ok(true);
         }
-        let groups = groups(&pieces);
-        let mut is_done = groups.len() <= MERGES_MAX;
-        for sources in groups.into_iter().take(MERGES_MAX) {
-            is_done &= self.merge_files(series, sources).await?;
-        }
-        Ok(is_done)
     }
 
     /// Returns `false` if a source is damaged, or has expired since it was listed.

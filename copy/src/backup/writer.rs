@@ -11,8 +11,8 @@ use crate::backup::layout::{PieceKind, Series, layout};
 use crate::backup::reader::Backup;
 use crate::backup::topic_writer::{FirstFiles, TopicWriter};
 use crate::error::{Error, Result};
-use crate::format::document::{self, Head};
-use crate::format::{FIRST_VERSION, HEAD, point_name};
+use crate::format::document::{self, Head, Pruned};
+use crate::format::{FIRST_VERSION, HEAD, PRUNED, point_name};
 use crate::point::{Notes, Point};
 use crate::store::{Store, WriteLock};
 
@@ -243,6 +243,17 @@ impl BackupWriter {
         self.damaged.lock().range(keys).next().is_some()
     }
 
+    /// Whether the newest point needs a file that was found damaged.
+    pub(crate) fn needs_damaged_file(&self) -> bool {
+        let mut topics = self.previous.iter().flat_map(|point| &point.topics);
+        topics.any(|topic| {
+            self.is_damaged(
+                Series::Topic(topic.id),
+                &(topic.files.first..topic.files.next),
+            )
+        })
+    }
+
     pub(super) fn damaged_files(&self) -> Vec<(TopicId, Range<u64>)> {
         let damaged = self.damaged.lock();
         let files = damaged.iter().filter_map(|(series, number)| match series {
@@ -294,6 +305,12 @@ async fn load(store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Back
             recipients: store.cipher().recipients().to_vec(),
             format: FIRST_VERSION,
         };
+        // A bucket may have kept it from an earlier backup, and it would hide the new points.
+        if store.get(PRUNED).await?.is_some() {
+            store
+                .replace(PRUNED, Pruned { oldest_point: 1 }.encode()?)
+                .await?;
+        }
         store.create(HEAD, head.encode()?).await?;
         let backup = Backup {
             store,

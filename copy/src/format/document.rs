@@ -40,6 +40,10 @@ pub(crate) struct Pruned {
 }
 
 impl Pruned {
+    pub(crate) fn encode(&self) -> Result<Bytes> {
+        encode_as(FIRST_VERSION, self)
+    }
+
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self> {
         parse(PRUNED, open(PRUNED, bytes)?.1)
     }
@@ -117,7 +121,7 @@ pub(crate) fn decode_point(number: u64, bytes: &[u8], cipher: &Cipher) -> Result
     Ok((point, parse(&name, content)?))
 }
 
-pub(crate) fn encode_as(format: u32, content: &impl Serialize) -> Result<Bytes> {
+fn encode_as(format: u32, content: &impl Serialize) -> Result<Bytes> {
     let failed = |error| Error::store("encode a file of the backup", error);
     let content = serde_json::value::to_raw_value(content).map_err(failed)?;
     let envelope = Envelope {

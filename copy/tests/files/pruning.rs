@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use quorate_copy::{Backup, CopyProgress, Store};
 use quorate_protocol::TopicId;
 
 use crate::merging::{grow, prune};
@@ -80,4 +81,16 @@ async fn files_are_followed_beyond_one_window_of_points() {
     grow(&mut writer, 2..=2).await;
     let found = verify(dir.path()).await.unwrap();
     assert_eq!((found.files, found.damaged), (2, 0));
+}
+
+#[tokio::test]
+async fn points_that_expire_during_a_check_are_no_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut writer = writer(dir.path()).await;
+    add(&mut writer, &[(0, 1), (1, 2), (2, 3)]).await;
+    let opened = Backup::open(Store::directory(dir.path())).await.unwrap();
+    writer.expire(2).await.unwrap();
+    let found = opened.verify(&CopyProgress::default()).await.unwrap();
+    assert_eq!((found.points, found.damaged), (2, 0));
+    assert_eq!(found.last_good.unwrap().number, 3);
 }

@@ -101,7 +101,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         let (client, mut job) = tokio::select! {
             opened = Box::pin(opening) => opened?,
             never = &mut metrics => match never {},
-            () = stop.requested() => return Err(Failure::silent(Exit::Interrupted)),
+            () = stop.requested() => return stopped(arguments),
         };
         if job.is_new() {
             note_new_backup(&store, &invocation.output);
@@ -109,10 +109,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         let result = tokio::select! {
             result = Box::pin(rounds(&mut job, arguments, &progress, &invocation.output)) => result,
             never = &mut metrics => match never {},
-            () = stop.requested() => match arguments.follow {
-                true => Ok(Exit::Done),
-                false => Err(Failure::silent(Exit::Interrupted)),
-            },
+            () = stop.requested() => stopped(arguments),
         };
         if let Err(error) = job.close().await {
             invocation.output.warning(&error.into());
@@ -120,6 +117,13 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         settings::disconnect(&client).await;
         result
     })
+}
+
+fn stopped(arguments: &Arguments) -> Result<Exit, Failure> {
+    match arguments.follow {
+        true => Ok(Exit::Done),
+        false => Err(Failure::silent(Exit::Interrupted)),
+    }
 }
 
 async fn open(
@@ -166,26 +170,37 @@ async fn rounds(
             PointOutput::of(point, job.last_round().1).print(output)?;
             output.flush()?;
         }
-        let keep = arguments.keep.filter(|keep| {
-            let interval = match &result {
-                Ok(_) => EXPIRY_INTERVAL_MAX,
-                Err(Error::Store { .. }) => EXPIRY_RETRY,
-                Err(_) => return false,
-            };
-            !arguments.follow
-                || expired.is_none_or(|at| clock::since(at) >= interval.min(*keep / 20))
-        });
+        // First, so that points with intact files do not expire if this finds a damaged one.
+        let merged = match &result {
+            Ok(_) => job.merge().await,
+            Err(_) => Ok(()),
+        };
+        let since_expiry = expired.filter(|_| arguments.follow).map(clock::since);
+        let keep = (arguments.keep)
+            .filter(|keep| is_expiry_due(*keep, since_expiry, result.as_ref().err()));
         expired = keep.map_or(expired, |_| Some(began));
         let (has_expired, freed_files) = expire(job, keep, output).await;
         let pause = match result {
-            Ok(_) => {
-                let has_merged = merge(job, output).await;
-                if !arguments.follow {
-                    let is_done = job.last_round().0.is_lossless() && has_expired && has_merged;
-                    return Ok(if is_done { Exit::Done } else { Exit::Partly });
+            Ok(_) => match merged {
+                // The writer has named the file, and the next round copies its topic anew.
+                Err(Error::Damaged { .. })
+                    if arguments.follow || std::mem::take(&mut may_repeat) =>
+                {
+                    Duration::ZERO
                 }
-                arguments.every
-            }
+                merged => {
+                    let is_done = job.last_round().0.is_lossless() && has_expired && merged.is_ok();
+                    if let Err(error) = merged {
+                        output.warning(
+                            &Failure::from(error).with_cause("small files could not be merged"),
+                        );
+                    }
+                    if !arguments.follow {
+                        return Ok(if is_done { Exit::Done } else { Exit::Partly });
+                    }
+                    arguments.every
+                }
+            },
             // The store may have been full.
             Err(error)
                 if !arguments.follow && freed_files > 0 && std::mem::take(&mut may_repeat) =>
@@ -208,6 +223,16 @@ async fn rounds(
         };
         tokio::time::sleep(pause.saturating_sub(clock::since(began))).await;
     }
+}
+
+/// `since` is the time since the last expiry of a follower.
+fn is_expiry_due(keep: Duration, since: Option<Duration>, error: Option<&Error>) -> bool {
+    let interval = match error {
+        None => EXPIRY_INTERVAL_MAX,
+        Some(Error::Store { .. }) => EXPIRY_RETRY,
+        Some(_) => return false,
+    };
+    since.is_none_or(|since| since >= interval.min(keep / 20))
 }
 
 /// Whether another round would fail in the same way.
@@ -237,15 +262,4 @@ async fn expire(job: &mut BackupJob, keep: Option<Duration>, output: &Output) ->
             (false, 0)
         }
     }
-}
-
-/// Returns whether it has succeeded.
-async fn merge(job: &mut BackupJob, output: &Output) -> bool {
-    let Err(error) = job.merge().await else {
-        return true;
-    };
-    output.warning(
-        &Failure::from(error).with_cause("small files could not be merged; the points are valid"),
-    );
-    false
 }
