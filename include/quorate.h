@@ -11,7 +11,9 @@
  * - Handles are not pointers to memory. A handle that is NULL, of another type, closed or freed is
  *   an error, never undefined behaviour. Functions that free or close accept NULL.
  * - Each field except struct_size may be left 0 to get its default.
- * - Each client has one library thread, which also runs its callbacks.
+ * - Each client has one library thread, which also runs its callbacks. The library's threads take
+ *   no signals. Functions may be called from atexit functions and destructors, not from signal
+ *   handlers.
  * - A forked child must make its own connection. It may use its parent's quorate_config_t; with
  *   other handles of the parent, calls return QUORATE_E_FORKED at once.
  */
@@ -55,6 +57,12 @@
 /** `quorate_delivery_t.flags`: `offset`, `term` and `timestamp_us` are unknown. */
 #define QUORATE_NO_OFFSET 2
 
+/** `quorate_delivery_t.flags`: `term` and `timestamp_us` are unknown. */
+#define QUORATE_NO_TIMESTAMP 4
+
+/** `quorate_delivery_t.partition` after a failed `quorate_publish`: the partition is unknown. */
+#define QUORATE_NO_PARTITION 4294967295
+
 /** For `quorate_publish_after`: the key has no message. */
 #define QUORATE_NO_MESSAGE UINT64_MAX
 
@@ -77,6 +85,15 @@
  * `quorate_notice_t.change`: another member may own the partition already; a commit is too late.
  */
 #define QUORATE_PARTITION_LOST 3
+
+/** `quorate_client_state`: connected to at least one broker. */
+#define QUORATE_STATE_CONNECTED 1
+
+/** `quorate_client_state`: not connected, or not yet. The client keeps trying. */
+#define QUORATE_STATE_RECONNECTING 2
+
+/** `quorate_client_state`: no broker accepts the client, usually because of its certificate. */
+#define QUORATE_STATE_REFUSED 3
 
 /** Only errors. */
 #define QUORATE_LOG_ERROR 1
@@ -217,24 +234,24 @@ typedef struct quorate_delivery_t {
   /** The message's offset in the partition; see `QUORATE_NO_OFFSET`. */
   uint64_t offset;
   /**
-   * When the leader appended the message, in microseconds since the Unix epoch. Unknown, and 0,
-   * if `term` is 0.
+   * When the leader appended the message, in microseconds since the Unix epoch; see
+   * `QUORATE_NO_TIMESTAMP`.
    */
   int64_t timestamp_us;
   /**
-   * The leader's term, which is at least 1. 0 means unknown: with `QUORATE_NO_OFFSET`, and for a
-   * duplicate of which the broker has reported only the offset.
+   * The leader's term, which is at least 1. It is 0 with `QUORATE_NO_TIMESTAMP`: without an
+   * offset, and for a duplicate of which the broker has reported only the offset.
    */
   uint64_t term;
   /** `QUORATE_OK`, or why the message failed. */
   quorate_status_t status;
-  /** The message's partition. */
+  /** The message's partition, or `QUORATE_NO_PARTITION`. */
   uint32_t partition;
   /** `QUORATE_LEVEL_...`: how durable the message is. */
   uint8_t level;
   /** `QUORATE_OUTCOME_...`: whether the message was stored. */
   uint8_t outcome;
-  /** A combination of `QUORATE_DUPLICATE` and `QUORATE_NO_OFFSET`. */
+  /** A combination of `QUORATE_DUPLICATE`, `QUORATE_NO_OFFSET` and `QUORATE_NO_TIMESTAMP`. */
   uint8_t flags;
   /** Always 0. */
   uint8_t reserved[5];
@@ -625,7 +642,9 @@ quorate_status_t quorate_config_load(struct quorate_config_t *config, const char
  * `config` is NULL, the options come from the current context and the environment, as with
  * `quorate_config_load(config, NULL)`; otherwise only from `config`.
  * Waits until a broker has accepted the client. With `timeout_ms` -1, `client.connect_timeout_ms`
- * is the limit. Call it from any thread, but not from a callback.
+ * is the limit. With "client.connect" = "lazy", it only checks that a server is named and that the
+ * identity is usable, and `timeout_ms` may be 0; the client connects in the background. Call it
+ * from any thread, but not from a callback.
  *
  * Errors, with `*out` NULL: `QUORATE_E_CONNECT`, `QUORATE_E_TLS`, `QUORATE_E_IDENTITY_FILES`,
  * `QUORATE_E_WAIT_TIMEOUT`, or the reason why the broker refused the client, such as
@@ -817,6 +836,30 @@ void quorate_completions_free(struct quorate_completions_t *completions);
 quorate_status_t quorate_next_event(struct quorate_client_t *client,
                                     int32_t timeout_ms,
                                     char **json);
+
+/**
+ * Sends a request that needs no permission to any broker. `QUORATE_OK` says that one has answered,
+ * not that every partition has a leader.
+ * Waits for the answer. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
+ * any thread, but not from a callback.
+ *
+ * Errors: `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_TIMEOUT`: no broker has answered. `QUORATE_E_CLOSED`,
+ * or the reason why the brokers refuse the client.
+ */
+quorate_status_t quorate_ping(struct quorate_client_t *client,
+                              int32_t timeout_ms);
+
+/**
+ * Returns in `*state` the `QUORATE_STATE_...` of the client's connections. It can take some seconds
+ * to show that a broker is gone; `quorate_ping` asks one.
+ * Does not block. Call it from any thread.
+ *
+ * Errors, with `*state` 0: `QUORATE_E_CLOSED`.
+ *
+ * Preconditions:
+ * `state` is NULL or points to memory for a number.
+ */
+quorate_status_t quorate_client_state(struct quorate_client_t *client, int32_t *state);
 
 /**
  * Opens a producer for a topic. Free it with `quorate_producer_close`. If `config` is NULL, the

@@ -28,12 +28,17 @@ LEVEL_QUORUM_MEMORY = 2
 LEVEL_QUORUM = 3
 DUPLICATE = 1
 NO_OFFSET = 2
+NO_TIMESTAMP = 4
+NO_PARTITION = 4294967295
 NO_MESSAGE = 2**64 - 1
 MSG_HAS_PARTITION = 1
 RECORD_LATE = 1
 PARTITION_ASSIGNED = 1
 PARTITION_REVOKED = 2
 PARTITION_LOST = 3
+STATE_CONNECTED = 1
+STATE_RECONNECTING = 2
+STATE_REFUSED = 3
 LOG_ERROR = 1
 LOG_WARN = 2
 LOG_INFO = 3
@@ -243,6 +248,7 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_batch_reject_at": (c_int32, [c_void_p, c_size_t, c_char_p]),
     "quorate_batch_requeue_at": (c_int32, [c_void_p, c_size_t]),
     "quorate_batch_topic_id_at": (c_int32, [c_void_p, c_size_t, c_void_p]),
+    "quorate_client_state": (c_int32, [c_void_p, c_void_p]),
     "quorate_close": (c_int32, [c_void_p, c_int32, c_void_p]),
     "quorate_cluster_status": (c_int32, [c_void_p, c_int32, POINTER(c_void_p)]),
     "quorate_completions_cancel": (c_int32, [c_void_p, c_uint64]),
@@ -301,6 +307,7 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_last_error_outcome": (c_uint8, []),
     "quorate_last_error_retryable": (c_uint8, []),
     "quorate_next_event": (c_int32, [c_void_p, c_int32, POINTER(c_void_p)]),
+    "quorate_ping": (c_int32, [c_void_p, c_int32]),
     "quorate_position_advance": (c_int32, [c_char_p, c_void_p, c_size_t, POINTER(c_void_p)]),
     "quorate_producer_close": (c_int32, [c_void_p, c_int32, c_void_p]),
     "quorate_producer_event_fd": (c_int32, [c_void_p]),
