@@ -208,7 +208,7 @@ def test_cancelled_run_gives_its_record_back(topic: str) -> None:
                 running.cancel()
                 with pytest.raises(asyncio.CancelledError):
                     await running
-                assert (await group.__anext__()).attempt == 2
+                assert (await group.__anext__()).attempt == 1
 
     asyncio.run(main())
 

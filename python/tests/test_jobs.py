@@ -10,8 +10,9 @@ import pickle
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
@@ -284,10 +285,7 @@ def test_unanswered_record_of_a_batch_comes_again(client: blocking.Client, topic
     async def main() -> None:
         async with quorate.Client() as own, own.group(topic, [topic], retry_backoff_ms=1) as group:
             batches = group.batches(2)
-            # A new member gets its first records one at a time.
-            while len(jobs := await batches.__anext__()) == 1:
-                jobs[0].ack()
-            first, second = jobs
+            first, second = await batches.__anext__()
             await first.ack_wait()
             assert second.is_owned
             again = (await batches.__anext__())[0]
@@ -441,3 +439,107 @@ def test_blocking_run_calls_back(client: blocking.Client, topic: str) -> None:
     with client.group(topic, [topic], on_assigned=seen.append) as group:
         group.run(handle, parallel=2)
     assert seen == [("assigned", topic, 0), "job"]
+
+
+@pytest.mark.parametrize("order", ORDERS)
+def test_cancelled_run_counts_no_attempt(client: blocking.Client, topic: str, order: str) -> None:
+    async def main() -> None:
+        started = asyncio.Event()
+
+        async def handle(job: quorate.GroupRecord) -> None:
+            started.set()
+            await asyncio.Event().wait()
+
+        async def work() -> None:
+            async with quorate.Client() as own, own.group(topic, [topic], **options) as group:
+                await group.run(handle, parallel=2)
+
+        working = asyncio.ensure_future(work())
+        await started.wait()
+        working.cancel()
+        await asyncio.wait([working])
+
+    _publish(client, topic, "a", "b")
+    options = {"order": order, **_dead_letters(client, topic)}
+    asyncio.run(main())
+    assert _attempts(client, topic, 2) == {"a": 1, "b": 1}
+
+
+def test_each_job_starts_with_the_context_of_run(client: blocking.Client, topic: str) -> None:
+    tenant = ContextVar("tenant", default="unset")
+    seen = []
+
+    def begin(job: quorate.GroupRecord, stop: Callable[[], None]) -> None:
+        seen.append(tenant.get())
+        tenant.set(job.text())
+        if job.text() == "c":
+            stop()
+
+    async def main() -> None:
+        async def handle(job: quorate.GroupRecord) -> None:
+            begin(job, group.stop)
+            await asyncio.sleep(0)
+            seen.append(tenant.get())
+
+        async with quorate.Client() as own:
+            listener = lambda _: tenant.set("listener")  # noqa: E731
+            async with own.group("a" + topic, [topic], on_assigned=listener) as group:
+                await group.run(handle)
+
+    _publish(client, topic, "a", "b", "c")
+    tenant.set("caller")
+    asyncio.run(main())
+    with client.group(topic, [topic]) as member:
+        member.run(lambda job: begin(job, member.stop))
+    assert seen == ["caller", "a", "caller", "b", "caller", "c", *["caller"] * 3]
+    assert tenant.get() == "caller"
+
+
+def test_missing_dead_letter_is_logged(
+    client: blocking.Client, topic: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    _publish(client, topic, "x" * 2000)
+    client.admin.create_topic(f"{topic}.failed", storage="compacted")
+    with client.group(topic, [topic], dead_letter=f"{topic}.failed") as group:
+        _take(group).reject("why " * 100)
+    (message,) = caplog.messages
+    assert f"parked without a copy in {topic}.failed" in message
+    (parked,) = client.admin.list_aside(topic)["records"]
+    assert parked["reason"].startswith(f"no copy in {topic}.failed")
+    assert any(event["event"] == "dead_letter_failed" for event in client.events())
+
+
+def test_loop_keeps_the_rules_for_a_failure_among_acks(client: blocking.Client, topic: str) -> None:
+    with client.producer(topic) as producer:
+        producer.send_many(quorate.Message(str(n), f"k{n}", {"n": str(n)}, n) for n in range(60))
+    jobs: list[blocking.GroupRecord] = []
+    with client.group(topic, [topic], retry_backoff_ms=1) as group:
+        for job in group:
+            if jobs:
+                # An earlier record cannot answer for this one.
+                assert not jobs[-1].is_owned
+                assert not jobs[-1].extend()
+                with pytest.raises(quorate.InvalidArgumentError, match="answered before"):
+                    jobs[-1].ack()
+            jobs.append(job)
+            assert job.nack() if (job.offset, job.attempt) == (30, 1) else job.ack()
+            if job.offset == 49:
+                group.stop()
+    assert [job.offset for job in jobs] == [*range(31), *range(30, 50)]
+    assert [job._replace(attempt=1) for job in jobs[31:]] == client.read(topic).records[30:50]
+    assert _attempts(client, topic, 1) == {"50": 1}
+
+
+def test_acks_are_stored_while_the_loop_is_blocked(client: blocking.Client, topic: str) -> None:
+    async def main() -> None:
+        async with quorate.Client() as own, own.group(topic, [topic]) as group:
+            async for job in group:
+                if job.offset == 40:
+                    while client.admin.describe_group(topic)["partitions"][0]["committed"] < 40:
+                        pass
+                    assert group.assignment == {(topic, 0): 40}
+                    return
+                job.ack()
+
+    _publish(client, topic, *["job"] * 60)
+    asyncio.run(main())

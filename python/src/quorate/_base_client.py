@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+import ctypes
+import json
+import logging
 import weakref
+from collections import deque
+from typing import Any
 
-from quorate import _errors
+from quorate import _abi, _errors
+from quorate._library import quick
 from quorate._resource import Resource
+
+# As many as the library keeps.
+_EVENTS_MAX = 256
 
 
 class BaseClient(Resource):
@@ -16,6 +25,28 @@ class BaseClient(Resource):
     def __init__(self) -> None:
         super().__init__()
         self._children: weakref.WeakSet[Resource] = weakref.WeakSet()
+        # Events that a group has read before the program has asked for them.
+        self._events: deque[dict[str, Any]] = deque(maxlen=_EVENTS_MAX)
+
+    def _read_events(self) -> None:
+        """Takes the events that have arrived, so that they are logged. For any thread."""
+        text = ctypes.c_void_p()
+        while quick.quorate_next_event(self._handle, 0, ctypes.byref(text)) == _abi.OK:
+            self._add_event(text)
+
+    def _add_event(self, text: ctypes.c_void_p) -> None:
+        try:
+            event = json.loads(ctypes.string_at(text))
+        finally:
+            quick.quorate_string_free(text)
+        self._events.append(event)
+        if event["event"] == "dead_letter_failed":
+            logging.getLogger("quorate").warning(
+                "group %s: a record was parked without a copy in %s: %s",
+                event["group"],
+                event["topic"],
+                event["error"]["message"],
+            )
 
 
 class ClientResource(Resource):

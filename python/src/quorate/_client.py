@@ -11,7 +11,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from quorate import _abi, _arguments, _errors, _options
-from quorate._admin import Admin, Json, take_json
+from quorate._admin import Admin, Json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient
 from quorate._calls import Call, close_in_background
@@ -248,12 +248,14 @@ class Client(BaseClient):
         await self._ensure_open()
         client = self._check()
         while True:
+            while self._events:
+                yield self._events.popleft()
             event = ctypes.c_void_p()
             try:
                 await Call(quick.quorate_next_event, client, -1, ctypes.byref(event))
             except _errors.ClosedError:
                 return
-            yield take_json(event)
+            self._add_event(event)
 
     def _record_failure(self, error: BaseException) -> None:
         for child in list(self._children):

@@ -5,18 +5,20 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import sys
+import time
 import weakref
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, Callable, Union
+from types import FrameType
+from typing import Any, Callable, Generic, Union
 
-from quorate import _arguments, _errors, _handlers, _options
+from quorate import _abi, _arguments, _errors, _handlers, _options
 from quorate._admin import Admin, Json, call_json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
 from quorate._calls import Call, close_in_background
-from quorate._group_record import GroupRecord, PartitionNotice, PendingBatch
+from quorate._group_record import GroupRecord, PartitionNotice, PendingBatch, R
 from quorate._handlers import logger
 from quorate._library import quick
 from quorate._poller import Poller
@@ -34,6 +36,8 @@ _RECORDS_PER_TURN = 50
 # An exception drops unrelated records while it unwinds to the end of `with`. So a dropped record
 # counts as failed only when the program asks for the next one, or after this delay.
 _DROP_SECONDS = 0.5
+# How often a busy member looks for events that have to be logged.
+_EVENTS_SECONDS = 0.5
 
 
 class Group(ClientResource):
@@ -64,6 +68,7 @@ class Group(ClientResource):
         self._check_listeners(awaited=True)
         self._poller: Poller | None = None
         self._taken = 0
+        self._events_due = 0.0
         self._stopped = False
         # The batch that the program got last, until it asks for the next one.
         self._latest: Callable[[], PendingBatch | None] | None = None
@@ -105,7 +110,7 @@ class Group(ClientResource):
     # Taking records
 
     def __aiter__(self) -> AsyncIterator[GroupRecord]:
-        return _Iteration(self)
+        return _Iteration(self, GroupRecord)
 
     async def __anext__(self) -> GroupRecord:
         record = await self.next()
@@ -116,15 +121,15 @@ class Group(ClientResource):
     async def next(self, timeout: Duration | None = None) -> GroupRecord | None:
         """The next record of any partition that this member owns; None after `stop` and `close`.
 
-        Raises `TimeoutError` if none arrives within `timeout` seconds. Raises `GapError` where
-        records are missing; call it again to continue.
+        Raises `TimeoutError` if none arrives within `timeout` seconds; with 0, if none is waiting
+        at the brokers. Raises `GapError` where records are missing; call it again to continue.
         """
         # One at a time: after a failure, the later records of its partition have to wait.
         batch = await self._records(1, _arguments.time_limit(timeout))
         return None if batch is None else batch.records(GroupRecord)[0]
 
     async def batches(self, max: int = BATCH_RECORDS) -> AsyncIterator[list[GroupRecord]]:
-        """Iterates lists of up to `max` records that have arrived.
+        """Iterates lists of up to `max` records: in a work queue, of `max` if as many are waiting.
 
         Answer them before the next iteration, which counts unanswered ones as failed. A list may
         contain later records of the same partition as one that fails.
@@ -159,17 +164,38 @@ class Group(ClientResource):
             batch, self._unconfirmed_notice = self._unconfirmed_notice, None
             return batch
         consumer = self._check()
-        if count is None:
-            taken = ctypes.c_void_p()
-            take = quick.quorate_consumer_next_independent
-            await self._poller.call(lambda: take(consumer, 0, ctypes.byref(taken)), timeout)
-            return None if taken.value is None else PendingBatch(self, taken.value)
-        handle = await self._poller.batch(consumer, count, timeout)
-        if handle is None:
+        self._log_events()
+        taken = ctypes.c_void_p()
+        out = ctypes.byref(taken)
+        # Without a time to wait, the brokers are still asked once.
+        asks_once = timeout == 0
+
+        def take() -> int:
+            if count is None:
+                status = quick.quorate_consumer_next_independent(consumer, 0, out)
+            elif asks_once:
+                status = quick.quorate_consumer_fetch(consumer, count, 0, out)
+            else:
+                status = quick.quorate_consumer_next(consumer, count, 0, out)
+            if status == _abi.E_WOULD_BLOCK:
+                self._client._read_events()
+            elif status == _abi.END:
+                raise _errors.error(_abi.E_WAIT_TIMEOUT, "no record is waiting")
+            return int(status)
+
+        await self._poller.call(take, None if asks_once else timeout)
+        if taken.value is None:
             return None
-        batch = PendingBatch(self, handle)
-        self._latest = weakref.ref(batch)
+        batch = PendingBatch(self, taken.value)
+        if count is not None:
+            self._latest = weakref.ref(batch)
         return batch
+
+    def _log_events(self) -> None:
+        """Logs missing dead letters while the program never has to wait for records."""
+        if (now := time.monotonic()) >= self._events_due:
+            self._events_due = now + _EVENTS_SECONDS
+            self._client._read_events()
 
     def _drop(self, batch: int) -> None:
         """Called by a destructor, in any thread."""
@@ -216,7 +242,9 @@ class Group(ClientResource):
         redelivered after the group's backoff; after `Reject`, it is parked.
 
         Unless the group is a work queue, the records of a partition are handled one after the
-        other. If the task is cancelled, so are the handlers, and their records are delivered again.
+        other. Each call of `handler` starts with a copy of the caller's context variables. If the
+        task is cancelled, so are the handlers, and their records are delivered again without
+        counting an attempt.
         """
         _handlers.check(handler, "the handler", awaited=True)
         ending = asyncio.Event()
@@ -267,15 +295,16 @@ class Group(ClientResource):
                 async with partition_locks[record.topic, record.partition]:
                     return await handle(record)
             finally:
-                # A traceback may keep the record for a long time.
+                # Only a cancellation or an interrupt leaves a record without an answer.
                 if not record.is_answered:
-                    batch.free()
+                    record._requeue()
 
         async def work() -> None:
             while True:
                 try:
-                    while (batch := await self._take(None, None)) is not None:
-                        await work_on(batch)
+                    # A handler may have suppressed its cancellation.
+                    while not ending.is_set() and (batch := await self._take(None, None)):
+                        await _handlers.in_own_context(work_on(batch))
                     return
                 except _errors.GapError as gap:
                     # Missing records count as done.
@@ -395,29 +424,74 @@ class Group(ClientResource):
         finally:
             self._unconfirmed_notice = None
             self._fail_dropped()
+            self._client._read_events()
 
     def __del__(self) -> None:
         self._release_unclosed(_close)
 
 
-class _Iteration:
-    """One `async for` over a group."""
+class RecordLoop(Generic[R]):
+    """One loop over a group. While the program answers each record before it asks for the next, the
+    loop advances one batch, which takes a single call of the library."""
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: Group, kind: type[R]) -> None:
         self._group = group
-        self._latest: list[GroupRecord] = []
+        self._kind = kind
+        # The last record, if there is one. The thread that pops it may advance its batch.
+        self._latest: list[R] = []
+        self._steps = 0
+
+    def _leave_unanswered(self, caller: FrameType) -> None:
+        with suppress(IndexError):
+            latest: list[GroupRecord] = [self._latest.pop()]
+            latest[0]._batch.release()
+            nack_if_skipped(latest, caller)
+
+    def _advance(self) -> R | None:
+        """The next record, unless it has to be taken with `Group.next`."""
+        try:
+            batch = self._latest.pop()._batch
+        except IndexError:
+            return None
+        group = self._group
+        is_plain = not group._dropped and not group._stopped
+        record = batch.advance(self._kind) if is_plain else None
+        if record is None:
+            batch.release()
+        else:
+            self._latest.append(record)
+        return record
+
+    def _keep(self, record: R) -> R:
+        record._batch.is_kept = True
+        earlier, self._latest = self._latest, [record]
+        # Another thread or task may use the same iterator.
+        with suppress(IndexError):
+            earlier.pop()._batch.release()
+        return record
+
+    def __del__(self) -> None:
+        for record in self._latest:
+            record._batch.release()
+
+
+class _Iteration(RecordLoop[GroupRecord]):
+    """One `async for` over a group."""
 
     def __aiter__(self) -> _Iteration:
         return self
 
     def __anext__(self) -> Coroutine[Any, Any, GroupRecord]:
-        nack_if_skipped(self._latest, sys._getframe(1))
+        if self._latest and self._latest[0]._batch.unanswered:
+            self._leave_unanswered(sys._getframe(1))
         return self._next()
 
     async def _next(self) -> GroupRecord:
-        record = await self._group.__anext__()
-        self._latest = [record]
-        return record
+        self._steps += 1
+        if self._steps % _RECORDS_PER_TURN == 0:
+            self._group._log_events()
+            await asyncio.sleep(0)
+        return self._advance() or self._keep(await self._group.__anext__())
 
 
 def _log_inherited(group: str, handle: int) -> None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import ctypes
 import math
+from contextlib import suppress
 from typing import Any, Callable, Literal, NamedTuple, Protocol, TypeVar
 
 from quorate import _abi, _arguments, _errors
 from quorate._arguments import Duration
 from quorate._calls import Call
 from quorate._library import quick
-from quorate._records import Record, decode
+from quorate._records import Record, Texts, decode, decode_one
 
 R = TypeVar("R", bound="GroupRecord")
 
@@ -47,12 +48,16 @@ class PendingBatch:
     Freeing it confirms the notice, and counts a failed attempt for each record without an answer.
     """
 
-    __slots__ = ("__weakref__", "group", "handle", "unanswered")
+    __slots__ = ("__weakref__", "_last", "_texts", "group", "handle", "is_kept", "unanswered")
 
     def __init__(self, group: BatchOwner, handle: int) -> None:
         self.group = group
         self.handle: int | None = handle
         self.unanswered = set(range(quick.quorate_batch_len(handle)))
+        # Whether a loop keeps the batch after its last answer, to advance it.
+        self.is_kept = False
+        self._last = len(self.unanswered) - 1
+        self._texts = Texts()
 
     def records(self, kind: type[R]) -> list[R]:
         """The records, each of which holds a reference to this batch."""
@@ -60,6 +65,24 @@ class PendingBatch:
         for index, record in enumerate(records):
             record._batch, record._index = self, index
         return records
+
+    def advance(self, kind: type[R]) -> R | None:
+        """The member's next record if it has arrived, and all of this batch have an answer."""
+        address = quick.quorate_batch_advance(self.handle)
+        if address is None:
+            return None
+        self._last = index = self._last + 1
+        self.unanswered.add(index)
+        record = decode_one(address, self._texts, kind)
+        record._batch = self
+        record._index = index
+        return record
+
+    def release(self) -> None:
+        """The loop does not advance the batch any further."""
+        self.is_kept = False
+        if not self.unanswered:
+            self.free()
 
     def notice(self) -> PartitionNotice | None:
         """None if the batch has records."""
@@ -80,14 +103,14 @@ class PendingBatch:
         handle = self.handle
         status = _abi.E_STALE_GENERATION if handle is None else function(handle, index, *arguments)
         try:
-            return status != _abi.E_STALE_GENERATION and _errors.check(status) == _abi.OK
+            return _is_in_time(status)
         finally:
             self.note_answer(index)
 
     def note_answer(self, index: int) -> None:
         """Frees the batch after its last answer."""
         self.unanswered.discard(index)
-        if not self.unanswered:
+        if not (self.is_kept or self.unanswered):
             self.free()
 
     def free(self) -> None:
@@ -99,6 +122,11 @@ class PendingBatch:
     def __del__(self) -> None:
         if self.handle is not None:
             self.group._drop(self.handle)
+
+
+def _is_in_time(status: int) -> bool:
+    """Whether an answer with this status counts. Raises any other error."""
+    return status != _abi.E_STALE_GENERATION and _errors.check(status) == _abi.OK
 
 
 def _reason(why: str | BaseException) -> bytes:
@@ -132,7 +160,17 @@ class GroupRecord(Record):
         Returns False if that came too late, so that the record is delivered again: its partition
         was assigned to another member, or `group.handle_timeout_ms` has passed.
         """
-        return self._open().answer(self._index, quick.quorate_batch_ack_at)
+        # The same as `PendingBatch.answer`, with fewer calls.
+        batch, index = self._batch, self._index
+        if self._is_acking or index not in batch.unanswered or batch.handle is None:
+            return self._open().answer(index, quick.quorate_batch_ack_at)
+        status: int = quick.quorate_batch_ack_at(batch.handle, index)
+        batch.unanswered.discard(index)
+        try:
+            return not status or _is_in_time(status)
+        finally:
+            if not batch.is_kept:
+                batch.note_answer(index)
 
     def nack(
         self, delay: Duration | None = None, *, why: str | BaseException | None = None
@@ -190,6 +228,12 @@ class GroupRecord(Record):
         """Whether an answer would still count. If not, a long handler may give up."""
         self._batch.group._refuse_if_inherited()
         return bool(quick.quorate_batch_is_owned_at(self._batch.handle, self._index))
+
+    def _requeue(self) -> None:
+        """Gives the record back without counting an attempt."""
+        # Closing the group has done the same.
+        with suppress(_errors.ClosedError):
+            self._open().answer(self._index, quick.quorate_batch_requeue_at)
 
     def _open(self) -> PendingBatch:
         if self.is_answered:

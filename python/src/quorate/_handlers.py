@@ -7,7 +7,11 @@ import logging
 import os
 import sys
 import traceback
+import types
+from collections.abc import Coroutine, Generator
 from contextlib import AbstractContextManager, suppress
+from contextvars import copy_context
+from typing import Any
 
 from quorate import _arguments
 from quorate._group_record import GroupRecord
@@ -53,6 +57,27 @@ def _coroutine(what: str) -> TypeError:
 async def awaited(result: object) -> object:
     """The result of a function that may be a coroutine function."""
     return await result if inspect.isawaitable(result) else result
+
+
+@types.coroutine
+def in_own_context(work: Coroutine[Any, Any, None]) -> Generator[Any, Any, None]:
+    """Awaits `work` with a copy of the context variables.
+
+    A task would do the same, but would raise the `SystemExit` of a handler a second time in the
+    task that awaits it, which interrupts the cleanup of `asyncio.run`.
+    """
+    context = copy_context()
+    resume: Any = work.send
+    value: object = None
+    while True:
+        try:
+            awaited = context.run(resume, value)
+        except StopIteration:
+            return
+        try:
+            resume, value = work.send, (yield awaited)
+        except BaseException as error:
+            resume, value = work.throw, error
 
 
 class ForkBoundary(AbstractContextManager[None]):

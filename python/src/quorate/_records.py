@@ -5,7 +5,7 @@ from __future__ import annotations
 import ctypes
 import struct
 from datetime import datetime, timedelta, timezone
-from typing import Callable, Literal, NamedTuple, Optional
+from typing import Callable, Literal, NamedTuple, Optional, TypeVar
 from uuid import UUID
 
 from quorate import _abi, _arguments, _errors
@@ -21,8 +21,11 @@ LEVELS: dict[int, Level] = {
     _abi.LEVEL_QUORUM: "quorum",
 }
 
+R = TypeVar("R", bound="Record")
+
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _RECORD = struct.Struct(_abi.RECORD_FORMAT)
+_RECORD_SIZE = _RECORD.size
 _HEADER = struct.Struct(_abi.HEADER_FORMAT)
 
 
@@ -117,7 +120,7 @@ class Record(NamedTuple):
         return (self.value or b"").decode()
 
 
-class _Texts(dict[int, str]):
+class Texts(dict[int, str]):
     """The decoded strings of a batch, by address. Most records have the same topic and broker."""
 
     def __missing__(self, address: int) -> str:
@@ -155,7 +158,7 @@ def decode(batch: int) -> list[Record]:
         return []
     # The records are one array.
     first = quick.quorate_batch_at(batch, 0)
-    texts = _Texts()
+    texts = Texts()
     new, late = tuple.__new__, _abi.RECORD_LATE
     return [
         new(
@@ -195,3 +198,43 @@ def decode(batch: int) -> list[Record]:
             flags,
         ) in _RECORD.iter_unpack(memory[first : first + count * _RECORD.size])
     ]
+
+
+def decode_one(address: int, texts: Texts, kind: type[R]) -> R:
+    """Copies one record. `decode` does not call this, because a call for each record is slower."""
+    (
+        topic,
+        broker,
+        value,
+        value_len,
+        key,
+        key_len,
+        id,
+        headers,
+        headers_len,
+        offset,
+        term,
+        hlc,
+        timestamp_us,
+        partition,
+        attempt,
+        flags,
+    ) = _RECORD.unpack(memory[address : address + _RECORD_SIZE])
+    return tuple.__new__(
+        kind,
+        (
+            texts[topic],
+            partition,
+            offset,
+            memory[value : value + value_len] if value else None,
+            memory[key : key + key_len] if key else None,
+            _headers(headers, headers_len) if headers else (),
+            UUID(bytes=memory[id : id + 16]) if id else None,
+            timestamp_us,
+            term,
+            hlc,
+            texts[broker],
+            attempt,
+            flags & _abi.RECORD_LATE != 0,
+        ),
+    )

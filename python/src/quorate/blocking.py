@@ -17,6 +17,7 @@ import sys
 import weakref
 from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from datetime import datetime
 from typing import Any, Callable, Literal, TypeVar, overload
 
@@ -45,7 +46,6 @@ from quorate._position import SubscriptionPosition
 from quorate._records import Receipt, Record
 from quorate._resource import CLOSE_SECONDS
 from quorate._subscription import Page
-from quorate._unanswered import nack_if_skipped
 
 T = TypeVar("T")
 
@@ -488,6 +488,7 @@ class Group(_Resource):
         parallel = _arguments.count(parallel, "parallel")
         # The exceptions that end the run. An asyncio future cannot carry every exception.
         failures: list[BaseException] = []
+        context = copy_context()
 
         def handle(record: GroupRecord) -> None:
             record._portal = self._portal
@@ -504,7 +505,7 @@ class Group(_Resource):
         def in_thread(function: Callable[[T], None]) -> Callable[[T], asyncio.Future[None]]:
             def call(argument: T) -> None:
                 try:
-                    function(argument)
+                    context.copy().run(function, argument)
                 except BaseException as error:
                     failures.append(error)
                     self.stop()
@@ -539,20 +540,24 @@ class Group(_Resource):
             self._call(self._inner.leave())
 
 
-class _Iteration:
+class _Iteration(_group.RecordLoop[GroupRecord]):
     """One `for` over a group."""
 
     def __init__(self, group: Group) -> None:
-        self._group = group
-        self._latest: list[_group_record.GroupRecord] = []
+        super().__init__(group._inner, GroupRecord)
+        self._blocking = group
 
     def __iter__(self) -> _Iteration:
         return self
 
     def __next__(self) -> GroupRecord:
-        nack_if_skipped(self._latest, sys._getframe(1))
-        record = next(self._group)
-        self._latest = [record]
+        if any(record._batch.unanswered for record in self._latest[:]):
+            self._leave_unanswered(sys._getframe(1))
+        self._steps += 1
+        if self._steps % _group._RECORDS_PER_TURN == 0:
+            self._group._log_events()
+        record = self._advance() or self._keep(next(self._blocking))
+        record._portal = self._blocking._portal
         return record
 
 
