@@ -2,11 +2,13 @@
 //
 // Each class owns one handle. It can be moved but not copied, and its destructor closes the handle.
 // A failed call throws quorate::error. If there is no buffer space, report or record in time,
-// `try_send`, `poll` and `next` do not throw: their result shows it.
+// `try_send`, `poll` and `next` do not throw: their result shows it. Objects may be static or
+// thread_local. The destructors of clients, producers and groups wait at most 5 s for the brokers.
 
 #ifndef QUORATE_HPP
 #define QUORATE_HPP
 
+#include <array>
 #include <atomic>
 #include <chrono>
 #include <cstdint>
@@ -30,6 +32,24 @@ using milliseconds = std::chrono::milliseconds;
 
 // A timeout without a limit.
 inline constexpr milliseconds for_ever{-1};
+
+// The id of a message: a UUID in the byte order of its text.
+using message_id = std::array<std::uint8_t, 16>;
+
+// The parts of a report that may be unknown.
+inline std::optional<std::uint64_t> offset_of(const quorate_delivery_t &report) {
+  if ((report.flags & QUORATE_NO_OFFSET) != 0) return std::nullopt;
+  return report.offset;
+}
+inline std::optional<std::uint64_t> term_of(const quorate_delivery_t &report) {
+  if (report.term == 0) return std::nullopt;
+  return report.term;
+}
+inline std::optional<std::chrono::system_clock::time_point> timestamp_of(
+    const quorate_delivery_t &report) {
+  if (report.term == 0) return std::nullopt;
+  return std::chrono::system_clock::time_point(std::chrono::microseconds(report.timestamp_us));
+}
 
 // The error of a failed call.
 class error : public std::exception {
@@ -165,6 +185,14 @@ class message {
   }
   message &id(const std::uint8_t (&bytes)[16]) {
     raw_.id = bytes;
+    id_.reset();
+    return *this;
+  }
+  // Copies a message_id, so it may be a temporary such as `record.derived_id()`. It is a template so
+  // that a list in braces still selects the array above.
+  template <typename Id, std::enable_if_t<std::is_same_v<Id, message_id>, int> = 0>
+  message &id(const Id &bytes) {
+    id_ = bytes;
     return *this;
   }
   message &partition(std::uint32_t number) {
@@ -197,6 +225,7 @@ class message {
   // The structure for the C functions; valid until this message is changed.
   quorate_message_t get() const noexcept {
     quorate_message_t raw = raw_;
+    if (id_) raw.id = id_->data();
     raw.headers = headers_.empty() ? nullptr : headers_.data();
     raw.headers_len = static_cast<std::uint32_t>(headers_.size());
     return raw;
@@ -205,12 +234,17 @@ class message {
  private:
   quorate_message_t raw_ = QUORATE_MESSAGE_INIT;
   std::vector<quorate_header_t> headers_;
+  std::optional<message_id> id_;
 };
 
 // A record of a batch; valid as long as the batch lives.
 class record {
  public:
   explicit record(const quorate_record_t *raw) : raw_(raw) {}
+  record(const quorate_batch_t *batch, std::size_t index)
+      : raw_(quorate_batch_at(batch, index)), batch_(batch), index_(index) {
+    if (raw_ == nullptr) throw error(QUORATE_E_INVALID_ARGUMENT);
+  }
 
   std::string_view topic() const { return raw_->topic; }
   std::string_view broker() const { return raw_->broker; }
@@ -233,6 +267,20 @@ class record {
   std::uint32_t attempt() const { return raw_->attempt; }
   // With "subscribe.ordered_within_ms": a later record of another partition was returned before.
   bool late() const { return (raw_->flags & QUORATE_RECORD_LATE) != 0; }
+  // An id for a message about this record, the same whenever the record is delivered. `number`
+  // distinguishes several such messages.
+  message_id derived_id(std::uint32_t number = 0) const {
+    message_id id{};
+    detail::check(quorate_batch_derived_id_at(batch_, index_, number, id.data()));
+    return id;
+  }
+  // Returns the position after this record. `position` is the one before it: the result for the
+  // previous record, or that of `consumer::position` before the batch was taken.
+  std::string advance(const std::string &position) const {
+    char *advanced = nullptr;
+    detail::check(quorate_position_advance(position.c_str(), batch_, index_, &advanced));
+    return detail::taken(advanced);
+  }
   const quorate_record_t *get() const noexcept { return raw_; }
 
  private:
@@ -242,6 +290,8 @@ class record {
   }
 
   const quorate_record_t *raw_;
+  const quorate_batch_t *batch_ = nullptr;
+  std::size_t index_ = 0;
 };
 
 // A batch of records.
@@ -267,11 +317,7 @@ class batch {
 
   std::size_t size() const noexcept { return quorate_batch_len(handle_.get()); }
   bool empty() const noexcept { return size() == 0; }
-  record operator[](std::size_t index) const {
-    const quorate_record_t *raw = quorate_batch_at(handle_.get(), index);
-    if (raw == nullptr) throw error(QUORATE_E_INVALID_ARGUMENT);
-    return record(raw);
-  }
+  record operator[](std::size_t index) const { return record(handle_.get(), index); }
   iterator begin() const { return {this, 0}; }
   iterator end() const { return {this, handle_ ? size() : 0}; }
   quorate_batch_t *get() const noexcept { return handle_.get(); }
@@ -343,6 +389,12 @@ class consumer {
   }
   // Whether the last call of `next` reached the end that "subscribe.until" sets.
   bool at_end() const noexcept { return at_end_; }
+  // The position after the records that were taken. "subscribe.position" continues there.
+  std::string position() const {
+    char *text = nullptr;
+    detail::check(quorate_consumer_position(handle_.get(), &text));
+    return detail::taken(text);
+  }
   void seek(const char *start) { detail::check(quorate_consumer_seek(handle_.get(), start)); }
   std::uint64_t lag() const noexcept { return quorate_consumer_lag(handle_.get()); }
   int event_fd() const { return quorate_consumer_event_fd(handle_.get()); }
@@ -625,6 +677,16 @@ class client {
     char *json = nullptr;
     detail::check(quorate_topic_describe(handle_.get(), name, detail::count(timeout), &json));
     return detail::taken(json);
+  }
+  // Throws unless a broker answers.
+  void ping(milliseconds timeout = for_ever) {
+    detail::check(quorate_ping(handle_.get(), detail::count(timeout)));
+  }
+  // QUORATE_STATE_... Does not wait.
+  std::int32_t state() const {
+    std::int32_t state = 0;
+    detail::check(quorate_client_state(handle_.get(), &state));
+    return state;
   }
   // Returns the next background event of the client, as JSON.
   std::string next_event(milliseconds timeout = for_ever) {

@@ -250,6 +250,33 @@ fn text_of_a_key_in_place_of_its_path_is_not_shown() {
 }
 
 #[quorate_tests::test]
+fn options_with_the_text_of_a_key_are_not_shown() {
+    let keys = UnusableKeys::new();
+    let key = read(&keys.home.path(KEY));
+    fs::create_dir_all(keys.home.path("config/quorate")).unwrap();
+    // The key in place of the CA ends each command before it connects.
+    let context = format!(
+        "current = 'a'\n[contexts.a.client]\nservers = '127.0.0.1:1'\n\
+         ca_pem = {key:?}\ncert_pem = {key:?}\nkey_pem = {key:?}\n"
+    );
+    keys.write("config/quorate/contexts.toml", context.as_bytes());
+    let add = "ctx add b --servers 127.0.0.1:1 --ca-file a --cert-file a --key-file a --set client.key_pem=x";
+    for (line, said) in [
+        ("ctx show", "client.key_pem = (not shown)"),
+        ("ctx show --json", "(not shown)"),
+        ("-vvv topic list", "`client.ca_pem`: it holds a private key"),
+        ("doctor", "`client.ca_pem`: it holds a private key"),
+        ("cert renew", "no file to renew"),
+        (add, "stores the paths"),
+    ] {
+        let ran = keys.home.run(&line.split(' ').collect::<Vec<_>>());
+        let output = format!("{}{}", ran.stdout, ran.stderr);
+        assert!(output.contains(said), "{line}: {output}");
+        keys.assert_not_shown(line, &ran);
+    }
+}
+
+#[quorate_tests::test]
 fn broken_contexts_file_is_not_quoted() {
     let keys = UnusableKeys::new();
     fs::create_dir_all(keys.home.path("config/quorate")).unwrap();

@@ -77,6 +77,36 @@ fn forked_child_connects_but_cannot_use_parents_handles() {
 }
 
 #[quorate_tests::test]
+fn calls_work_while_a_thread_or_the_process_exits() {
+    let (broker, dir) = (TestBroker::new(), support::scratch());
+    let source = support::workspace().join("ffi/tests/library/programs/exiting.cpp");
+    run(&mut broker.command(&compiler(Language::Cpp).build(&source, &[], dir.path())));
+}
+
+#[quorate_tests::test]
+fn threads_of_the_library_take_no_signals() {
+    run_program("signals", &[]);
+}
+
+#[quorate_tests::test]
+fn spool_lock_ends_with_the_process_that_took_it() {
+    run_program("spool_lock", &[]);
+}
+
+#[quorate_tests::test]
+fn service_opens_lazily_and_checks_its_health() {
+    run_program("service", &[]);
+}
+
+#[quorate_tests::test]
+fn spool_moves_to_another_cluster_only_if_asked() {
+    let (first, standby, dir) = (TestBroker::new(), TestBroker::new(), support::scratch());
+    let (program, spool) = (program("standby", &[], &dir), dir.path().join("spool"));
+    run(first.command(&program).arg(&spool));
+    run(standby.command(&program).arg(&spool).arg("moved"));
+}
+
+#[quorate_tests::test]
 fn log_messages_go_to_the_latest_function() {
     run_program("logging", &[]);
 }

@@ -94,8 +94,35 @@ static void spool_readings(quorate::client &client) {
   CHECK(offline.send(quorate::message("d")) == 3 && !offline.drain(0ms) && !offline.drain(1ms));
 }
 
+static void resume_and_repeat(quorate::client &client) {
+  for (const char *line : {"a", "b"}) client.publish("lines", quorate::message(line));
+  auto lines = client.subscribe("lines", {{"subscribe.from", "earliest"}});
+  const std::string start = lines.position();
+  const auto batch = lines.next();
+  const std::string after = batch[0].advance(start);
+  auto resumed = client.subscribe("lines", {{"subscribe.position", after.c_str()}});
+  CHECK(resumed.next()[0].payload() == "b");
+
+  CHECK(batch[0].derived_id() != batch[0].derived_id(1));
+  const auto copy = quorate::message("copy").id(batch[0].derived_id());
+  const auto first = client.publish("copies", copy), again = client.publish("copies", copy);
+  CHECK(quorate::offset_of(first) == 0u && quorate::term_of(first) && quorate::timestamp_of(first));
+  CHECK((again.flags & QUORATE_DUPLICATE) != 0 && quorate::offset_of(again) == 0u);
+  const bool has_time = (again.flags & QUORATE_NO_TIMESTAMP) == 0;
+  CHECK(quorate::timestamp_of(again) == (has_time ? quorate::timestamp_of(first) : std::nullopt));
+
+  auto unconfirmed = client.producer("copies", {{"producer.ack", "none"}});
+  unconfirmed.send(quorate::message("lost or not"), &unconfirmed);
+  const auto report = unconfirmed.poll(1, quorate::for_ever).at(0);
+  CHECK(report.flags == (QUORATE_NO_OFFSET | QUORATE_NO_TIMESTAMP));
+  CHECK(!quorate::offset_of(report) && !quorate::term_of(report) && !quorate::timestamp_of(report));
+}
+
 int main() {
   quorate::client client;
+  client.ping();
+  CHECK(client.state() == QUORATE_STATE_CONNECTED);
+  resume_and_repeat(client);
   run_in_threads(client);
   answer_by_hand(client);
   look_up(client);

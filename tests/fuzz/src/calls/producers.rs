@@ -49,7 +49,7 @@ pub fn delivery() -> quorate_delivery_t {
 fn check(reports: &[quorate_delivery_t]) {
     for report in reports {
         assert_eq!(report.user_data.addr(), USER_DATA);
-        assert!(report.level <= 3 && report.outcome <= 2 && report.flags <= 3);
+        assert!(report.level <= 3 && report.outcome <= 2 && report.flags <= 7);
         assert_eq!(report.reserved, [0; 5]);
     }
 }
