@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import os
 import signal
+import socket
 from collections.abc import Iterator
 from unittest import mock
 
@@ -31,3 +32,11 @@ _numbers = itertools.count(1)
 def topic(cluster: Cluster) -> str:
     """The name of a topic that no other test uses."""
     return f"topic-{next(_numbers)}"
+
+
+@pytest.fixture
+def silent() -> Iterator[str]:
+    """The address of a server that never answers."""
+    with socket.socket(type=socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{server.getsockname()[1]}"

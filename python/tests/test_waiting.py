@@ -7,7 +7,6 @@ import gc
 import inspect
 import os
 import select
-import socket
 import time
 from collections.abc import AsyncIterator, Awaitable, Iterator
 from contextlib import asynccontextmanager, suppress
@@ -251,14 +250,6 @@ def test_cancelled_waits_lose_no_event_and_no_message(topic: str) -> None:
             assert record.text() == "creates the topic"
 
     asyncio.run(main())
-
-
-@pytest.fixture
-def silent() -> Iterator[str]:
-    """The address of a server that never answers."""
-    with socket.socket(type=socket.SOCK_DGRAM) as server:
-        server.bind(("127.0.0.1", 0))
-        yield f"127.0.0.1:{server.getsockname()[1]}"
 
 
 def test_first_calls_share_one_attempt_to_connect(cluster: Cluster, silent: str) -> None:

@@ -29,6 +29,13 @@ from quorate._table import Table
 # The default of `expect_newest`, which distinguishes an explicit None from no argument.
 _NO_CONDITION: Any = ...
 
+_State = Literal["connected", "reconnecting", "refused", "closed"]
+_STATES: dict[int, _State] = {
+    _abi.STATE_CONNECTED: "connected",
+    _abi.STATE_RECONNECTING: "reconnecting",
+    _abi.STATE_REFUSED: "refused",
+}
+
 
 class Client(BaseClient):
     """A client of one cluster: `async with quorate.Client() as client`.
@@ -46,7 +53,9 @@ class Client(BaseClient):
         cert_file: certificate (PEM) of this client.
         key_file: private key (PEM) of this client.
         settings: options of any section, such as `{"producer.linger_us": 500}`.
-        options: other options of the section `client`, such as `connect_timeout_ms=2000`.
+        options: other options of the section `client`, such as `connect_timeout_ms=2000`. With
+            `connect="lazy"`, opening waits for no broker. `ca_pem`, `cert_pem` and `key_pem` take
+            the text of the three files.
     """
 
     def __init__(
@@ -69,6 +78,29 @@ class Client(BaseClient):
     def admin(self) -> Admin:
         """Topics, consumer groups and the state of the cluster."""
         return Admin(self)
+
+    @property
+    def state(self) -> _State:
+        """The state of the connections, without waiting. It is "closed" until the client is opened.
+
+        It can take some seconds to show that a broker is gone; `ping` asks one.
+        """
+        self._refuse_if_inherited()
+        state = ctypes.c_int32()
+        if quick.quorate_client_state(self._handle, ctypes.byref(state)) != _abi.OK:
+            return "closed"
+        return _STATES[state.value]
+
+    async def ping(self, timeout: Duration | None = None) -> None:
+        """Raises an error unless a broker answers. Needs no permission.
+
+        Args:
+            timeout: in seconds; `client.request_timeout_ms` is the limit in any case. It does not
+                apply to opening the client.
+        """
+        limit = -1 if timeout is None else _arguments.milliseconds(timeout, "timeout")
+        await self._ensure_open()
+        await Call(quick.quorate_ping, self._check(), limit)
 
     def _start_open(self, out: object) -> Call:
         with _options.client_config(self._context, self._options) as config:

@@ -28,6 +28,8 @@ Position = Union[str, datetime]
 
 # The options of the section `client` that say where and as whom a client connects.
 IDENTITY = ("servers", "ca_file", "cert_file", "key_file")
+# The options that take the text of these files.
+IDENTITY_TEXTS = ("ca_pem", "cert_pem", "key_pem")
 
 
 def as_text(value: Value) -> str:
@@ -46,6 +48,14 @@ def as_text(value: Value) -> str:
     if isinstance(value, Iterable) and not isinstance(value, Mapping):
         return ",".join(map(_part, value))
     raise _arguments.wrong_type("an option", "text, a number or a list", value)
+
+
+def _pem(value: Value, key: str) -> bytes:
+    """A certificate or key. Avoids a `UnicodeError`, whose `repr` has the whole text."""
+    if not isinstance(value, (str, bytes, bytearray, memoryview)):
+        raise _arguments.wrong_type(key, "str or bytes", value)
+    text = value.encode(errors="replace") if isinstance(value, str) else bytes(value)
+    return text.decode(errors="replace").replace("\0", "\1").encode()
 
 
 def _part(part: str | int) -> str:
@@ -85,7 +95,9 @@ class Config:
         """Sets options. Raises the library's error for the first wrong name or value."""
         for key, value in options.items():
             name = _arguments.text(key, "the name of an option")
-            text = _arguments.text(as_text(value), key)
+            text = (
+                _pem(value, key) if key.endswith("_pem") else _arguments.text(as_text(value), key)
+            )
             _errors.check(quick.quorate_config_set(self.handle, name, text))
 
 
@@ -107,7 +119,8 @@ def config(options: Mapping[str, Value]) -> Iterator[Config]:
 def client_config(context: str | None, options: Mapping[str, Value]) -> Iterator[Config]:
     """Options on top of a context and the environment, which are not read if they are complete."""
     with config({}) as created:
-        if context is not None or not all(f"client.{key}" in options for key in IDENTITY):
+        named = {key.replace("_pem", "_file") for key in options}
+        if context is not None or not all(f"client.{key}" in named for key in IDENTITY):
             created.load(context)
         created.set(options)
         yield created

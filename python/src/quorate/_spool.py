@@ -31,7 +31,8 @@ class Spool(Resource):
         directory: is created if it is missing. Only one process can have it open.
         topic: the same each time the directory is opened.
         context, servers, ca_file, cert_file, key_file, settings: as for `Client`.
-        options: those of the section `spool`, such as `bytes_max="100MiB"`.
+        options: those of the section `spool`, such as `bytes_max="100MiB"`; and `ca_pem`,
+            `cert_pem` and `key_pem` as for `Client`.
     """
 
     _kind = "spool"
@@ -54,6 +55,7 @@ class Spool(Resource):
         self._directory = os.fsdecode(directory)
         self._context = context
         named = dict(zip(_options.IDENTITY, (servers, ca_file, cert_file, key_file)))
+        named.update((key, options.pop(key, None)) for key in _options.IDENTITY_TEXTS)
         self._options = {
             **_options.of_section("client", named),
             **_options.of_section("spool", options),

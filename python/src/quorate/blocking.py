@@ -51,7 +51,7 @@ T = TypeVar("T")
 
 
 class Client(_Resource):
-    """A client of one cluster; see `quorate.Client`. Connects at once."""
+    """A client of one cluster; see `quorate.Client`. Opens at once."""
 
     _inner: _client.Client
 
@@ -91,6 +91,8 @@ class Client(_Resource):
         """A producer for a topic; see `quorate.Client.producer`."""
         return Producer(self._portal, self._inner.producer(topic, **options))
 
+    state: str = _attribute("state")
+    ping = _waiting(_client.Client.ping)
     publish = _waiting(_client.Client.publish)
     get = _waiting(_client.Client.get)
     reply = _waiting(_client.Client.reply)
