@@ -61,11 +61,12 @@ impl AnySubscription {
     pub(crate) fn single(&mut self) -> Result<&mut Subscription, Failure> {
         match self {
             Self::Topic(subscription) => Ok(subscription),
-            Self::Topics(_) => {
-                let text =
-                    "this consumer reads several topics; only that of one topic has a position";
-                Err(Failure::invalid(text))
-            }
+            Self::Topics(_) => Err(no_position()),
         }
     }
+}
+
+/// The error for a call that needs the position of a subscription to several topics.
+pub(crate) fn no_position() -> Failure {
+    Failure::invalid("this consumer reads several topics; only that of one topic has a position")
 }

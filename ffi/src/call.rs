@@ -113,10 +113,12 @@ impl Caller {
             let _timers = executor.enter();
             work.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         };
-        if let Poll::Ready(result) = first {
-            return finish(result).map(|()| QUORATE_OK);
-        }
         let running = reservation.start();
+        // A broker may have answered already. The status must not depend on such a race.
+        if let Poll::Ready(result) = first {
+            running.complete(Box::new(move || finish(result)));
+            return Ok(QUORATE_PENDING);
+        }
         let cancelled = match self.is_cancellable {
             true => running.cancelled(),
             false => CancellationToken::new(),

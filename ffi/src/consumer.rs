@@ -10,7 +10,7 @@ use crate::abi::{
     QUORATE_END, QUORATE_OK, quorate_batch_t, quorate_client_t, quorate_config_t,
     quorate_consumer_t, quorate_status_t,
 };
-use crate::any_subscription::AnySubscription;
+use crate::any_subscription::{AnySubscription, no_position};
 use crate::batch::{BATCHES, Batch};
 use crate::boundary::{Wait, guard};
 use crate::call::Caller;
@@ -132,14 +132,20 @@ impl Consumer {
         self.client.executor.wait(wait, &self.closed, work)
     }
 
+    /// The subscription, if it can be moved.
+    fn seekable(&self) -> Result<&TopicReader, Failure> {
+        match &self.source {
+            RecordSource::Topic(reader) if reader.has_position => Ok(reader),
+            RecordSource::Topic(_) => Err(no_position()),
+            RecordSource::Group(_) => Err(Failure::invalid(
+                "this consumer is a member of a group; quorate_group_reset() moves the group",
+            )),
+        }
+    }
+
     async fn seek(&self, start: Start) -> Result<(), Failure> {
-        let RecordSource::Topic(reader) = &self.source else {
-            let text =
-                "this consumer is a member of a group; quorate_group_reset() moves the group";
-            return Err(Failure::invalid(text));
-        };
         let _update = EventFdUpdate(self);
-        reader.seek(start).await
+        self.seekable()?.seek(start).await
     }
 
     /// Makes the descriptor readable if records are available. A group member's descriptor stays
@@ -325,6 +331,8 @@ pub unsafe extern "C" fn quorate_consumer_seek(
         // SAFETY: guaranteed by the caller.
         let start = unsafe { boundary::text(start, "start") }?;
         let start = start.parse::<Start>().map_err(Failure::invalid)?;
+        // A deferred call that returns `QUORATE_PENDING` has dropped the received records.
+        consumer.seekable()?;
         let moved = Arc::clone(&consumer);
         let seeking = async move { moved.seek(start).await };
         let executor = &consumer.client.executor;

@@ -18,6 +18,7 @@ pub(crate) struct TopicReader {
     state: Mutex<ReaderState>,
     /// The lag when records were last taken; used while another thread holds `state`.
     lag: AtomicU64,
+    pub(crate) has_position: bool,
 }
 
 #[derive(Debug)]
@@ -114,6 +115,7 @@ impl ReaderState {
 impl TopicReader {
     pub(crate) fn new(subscription: AnySubscription) -> Self {
         Self {
+            has_position: matches!(subscription, AnySubscription::Topic(_)),
             lag: AtomicU64::new(subscription.lag()),
             state: Mutex::new(ReaderState {
                 subscription,

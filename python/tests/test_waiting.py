@@ -217,6 +217,17 @@ def test_cancelled_open_leaves_no_handle(topic: str, tmp_path: Path, when_comple
     asyncio.run(main())
 
 
+def test_refused_seek_loses_no_record(topic: str) -> None:
+    with blocking.Client() as client:
+        client.admin.create_topic(topic, partitions=1)
+        client.producer(topic).send_many(["a", "b", "c"])
+        several = client.subscribe(f"{topic},{topic}.*", start="earliest")
+        assert next(several).text() == "a"
+        with pytest.raises(quorate.InvalidArgumentError, match="several topics"):
+            several.seek("latest")
+        assert [next(several).text() for _ in range(2)] == ["b", "c"]
+
+
 def test_close_ends_an_open_in_progress(topic: str) -> None:
     async def main() -> None:
         async with _leaving_nothing(), quorate.Client() as client:
