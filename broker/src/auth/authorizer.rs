@@ -102,7 +102,7 @@ impl Authorizer {
         self.policy.rules()
     }
 
-    /// Resolves at the next change of the access rules, revocations or gateway tokens.
+    /// Resolves at the next change of the access rules, revocations, gateway tokens or the fence.
     pub fn changed(&self) -> impl Future<Output = ()> + Send + use<> {
         self.policy.changed()
     }

@@ -143,6 +143,7 @@ impl Policy for AppliedPolicy {
                 topology.access_rules().version,
                 topology.revocations().version,
                 topology.gateway_tokens.version,
+                topology.fenced,
             )
         };
         let seen = versions(&topology.borrow_and_update());
