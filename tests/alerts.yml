@@ -76,3 +76,11 @@ tests:
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 11m, exp_samples: [{labels: '{}', value: 0}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 20m, exp_samples: [{labels: '{}', value: 1}]}
+  - name: a backup that loses a file raises an alert for ten minutes
+    interval: 1m
+    input_series:
+      - {series: 'quorate_copy_lost_files_total{job="quorate-copy",instance="a",kind="backup"}', values: 0x20 1x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 19m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 22m, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 33m, exp_samples: [{labels: '{}', value: 0}]}

@@ -197,3 +197,11 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} records were deleted before the {{ $labels.kind }} at {{ $labels.instance }} had copied them"
           description: "Its log names the partitions. Raise their retention, or shorten --every."
+      - alert: QuorateBackupLosesFiles
+        expr: >-
+          (increase(quorate_copy_lost_files_total[10m]) > 0
+          or (quorate_copy_lost_files_total unless quorate_copy_lost_files_total == last_over_time(quorate_copy_lost_files_total[6h] offset 10m))) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup at {{ $labels.instance }} has lost files"
+          description: "It copies their topics anew, but earlier points may be lost. Find what deletes or damages files, and run quorate backup verify."
