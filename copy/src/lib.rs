@@ -33,6 +33,6 @@ pub use progress::{CopyProgress, Counters};
 pub use restore::{PlannedTopic, RestoreOptions, RestorePlan, RestoreTime};
 pub use source::{Sink, SourceCluster, TopicRead, keep_earlier_positions};
 #[doc(hidden)]
-pub use store::{Identity, Recipient, S3Credentials};
+pub use store::{AgeIdentity, AgeRecipient, S3Credentials};
 pub use store::{S3Options, Store};
 pub use target::{TargetCluster, TargetTopic};

@@ -26,6 +26,7 @@ const HOMES: [(&[&str], &[&str]); 17] = [
             "gateway/src/live/upgrade.rs",
             "bench/src/skeleton/",
             "copy/src/format/mod.rs",
+            "copy/src/store/cipher.rs",
             "cli/src/local/relay.rs",
             "cli/src/server/audit_log/",
         ],
@@ -76,7 +77,14 @@ const HOMES: [(&[&str], &[&str]); 17] = [
         ],
     ),
     (&["x509_parser"], &["broker/src/auth/", "certs/src/"]),
-    (&["object_store"], &["copy/src/store/bucket.rs"]),
+    (
+        &["object_store"],
+        &[
+            "copy/src/store/bucket.rs",
+            "copy/src/store/credentials.rs",
+            "copy/src/store/profile.rs",
+        ],
+    ),
     (&["rcgen"], &["certs/src/"]),
     (
         &["lz4_flex", "zstd"],

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, BufMut, Bytes};
 use quorate_protocol::{Codec, Offset, PartitionId, RecordBatch, TopicId, compress, decompress};
 
 use crate::error::{Error, Result};
-use crate::format::{ENCRYPTED_VERSION, FIRST_VERSION, VERSION, data_name, newer_format, sha256};
+use crate::format::{
+    ENCRYPTED_VERSION, FIRST_VERSION, VERSION, data_name, newer_format, sha256, short_hash,
+};
 use crate::point::LastBatch;
 use crate::store::Cipher;
 
@@ -222,8 +223,7 @@ fn recipients_id(cipher: &Cipher) -> u32 {
     if !cipher.encrypts() {
         return 0;
     }
-    let hash = digest(&SHA256, cipher.recipients().join(",").as_bytes());
-    hash.as_ref().get_u32_le() | 1
+    short_hash(cipher.recipients().join(",").as_bytes()) | 1
 }
 
 /// The readable part of an encrypted file, after the fields of format 1.

@@ -39,6 +39,11 @@ fn sha256(bytes: &[u8]) -> String {
     hex(digest(&SHA256, bytes).as_ref())
 }
 
+/// The first four bytes of the SHA-256 of `bytes`.
+fn short_hash(bytes: &[u8]) -> u32 {
+    bytes::Buf::get_u32_le(&mut digest(&SHA256, bytes).as_ref())
+}
+
 fn newer_format(file: &str, version: u32) -> Error {
     Error::refused(
         format!("{file} has format {version}, and this release reads formats up to {VERSION}"),

@@ -4,6 +4,8 @@ use std::ops::Range;
 
 use futures_util::TryStreamExt;
 
+use quorate_protocol::internal::shell_word;
+
 use crate::backup::Backup;
 use crate::clock;
 use crate::error::{Error, Result};
@@ -75,7 +77,10 @@ impl ChosenPoints {
     pub(super) async fn of(backup: Backup, time: RestoreTime) -> Result<Self> {
         let (points, location) = (backup.points(), backup.location());
         let (oldest, newest) = (*points.start(), *points.end());
-        let list = format!("`quorate backup list {location}` shows the points");
+        let list = format!(
+            "`quorate backup list {}` shows the points",
+            shell_word(location)
+        );
         let (base, until_us) = match time {
             _ if points.is_empty() => {
                 let help = "let `quorate backup create` finish once";

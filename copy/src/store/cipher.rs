@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::error::{Error, Result};
-use crate::store::keys::{Identity, Recipient};
+use crate::store::keys::{AgeIdentity, AgeRecipient};
 
 /// Each recipient adds about 100 bytes to a block, and a post-quantum one 1,600.
 const RECIPIENTS_MAX: usize = 16;
@@ -42,12 +42,12 @@ struct Sealer {
 
 #[derive(Debug)]
 struct Opener {
-    identities: Vec<Identity>,
+    identities: Vec<AgeIdentity>,
     remembered: Mutex<HashMap<Vec<u8>, Arc<LessSafeKey>>>,
 }
 
 impl Cipher {
-    pub(super) fn encrypt_for(&mut self, mut recipients: Vec<Recipient>) -> Result<()> {
+    pub(super) fn encrypt_for(&mut self, mut recipients: Vec<AgeRecipient>) -> Result<()> {
         recipients.sort_by(|one, other| one.label.cmp(&other.label));
         recipients.dedup_by(|one, other| one.label == other.label);
         if !(1..=RECIPIENTS_MAX).contains(&recipients.len()) {
@@ -80,7 +80,7 @@ impl Cipher {
         Ok(())
     }
 
-    pub(super) fn decrypt_with(&mut self, identities: Vec<Identity>) {
+    pub(super) fn decrypt_with(&mut self, identities: Vec<AgeIdentity>) {
         let remembered = Mutex::default();
         self.opener = (!identities.is_empty()).then(|| {
             Arc::new(Opener {
@@ -262,16 +262,32 @@ fn undecryptable(name: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::store::keys::generate;
+    use age::secrecy::ExposeSecret;
+    use age::{pq, x25519};
 
-    fn writer(recipients: &[&Recipient]) -> Result<Cipher> {
+    use super::*;
+
+    /// A new pair of keys.
+    #[expect(deprecated, reason = "X25519 keys are supported")]
+    fn generate(post_quantum: bool) -> (AgeRecipient, AgeIdentity) {
+        let (public, private) = if post_quantum {
+            let key = pq::Identity::generate();
+            (key.to_public().to_string(), key.to_string())
+        } else {
+            let key = x25519::Identity::generate();
+            (key.to_public().to_string(), key.to_string())
+        };
+        let identity = private.expose_secret().parse().unwrap();
+        (public.parse().unwrap(), identity)
+    }
+
+    fn writer(recipients: &[&AgeRecipient]) -> Result<Cipher> {
         let mut cipher = Cipher::default();
         cipher.encrypt_for(recipients.iter().copied().cloned().collect())?;
         Ok(cipher)
     }
 
-    fn reader(identity: &Identity) -> Cipher {
+    fn reader(identity: &AgeIdentity) -> Cipher {
         let mut cipher = Cipher::default();
         cipher.decrypt_with(vec![identity.clone()]);
         cipher
@@ -333,10 +349,10 @@ mod tests {
     #[test]
     fn recipients_and_remembered_keys_are_bounded() {
         let (recipient, identity) = generate(false);
-        let named = |count: usize| -> Vec<Recipient> {
+        let named = |count: usize| -> Vec<AgeRecipient> {
             let labels = (0..count).map(|number| number.to_string());
             labels
-                .map(|label| Recipient {
+                .map(|label| AgeRecipient {
                     label,
                     ..recipient.clone()
                 })

@@ -19,11 +19,11 @@ const RECENT_MAX: usize = 4;
 
 /// Checks the keys of each request, and remembers them so that no error shows them.
 pub(super) struct Credentials {
-    source: Source,
+    source: KeySource,
     recent: Mutex<VecDeque<Arc<AwsCredential>>>,
 }
 
-enum Source {
+enum KeySource {
     /// Fixed keys, or those of a role, which the library renews before they expire.
     Library(AwsCredentialProvider),
     /// The name and the two files of a profile. Another program may renew its keys at any time.
@@ -44,7 +44,7 @@ impl Credentials {
                 }),
                 _,
             ) => {
-                return Ok(Self::of(Source::Profile(
+                return Ok(Self::of(KeySource::Profile(
                     name,
                     credentials_file,
                     config_file,
@@ -85,12 +85,12 @@ impl Credentials {
         let builder = given.fold(builder, |builder, (key, value)| {
             builder.with_config(key, value)
         });
-        Ok(Self::of(Source::Library(Arc::clone(
+        Ok(Self::of(KeySource::Library(Arc::clone(
             builder.build()?.credentials(),
         ))))
     }
 
-    fn of(source: Source) -> Self {
+    fn of(source: KeySource) -> Self {
         Self {
             source,
             recent: Mutex::default(),
@@ -107,11 +107,11 @@ impl Credentials {
     async fn current(&self) -> Result<Arc<AwsCredential>> {
         let failed = |cause: String| Error::store("get the keys for S3", cause);
         let keys = match &self.source {
-            Source::Library(provider) => {
+            KeySource::Library(provider) => {
                 let keys = provider.get_credential().await;
                 keys.map_err(|error| failed(causes(&error)))?
             }
-            Source::Profile(name, credentials, config) => {
+            KeySource::Profile(name, credentials, config) => {
                 let (name, credentials, config) =
                     (name.clone(), credentials.clone(), config.clone());
                 let read = move || Profile::read(&name, &credentials, &config)?.keys();

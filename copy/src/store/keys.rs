@@ -16,20 +16,20 @@ const LABEL_END: usize = 12;
 
 /// A public key, for which a backup is encrypted.
 #[derive(Clone)]
-pub struct Recipient {
+pub struct AgeRecipient {
     pub(super) key: Arc<dyn age::Recipient + Send + Sync>,
     pub(super) label: String,
 }
 
 /// A private key, which decrypts a backup.
 #[derive(Clone)]
-pub struct Identity {
+pub struct AgeIdentity {
     pub(super) key: Arc<dyn age::Identity + Send + Sync>,
     /// The label of its public key.
     pub(super) label: String,
 }
 
-impl FromStr for Recipient {
+impl FromStr for AgeRecipient {
     type Err = Error;
 
     /// The error does not repeat the text, which may be a secret.
@@ -54,7 +54,7 @@ impl FromStr for Recipient {
     }
 }
 
-impl FromStr for Identity {
+impl FromStr for AgeIdentity {
     type Err = Error;
 
     /// The error does not repeat the text, which may be a secret.
@@ -80,15 +80,15 @@ impl FromStr for Identity {
     }
 }
 
-impl fmt::Debug for Recipient {
+impl fmt::Debug for AgeRecipient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Recipient({})", self.label)
+        write!(f, "AgeRecipient({})", self.label)
     }
 }
 
-impl fmt::Debug for Identity {
+impl fmt::Debug for AgeIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Identity({})", self.label)
+        write!(f, "AgeIdentity({})", self.label)
     }
 }
 
@@ -122,20 +122,4 @@ fn kind_of(text: &str) -> &'static str {
     } else {
         "other text"
     }
-}
-
-/// A new pair of keys.
-#[cfg(test)]
-pub(crate) fn generate(post_quantum: bool) -> (Recipient, Identity) {
-    use age::secrecy::ExposeSecret;
-
-    let (public, private) = if post_quantum {
-        let key = pq::Identity::generate();
-        (key.to_public().to_string(), key.to_string())
-    } else {
-        let key = x25519::Identity::generate();
-        (key.to_public().to_string(), key.to_string())
-    };
-    let identity = private.expose_secret().parse().unwrap();
-    (public.parse().unwrap(), identity)
 }

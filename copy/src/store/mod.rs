@@ -26,7 +26,7 @@ use crate::error::{Error, Result};
 pub(crate) use cipher::Cipher;
 use directory::Directory;
 use files::{Stored, check_size};
-pub use keys::{Identity, Recipient};
+pub use keys::{AgeIdentity, AgeRecipient};
 use lease::Lease;
 use location::Location;
 pub(crate) use lock::WriteLock;
@@ -99,7 +99,7 @@ impl Store {
     /// # Errors
     /// There are no recipients or too many, or only some of them are post-quantum.
     #[doc(hidden)]
-    pub fn with_recipients(mut self, recipients: Vec<Recipient>) -> Result<Self> {
+    pub fn with_recipients(mut self, recipients: Vec<AgeRecipient>) -> Result<Self> {
         self.cipher.encrypt_for(recipients)?;
         Ok(self)
     }
@@ -107,7 +107,7 @@ impl Store {
     /// The same store, whose encrypted files are read with these keys.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_identities(mut self, identities: Vec<Identity>) -> Self {
+    pub fn with_identities(mut self, identities: Vec<AgeIdentity>) -> Self {
         self.cipher.decrypt_with(identities);
         self
     }

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use quorate_copy::{Error, Identity, Store};
+use quorate_copy::{AgeIdentity, Error, Store};
 
 use crate::commands::backup::store::usage;
 use crate::failure::Failure;
@@ -60,7 +60,7 @@ impl Identities {
             .collect())
     }
 
-    fn keys(&self) -> Result<Vec<Identity>, Failure> {
+    fn keys(&self) -> Result<Vec<AgeIdentity>, Failure> {
         let mut keys = Vec::new();
         for path in &self.identity {
             if is_key_text(&path.to_string_lossy()) && !path.exists() {
@@ -142,7 +142,7 @@ fn parse<Key: FromStr<Err = Error>>(place: &str, text: &str) -> Result<Vec<Key>,
 
 #[cfg(test)]
 mod tests {
-    use quorate_copy::Recipient;
+    use quorate_copy::AgeRecipient;
 
     use super::*;
 
@@ -169,10 +169,10 @@ mod tests {
             &utf_16,
             PRIVATE.as_bytes(),
         ] {
-            assert_eq!(count::<Identity>(bytes), Ok(1));
+            assert_eq!(count::<AgeIdentity>(bytes), Ok(1));
         }
         let list = format!("Public key: {PUBLIC}\n\t\"{PUBLIC}\", {PUBLIC} # offline\r{PUBLIC}");
-        assert_eq!(count::<Recipient>(list), Ok(4));
+        assert_eq!(count::<AgeRecipient>(list), Ok(4));
     }
 
     #[test]
@@ -181,18 +181,18 @@ mod tests {
         let long = format!("{PRIVATE}\n{}", "#".repeat(1024 * 1024 - PRIVATE.len()));
         for (result, text) in [
             (
-                count::<Recipient>(format!("#\n{PRIVATE}")),
+                count::<AgeRecipient>(format!("#\n{PRIVATE}")),
                 "line 2: expected a public key of age, and found a private key",
             ),
-            (count::<Recipient>("ssh-ed25519 AAAA"), "an SSH key"),
-            (count::<Recipient>("# none\n"), "has no key"),
-            (count::<Identity>(PUBLIC), "found a public key"),
-            (count::<Identity>(cut), "incomplete or mistyped"),
+            (count::<AgeRecipient>("ssh-ed25519 AAAA"), "an SSH key"),
+            (count::<AgeRecipient>("# none\n"), "has no key"),
+            (count::<AgeIdentity>(PUBLIC), "found a public key"),
+            (count::<AgeIdentity>(cut), "incomplete or mistyped"),
             (
-                count::<Identity>("age-encryption.org/v1\n"),
+                count::<AgeIdentity>("age-encryption.org/v1\n"),
                 "is encrypted itself",
             ),
-            (count::<Identity>(long), "at most 1 MiB"),
+            (count::<AgeIdentity>(long), "at most 1 MiB"),
         ] {
             let message = result.unwrap_err();
             assert!(
