@@ -1,6 +1,6 @@
 import { text } from 'node:stream/consumers';
 import { inspect } from 'node:util';
-import { fromProblem, type Outcome, type QuorateError, UnusableGateway } from './errors.js';
+import { fromProblem, type Outcome, QuorateError, UnusableGateway } from './errors.js';
 import type { Call, Gateways } from './gateways.js';
 import { wholeMs } from './publish.js';
 import { StoredRecord, type WireRecord } from './records.js';
@@ -82,6 +82,7 @@ const PARALLEL_MAX = 1_000;
 const REASON_BYTES_MAX = 1_000;
 /** The wait before an answer is repeated that the gateway's limit of requests has refused. */
 const THROTTLED_PAUSE_MS = 200;
+const UNKNOWN_GROUP = 'QRT-0410';
 
 export async function run(gateways: Gateways, work: Work, options: RunOptions): Promise<void> {
   const { parallel = 1, settings, onConnect, signal } = options;
@@ -92,13 +93,19 @@ export async function run(gateways: Gateways, work: Work, options: RunOptions): 
   // Otherwise each job would fail an attempt.
   if (typeof work.handler !== 'function') throw new TypeError('the handler must be a function');
   const call: Call = { what: `consuming as group ${group}`, signal };
+  const path = `/v1/groups/${encodeURIComponent(group)}`;
   try {
     if (settings) {
-      const request = { method: 'PUT', path: `/v1/groups/${encodeURIComponent(group)}`, body: JSON.stringify(settings) };
+      const request = { method: 'PUT', path, body: JSON.stringify(settings) };
       await gateways.retry(call, async (send) => text(await send(request)));
     }
     for (;;) {
       const { socket, messages, reply, gateway } = await gateways.retry(call, async (send, gateway) => {
+        if (call.endless) {
+          // A join would create a group that was deleted meanwhile, and start over. It reports all other errors itself.
+          const described = await send({ method: 'GET', path: `${path}?partial=true` }).then(text, (error: unknown) => error);
+          if (described instanceof QuorateError && described.code === UNKNOWN_GROUP) throw described;
+        }
         const socket = await WebSocket.open(send);
         socket.send({ type: 'join', group, topics, max: parallel, one_per_partition: true, raw: true });
         const messages = socket.messages<SocketMessage>();

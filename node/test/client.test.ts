@@ -285,6 +285,17 @@ test('old gateway is named, and a throttled answer is repeated', async (t) => {
   assert.deepEqual(replies, []);
 });
 
+test('member does not recreate a group that was deleted meanwhile', async (t) => {
+  const problem = { status: 404, code: 'QRT-0410', detail: 'there is no group g' };
+  const { url, server } = await standIn(t, (_, response) =>
+    response.writeHead(404, { 'content-type': 'application/problem+json' }).end(JSON.stringify(problem)),
+  );
+  const sockets: Duplex[] = [];
+  server.on('upgrade', (_, socket) => sockets.push(socket) && serveSocket(socket, [{ type: 'ack' }]));
+  const onConnect = (): void => assert.equal(sockets.map((socket) => socket.destroy()).length, 1);
+  await assert.rejects(connect({ gateways: [url] }).run('g', ['t'], () => 0, { onConnect }), /no group g/);
+});
+
 test('first example of the guide runs and exits', async () => {
   const guide = readFileSync(new URL('javascript.md', import.meta.url), 'utf8');
   const [, example = '', output] = /```js\n(.*?)```.*?node orders\.mjs'\n(.*?)```/s.exec(guide) ?? [];
