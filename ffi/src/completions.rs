@@ -30,11 +30,11 @@ type Finish = Box<dyn FnOnce() -> Result<(), Failure> + Send>;
 /// A completion queue.
 pub(crate) struct Completions {
     calls_max: usize,
-    state: Mutex<QueueState>,
+    state: Mutex<DeferredCalls>,
 }
 
 #[derive(Default)]
-struct QueueState {
+struct DeferredCalls {
     calls: BTreeMap<u64, DeferredCall>,
     /// Complete calls that `poll` has not returned.
     unreported: BTreeSet<u64>,
@@ -49,7 +49,7 @@ struct DeferredCall {
     finish: Option<Finish>,
 }
 
-impl QueueState {
+impl DeferredCalls {
     fn remove(&mut self, id: u64) -> Option<DeferredCall> {
         let call = self.calls.remove(&id)?;
         call.removed.cancel();

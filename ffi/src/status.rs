@@ -260,10 +260,14 @@ mod tests {
             text(quorate_strerror(QUORATE_E_UNKNOWN_TOPIC)),
             "the topic does not exist"
         );
-        for odd in [2, i32::MIN, i32::MAX, -1, -0x10_0000] {
+        for odd in [3, i32::MIN, i32::MAX, -1, -0x10_0000] {
             assert_eq!(text(quorate_status_name(odd)), "unassigned");
             assert!(!text(quorate_strerror(odd)).is_empty());
         }
+        assert_eq!(
+            text(quorate_status_name(QUORATE_PENDING)),
+            "QUORATE_PENDING"
+        );
         assert_eq!(quorate_status_retryable(QUORATE_E_NOT_LEADER), 1);
         assert_eq!(quorate_status_retryable(QUORATE_E_UNKNOWN_TOPIC), 0);
         assert_eq!(quorate_status_retryable(QUORATE_OK), 0);
