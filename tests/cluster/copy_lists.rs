@@ -1,6 +1,6 @@
 //! The lists that backups and mirrors read are complete beyond one page.
 
-use quorate::copy::GroupDefinition;
+use quorate::copy::{CopyMark, GroupDefinition};
 use quorate_tests::ClusterPlan;
 
 use crate::topic;
@@ -23,6 +23,11 @@ async fn copies_and_groups_are_listed_beyond_one_page() {
     let listed = copies.list().await.unwrap().into_iter();
     let listed: Vec<_> = listed.map(|copy| copy.name).collect();
     assert_eq!(listed, names(1_001));
+    let listed = copies.list().await.unwrap().into_iter();
+    let ids: Vec<_> = listed.map(|copy| copy.id).collect();
+    copies.mark(&ids, CopyMark::new(7, None)).await.unwrap();
+    let marks = copies.list_with_marks().await.unwrap().marks.unwrap();
+    assert_eq!(marks.len(), 1_001);
 
     for name in names(201) {
         let group = GroupDefinition {

@@ -533,9 +533,15 @@ async fn positions_wait_for_a_partition_without_a_leader() {
     let target = pair.target.clone();
     let lag = async || target.admin().group("billing").await.unwrap().partitions[0].lag;
     assert_eq!(lag().await, 9);
+    let unconfirmed = format!("broker {holder} has not confirmed");
+    pair.operator
+        .expect("cluster fence", 3, &[&unconfirmed])
+        .await;
     pair.prod.restart(holder).await;
     pair.operator.ok(ONCE).await;
     assert_eq!(lag().await, 6);
+    let unchanged = ["nothing to change"];
+    pair.operator.expect("cluster fence", 0, &unchanged).await;
     pair.all_ok(&[
         "group delete billing",
         ONCE,

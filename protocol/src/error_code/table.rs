@@ -140,7 +140,7 @@ const TABLE: &[ErrorInfo] = table! {
         fix "List the groups with `quorate group list`. The first member that joins a group creates it.";
     READ_ONLY_TOPIC: "the topic is a read-only copy, or its cluster is fenced",
         cause "A restore or a mirror has created the topic, and only it writes there until the topic is promoted. Or an administrator has fenced the cluster, because another one takes over.",
-        fix "Wait for the restore to finish, or use the source cluster. To fail over to a mirror, run `quorate topic promote TOPIC`. If the cluster is fenced, use the one that has taken over, or run `quorate cluster fence --lift`.";
+        fix "If the cluster is fenced, use the one that has taken over. For a copy, wait for its restore or use the source cluster; to fail over, run `quorate topic promote TOPIC`.";
     AUTHORIZATION_FAILED: "this principal is not allowed to do this",
         cause "No rule allows the operation for the identity in the certificate. The answer is the same for a topic that does not exist, if the principal is not allowed to know whether it does.",
         fix "Use another identity, or ask an administrator for a rule. `quorate acl test PRINCIPAL ACTION TOPIC` shows what is missing, `quorate acl allow` adds it. No rule allows what needs an administrator, such as backups and changes of the cluster.";
