@@ -129,8 +129,8 @@ impl DataFile {
         mut bytes: Bytes,
         cipher: &Cipher,
     ) -> Result<Self> {
-        let name = data_name(topic, number);
-        let damaged = |why: &str| Error::damaged(&name, format!("is damaged: {why}"));
+        let name = || data_name(topic, number);
+        let damaged = |why: &str| Error::damaged(&name(), format!("is damaged: {why}"));
         let stored_bytes = bytes.len() as u64;
         let stored_hash = bytes.split_off(bytes.len().saturating_sub(HASH_LEN));
         let sha256 = sha256(&bytes);
@@ -142,13 +142,13 @@ impl DataFile {
         bytes.advance(MAGIC.len());
         let version = bytes.try_get_u32_le().unwrap_or_default();
         if version > VERSION {
-            return Err(newer_format(&name, version));
+            return Err(newer_format(&name(), version));
         }
         let (header, plain_len) =
             header(&mut bytes).ok_or_else(|| damaged("its header is invalid"))?;
         if (header.topic, header.number) != (topic, number) {
             let other = data_name(header.topic, header.number);
-            return Err(Error::damaged(&name, format!("was written as {other}")));
+            return Err(Error::damaged(&name(), format!("was written as {other}")));
         }
         let mut file = Self {
             header,
@@ -167,7 +167,7 @@ impl DataFile {
             if cipher.skips() {
                 return Ok(Self { spans, ..file });
             }
-            (bytes, summarized) = (cipher.open(&name, bytes)?, Some(spans));
+            (bytes, summarized) = (cipher.open(&name(), bytes)?, Some(spans));
         }
         let mut body =
             decompress(bytes, Codec::LZ4, plain_len).map_err(|why| damaged(&why.to_string()))?;

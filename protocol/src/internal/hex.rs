@@ -2,10 +2,15 @@
 
 /// Two lower-case digits for each byte.
 pub fn hex<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> String {
-    bytes
-        .into_iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    let bytes = bytes.into_iter();
+    let mut text = String::with_capacity(2 * bytes.size_hint().0);
+    for byte in bytes {
+        for half in [byte >> 4, byte & 0x0f] {
+            let first = if half < 10 { b'0' } else { b'a' - 10 };
+            text.push(char::from(first + half));
+        }
+    }
+    text
 }
 
 #[cfg(test)]
