@@ -454,8 +454,7 @@ class RecordLoop(Generic[R]):
         except IndexError:
             return None
         group = self._group
-        is_plain = not group._dropped and not group._stopped
-        record = batch.advance(self._kind) if is_plain else None
+        record = None if group._dropped or group._stopped else batch.advance(self._kind)
         if record is None:
             batch.release()
         else:

@@ -23,6 +23,12 @@ _CHANGES: dict[int, Change] = {
     _abi.PARTITION_LOST: "lost",
 }
 
+_ack_at: Callable[[int, int], int] = quick.quorate_batch_ack_at
+# A copy without declared arguments, whose conversion would take as long as the call. The library
+# refuses the handle of a batch that was freed.
+_advance = quick["quorate_batch_advance"]
+_advance.restype = ctypes.c_void_p
+
 
 class PartitionNotice(NamedTuple):
     """A partition that was assigned to this member or taken from it."""
@@ -48,7 +54,16 @@ class PendingBatch:
     Freeing it confirms the notice, and counts a failed attempt for each record without an answer.
     """
 
-    __slots__ = ("__weakref__", "_last", "_texts", "group", "handle", "is_kept", "unanswered")
+    __slots__ = (
+        "__weakref__",
+        "_last",
+        "_pointer",
+        "_texts",
+        "group",
+        "handle",
+        "is_kept",
+        "unanswered",
+    )
 
     def __init__(self, group: BatchOwner, handle: int) -> None:
         self.group = group
@@ -58,6 +73,7 @@ class PendingBatch:
         self.is_kept = False
         self._last = len(self.unanswered) - 1
         self._texts = Texts()
+        self._pointer = ctypes.c_void_p(handle)
 
     def records(self, kind: type[R]) -> list[R]:
         """The records, each of which holds a reference to this batch."""
@@ -68,7 +84,7 @@ class PendingBatch:
 
     def advance(self, kind: type[R]) -> R | None:
         """The member's next record if it has arrived, and all of this batch have an answer."""
-        address = quick.quorate_batch_advance(self.handle)
+        address = _advance(self._pointer)
         if address is None:
             return None
         self._last = index = self._last + 1
@@ -163,8 +179,8 @@ class GroupRecord(Record):
         # The same as `PendingBatch.answer`, with fewer calls.
         batch, index = self._batch, self._index
         if self._is_acking or index not in batch.unanswered or batch.handle is None:
-            return self._open().answer(index, quick.quorate_batch_ack_at)
-        status: int = quick.quorate_batch_ack_at(batch.handle, index)
+            return self._open().answer(index, _ack_at)
+        status = _ack_at(batch.handle, index)
         batch.unanswered.discard(index)
         try:
             return not status or _is_in_time(status)

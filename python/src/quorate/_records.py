@@ -5,7 +5,7 @@ from __future__ import annotations
 import ctypes
 import struct
 from datetime import datetime, timedelta, timezone
-from typing import Callable, Literal, NamedTuple, Optional, TypeVar
+from typing import Callable, Literal, NamedTuple, Optional, TypeVar, cast
 from uuid import UUID
 
 from quorate import _abi, _arguments, _errors
@@ -25,8 +25,10 @@ R = TypeVar("R", bound="Record")
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _RECORD = struct.Struct(_abi.RECORD_FORMAT)
-_RECORD_SIZE = _RECORD.size
 _HEADER = struct.Struct(_abi.HEADER_FORMAT)
+# Looked up once, and not for each record.
+_unpack_record, _new_tuple = _RECORD.unpack_from, tuple.__new__
+_MEMORY = memoryview(cast(bytes, memory))
 
 
 class Receipt(NamedTuple):
@@ -219,8 +221,8 @@ def decode_one(address: int, texts: Texts, kind: type[R]) -> R:
         partition,
         attempt,
         flags,
-    ) = _RECORD.unpack(memory[address : address + _RECORD_SIZE])
-    return tuple.__new__(
+    ) = _unpack_record(_MEMORY, address)
+    return _new_tuple(
         kind,
         (
             texts[topic],
