@@ -505,7 +505,7 @@ def test_missing_dead_letter_is_logged(
     (message,) = caplog.messages
     assert f"parked without a copy in {topic}.failed" in message
     (parked,) = client.admin.list_aside(topic)["records"]
-    assert parked["reason"].startswith(f"no copy in {topic}.failed")
+    assert f"...; no copy in {topic}.failed: " in parked["reason"]
     assert any(event["event"] == "dead_letter_failed" for event in client.events())
 
 

@@ -28,6 +28,9 @@ const HEADERS: [&str; 4] = [
 const REASON_BYTES_MAX: usize = 4_096;
 /// The same for a record that leaves no room for that in a message.
 const SHORT_REASON_BYTES: usize = 32;
+/// The brokers store 200 bytes of a parked record's reason, which have to include the note about
+/// the missing copy.
+const PARKED_REASON_BYTES: usize = 64;
 
 /// A text of at most `bytes` bytes, which ends with `...` if it was cut.
 fn shortened(text: &str, bytes: usize) -> String {
@@ -132,8 +135,8 @@ pub(super) fn without_dead_letter(
     error: Error,
 ) -> String {
     tracing::warn!(group, topic, %error, "record parked without a copy in the dead-letter topic");
-    // The brokers store only the beginning of a reason.
-    let reason = format!("no copy in {topic} ({}); {reason}", error.code().name());
+    let reason = shortened(reason, PARKED_REASON_BYTES);
+    let reason = format!("{reason}; no copy in {topic}: {error}");
     core.events.publish(Event::DeadLetterFailed {
         group: group.into(),
         topic: topic.into(),
