@@ -11,7 +11,7 @@ const OLD_BROKER_ROUND_TRIPS: u32 = 4;
 
 /// What the application has asked for.
 #[derive(Debug, Default)]
-pub(in crate::group) struct BatchFetch {
+pub(crate) struct BatchFetch {
     /// The size of the batch that it waits for; 0 if it waits for none.
     pub(super) wanted: usize,
     pub(super) round: Option<Round>,
@@ -35,7 +35,7 @@ pub(super) struct Round {
 
 /// The part of one broker in a round.
 #[derive(Debug, Default)]
-pub(in crate::group) struct BrokerFetch {
+pub(crate) struct BrokerFetch {
     step: FetchStep,
     /// The broker is disconnected or has missed a round. No batch waits for it until it is back.
     is_absent: bool,
@@ -75,7 +75,7 @@ impl BrokerFetch {
     }
 
     /// The broker has answered a request. Returns whether it was that of the round.
-    pub(in crate::group) fn confirm(&mut self, request: u64) -> bool {
+    pub(crate) fn confirm(&mut self, request: u64) -> bool {
         let is_it = self.step == FetchStep::Sent(request);
         if is_it {
             *self = Self::default();
@@ -83,11 +83,11 @@ impl BrokerFetch {
         is_it
     }
 
-    pub(in crate::group) fn connect(&mut self) {
+    pub(crate) fn connect(&mut self) {
         self.is_absent = false;
     }
 
-    pub(in crate::group) fn disconnect(&mut self) {
+    pub(crate) fn disconnect(&mut self) {
         (self.step, self.is_absent) = (FetchStep::Idle, true);
     }
 
