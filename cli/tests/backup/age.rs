@@ -141,7 +141,7 @@ fn batch(topic: u128, number: u64) -> RecordBatch {
             key: None,
             value: Some(value.as_bytes()),
             headers: &[],
-            timestamp_us: (START_US + number * ROUND_US).try_into().unwrap(),
+            timestamp_us: START_US + number * ROUND_US,
             id: None,
         };
         builder.push(&record).unwrap();

@@ -107,6 +107,7 @@ pub fn run(input: &[u8]) {
         0xA2: FindNewest,
         0xD4: DedupWindow,
         0x73: TopicOrigin,
+        0x6F: TopicCensus,
         0xA3: NewestFound,
         0xA4: RecordsDeleted,
         0xA5: ListAccessRules,
