@@ -263,7 +263,6 @@ impl Output {
     }
 
     /// Prints to standard error. If this fails, the error cannot be reported.
-    #[expect(clippy::unused_self, reason = "only an Output prints")]
     fn print_error(&self, text: fmt::Arguments<'_>) {
         // Messages repeat the names of files and the answers of servers.
         let text = text.to_string();

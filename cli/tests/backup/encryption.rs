@@ -23,7 +23,6 @@ async fn encrypted_backup_is_restored_only_with_a_private_key() {
     std::fs::write(site.path("one.key"), PRIVATE[0]).unwrap();
     std::fs::write(site.path("two.key"), PRIVATE[1]).unwrap();
     std::fs::write(site.path("both.txt"), PUBLIC.join("\r\n")).unwrap();
-    let [one, two] = PUBLIC.map(|key| format!("--recipient {key}"));
     site.json(0, "topic create orders --partitions 2").await;
     site.client
         .admin()
@@ -38,6 +37,15 @@ async fn encrypted_backup_is_restored_only_with_a_private_key() {
         &format!("beginning a new backup in {}", site.path("both")),
     );
     site.publish("orders", 2, 10..20).await;
+    check_commands(&site).await;
+    assert_same(&site.records("again").await, &site.records("orders").await);
+
+    site.brokers.terminate_all().await;
+    check_recovery_and_locations(&site).await;
+}
+
+async fn check_commands(site: &Site) {
+    let [one, two] = PUBLIC.map(|key| format!("--recipient {key}"));
     for (code, line, text) in [
         (0, format!("create both {two} {one} --keep 0s"), "point 2"),
         (0, "create plain".to_owned(), "point 1"),
@@ -83,22 +91,23 @@ async fn encrypted_backup_is_restored_only_with_a_private_key() {
             "restored 1 topic",
         ),
     ] {
-        run(&site, &format!("backup {line}")).await.says(code, text);
+        run(site, &format!("backup {line}")).await.says(code, text);
     }
-    assert_same(&site.records("again").await, &site.records("orders").await);
+}
 
-    site.brokers.terminate_all().await;
+async fn check_recovery_and_locations(site: &Site) {
+    let one = format!("--recipient {}", PUBLIC[0]);
     let recover = format!(
         "cluster recover --data {} --into",
         site.brokers.data_dir(site.brokers.ids()[0]).display()
     );
-    run(&site, &format!("{recover} it's {one}"))
+    run(site, &format!("{recover} it's {one}"))
         .await
         .says(0, r"backup restore 'it'\''s'");
-    run(&site, "backup verify it's --identity one.key")
+    run(site, "backup verify it's --identity one.key")
         .await
         .says(0, "last good point 1");
-    run(&site, "backup restore it's --identity two.key")
+    run(site, "backup restore it's --identity two.key")
         .await
         .says(1, "--identity is the key of age1");
     let shows = |backup: &str, text: &str| {
@@ -121,14 +130,14 @@ async fn encrypted_backup_is_restored_only_with_a_private_key() {
         "backup restore",
         &recover,
     ] {
-        let refused = run(&site, &format!("{command} nas:/srv/backups")).await;
+        let refused = run(site, &format!("{command} nas:/srv/backups")).await;
         refused.says(2, "looks like a path on another machine");
     }
-    run(&site, &format!("{recover} s3://backups/rescue"))
+    run(site, &format!("{recover} s3://backups/rescue"))
         .await
         .says(2, "no keys for S3");
     std::fs::create_dir_all(site.path("\x1b/\x1b[31mred")).unwrap();
-    let used = run(&site, &format!("{recover} \x1b")).await;
+    let used = run(site, &format!("{recover} \x1b")).await;
     used.says(
         1,
         r"\u{1b} is no backup, and already contains $'\033[31mred'",
