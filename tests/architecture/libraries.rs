@@ -58,6 +58,7 @@ const HOMES: [(&[&str], &[&str]); 17] = [
             "sdk/src/config/",
             "sdk/src/contexts/",
             "sdk/src/spool/directory.rs",
+            "ffi/src/fork.rs",
             "copy/src/store/",
             "bench/src/",
             "gateway/src/access/",
