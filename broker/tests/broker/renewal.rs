@@ -86,6 +86,25 @@ async fn client_renews_its_certificate_when_it_is_due() {
 }
 
 #[quorate_tests::test]
+async fn certificate_given_as_text_is_renewed_in_memory() {
+    let site = site();
+    let broker = site.start().await;
+    let dir = issue(&site, (Role::Client, "till"), (Duration::ZERO, DAY * 10));
+    let text = fs::read_to_string(dir.join("cert.pem")).unwrap();
+    let builder = Client::builder()
+        .servers(&broker.client_address().to_string())
+        .ca_file(dir.join("ca.pem"))
+        .set("client.cert_pem", &text)
+        .key_file(dir.join("key.pem"));
+    let client = builder.clone().await.unwrap();
+    let renewed = client.renew_certificate().lifetime(DAY).await.unwrap();
+    assert_eq!(renewed.file, Path::new(""));
+    // A renewal keeps the lifetime, so this shows which certificate a new connection has used.
+    let again = builder.await.unwrap().renew_certificate().await.unwrap();
+    assert!(again.not_after < renewed.not_after + DAY);
+}
+
+#[quorate_tests::test]
 async fn certificate_of_another_authority_is_not_renewed() {
     let site = site();
     let other = Site::new();
