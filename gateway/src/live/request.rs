@@ -428,6 +428,18 @@ mod tests {
     }
 
     #[test]
+    fn two_values_or_invalid_base64_are_refused() {
+        for (fields, part) in [
+            (r#""payload":1,"value":null"#, "not several"),
+            (r#""payload_base64":"?""#, "invalid base64"),
+        ] {
+            let text = format!(r#"{{"type":"publish","topic":"t","message":{{{fields}}}}}"#);
+            let refused = read(&text).1.unwrap_err();
+            assert!(refused.contains(part), "{refused}");
+        }
+    }
+
+    #[test]
     fn options_of_one_topic_are_refused_for_a_pattern() {
         for (option, part) in [
             (r#""policy":"disconnect""#, "a pattern of topics"),
@@ -504,14 +516,6 @@ mod tests {
             (
                 r#"{"type":"publish","topic":"t","message":{"payload":1},"ack":"all"}"#,
                 "ack: `all` is none of",
-            ),
-            (
-                r#"{"type":"publish","topic":"t","message":{"payload":1,"value":null}}"#,
-                "not several",
-            ),
-            (
-                r#"{"type":"publish","topic":"t","message":{"payload_base64":"?"}}"#,
-                "invalid base64",
             ),
             (r#"{"type":"join","topics":["t"]}"#, "group is missing"),
             (
