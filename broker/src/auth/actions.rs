@@ -126,7 +126,10 @@ pub(super) const fn needed(permission: Permission) -> Option<NeededActions> {
 pub(super) const fn comes_with_backup(permission: Permission) -> bool {
     matches!(
         permission,
-        Permission::Describe | Permission::Read | Permission::DescribeCluster
+        Permission::Describe
+            | Permission::Read
+            | Permission::DescribeGroup
+            | Permission::DescribeCluster
     )
 }
 
