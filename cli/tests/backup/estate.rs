@@ -53,7 +53,10 @@ impl Estate {
         self.clusters.set(self.clusters.get() + 1);
         let name = format!("cluster-{}", self.clusters.get());
         let data = self.path(&name).display().to_string();
-        let mut settings = self.template.with_setting("node.data_dir", &data);
+        let state = format!("{data}-state");
+        std::fs::create_dir(&state).unwrap();
+        let settings = self.template.with_setting("node.data_dir", &data);
+        let mut settings = settings.with_setting("node.state_dir", &state);
         for (key, value) in more {
             settings = settings.with_setting(key, value);
         }
