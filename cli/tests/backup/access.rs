@@ -138,13 +138,6 @@ async fn damaged_metadata_never_opens_a_cluster() {
     let log = LogDir::holding(&estate.path(&data), b"THIS-ENTRY");
     let (segment, at) = log.place_of(b"THIS-ENTRY").unwrap();
     flip(&segment, at);
-    // A checkpoint would replace the damaged entry.
-    for file in fs::read_dir(segment.parent().unwrap()).unwrap() {
-        let file = file.unwrap().path();
-        if file.extension().is_some_and(|end| end == "ckpt") {
-            flip(&file, 20);
-        }
-    }
     let recover = format!("cluster recover --data {data} --into rescue");
     let recovered = estate.run(&recover).await;
     recovered.says(3, "may have removed it: allow * all,monitor *");

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate::Start;
 use quorate_tests::now;
 use serde_json::json;
 
@@ -121,7 +120,7 @@ async fn dead_letters_are_not_moved_again_after_restores() {
     estate.must(&cluster, &setup).await;
     let reject = async |cluster: &Cluster| {
         let member = cluster.client.group("pay").topics(["jobs"]);
-        let mut member = member.from(Start::Earliest).await.unwrap();
+        let mut member = member.await.unwrap();
         member.next().await.unwrap().unwrap().reject("it fails");
         member.commit().await.unwrap();
         member.leave().await;

@@ -226,7 +226,8 @@ impl Run {
             change().remove(rule).await.unwrap();
         }
         println!("{line}: {:?}", ran.code);
-        assert!(matches!(ran.code, Some(0 | 3)), "{ran:#?}");
+        // A cluster whose copies are all promoted is no standby, for which the status is 2.
+        assert!(matches!(ran.code, Some(0 | 2 | 3)), "{ran:#?}");
         ran.code.unwrap()
     }
 
@@ -326,6 +327,12 @@ impl Run {
             // A standby may have more than the point, or something else. Under load, a point may lack the compacted topic.
             Some(1) if !is_new || ran.stderr.contains("users/0 is in no backup") => {}
             _ => panic!("{ran:#?}"),
+        }
+        // The point may have the rule that hid a topic.
+        let admin = target.client.admin();
+        let rules = admin.access_rules().await.unwrap().rules;
+        for rule in rules.iter().filter(|rule| rule.denies) {
+            admin.change_access().remove(rule.id).await.unwrap();
         }
         let is_complete = ran.code == Some(0);
         self.check_records(&target, is_complete.then_some(&expected))
