@@ -120,6 +120,7 @@ impl PlannedAccess {
 
     /// Comes before the first record.
     pub(super) async fn begin(&self, target: &TargetCluster) -> Result<()> {
+        target.add_revocations(&self.revocations).await?;
         match &self.rules {
             PlannedRules::Intact(access) if self.replaces_rules() => {
                 target.apply_access(&for_writing(access), true).await?;
@@ -127,7 +128,7 @@ impl PlannedAccess {
             PlannedRules::Lost if !self.is_in_use => close(target).await?,
             _ => {}
         }
-        target.add_revocations(&self.revocations).await
+        Ok(())
     }
 
     /// Lifts the denials that keep the administrator from the topics, or with `lifted` false puts them back.
