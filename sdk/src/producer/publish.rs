@@ -174,12 +174,16 @@ async fn kept(
     if let Some(shared) = found {
         return Ok(Producer { shared });
     }
-    let _turn = owner
-        .core()
-        .turns
-        .kept_producers
-        .acquire(topic.to_owned())
-        .await;
+    let core = owner.core();
+    let turns = &core.turns.kept_producers;
+    let _turn = match turns.try_acquire(topic.to_owned()) {
+        Some(turn) => turn,
+        None => {
+            // Without a connection, the calls would fail one request timeout after the other.
+            Box::pin(core.pool.any_in_time()).await?;
+            turns.acquire(topic.to_owned()).await
+        }
+    };
     // Another call may have opened one meanwhile.
     let found = owner.producers().lock().kept(&key);
     if let Some(shared) = found {
