@@ -149,7 +149,7 @@ impl Cluster {
         let records = self.records("users").await;
         table(records.iter().map(|record| {
             let key = std::str::from_utf8(record.key.as_deref().unwrap()).unwrap();
-            (key, record.value.as_ref().and(record.text()))
+            (key, record.value.as_ref().and_then(|_| record.text()))
         }))
     }
 

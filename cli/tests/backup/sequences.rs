@@ -5,6 +5,11 @@
 //! * After exit status 0, the copy has exactly what its source had.
 //!
 //! A seed names the steps, which a failure prints. `QUORATE_SEED` runs one seed.
+#![expect(
+    clippy::panic,
+    clippy::print_stdout,
+    reason = "a failed test shows the commands that it has run"
+)]
 
 use std::collections::BTreeMap;
 use std::ops::Range;
