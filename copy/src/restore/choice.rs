@@ -266,7 +266,9 @@ async fn newest_after(backup: &Backup, base: u64) -> Result<(Option<Point>, Opti
     let mut damage = None;
     for number in (base + 1..=*backup.points().end()).rev() {
         match backup.point(number).await {
-            Err(error @ Error::Damaged { .. }) => damage = damage.or_else(|| Some(error.to_string())),
+            Err(error @ Error::Damaged { .. }) => {
+                damage = damage.or_else(|| Some(error.to_string()))
+            }
             point => return Ok((Some(point?), damage)),
         }
     }
