@@ -812,6 +812,9 @@ async fn fence_refuses_writers_until_it_is_lifted() {
     }
 
     pair.prod.kill(1).await;
+    pair.prod
+        .plan_mut()
+        .set(1, "limits.auto_create_partitions", "1");
     pair.prod.restart(1).await;
     let operator = &pair.operator;
     for line in [

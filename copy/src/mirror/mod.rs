@@ -14,7 +14,7 @@ use futures_util::{StreamExt, stream};
 use quorate::copy::CopyMark;
 use quorate_protocol::{TopicId, TopicPatterns};
 
-use self::route::Route;
+use self::route::MirrorRoute;
 use self::standby::{ClusterTopics, Pairing, has_promoted_all};
 use self::topic::{MirroredTopic, Positions};
 use crate::completeness::{Census, Completeness};
@@ -29,7 +29,7 @@ const TOPICS_MAX: usize = 6;
 /// Copies one cluster into another. It stores nothing itself: the ends of the copies are its only progress.
 #[derive(Debug)]
 pub struct Mirror {
-    route: Route,
+    route: MirrorRoute,
     pairing: Pairing,
     copies_rules: bool,
     /// By the id in the source.
@@ -86,7 +86,7 @@ impl Mirror {
             ));
         }
         Ok(Self {
-            route: Route {
+            route: MirrorRoute {
                 source,
                 target,
                 source_name: "the source".to_owned(),
@@ -232,7 +232,7 @@ impl Mirror {
         target: &ClusterTopics,
         round: &mut MirrorRound,
     ) -> BTreeMap<TopicId, String> {
-        let Route {
+        let MirrorRoute {
             source_name,
             target_name,
             ..

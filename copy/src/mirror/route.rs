@@ -13,7 +13,7 @@ use crate::target::TargetCluster;
 const REVOCATIONS_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(super) struct Route {
+pub(super) struct MirrorRoute {
     pub(super) source: SourceCluster,
     pub(super) target: TargetCluster,
     /// What messages call the clusters.
@@ -21,7 +21,7 @@ pub(super) struct Route {
     pub(super) target_name: String,
 }
 
-impl Route {
+impl MirrorRoute {
     /// Gives the target the source's revocations. Returns a sentence for each principal that only the target has banned.
     pub(super) async fn copy_revocations(&self, access: &AccessPoint) -> Result<Vec<String>> {
         let Self {

@@ -4,7 +4,7 @@ use quorate::copy::TopicDefinition;
 use quorate_protocol::{AckLevel, StorageMode, TopicId, TopicSettings};
 
 use crate::error::{Error, Result};
-use crate::mirror::route::Route;
+use crate::mirror::route::MirrorRoute;
 use crate::point::{PartitionPoint, TopicPoint};
 use crate::source::TopicRead;
 use crate::target::{TargetCluster, TargetTopic};
@@ -44,12 +44,12 @@ impl MirroredTopic {
     /// Creates or changes the copy, which is `present`, and writes the records that it lacks. Afterwards, `topic` says what it holds.
     pub(super) async fn copy_records(
         &mut self,
-        route: &Route,
+        route: &MirrorRoute,
         topic: &mut TopicPoint,
         present: Option<&TopicDefinition>,
         round_us: u64,
     ) -> Result<()> {
-        let Route {
+        let MirrorRoute {
             source,
             target,
             target_name,
@@ -153,7 +153,7 @@ fn with_earlier_positions(wanted: &PartitionPoint, written: &PartitionPoint) -> 
 
 impl OpenCopy {
     async fn of(
-        Route { source, target, .. }: &Route,
+        MirrorRoute { source, target, .. }: &MirrorRoute,
         topic: &mut TopicPoint,
         earlier: Option<Self>,
     ) -> Result<Self> {
