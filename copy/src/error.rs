@@ -36,6 +36,9 @@ pub enum Error {
         /// The next step.
         help: String,
     },
+    /// A copy has lost records while it was written. The next round copies them again.
+    #[error("the copy has lost records during the round")]
+    CopyShortened,
 }
 
 impl Error {
@@ -59,6 +62,7 @@ impl Error {
                 "`quorate backup verify` names the last good point, and `quorate backup restore --point` restores it; of several sources, leave the damaged one out",
             ),
             Self::Refused { help, .. } => Some(help),
+            Self::CopyShortened => Some("the next round copies them again"),
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use quorate::{Client, ErrorCode, Message};
-use quorate_tests::{Brokers, ClusterPlan, ReservedPorts, eventually};
+use quorate_tests::{Brokers, ClusterPlan, ReservedPorts, copy_dir, eventually};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
@@ -410,6 +410,51 @@ async fn mirror_names_what_it_cannot_copy_and_deletes_no_topic() {
     let admin = pair.target.admin();
     admin.alter_topic("fine").partitions(2).await.unwrap();
     operator.expect(ONCE, 3, &["more partitions than"]).await;
+}
+
+#[quorate_tests::test]
+async fn running_mirror_repairs_what_the_standby_has_lost() {
+    let mut pair = Pair::start(1).await;
+    topic::create(&pair.source, 1).await;
+    topic::publish(&pair.source, 0, 0..3, 0).await;
+    pair.all_ok(&["sub orders --group billing --count 1", ONCE]).await;
+    let older = pair.standby.dir().join("older");
+    pair.standby.terminate(1).await;
+    copy_dir(&pair.standby.data_dir(1), &older);
+    pair.standby.restart(1).await;
+    pair.target = pair.standby.client().await;
+    topic::publish(&pair.source, 0, 3..5, 0).await;
+    pair.all_ok(&["sub orders --group audit --count 2"]).await;
+    let mut mirror = pair.run_mirror("");
+    mirror.complete_round().await;
+    let expected = groups_and_positions(&pair.source).await;
+    assert_eq!(expected.1.len(), 2);
+    for change in ["delete billing --yes", "set audit retry_attempts_max=1"] {
+        pair.all_ok(&[&format!("group {change} --context standby")]).await;
+        mirror.complete_round().await;
+        assert_eq!(groups_and_positions(&pair.target).await, expected);
+    }
+
+    pair.standby.kill(1).await;
+    pair.standby.wipe(1);
+    copy_dir(&older, &pair.standby.data_dir(1));
+    pair.standby.restart(1).await;
+    mirror.complete_round().await;
+    pair.target = pair.standby.client().await;
+    pair.assert_equal("orders").await;
+    assert_eq!(groups_and_positions(&pair.target).await, expected);
+}
+
+/// The settings of all groups, and their offsets in the first partition of the only topic.
+async fn groups_and_positions(client: &Client) -> (BTreeSet<String>, Vec<(String, u64)>) {
+    let copies = client.copies();
+    let groups = copies.groups().await.unwrap().into_iter();
+    let groups = groups.map(|group| format!("{} {:?}", group.name, group.settings));
+    let topic = copies.topics().await.unwrap().remove(0);
+    let partition = copies.partition(&topic.name, topic.id, 0);
+    let positions = partition.state_with_positions().await.unwrap().positions;
+    let offsets = positions.into_iter().map(|(group, position)| (group, position.next().get()));
+    (groups.collect(), offsets.collect())
 }
 
 #[quorate_tests::test]

@@ -34,8 +34,6 @@ pub struct Mirror {
     copies_rules: bool,
     /// By the id in the source.
     topics: BTreeMap<TopicId, MirroredTopic>,
-    /// The groups that the target has with these settings.
-    groups: BTreeMap<String, GroupPoint>,
     /// The ids of the source's topics in the last round.
     selected: BTreeSet<TopicId>,
 }
@@ -95,7 +93,6 @@ impl Mirror {
             pairing: Pairing::new(patterns),
             copies_rules,
             topics: BTreeMap::new(),
-            groups: BTreeMap::new(),
             selected: BTreeSet::new(),
         })
     }
@@ -185,6 +182,10 @@ impl Mirror {
     ) -> Result<Completeness> {
         let mut reasons = self.choose_topics(&mut point, census, target, round);
         round.topics = point.topics.len();
+        // Before the positions of the copies are read, which the deletion of a group removes.
+        let groups = self.route.target.client().copies().groups().await?;
+        let groups = groups.into_iter().map(|group| (group.name.clone(), GroupPoint::from(group)));
+        let groups: BTreeMap<_, _> = groups.collect();
         let failures = self.copy_records(&mut point, target).await;
         let may_pass = failures
             .values()
@@ -208,7 +209,7 @@ impl Mirror {
         match positions {
             Positions::Wait => result
                 .add("the positions of all groups wait until no topic lacks records".to_owned()),
-            Positions::Follow => unfinished = self.copy_groups(&mut point, &mut result).await,
+            Positions::Follow => unfinished = self.copy_groups(&mut point, &groups, &mut result).await,
         }
         let mut complete = self.copy_positions(&point, positions, &mut result).await;
         complete.retain(|source, _| !unfinished.contains(source));
@@ -298,10 +299,12 @@ impl Mirror {
         failures
     }
 
-    /// Removes the positions of groups that the target refuses from `point`, and returns the topics that had one.
+    /// Writes the groups that differ from the `present` ones. Removes the positions of groups that the target refuses from `point`,
+    /// and returns the topics that had one.
     async fn copy_groups(
-        &mut self,
+        &self,
         point: &mut Point,
+        present: &BTreeMap<String, GroupPoint>,
         result: &mut Completeness,
     ) -> BTreeSet<TopicId> {
         let partitions = point.topics.iter().flat_map(|topic| &topic.partitions);
@@ -309,9 +312,10 @@ impl Mirror {
         let used: BTreeSet<_> = positions.map(|position| position.group.clone()).collect();
         let mut groups = std::mem::take(&mut point.groups);
         groups.retain(|group| self.pairing.patterns.is_none() || used.contains(&group.name));
-        let (mut known, mut unfinished) = (std::mem::take(&mut self.groups), BTreeSet::new());
+        let mut unfinished = BTreeSet::new();
         for group in groups {
-            if known.remove(&group.name).as_ref() != Some(&group)
+            let is_same = |own: &GroupPoint| (&own.settings, &own.authors) == (&group.settings, &group.authors);
+            if !present.get(&group.name).is_some_and(is_same)
                 && let Err(error) = self
                     .route
                     .target
@@ -327,9 +331,7 @@ impl Mirror {
                         unfinished.extend(removed.map(|_| topic.id));
                     }
                 }
-                continue;
             }
-            self.groups.insert(group.name.clone(), group);
         }
         unfinished
     }
@@ -360,11 +362,7 @@ impl Mirror {
         {
             match written {
                 Ok(copy) => complete.extend(copy.map(|copy| (topic.id, copy))),
-                Err(error) => {
-                    // A group may have been deleted in the standby.
-                    self.groups.clear();
-                    result.add(lack(&topic.name, &error));
-                }
+                Err(error) => result.add(lack(&topic.name, &error)),
             }
         }
         complete

@@ -17,7 +17,7 @@ pub(super) enum Positions {
     Wait,
 }
 
-/// What a mirror knows about one copy. It forgets that after an error, and asks the target again.
+/// What a mirror knows about one copy. Each round compares that with the target.
 #[derive(Debug, Default)]
 pub(super) struct MirroredTopic {
     open: Option<OpenCopy>,
@@ -73,13 +73,19 @@ impl MirroredTopic {
             Some(present) => follow_settings(target, topic, &present.settings).await?,
             None => target.check_replicas([&*topic]).await?,
         }
-        // The copy of a weak topic may have lost records since the last round.
+        // A weak topic or its copy may have other records at the same offsets.
         let is_weak =
             topic.settings.storage == StorageMode::MEMORY || topic.settings.flush_interval_us > 0;
-        let mut open = match self.open.take() {
-            Some(open) if open.held.len() == topic.partitions.len() && !is_weak => open,
+        let mut earlier = self.open.take();
+        let is_current = match &mut earlier {
+            Some(open) if open.held.len() == topic.partitions.len() && !is_weak => open.refresh().await?,
+            _ => false,
+        };
+        let mut open = match earlier {
+            Some(open) if is_current => open,
             earlier => OpenCopy::of(route, topic, earlier).await?,
         };
+        open.writer.require_ends(&open.written);
         let ranges = topic.partitions.iter().zip(&open.held);
         let offsets =
             ranges.map(|(wanted, held)| wanted.end.distance_from(held.end.max(wanted.start)));
@@ -152,6 +158,13 @@ fn with_earlier_positions(wanted: &PartitionPoint, written: &PartitionPoint) -> 
 }
 
 impl OpenCopy {
+    /// Reads the log starts and positions again. Returns whether each partition still ends where the last round has left it.
+    async fn refresh(&mut self) -> Result<bool> {
+        self.written = self.writer.states().await?;
+        let mut pairs = self.held.iter().zip(&self.written);
+        Ok(pairs.all(|(held, found)| held.end == found.end))
+    }
+
     async fn of(
         MirrorRoute { source, target, .. }: &MirrorRoute,
         topic: &mut TopicPoint,

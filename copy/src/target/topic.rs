@@ -23,6 +23,7 @@ pub struct TargetTopic {
     id: TopicId,
     partitions: Vec<StoredPartition>,
     compacted: bool,
+    required_ends: Vec<Offset>,
     writers: BTreeMap<PartitionId, CopyWriter>,
     collected: BTreeMap<PartitionId, Vec<RecordBatch>>,
     collected_bytes: usize,
@@ -39,6 +40,7 @@ impl TargetTopic {
             id,
             partitions,
             compacted,
+            required_ends: Vec::new(),
             writers: BTreeMap::new(),
             collected: BTreeMap::new(),
             collected_bytes: 0,
@@ -58,26 +60,24 @@ impl TargetTopic {
     /// A partition has no leader.
     pub async fn held(&self) -> Result<Vec<PartitionPoint>> {
         let held = self.partitions.iter().map(|partition| async move {
-            let PartitionState {
-                log_start,
-                end,
-                positions,
-                ..
-            } = partition.state_with_positions().await?;
-            let last = Offset::new(end.get().saturating_sub(1)).max(log_start);
-            let page = partition.read(last, end, 1).await?;
-            Ok(PartitionPoint {
-                start: log_start,
-                end,
-                last: page.batches.last().map(LastBatch::of),
-                positions: positions
-                    .into_iter()
-                    .map(|(group, position)| PositionPoint::of(group, &position))
-                    .collect(),
-                ..PartitionPoint::default()
-            })
+            let mut point = state_of(partition).await?;
+            let last = Offset::new(point.end.get().saturating_sub(1)).max(point.start);
+            let page = partition.read(last, point.end, 1).await?;
+            point.last = page.batches.last().map(LastBatch::of);
+            Ok(point)
         });
         stream::iter(held).buffered(8).try_collect().await
+    }
+
+    /// As [`Self::held`], without reading a batch.
+    pub(crate) async fn states(&self) -> Result<Vec<PartitionPoint>> {
+        let states = stream::iter(&self.partitions).map(state_of);
+        states.buffered(WRITERS_MAX).try_collect().await
+    }
+
+    /// Lets a write fail if its partition has become shorter than in `held`. The gap would otherwise count as a deletion.
+    pub(crate) fn require_ends(&mut self, held: &[PartitionPoint]) {
+        self.required_ends = held.iter().map(|point| point.end).collect();
     }
 
     /// Counts bytes that stay in memory as long as the batches so far, because they share a buffer.
@@ -131,6 +131,7 @@ impl TargetTopic {
     ) -> Result<()> {
         self.flush().await?;
         let (compacted, writers) = (self.compacted, &mut self.writers);
+        let required_ends = &self.required_ends;
         let all = (0..).zip(self.partitions.iter().zip(points));
         let known = all.filter(|(number, (_, point))| {
             let is_written = written.get(*number as usize).is_some_and(|before| {
@@ -145,7 +146,8 @@ impl TargetTopic {
             let before = written
                 .get(number as usize)
                 .map_or(&[][..], |before| &before.positions);
-            async move { finish(writer(open, partition).await?, point, before, compacted).await }
+            let required = required_ends.get(number as usize).copied();
+            async move { finish(writer(open, partition, required).await?, point, before, compacted).await }
         });
         stream::iter(finishes)
             .buffer_unordered(WRITERS_MAX)
@@ -157,11 +159,12 @@ impl TargetTopic {
         self.collected_bytes = 0;
         let (compacted, partitions) = (self.compacted, &self.partitions);
         let mut free = WRITERS_MAX.saturating_sub(self.writers.len());
-        let writers = &mut self.writers;
+        let (writers, required_ends) = (&mut self.writers, &self.required_ends);
         let sends = std::mem::take(&mut self.collected)
             .into_iter()
             .map(|(number, batches)| {
                 let open = writers.remove(&number);
+                let required = required_ends.get(number.get() as usize).copied();
                 let stays_open = open.is_some() || free > 0;
                 free = free.saturating_sub(usize::from(open.is_none()));
                 async move {
@@ -171,7 +174,7 @@ impl TargetTopic {
                             "run the command again",
                         )
                     })?;
-                    let mut writer = writer(open, partition).await?;
+                    let mut writer = writer(open, partition, required).await?;
                     for batch in &batches {
                         if !compacted && batch.base_offset() > writer.end() {
                             writer.delete_below(batch.base_offset()).await?;
@@ -208,11 +211,26 @@ impl Sink for TargetTopic {
     }
 }
 
-async fn writer(open: Option<CopyWriter>, partition: &StoredPartition) -> Result<CopyWriter> {
-    match open {
-        Some(writer) => Ok(writer),
-        None => Ok(partition.writer().await?),
+async fn state_of(partition: &StoredPartition) -> Result<PartitionPoint> {
+    let PartitionState { log_start, end, positions, .. } = partition.state_with_positions().await?;
+    let positions = positions.into_iter();
+    Ok(PartitionPoint {
+        start: log_start,
+        end,
+        positions: positions.map(|(group, position)| PositionPoint::of(group, &position)).collect(),
+        ..PartitionPoint::default()
+    })
+}
+
+async fn writer(open: Option<CopyWriter>, partition: &StoredPartition, required_end: Option<Offset>) -> Result<CopyWriter> {
+    let writer = match open {
+        Some(writer) => writer,
+        None => partition.writer().await?,
+    };
+    if required_end.is_some_and(|end| writer.end() < end) {
+        return Err(Error::CopyShortened);
     }
+    Ok(writer)
 }
 
 async fn finish(
