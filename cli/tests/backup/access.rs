@@ -20,6 +20,26 @@ async fn rules(cluster: &Cluster) -> Vec<String> {
 }
 
 #[quorate_tests::test]
+async fn restore_behind_a_standby_is_refused_before_any_change() {
+    let estate = Estate::new();
+    let (prod, standby) = (estate.cluster().await, estate.cluster().await);
+    let mirror = format!("mirror --from {} --to {} --once --rules", prod.name, standby.name);
+    let setup = [
+        "topic create orders",
+        "backup create old",
+        "acl deny client/mal all orders",
+        "pub orders first",
+    ];
+    estate.must(&prod, &setup).await;
+    estate.run(&mirror).await.says(0, "");
+    for options in ["--dry-run", "--rules"] {
+        let line = format!("backup restore old {options}");
+        estate.on(&standby, &line).await.says(1, "holds another state");
+    }
+    assert_eq!(rules(&standby).await, rules(&prod).await);
+}
+
+#[quorate_tests::test]
 async fn backup_right_makes_the_backup_of_an_administrator() {
     let estate = Estate::new();
     let (prod, standby) = (estate.cluster().await, estate.cluster().await);

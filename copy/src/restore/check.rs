@@ -8,6 +8,7 @@ use quorate_protocol::ErrorCode;
 
 use crate::error::{Error, Result};
 use crate::restore::plan::{PlannedTopic, RestorePlan};
+use crate::restore::records::other_state;
 use crate::target::TargetCluster;
 
 /// How many questions the target is asked at the same time.
@@ -34,6 +35,14 @@ impl RestorePlan {
         let open = self.topics.iter().filter(|topic| !topic.promoted);
         let checks = stream::iter(open).map(|topic| check_limits(target, topic));
         checks.buffered(QUESTIONS_MAX).try_collect::<()>().await?;
+        let visible = inventory.topics.iter();
+        let begun = visible.filter_map(|copy| {
+            let mut open = self.topics.iter().filter(|topic| !topic.promoted);
+            Some((open.find(|topic| topic.name == copy.name)?, copy))
+        });
+        for (topic, copy) in begun {
+            check_copy(target, topic, copy).await?;
+        }
         let (has_other_topics, has_restored) =
             (has_unplanned || has_foreign, !self.skipped.is_empty());
         let lack = self.access.check(target, has_other_topics, has_restored);
@@ -125,6 +134,23 @@ async fn was_restored(
     });
     let same = stream::iter(same).buffered(QUESTIONS_MAX);
     same.try_all(std::future::ready).await
+}
+
+/// Refuses a read-only copy that is ahead of the plan. The writing finds that too, but only after it has replaced the rules.
+async fn check_copy(target: &TargetCluster, topic: &PlannedTopic, copy: &TopicDefinition) -> Result<()> {
+    // The ends of such a plan are known only when its files have been read.
+    let has_ends = topic.offers.iter().all(|offer| offer.extension.is_none());
+    let copies = &target.client().copies();
+    let partitions = (0..copy.partitions).zip(&topic.point.partitions);
+    let checks = partitions.map(|(number, point)| async move {
+        match copies.partition(&copy.name, copy.id, number).state().await {
+            Ok(held) if held.log_start > point.start || (has_ends && held.end > point.end) => Err(other_state(&topic.name)),
+            // The restore may lift the rule that denies this.
+            Err(error) if error.code() != ErrorCode::AUTHORIZATION_FAILED => Err(error.into()),
+            _ => Ok(()),
+        }
+    });
+    stream::iter(checks).buffered(QUESTIONS_MAX).try_collect().await
 }
 
 async fn check_limits(target: &TargetCluster, topic: &PlannedTopic) -> Result<()> {

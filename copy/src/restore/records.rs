@@ -238,7 +238,7 @@ impl TopicRestore<'_> {
     }
 }
 
-fn other_state(name: &str) -> Error {
+pub(super) fn other_state(name: &str) -> Error {
     Error::refused(
         format!(
             "the read-only topic {name} holds another state of its source than the one that is restored"
