@@ -417,7 +417,8 @@ async fn running_mirror_repairs_what_the_standby_has_lost() {
     let mut pair = Pair::start(1).await;
     topic::create(&pair.source, 1).await;
     topic::publish(&pair.source, 0, 0..3, 0).await;
-    pair.all_ok(&["sub orders --group billing --count 1", ONCE]).await;
+    pair.all_ok(&["sub orders --group billing --count 1", ONCE])
+        .await;
     let older = pair.standby.dir().join("older");
     pair.standby.terminate(1).await;
     copy_dir(&pair.standby.data_dir(1), &older);
@@ -430,7 +431,8 @@ async fn running_mirror_repairs_what_the_standby_has_lost() {
     let expected = groups_and_positions(&pair.source).await;
     assert_eq!(expected.1.len(), 2);
     for change in ["delete billing --yes", "set audit retry_attempts_max=1"] {
-        pair.all_ok(&[&format!("group {change} --context standby")]).await;
+        pair.all_ok(&[&format!("group {change} --context standby")])
+            .await;
         mirror.complete_round().await;
         assert_eq!(groups_and_positions(&pair.target).await, expected);
     }
@@ -453,7 +455,9 @@ async fn groups_and_positions(client: &Client) -> (BTreeSet<String>, Vec<(String
     let topic = copies.topics().await.unwrap().remove(0);
     let partition = copies.partition(&topic.name, topic.id, 0);
     let positions = partition.state_with_positions().await.unwrap().positions;
-    let offsets = positions.into_iter().map(|(group, position)| (group, position.next().get()));
+    let offsets = positions
+        .into_iter()
+        .map(|(group, position)| (group, position.next().get()));
     (groups.collect(), offsets.collect())
 }
 

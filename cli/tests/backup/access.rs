@@ -23,7 +23,10 @@ async fn rules(cluster: &Cluster) -> Vec<String> {
 async fn restore_behind_a_standby_is_refused_before_any_change() {
     let estate = Estate::new();
     let (prod, standby) = (estate.cluster().await, estate.cluster().await);
-    let mirror = format!("mirror --from {} --to {} --once --rules", prod.name, standby.name);
+    let mirror = format!(
+        "mirror --from {} --to {} --once --rules",
+        prod.name, standby.name
+    );
     let setup = [
         "topic create orders",
         "backup create old",
@@ -34,7 +37,10 @@ async fn restore_behind_a_standby_is_refused_before_any_change() {
     estate.run(&mirror).await.says(0, "");
     for options in ["--dry-run", "--rules"] {
         let line = format!("backup restore old {options}");
-        estate.on(&standby, &line).await.says(1, "holds another state");
+        estate
+            .on(&standby, &line)
+            .await
+            .says(1, "holds another state");
     }
     assert_eq!(rules(&standby).await, rules(&prod).await);
 }

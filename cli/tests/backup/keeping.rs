@@ -44,6 +44,14 @@ async fn hidden_or_mistyped_topic_is_named_and_keeps_its_copy() {
     .await;
     assert_eq!(site.records("salaries").await.len(), 10);
 
+    let partly = site.path("partly");
+    site.run(&format!("backup create {partly} --topics orders,gone"))
+        .await
+        .says(3, "no topic matches gone");
+    site.run(&format!("backup verify {partly}"))
+        .await
+        .says(3, "1 topic,");
+
     let mut follower = site
         .command(&format!(
             "backup create {dest} --follow --topics orders,salarys"

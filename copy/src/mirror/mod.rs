@@ -184,7 +184,9 @@ impl Mirror {
         round.topics = point.topics.len();
         // Before the positions of the copies are read, which the deletion of a group removes.
         let groups = self.route.target.client().copies().groups().await?;
-        let groups = groups.into_iter().map(|group| (group.name.clone(), GroupPoint::from(group)));
+        let groups = groups
+            .into_iter()
+            .map(|group| (group.name.clone(), GroupPoint::from(group)));
         let groups: BTreeMap<_, _> = groups.collect();
         let failures = self.copy_records(&mut point, target).await;
         let may_pass = failures
@@ -209,7 +211,9 @@ impl Mirror {
         match positions {
             Positions::Wait => result
                 .add("the positions of all groups wait until no topic lacks records".to_owned()),
-            Positions::Follow => unfinished = self.copy_groups(&mut point, &groups, &mut result).await,
+            Positions::Follow => {
+                unfinished = self.copy_groups(&mut point, &groups, &mut result).await
+            }
         }
         let mut complete = self.copy_positions(&point, positions, &mut result).await;
         complete.retain(|source, _| !unfinished.contains(source));
@@ -314,7 +318,9 @@ impl Mirror {
         groups.retain(|group| self.pairing.patterns.is_none() || used.contains(&group.name));
         let mut unfinished = BTreeSet::new();
         for group in groups {
-            let is_same = |own: &GroupPoint| (&own.settings, &own.authors) == (&group.settings, &group.authors);
+            let is_same = |own: &GroupPoint| {
+                (&own.settings, &own.authors) == (&group.settings, &group.authors)
+            };
             if !present.get(&group.name).is_some_and(is_same)
                 && let Err(error) = self
                     .route

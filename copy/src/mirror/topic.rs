@@ -78,7 +78,9 @@ impl MirroredTopic {
             topic.settings.storage == StorageMode::MEMORY || topic.settings.flush_interval_us > 0;
         let mut earlier = self.open.take();
         let is_current = match &mut earlier {
-            Some(open) if open.held.len() == topic.partitions.len() && !is_weak => open.refresh().await?,
+            Some(open) if open.held.len() == topic.partitions.len() && !is_weak => {
+                open.refresh().await?
+            }
             _ => false,
         };
         let mut open = match earlier {

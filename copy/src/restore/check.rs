@@ -137,20 +137,29 @@ async fn was_restored(
 }
 
 /// Refuses a read-only copy that is ahead of the plan. The writing finds that too, but only after it has replaced the rules.
-async fn check_copy(target: &TargetCluster, topic: &PlannedTopic, copy: &TopicDefinition) -> Result<()> {
+async fn check_copy(
+    target: &TargetCluster,
+    topic: &PlannedTopic,
+    copy: &TopicDefinition,
+) -> Result<()> {
     // The ends of such a plan are known only when its files have been read.
     let has_ends = topic.offers.iter().all(|offer| offer.extension.is_none());
     let copies = &target.client().copies();
     let partitions = (0..copy.partitions).zip(&topic.point.partitions);
     let checks = partitions.map(|(number, point)| async move {
         match copies.partition(&copy.name, copy.id, number).state().await {
-            Ok(held) if held.log_start > point.start || (has_ends && held.end > point.end) => Err(other_state(&topic.name)),
+            Ok(held) if held.log_start > point.start || (has_ends && held.end > point.end) => {
+                Err(other_state(&topic.name))
+            }
             // The restore may lift the rule that denies this.
             Err(error) if error.code() != ErrorCode::AUTHORIZATION_FAILED => Err(error.into()),
             _ => Ok(()),
         }
     });
-    stream::iter(checks).buffered(QUESTIONS_MAX).try_collect().await
+    stream::iter(checks)
+        .buffered(QUESTIONS_MAX)
+        .try_collect()
+        .await
 }
 
 async fn check_limits(target: &TargetCluster, topic: &PlannedTopic) -> Result<()> {

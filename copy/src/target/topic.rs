@@ -147,7 +147,15 @@ impl TargetTopic {
                 .get(number as usize)
                 .map_or(&[][..], |before| &before.positions);
             let required = required_ends.get(number as usize).copied();
-            async move { finish(writer(open, partition, required).await?, point, before, compacted).await }
+            async move {
+                finish(
+                    writer(open, partition, required).await?,
+                    point,
+                    before,
+                    compacted,
+                )
+                .await
+            }
         });
         stream::iter(finishes)
             .buffer_unordered(WRITERS_MAX)
@@ -212,17 +220,28 @@ impl Sink for TargetTopic {
 }
 
 async fn state_of(partition: &StoredPartition) -> Result<PartitionPoint> {
-    let PartitionState { log_start, end, positions, .. } = partition.state_with_positions().await?;
+    let PartitionState {
+        log_start,
+        end,
+        positions,
+        ..
+    } = partition.state_with_positions().await?;
     let positions = positions.into_iter();
     Ok(PartitionPoint {
         start: log_start,
         end,
-        positions: positions.map(|(group, position)| PositionPoint::of(group, &position)).collect(),
+        positions: positions
+            .map(|(group, position)| PositionPoint::of(group, &position))
+            .collect(),
         ..PartitionPoint::default()
     })
 }
 
-async fn writer(open: Option<CopyWriter>, partition: &StoredPartition, required_end: Option<Offset>) -> Result<CopyWriter> {
+async fn writer(
+    open: Option<CopyWriter>,
+    partition: &StoredPartition,
+    required_end: Option<Offset>,
+) -> Result<CopyWriter> {
     let writer = match open {
         Some(writer) => writer,
         None => partition.writer().await?,

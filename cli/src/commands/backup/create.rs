@@ -133,7 +133,7 @@ async fn open(
     store: Store,
     progress: &CopyProgress,
 ) -> Result<BackupJob, Failure> {
-    // A follower may wait for its topics; a single run would report success for a typing error.
+    // A follower may wait for its topics; a single run would write an empty point. If other names match, the round names this one.
     if !arguments.follow && topics.is_some() {
         let all = client.admin().inventory().await?;
         let matches = |pattern: &&String| {
@@ -141,11 +141,11 @@ async fn open(
             let mut names = all.topics.iter().map(|topic| &topic.name).chain(hidden);
             names.any(|name| matches_pattern(pattern, name))
         };
-        if let Some(pattern) = arguments.topics.iter().find(|pattern| !matches(pattern)) {
+        if !arguments.topics.iter().any(|pattern| matches(&pattern)) {
             let failure = Failure::new(
                 ErrorCode::UNKNOWN_TOPIC,
                 Exit::Failed,
-                format!("no topic matches {pattern}"),
+                format!("no topic matches {}", arguments.topics.join(",")),
             );
             return Err(failure.with_help("`quorate topic list` shows the topics"));
         }
