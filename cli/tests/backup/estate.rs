@@ -119,6 +119,12 @@ impl Cluster {
         self.name
     }
 
+    /// Another client of the administrator. A rule that denies what a client has used ends its session.
+    pub(crate) async fn administrator(&self) -> Client {
+        let builder = self.settings.builder(self.broker.client_address());
+        builder.await.unwrap()
+    }
+
     /// A client with this identity; `None` if that is revoked.
     pub(crate) async fn admit(&self, identity: &Issued) -> Option<Client> {
         let address = self.broker.client_address().to_string();

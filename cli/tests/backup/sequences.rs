@@ -220,15 +220,15 @@ impl Run {
 
     /// Runs a command that reads the source, and returns its status.
     async fn read_source(&self, line: &str, hides: bool) -> i32 {
-        let change = || self.source.client.admin().change_access();
-        let mut rule = None;
+        let mut denial = None;
         if hides {
-            let changed = change().deny("admin/*", "all", "orders").await.unwrap();
-            rule = Some(changed[0].id);
+            let admin = self.source.administrator().await.admin();
+            let added = admin.change_access().deny("admin/*", "all", "orders");
+            denial = Some((added.await.unwrap()[0].id, admin));
         }
         let ran = self.estate.run(line).await;
-        if let Some(rule) = rule {
-            change().remove(rule).await.unwrap();
+        if let Some((rule, admin)) = denial {
+            admin.change_access().remove(rule).await.unwrap();
         }
         println!("{line}: {:?}", ran.code);
         // A cluster whose copies are all promoted is no standby, for which the status is 2.

@@ -2,7 +2,7 @@
 
 use quorate_protocol::ClusterId;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::point::{AccessPoint, RevocationPoint, RulePoint};
 use crate::restore::choice::ChosenPoints;
 use crate::revocations;
@@ -12,6 +12,8 @@ use crate::target::TargetCluster;
 const OPEN_RULE: u32 = 1;
 /// The actions of which a denial keeps an administrator from writing a copy.
 const NEEDED_ACTIONS: [&str; 4] = ["all", "see", "consume", "backup"];
+/// One attempt may lose its reply, and the next may ask a broker that has not applied the change yet.
+const ATTEMPTS_MAX: usize = 3;
 
 /// The rules, quotas and revocations of a restore.
 #[derive(Debug)]
@@ -139,11 +141,24 @@ impl PlannedAccess {
             let without = for_writing(access);
             if without != *access {
                 let wanted = if lifted { &without } else { access };
-                target.apply_access(wanted, true).await?;
+                replace_own_rules(target, wanted).await?;
             }
         }
         Ok(())
     }
+}
+
+/// A rule that denies a topic which this client has written ends its session, possibly before the reply to the change.
+async fn replace_own_rules(target: &TargetCluster, wanted: &AccessPoint) -> Result<()> {
+    for _ in 1..ATTEMPTS_MAX {
+        match target.apply_access(wanted, true).await {
+            Err(Error::Cluster(error)) => {
+                tracing::debug!(%error, "could not confirm the access rules; will retry");
+            }
+            result => return result.map(drop),
+        }
+    }
+    target.apply_access(wanted, true).await.map(drop)
 }
 
 async fn close(target: &TargetCluster) -> Result<()> {
