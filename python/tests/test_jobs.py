@@ -297,6 +297,18 @@ def test_unanswered_record_of_a_batch_comes_again(client: blocking.Client, topic
     asyncio.run(main())
 
 
+def test_large_batch_is_full(client: blocking.Client, topic: str) -> None:
+    # The library's thread runs while the program's thread takes these records.
+    _publish(client, topic, *["job"] * 5000)
+    for number in range(3):
+        with client.group(f"{topic}.{number}", [topic], order="none", in_flight_max=4500) as group:
+            batches = group.batches(4000)
+            jobs = next(batches)
+            assert len(jobs) == 4000
+            assert len(next(group.batches(4000))) == 500
+            assert all(job.ack() for job in jobs)
+
+
 def test_on_next_acknowledges_a_whole_batch(client: blocking.Client, topic: str) -> None:
     _publish(client, topic, *["job"] * 30)
     with client.group(topic, [topic], commit="on_next") as group:

@@ -46,6 +46,20 @@ impl Group {
             self.wake_at(cx, Some(until));
             return Poll::Pending;
         }
+        let taken = self.take_batch(cx, (max, bytes_max), taking, wait);
+        if !is_single {
+            self.assigned.end_taking();
+        }
+        taken
+    }
+
+    fn take_batch(
+        &mut self,
+        cx: &mut Context<'_>,
+        (max, bytes_max): (usize, usize),
+        taking: Taking,
+        wait: BatchWait,
+    ) -> Poll<Option<Result<Vec<GroupRecord>>>> {
         let first = match self.take_record(taking) {
             Ok(Some(Ok(first))) => first,
             Ok(Some(Err(error))) => return Poll::Ready(Some(Err(error))),
@@ -75,7 +89,7 @@ impl Group {
                 Ok(None) | Err(_) => break,
             }
         }
-        if !is_single {
+        if taking != Taking::Single {
             self.assigned.end_batch(records.len());
         }
         Poll::Ready(Some(Ok(records)))

@@ -110,6 +110,8 @@ impl AssignedState {
         };
         if now >= since + OFFER_TIME {
             (self.offered, self.is_standby) = (None, true);
+            // The batch has to ask for these records again.
+            self.batch.round = None;
             self.partitions
                 .values_mut()
                 .for_each(|owned| owned.return_prefetched());
@@ -156,7 +158,8 @@ impl Assigned {
             let waiting = keys
                 .map_or(0, |keys| keys.waiting())
                 .min(usize::try_from(owned.progress.prefetched()).unwrap_or(usize::MAX));
-            if (ahead == 0 && owned.progress.prefetched() > 0) || (waiting > 0 && waiting >= free) {
+            let is_unused = ahead == 0 && owned.progress.prefetched() > 0;
+            if (is_unused || (waiting > 0 && waiting >= free)) && state.batch.may_return() {
                 owned.return_prefetched();
             } else {
                 records += waiting.min(free.saturating_sub(share));

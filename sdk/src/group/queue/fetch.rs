@@ -7,7 +7,7 @@ use quorate_protocol::{BrokerId, Fetch};
 
 use crate::group::assigned::Assigned;
 use crate::group::owned::{BatchWait, BrokerSession};
-use crate::group::queue::fetch_round::{ROUND_TIME_MAX, Round};
+use crate::group::queue::fetch_round::{BatchStep, ROUND_TIME_MAX, Round};
 use crate::group::state::{AssignedState, Ending};
 
 /// For this long after a round, records whose keys have become free are delivered without another
@@ -102,7 +102,8 @@ impl AssignedState {
 }
 
 impl Assigned {
-    /// Until when a batch of `max` records waits for the brokers. `None`: take what there is.
+    /// Until when a batch of `max` records waits for the brokers. `None`: take what there is,
+    /// and then call [`Self::end_taking`].
     pub(in crate::group) fn collect(&self, max: usize, wait: BatchWait) -> Option<Duration> {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
@@ -118,7 +119,19 @@ impl Assigned {
         });
         // The first record that arrives completes a batch of one.
         let needs_round = max > 1 || (max == 1 && wait == BatchWait::ForBrokers);
-        needs_round.then(|| state.collect(now, max, wait))?
+        let until = needs_round.then(|| state.collect(now, max, wait)).flatten();
+        if until.is_none() {
+            state.batch.step = BatchStep::Taking;
+        }
+        until
+    }
+
+    /// The call takes no further records, so the member may return the others to the brokers.
+    pub(in crate::group) fn end_taking(&self) {
+        let mut state = self.state.lock();
+        if std::mem::take(&mut state.batch.step) == BatchStep::ReturnDeferred {
+            state.brokers.values_mut().for_each(BrokerSession::add_work);
+        }
     }
 
     /// A call has returned a batch of this size. The member asks for no further records.

@@ -21,6 +21,28 @@ pub(crate) struct BatchFetch {
     pub(super) last_size: usize,
     /// The size of the batches of an application that polls without waiting; otherwise 0.
     pub(super) polled: usize,
+    pub(super) step: BatchStep,
+}
+
+/// The application's thread takes the records of a batch one by one. Meanwhile the member's tasks
+/// must not return the rest to the brokers.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum BatchStep {
+    #[default]
+    Idle,
+    Taking,
+    /// As `Taking`, and a task has to return prefetched records afterwards.
+    ReturnDeferred,
+}
+
+impl BatchFetch {
+    /// Whether prefetched records may be returned now. If not, that is due after the batch.
+    pub(super) fn may_return(&mut self) -> bool {
+        if self.step == BatchStep::Taking {
+            self.step = BatchStep::ReturnDeferred;
+        }
+        self.step == BatchStep::Idle
+    }
 }
 
 /// A request to all brokers.
