@@ -268,7 +268,8 @@ impl Client {
     }
 
     /// Refuses new work, waits at most `timeout` until accepted messages are answered, and closes the
-    /// connections. Closing them takes at most one second more. May be called again.
+    /// connections. Closing them takes at most one second more. May be called again. The message of a
+    /// [`publish`](Self::publish) that has begun counts as accepted.
     ///
     /// If this future is dropped, the producers stay closed, and the connections stay open until the client
     /// is dropped.
@@ -277,15 +278,17 @@ impl Client {
     /// None at present. The report counts the messages that failed.
     pub async fn close(&self, timeout: Duration) -> Result<CloseReport> {
         let core = &self.handle.core;
-        let unanswered = Unanswered::close(&self.handle.producers);
-        // The report counts the messages without an answer.
-        let _in_time = self
-            .handle
-            .core
-            .executor
-            .timeout(timeout, unanswered.wait(&self.handle.core.executor))
-            .await
-            .is_ok();
+        let producers = &self.handle.producers;
+        let mut unanswered = Unanswered::close(producers);
+        let answering = async {
+            unanswered.wait_for_calls().await;
+            unanswered.close_rest(producers);
+            unanswered.wait(&core.executor).await;
+        };
+        if core.executor.timeout(timeout, answering).await.is_err() {
+            // The report counts the messages without an answer.
+            unanswered.close_rest(producers);
+        }
         core.end().await;
         core.events.publish(Event::Closed);
         Ok(unanswered.report())

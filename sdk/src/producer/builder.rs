@@ -196,7 +196,7 @@ impl ProducerBuilder {
                 bytes_since_yield: AtomicUsize::new(0),
                 closed: AtomicBool::new(false),
                 context,
-                _client: self.keeps_client.then(|| Arc::clone(&self.owner)),
+                client: self.keeps_client.then(|| Arc::clone(&self.owner)),
             }),
         };
         self.owner.producers().lock().add(&opened.shared);

@@ -17,6 +17,7 @@ mod send_all;
 mod sender;
 mod shared;
 mod stream;
+mod unaccepted;
 mod unanswered;
 mod window;
 

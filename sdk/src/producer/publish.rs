@@ -1,12 +1,13 @@
 //! Publishes single messages through producers that the client keeps.
 
 use std::future::IntoFuture;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::{ErrorCode, MessageId, Outcome};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::error::{Error, Result, in_topic};
 use crate::level::AckLevel;
@@ -118,16 +119,44 @@ impl Publish {
         published
     }
 
+    /// Waits until the earlier calls for the topic have failed or their messages are accepted.
+    async fn turn(&self) -> Result<OwnedSemaphorePermit> {
+        let core = self.owner.core();
+        let turns = &core.turns.kept_producers;
+        if let Some(turn) = turns.try_acquire(self.topic.clone()) {
+            return Ok(turn);
+        }
+        let key = (self.topic.clone(), self.ack);
+        let is_open = self.owner.producers().lock().kept(&key).is_some();
+        let mut turn = pin!(turns.acquire(key.0));
+        if !is_open {
+            // Without a connection, the calls would fail one request timeout after the other.
+            tokio::select! {
+                biased;
+                turn = &mut turn => return Ok(turn),
+                connected = Box::pin(core.pool.any_in_time()) => drop(connected?),
+            }
+        }
+        Ok(turn.await)
+    }
+
     /// Sends the message and waits for its receipt. Sets `accepted` if a producer has accepted it.
     async fn send(&self, timeout: Duration, accepted: &mut bool) -> Result<Receipt> {
         let mut topics = 1;
         loop {
             *accepted = false;
-            let producer = kept(&self.owner, &self.topic, self.ack)
-                .await
-                .map_err(|error| error.with_outcome(Outcome::NotApplied))?;
+            let not_applied = |error: Error| error.with_outcome(Outcome::NotApplied);
+            let call = self.owner.producers().lock().unaccepted.begin()?;
+            let turn = self.turn().await.map_err(not_applied)?;
+            let producer = kept(&self.owner, &self.topic, self.ack).await;
+            let producer = producer.map_err(not_applied)?;
             let sent = producer.send_within(self.message.clone(), timeout).await;
+            drop(turn);
             *accepted = sent.is_ok();
+            match *accepted {
+                true => call.accepted_by(&producer.shared),
+                false => drop(call),
+            }
             let published = match sent {
                 Ok(delivery) => delivery.await,
                 Err(error) => Err(error),
@@ -164,27 +193,13 @@ impl IntoFuture for Publish {
 }
 
 /// The producer that the client keeps for a topic and level; opened at first use, and after it has ended.
+/// The caller has the turn of the topic.
 async fn kept(
     owner: &Arc<dyn ProducerOwner>,
     topic: &str,
     ack: Option<AckLevel>,
 ) -> Result<Producer> {
     let key = (topic.to_owned(), ack);
-    let found = owner.producers().lock().kept(&key);
-    if let Some(shared) = found {
-        return Ok(Producer { shared });
-    }
-    let core = owner.core();
-    let turns = &core.turns.kept_producers;
-    let _turn = match turns.try_acquire(topic.to_owned()) {
-        Some(turn) => turn,
-        None => {
-            // Without a connection, the calls would fail one request timeout after the other.
-            Box::pin(core.pool.any_in_time()).await?;
-            turns.acquire(topic.to_owned()).await
-        }
-    };
-    // Another call may have opened one meanwhile.
     let found = owner.producers().lock().kept(&key);
     if let Some(shared) = found {
         return Ok(Producer { shared });

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use crate::core::Core;
 use crate::level::AckLevel;
 use crate::producer::shared::{LaneRegistry, Shared};
+use crate::producer::unaccepted::Unaccepted;
 
 /// Producers that are kept for `Client::publish`; beyond that the first by topic name is closed.
 const KEPT_MAX: usize = 64;
@@ -29,6 +30,7 @@ pub(crate) struct ProducerRegistry {
     /// Every producer of the client.
     all: Vec<Weak<Shared>>,
     pub(super) lanes: Arc<LaneRegistry>,
+    pub(super) unaccepted: Unaccepted,
 }
 
 impl ProducerRegistry {
@@ -37,9 +39,13 @@ impl ProducerRegistry {
         self.all.push(Arc::downgrade(producer));
     }
 
+    pub(super) fn live(&self) -> Vec<Arc<Shared>> {
+        self.all.iter().filter_map(Weak::upgrade).collect()
+    }
+
     /// Every live producer. Those behind `Client::publish` are no longer kept.
     pub(super) fn release(&mut self) -> Vec<Arc<Shared>> {
-        let live = self.all.iter().filter_map(Weak::upgrade).collect();
+        let live = self.live();
         self.kept.clear();
         live
     }

@@ -44,7 +44,7 @@ pub(crate) struct Shared {
     pub(super) bytes_since_yield: AtomicUsize,
     pub(super) closed: AtomicBool,
     /// The client's handle: a client lives as long as the producers that an application holds.
-    pub(super) _client: Option<Arc<dyn ProducerOwner>>,
+    pub(super) client: Option<Arc<dyn ProducerOwner>>,
 }
 
 impl Shared {
@@ -223,6 +223,11 @@ impl Shared {
     pub(super) fn lanes(&self) -> impl Iterator<Item = &Arc<Lane>> {
         let later = self.later_lanes.get().into_iter().flatten();
         self.lanes.iter().chain(later).filter_map(OnceLock::get)
+    }
+
+    /// Whether the client has opened the producer for `Client::publish`.
+    pub(super) fn is_kept_by_client(&self) -> bool {
+        self.client.is_none()
     }
 
     /// Whether the application closed the producer.

@@ -1,5 +1,6 @@
 //! Messages that producers accepted and brokers have not answered when their client ends.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use tokio::runtime::Handle;
 
 use crate::producer::lane::{AnswerCounts, Lane};
 use crate::producer::registry::ProducerRegistry;
+use crate::producer::unaccepted::Unaccepted;
 use crate::stats::CloseReport;
 use crate::timers::Timers;
 
@@ -18,22 +20,54 @@ const RECEIVED_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Unanswered {
     lanes: Vec<(Arc<Lane>, AnswerCounts)>,
+    unaccepted: Unaccepted,
 }
 
 impl Unanswered {
-    /// Closes every producer of a client. Messages of producers that were dropped count too.
+    /// Closes every producer of a client, except those that calls of `publish` still need. Messages of
+    /// producers that were dropped count too.
     pub(crate) fn close(producers: &Mutex<ProducerRegistry>) -> Self {
-        let open = producers.lock().release();
-        for producer in &open {
-            producer.close();
-        }
+        let unaccepted = producers.lock().unaccepted.clone();
         let lanes = producers.lock().lanes.live().into_iter();
         let counted = lanes.map(|lane| {
             let counts = lane.counts();
             (lane, counts)
         });
-        Self {
+        let mut unanswered = Self {
             lanes: counted.collect(),
+            unaccepted,
+        };
+        if unanswered.unaccepted.close() {
+            let open = producers.lock().live();
+            for producer in open.iter().filter(|open| !open.is_kept_by_client()) {
+                producer.close();
+            }
+        } else {
+            unanswered.close_rest(producers);
+        }
+        unanswered
+    }
+
+    /// Waits until each call of `publish` has failed or its message is accepted. Cancel-safe.
+    pub(crate) async fn wait_for_calls(&self) {
+        self.unaccepted.wait().await;
+    }
+
+    /// Closes the producers that [`Self::close`] has left open, and those that were opened since.
+    pub(crate) fn close_rest(&mut self, producers: &Mutex<ProducerRegistry>) {
+        let open = producers.lock().release();
+        for producer in &open {
+            producer.close();
+        }
+        // These keep the lanes that have answered their messages already.
+        let _accepting = self.unaccepted.take_producers();
+        let lanes = producers.lock().lanes.live();
+        let known = self.lanes.iter().map(|(lane, _)| Arc::as_ptr(lane));
+        let known: BTreeSet<_> = known.collect();
+        for lane in lanes {
+            if !known.contains(&Arc::as_ptr(&lane)) {
+                self.lanes.push((lane, AnswerCounts::default()));
+            }
         }
     }
 
@@ -60,6 +94,7 @@ impl Unanswered {
             report.flushed += lane.flushed;
             report.abandoned += lane.abandoned;
         }
+        report.abandoned += self.unaccepted.abandoned();
         report
     }
 }

@@ -1,7 +1,10 @@
 /* Makes waiting calls through a completion queue, from one thread: their results, errors, time
    limits and cancellation. */
+#include <arpa/inet.h>
 #include <dirent.h>
 #include <poll.h>
+#include <sys/socket.h>
+#include <unistd.h>
 
 #include "check.h"
 
@@ -42,7 +45,6 @@ static int threads(void) {
 
 static void publish_many(quorate_client_t *client) {
   static quorate_delivery_t receipts[MESSAGES];
-  static int stored[MESSAGES];
   quorate_message_t message = text("x");
   int before = threads();
   uint64_t id;
@@ -54,9 +56,44 @@ static void publish_many(quorate_client_t *client) {
     uint64_t complete = next_complete();
     CHECK(receipts[complete].term == 0); /* only finishing writes the outputs */
     OK(quorate_completions_finish(queue, complete));
-    CHECK(receipts[complete].offset < MESSAGES && stored[receipts[complete].offset]++ == 0);
+    CHECK(receipts[complete].offset == complete); /* the order of the calls */
   }
   CHECK(!is_readable(0));
+}
+
+/* Closes a client while the producer for its first messages is being opened. */
+static void close_while_publishing(const char *servers, int timeout_ms, uint64_t flushed) {
+  quorate_config_t *config = quorate_config_new();
+  quorate_message_t message = text("x");
+  quorate_close_report_t report;
+  quorate_client_t *client;
+  uint64_t id, stored = 0;
+  OK(quorate_config_load(config, NULL));
+  OK(quorate_config_set(config, "client.connect", "lazy"));
+  if (servers != NULL) OK(quorate_config_set(config, "client.servers", servers));
+  OK(quorate_connect(config, -1, &client));
+  quorate_config_free(config);
+  for (id = 0; id < MESSAGES; id++) START(id, quorate_publish(client, "late", &message, -1, NULL));
+  OK(quorate_close(client, timeout_ms, &report));
+  for (id = 0; id < MESSAGES; id++) {
+    stored += quorate_completions_finish(queue, next_complete()) == QUORATE_OK;
+  }
+  CHECK(stored == flushed && report.flushed <= flushed && report.abandoned == MESSAGES - flushed);
+}
+
+static void close_waits_for_publishing(void) {
+  struct sockaddr_in address = {0};
+  socklen_t length = sizeof address;
+  int silent = socket(AF_INET, SOCK_DGRAM, 0);
+  char servers[32];
+  address.sin_family = AF_INET;
+  address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+  CHECK(bind(silent, (struct sockaddr *)&address, length) == 0);
+  CHECK(getsockname(silent, (struct sockaddr *)&address, &length) == 0);
+  snprintf(servers, sizeof servers, "127.0.0.1:%d", ntohs(address.sin_port));
+  close_while_publishing(NULL, -1, MESSAGES);
+  close_while_publishing(servers, 0, 0);
+  close(silent);
 }
 
 static void fail(quorate_client_t *client) {
@@ -133,6 +170,7 @@ int main(void) {
   fail(client);
   cancel_complete_calls(client);
   ask_and_answer(client);
+  close_waits_for_publishing();
 
   /* closing goes on without its queue, and no client is left: neither this nor the unwanted one */
   START(ONE, quorate_close(client, -1, NULL));
