@@ -7,13 +7,17 @@ import sys
 import quorate
 
 ORDERS = [{"item": "apples", "count": 3}, {"item": "pears", "count": 2}]
+# Tells other clients, such as WebSocket subscribers, that a value is JSON.
+HEADERS = {"content-type": "application/json"}
 
 
 async def main(topic: str = "orders") -> None:
     """Skips values of other programs that are not JSON."""
     async with quorate.Client() as client:
         async with client.producer(topic) as producer:
-            await producer.send_many(json.dumps(order) for order in ORDERS)
+            await producer.send_many(
+                quorate.Message(json.dumps(order), headers=HEADERS) for order in ORDERS
+            )
         async for record in client.subscribe(topic, start="earliest", until="tail"):
             try:
                 order = json.loads(record.value or b"")

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 import quorate
+from quorate import blocking
 from quorate.testing.blocking import Cluster
 
 _EXAMPLES = Path(__file__).parents[1] / "examples"
@@ -125,6 +126,10 @@ def test_request_gets_its_reply(cluster: Cluster) -> None:
 
 def test_json_is_published_and_read(topic: str) -> None:
     assert _run("json_values.py", topic) == ["3 apples", "2 pears"]
+    with blocking.Client() as client:
+        records = client.subscribe(topic, start="earliest", until="tail")
+        headers = [dict(record.headers) for record in records]
+    assert headers == [{"content-type": b"application/json"}] * 2
 
 
 def test_producer_waits_for_the_broker(topic: str) -> None:
