@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Iterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Callable
+from unittest import mock
 
 import pytest
 
@@ -83,7 +84,11 @@ def _public_coroutines() -> set[str]:
         if inspect.isclass(kind)
         for name, method in inspect.getmembers(kind)
         if not name.startswith("_")
-        and (inspect.iscoroutinefunction(method) or inspect.isasyncgenfunction(method))
+        and inspect.isfunction(method)
+        and (
+            inspect.iscoroutinefunction(method)
+            or method.__annotations__.get("return", "").startswith("AsyncIterator")
+        )
     }
 
 
@@ -96,7 +101,7 @@ def test_each_coroutine_can_be_cancelled(topic: str, tmp_path: Path, when_comple
         """`ends`: the call has a result although nothing else happens."""
         cancelled.add(f"{type(method.__self__).__name__}.{method.__name__}")
         called = method(*arguments, **named)
-        awaitable = called.__anext__() if inspect.isasyncgen(called) else called
+        awaitable = called.__anext__() if isinstance(called, AsyncIterator) else called
         await _cancel(awaitable, when_complete=when_complete and ends)
 
     async def of_client(client: quorate.Client) -> None:
@@ -215,6 +220,42 @@ def test_cancelled_open_leaves_no_handle(topic: str, tmp_path: Path, when_comple
             assert await has_no_member()
 
     asyncio.run(main())
+
+
+def test_iterators_go_on_after_a_cancellation(topic: str) -> None:
+    async def main() -> None:
+        async with quorate.Client() as client:
+            await client.admin.create_topic(topic, partitions=1)
+            subscription = await client.subscribe(topic)
+            group = await client.group(topic, [topic], order="none")
+            batches, jobs, events = subscription.batches(), group.batches(), client.events()
+            history = client.read(topic, limit=1).__aiter__()
+            client._read_events()
+            client._events.clear()
+            for iterator in (batches, jobs, events, history):
+                await _cancel(iterator.__anext__(), when_complete=False)
+            await client.publish(topic, "a")
+            assert [record.text() for record in await batches.__anext__()] == ["a"]
+            assert [job.ack() for job in await jobs.__anext__()] == [True]
+            await client.publish(topic, "b")
+            assert [record.text() async for record in history] == ["a", "b"]
+            await client.publish(f"{topic}.new", "creates the topic")
+            assert "event" in await events.__anext__()
+
+    asyncio.run(main())
+
+
+def test_blocking_batches_go_on_after_an_error(topic: str) -> None:
+    with blocking.Client() as client:
+        client.publish(topic, "a")
+        subscription = client.subscribe(topic, start="earliest")
+        readers: list[Any] = [subscription, client.group(topic, [topic])]
+        for reader in readers:
+            batches = reader.batches()
+            with mock.patch.object(type(reader._inner), "_take", side_effect=quorate.Error):
+                with pytest.raises(quorate.Error):
+                    next(batches)
+            assert [record.text() for record in next(batches)] == ["a"]
 
 
 def test_refused_seek_loses_no_record(topic: str) -> None:

@@ -16,6 +16,7 @@ from quorate._arguments import Duration
 from quorate._base_client import BaseClient
 from quorate._calls import Call, close_in_background
 from quorate._group import Group, Listener
+from quorate._iterators import AsyncSteps
 from quorate._library import quick
 from quorate._message import Columns, Data, Headers, Id, Message, Packed, as_bytes, encode
 from quorate._options import Position, Value
@@ -270,24 +271,30 @@ class Client(BaseClient):
         named = _options.of_section("group", options)
         return Group(self, name, topics, named, (on_assigned, on_revoked))
 
-    async def events(self) -> AsyncIterator[Json]:
+    def events(self) -> AsyncIterator[Json]:
         """Background events of the client, for logging: `async for event in client.events()`.
 
         Each event is a dictionary such as `{"event": "disconnected", "address": "b1:4747", "error":
         {..}}`. The client keeps the latest 256 since it has connected. The iteration ends when the
         client is closed. Each event goes to only one iterator.
         """
-        await self._ensure_open()
-        client = self._check()
-        while True:
-            while self._events:
-                yield self._events.popleft()
-            event = ctypes.c_void_p()
-            try:
-                await Call(quick.quorate_next_event, client, -1, ctypes.byref(event))
-            except _errors.ClosedError:
-                return
-            self._add_event(event)
+        client: int | None = None
+
+        async def step() -> Json | None:
+            nonlocal client
+            if client is None:
+                await self._ensure_open()
+                client = self._check()
+            while not self._events:
+                event = ctypes.c_void_p()
+                try:
+                    await Call(quick.quorate_next_event, client, -1, ctypes.byref(event))
+                except _errors.ClosedError:
+                    return None
+                self._add_event(event)
+            return self._events.popleft()
+
+        return AsyncSteps(step)
 
     def _record_failure(self, error: BaseException) -> None:
         for child in list(self._children):

@@ -20,6 +20,7 @@ from quorate._base_client import BaseClient, ClientResource
 from quorate._calls import Call, close_in_background
 from quorate._group_record import GroupRecord, PartitionNotice, PendingBatch, R
 from quorate._handlers import logger
+from quorate._iterators import AsyncSteps
 from quorate._library import quick
 from quorate._poller import Poller
 from quorate._unanswered import nack_if_skipped, record_of_failure
@@ -128,16 +129,24 @@ class Group(ClientResource):
         batch = await self._records(1, _arguments.time_limit(timeout))
         return None if batch is None else batch.records(GroupRecord)[0]
 
-    async def batches(self, max: int = BATCH_RECORDS) -> AsyncIterator[list[GroupRecord]]:
+    def batches(self, max: int = BATCH_RECORDS) -> AsyncIterator[list[GroupRecord]]:
         """Iterates lists of up to `max` records: in a work queue, of `max` if as many are waiting.
 
         Answer them before the next iteration, which counts unanswered ones as failed. A list may
         contain later records of the same partition as one that fails.
         """
         count = _arguments.count(max, "max")
-        while (batch := await self._records(count, None)) is not None:
-            yield batch.records(GroupRecord)
-            batch.free()
+        latest: list[PendingBatch] = []
+
+        async def step() -> list[GroupRecord] | None:
+            while latest:
+                latest.pop().free()
+            if (batch := await self._records(count, None)) is None:
+                return None
+            latest.append(batch)
+            return batch.records(GroupRecord)
+
+        return AsyncSteps(step)
 
     async def _records(self, count: int, timeout: float | None) -> PendingBatch | None:
         """The next batch with records. Calls the callbacks for the notices before it."""

@@ -12,6 +12,7 @@ from quorate import _abi, _arguments, _errors, _options
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
 from quorate._calls import Call, close_in_background
+from quorate._iterators import AsyncSteps
 from quorate._library import quick
 from quorate._poller import Poller
 from quorate._position import SubscriptionPosition
@@ -75,11 +76,14 @@ class Subscription(ClientResource):
             self._prefetched[:0] = records[::-1]
         return self._prefetched.pop() if self._prefetched else None
 
-    async def batches(self, max: int = RECORDS_MAX) -> AsyncIterator[list[Record]]:
+    def batches(self, max: int = RECORDS_MAX) -> AsyncIterator[list[Record]]:
         """Iterates lists of up to `max` records. Faster than one record at a time."""
         count = _arguments.count(max, "max")
-        while records := pop_up_to(self._prefetched, count) or await self._take(count, None):
-            yield records
+
+        async def step() -> list[Record] | None:
+            return pop_up_to(self._prefetched, count) or await self._take(count, None) or None
+
+        return AsyncSteps(step)
 
     async def _take(self, max: int, timeout: float | None) -> list[Record]:
         """At least one record; none at the end and after `close`."""
@@ -200,15 +204,22 @@ class Read:
         """One page, as `await` returns it."""
         return await self._page(self._options)
 
-    async def __aiter__(self) -> AsyncIterator[Record]:
-        options = self._options
-        while True:
-            page = await self._page(options)
-            for record in page.records:
-                yield record
-            if page.next is None:
-                return
-            options = {**options, "read.cursor": page.next}
+    def __aiter__(self) -> AsyncIterator[Record]:
+        options: dict[str, _options.Value] | None = self._options
+        # The rest of the current page, last record first.
+        records: list[Record] = []
+
+        async def step() -> Record | None:
+            nonlocal options
+            while not records and (asked := options) is not None:
+                page = await self._page(asked)
+                # Another task may have read this page meanwhile.
+                if options is asked:
+                    records.extend(reversed(page.records))
+                    options = None if page.next is None else {**asked, "read.cursor": page.next}
+            return records.pop() if records else None
+
+        return AsyncSteps(step)
 
     async def _page(self, options: dict[str, _options.Value]) -> Page:
         await self._client._ensure_open()

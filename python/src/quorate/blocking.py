@@ -38,6 +38,7 @@ from quorate._arguments import Duration
 from quorate._blocking_resource import _attribute, _Resource, _waiting
 from quorate._errors import Error
 from quorate._group_record import PartitionNotice, PendingBatch
+from quorate._iterators import Steps
 from quorate._message import Data, Headers, Id, Message
 from quorate._message_source import MessageSource
 from quorate._options import Position, Value
@@ -161,8 +162,7 @@ class Client(_Resource):
                 return event
             return None
 
-        while (event := self._call(take())) is not None:
-            yield event
+        return Steps(lambda: self._call(take()))
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
         """Closes everything that is open; see `quorate.Client.close`."""
@@ -305,11 +305,13 @@ class Subscription(_Resource):
     def batches(self, max: int = _subscription.RECORDS_MAX) -> Iterator[list[Record]]:
         """Iterates lists of up to `max` records. Faster than one record at a time."""
         count = _arguments.count(max, "max")
-        self._inner._refuse_if_inherited()
-        while records := _subscription.pop_up_to(self._prefetched, count) or self._call(
-            self._inner._take(count, None)
-        ):
-            yield records
+
+        def step() -> list[Record] | None:
+            self._inner._refuse_if_inherited()
+            records = _subscription.pop_up_to(self._prefetched, count)
+            return records or self._call(self._inner._take(count, None)) or None
+
+        return Steps(step)
 
     @property
     def lag(self) -> int:
@@ -449,9 +451,17 @@ class Group(_Resource):
     def batches(self, max: int = _group.BATCH_RECORDS) -> Iterator[list[GroupRecord]]:
         """Iterates lists of up to `max` records; see `quorate.Group.batches`."""
         count = _arguments.count(max, "max")
-        while (batch := self._records(count, None)) is not None:
-            yield self._own(batch)
-            batch.free()
+        latest: list[PendingBatch] = []
+
+        def step() -> list[GroupRecord] | None:
+            while latest:
+                latest.pop().free()
+            if (batch := self._records(count, None)) is None:
+                return None
+            latest.append(batch)
+            return self._own(batch)
+
+        return Steps(step)
 
     def _records(self, count: int, timeout: float | None) -> PendingBatch | None:
         while (batch := self._take(count, timeout)) is not None:
