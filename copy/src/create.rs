@@ -1,11 +1,12 @@
 //! Copies a cluster into a backup, one round at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use quorate::copy::CopyMark;
 use quorate_protocol::internal::micros;
-use quorate_protocol::{PartitionId, RecordBatch};
+use quorate_protocol::{PartitionId, RecordBatch, TopicId};
 use tokio::time::Instant;
 
 use crate::backup::{BackupWriter, Expiry, TopicWriter};
@@ -70,7 +71,7 @@ impl BackupJob {
             && writer.previous_notes().lacks.is_empty()
             && point.time_us <= source.now_us()
         {
-            source.set_complete_until(point.time_us);
+            source.set_complete_until(writer.previous_notes().complete_until_us(point));
         }
         Ok(Self {
             source,
@@ -88,7 +89,7 @@ impl BackupJob {
     #[doc(hidden)]
     #[must_use]
     pub const fn is_new(&self) -> bool {
-        self.writer.previous().is_none()
+        self.writer.next_number() == 1
     }
 
     /// Copies each compacted topic anew after this time, so that the values of deleted keys can expire.
@@ -180,16 +181,28 @@ impl BackupJob {
         }
         if clock::now().duration_since(self.checked) >= check_interval(self.writer.previous()) {
             self.writer.check().await?;
+            self.source.distrust_ends();
             self.checked = clock::now();
         }
+        // Before the ends are read, so that the point has all that a mark stands for.
+        let marks = self.source.client().copies().list_with_marks().await?.marks;
         let (mut point, census) = self.source.survey_all().await?;
         self.feature_level = census.feature_level;
         let reasons = BTreeMap::new();
         self.notes = self.notes_of(&point, &Completeness::of(&census, &point, &reasons));
         point.new_bytes = self.copy_topics(&mut point).await?;
         self.result = self.source.compare(&census, &mut point, &reasons).await?;
+        let copies_us = self.judge_copies(&point, marks).await?;
         self.notes = self.notes_of(&point, &self.result);
+        // A mirror renews its marks even if nothing changes.
+        self.notes
+            .copies_us
+            .clone_from(&self.writer.previous_notes().copies_us);
+        let has_same_notes = self.notes == *self.writer.previous_notes();
+        self.notes.copies_us = copies_us;
+        self.result.time_us = self.notes.complete_until_us(&point);
         let previous = self.writer.previous();
+        warn_of_lifted_bans(&point, previous);
         keep_earlier_positions(&mut point, previous);
         let appended = point.topics.iter().flat_map(|topic| &topic.partitions);
         let appended = appended.filter_map(|partition| Some(partition.last?.appended_us));
@@ -202,7 +215,7 @@ impl BackupJob {
             previous.time_us <= now_us && self.source.age_of(previous.time_us) < IDLE_INTERVAL
         };
         if skip_idle
-            && self.notes == *self.writer.previous_notes()
+            && has_same_notes
             && previous.is_some_and(|previous| is_recent(previous) && is_same(&point, previous))
         {
             self.writer.mark_checked();
@@ -210,6 +223,33 @@ impl BackupJob {
         }
         let point = self.writer.commit_with(point, self.notes.clone()).await?;
         Ok(Some(point.clone()))
+    }
+
+    /// Returns up to when each mirrored topic is complete, and counts a copy that never was as a lack.
+    async fn judge_copies(
+        &mut self,
+        point: &Point,
+        marks: Option<BTreeMap<TopicId, CopyMark>>,
+    ) -> Result<BTreeMap<String, u64>> {
+        let mut times = BTreeMap::new();
+        let Some(marks) = marks else {
+            return Ok(times);
+        };
+        for copy in self.source.client().copies().list().await? {
+            match marks.get(&copy.id) {
+                _ if !copy.read_only || point.topic(copy.id).is_none() => {}
+                Some(mark) if mark.mirrored_from.is_some() => {
+                    times.insert(copy.id.to_string(), mark.complete_until_us);
+                }
+                // A finished restore has left it, and no mirror is behind.
+                Some(_) => {}
+                None => self.result.add(format!(
+                    "{} is a read-only copy that never was complete; let its mirror or restore finish",
+                    copy.name
+                )),
+            }
+        }
+        Ok(times)
     }
 
     fn notes_of(&self, point: &Point, result: &Completeness) -> Notes {
@@ -367,6 +407,25 @@ impl BackupJob {
 impl Sink for TopicWriter<'_> {
     async fn push(&mut self, partition: PartitionId, batch: &RecordBatch) -> Result<()> {
         Self::push(self, partition, batch).await
+    }
+}
+
+/// A cluster that starts from an older disk loses bans, and nothing else would show it.
+fn warn_of_lifted_bans(point: &Point, previous: Option<&Point>) {
+    let bans = |point: &Point| -> BTreeSet<String> {
+        let all = point.access.iter().flat_map(|access| &access.revocations);
+        all.filter(|ban| ban.banned)
+            .map(|ban| ban.principal.clone())
+            .collect()
+    };
+    for principal in previous
+        .map(bans)
+        .unwrap_or_default()
+        .difference(&bans(point))
+    {
+        tracing::warn!(
+            "{principal} is banned in the last point, but not in the cluster; unless that is intended, run `quorate cert revoke {principal} --ban`"
+        );
     }
 }
 

@@ -50,6 +50,32 @@ pub struct Notes {
     /// By the id of each compacted topic, when its chain began.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) chains_us: BTreeMap<String, u64>,
+    /// By the id of each topic that a mirror writes, up to when it had the records of its source.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) copies_us: BTreeMap<String, u64>,
+}
+
+impl Notes {
+    /// The mirrored topic of `point` that is furthest behind its source, and up to when it is complete.
+    #[must_use]
+    pub fn oldest_copy<'a>(&self, point: &'a Point) -> Option<(&'a str, u64)> {
+        let topics = point.topics.iter();
+        let copies =
+            topics.filter_map(|topic| Some((topic.name.as_str(), self.copy_us(topic.id)?)));
+        copies.min_by_key(|(_, until_us)| *until_us)
+    }
+
+    pub(crate) fn copy_us(&self, id: TopicId) -> Option<u64> {
+        self.copies_us.get(&id.to_string()).copied()
+    }
+
+    /// The time of `point`, or that of its oldest copy.
+    pub(crate) fn complete_until_us(&self, point: &Point) -> u64 {
+        self.copies_us
+            .values()
+            .copied()
+            .fold(point.time_us, u64::min)
+    }
 }
 
 /// A topic at a point.

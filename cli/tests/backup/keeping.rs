@@ -210,3 +210,30 @@ async fn damage_that_merging_finds_is_repaired_in_the_same_run() {
         .await;
     site.json(0, &format!("backup verify {dest}")).await;
 }
+
+#[quorate_tests::test]
+async fn lost_newest_point_and_truncated_file_are_replaced() {
+    let site = Site::start(1).await;
+    site.json(0, "topic create orders").await;
+    site.publish("orders", 1, 0..10).await;
+    let dest = site.path("backup");
+    let create = format!("backup create {dest}");
+    site.json(0, &create).await;
+    fs::write(&files(format!("{dest}/topics"))[0], "").unwrap();
+    site.run(&create).await.says(0, "is too short");
+    fs::write(format!("{dest}/points/000000000002.json"), "torn").unwrap();
+    site.run(&create).await.says(0, "copying all topics anew");
+    fs::remove_file(format!("{dest}/points/000000000003.json")).unwrap();
+    let healed = site.run(&format!("{create} --keep 0d")).await;
+    healed.says(0, "--keep is read as 0 seconds");
+    assert_eq!(
+        site.json(0, &format!("backup verify {dest}")).await["points"],
+        1
+    );
+    site.json(
+        0,
+        &format!("backup restore {dest} --topics orders --as again"),
+    )
+    .await;
+    assert_same(&site.records("again").await, &site.records("orders").await);
+}

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_tests::now;
+use quorate::copy::CopyMark;
+use quorate_tests::{copy_dir, now};
 use serde_json::json;
 
 use crate::estate::{Cluster, Estate, FILLER};
@@ -143,4 +144,72 @@ async fn dead_letters_are_not_moved_again_after_restores() {
     assert_eq!(redrive(&cluster).dry_run().await.unwrap(), 1);
     assert_eq!(redrive(&cluster).await.unwrap(), 1);
     assert_eq!(cluster.values("jobs").await.len(), 3);
+}
+
+#[quorate_tests::test]
+async fn backup_of_a_standby_has_the_time_of_its_mirror() {
+    let estate = Estate::new();
+    let (prod, standby) = (estate.cluster().await, estate.cluster().await);
+    estate
+        .must(&prod, &["topic create orders", "pub orders first"])
+        .await;
+    let mirror = format!(
+        "mirror --from {} --to {} --once --json",
+        prod.name, standby.name
+    );
+    let began = estate.run(&mirror).await.object(0)["began"].clone();
+    let point = estate
+        .on(&standby, "backup create b --json")
+        .await
+        .object(0);
+    assert_eq!(point["copies_complete_until"], began);
+    let line = "backup restore b --topics orders --as again --dry-run --json";
+    let restored = estate.on(&prod, line).await.object(0);
+    assert_eq!(restored["topics"][0]["partitions"][0]["time"], began);
+
+    let copies = standby.client.copies();
+    let id = copies.list().await.unwrap()[0].id;
+    let source = prod.client.admin().cluster().await.unwrap().id;
+    let topic = copies.topics().await.unwrap().remove(0);
+    let unfinished = copies.create("unfinished", &topic).await.unwrap().id;
+    let never = estate.on(&standby, "backup create b").await;
+    never.says(3, "unfinished is a read-only copy that never was complete");
+    copies
+        .mark(&[id, unfinished], CopyMark::new(1, source))
+        .await
+        .unwrap();
+    estate.must(&standby, &["backup create b"]).await;
+    let stale = estate.run("backup verify b --max-age 1h").await;
+    stale.says(1, "was last complete");
+}
+
+#[quorate_tests::test]
+async fn source_on_an_older_disk_is_copied_anew() {
+    let estate = Estate::new();
+    let prod = estate.cluster().await;
+    estate
+        .must(&prod, &["topic create orders", "pub orders first"])
+        .await;
+    let data = estate.path(&prod.stop().await);
+    for (disk, value) in [("one", "lost"), ("two", "kept")] {
+        let disk = estate.path(disk);
+        copy_dir(&data, &disk);
+        let prod = estate
+            .cluster_with(&[("node.data_dir", disk.to_str().unwrap())])
+            .await;
+        estate.must(&prod, &[&format!("pub orders {value}")]).await;
+        if value == "lost" {
+            estate
+                .must(&prod, &["cert revoke client/eve --ban", "backup create b"])
+                .await;
+        } else {
+            let created = estate.on(&prod, "backup create b").await;
+            created.says(0, "client/eve is banned in the last point");
+            estate
+                .must(&prod, &["backup restore b --topics orders --as again"])
+                .await;
+            assert_eq!(prod.values("again").await, ["first", "kept"]);
+        }
+        prod.stop().await;
+    }
 }

@@ -11,7 +11,7 @@ use quorate_protocol::TopicId;
 use quorate_protocol::internal::micros;
 
 use crate::backup::fetch::{fetch_from, overlap};
-use crate::backup::layout::{PieceKind, Series, extent, layout};
+use crate::backup::layout::{Series, extent, layout};
 use crate::backup::reader::Backup;
 use crate::backup::sweep::Sweep;
 use crate::backup::writer::{BackupWriter, write_head};
@@ -216,7 +216,7 @@ impl Backup {
             let pieces = layout(&self.store, Series::Topic(id), numbers)
                 .await?
                 .into_iter();
-            let missing = pieces.filter(|piece| piece.kind == PieceKind::Missing);
+            let missing = pieces.filter(|piece| piece.data_loss().is_some());
             Result::<Vec<_>>::Ok(missing.map(|piece| (id, piece.used)).collect())
         });
         listed.buffer_unordered(TOPICS_MAX).try_concat().await

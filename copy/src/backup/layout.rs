@@ -9,6 +9,7 @@ use std::ops::Range;
 use quorate_protocol::TopicId;
 
 use crate::error::Result;
+use crate::format::data_file::FIELDS_BYTES;
 use crate::format::{MERGED, POINTS, data_name, point_name, topic_directory};
 use crate::store::Store;
 
@@ -95,6 +96,15 @@ impl Piece {
         match self.kind {
             PieceKind::Merged => series.merged_name(&self.numbers),
             _ => series.name(self.numbers.start),
+        }
+    }
+
+    /// What a listing shows to be wrong with a piece of a topic.
+    pub(super) const fn data_loss(&self) -> Option<&'static str> {
+        match self.kind {
+            PieceKind::Missing => Some("is missing"),
+            _ if self.bytes < FIELDS_BYTES => Some("is too short to be a data file"),
+            _ => None,
         }
     }
 

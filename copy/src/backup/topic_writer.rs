@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use quorate_protocol::{Offset, PartitionId, RecordBatch, TopicId};
 
 use crate::backup::fetch::fetch_from;
-use crate::backup::layout::{PieceKind, Series, extent, layout, merged_files};
+use crate::backup::layout::{Series, extent, layout, merged_files};
 use crate::backup::reader::read_file;
 use crate::backup::writer::BackupWriter;
 use crate::error::{Error, Result};
@@ -128,8 +128,11 @@ impl<'a> TopicWriter<'a> {
         let (series, needed) = (Series::Topic(self.id), self.files.first..self.files.next);
         if self.writer.unchecked && !self.writer.is_damaged(series, &needed) {
             let pieces = layout(&self.writer.backup.store, series, needed.clone()).await?;
-            if let Some(piece) = pieces.iter().find(|piece| piece.kind == PieceKind::Missing) {
-                let damage = Error::damaged(&piece.name(series), "is missing");
+            if let Some((piece, loss)) = pieces
+                .iter()
+                .find_map(|piece| Some((piece, piece.data_loss()?)))
+            {
+                let damage = Error::damaged(&piece.name(series), loss);
                 self.writer.note_damage(series, piece.used.start, &damage);
             }
         }

@@ -283,7 +283,7 @@ impl BackupWriter {
         }
     }
 
-    pub(super) const fn next_number(&self) -> u64 {
+    pub(crate) const fn next_number(&self) -> u64 {
         self.backup.head.newest_point + 1
     }
 }
@@ -342,7 +342,8 @@ async fn newest_of(backup: &Backup) -> Result<(Option<Point>, Notes)> {
     match backup.point_with_notes(backup.head.newest_point).await {
         Ok((point, notes)) => Ok((Some(point), notes)),
         Err(damage @ Error::Damaged { .. }) => {
-            Err(cannot_continue(backup.location(), &damage.to_string()))
+            tracing::warn!("copying all topics anew: {damage}");
+            Ok((None, Notes::default()))
         }
         Err(error) => Err(error),
     }

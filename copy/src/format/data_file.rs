@@ -14,6 +14,8 @@ use crate::store::Cipher;
 
 const MAGIC: &[u8] = b"QRBK";
 const HASH_LEN: usize = 64;
+/// The size of the fields that every file has beside its body.
+pub(crate) const FIELDS_BYTES: u64 = 56 + 2 * HASH_LEN as u64;
 /// A file is closed before its batches exceed this size. A larger batch has a file of its own.
 pub(crate) const BODY_BYTES: usize = 4 * 1024 * 1024;
 /// The hash that the first file of a chain has in place of its predecessor's.

@@ -50,6 +50,8 @@ pub(super) struct Offer {
     pub(super) backup: Backup,
     pub(super) base: TopicPoint,
     pub(super) time_us: u64,
+    /// Up to when the topic was complete, if a mirror wrote it.
+    pub(super) copy_us: Option<u64>,
     pub(super) has_intact_metadata: bool,
     pub(super) extension: Option<Extension>,
     pub(super) lacks: Vec<String>,
@@ -69,7 +71,9 @@ impl Offer {
     /// The time up to which the records are restored.
     pub(super) fn reach_us(&self) -> u64 {
         let extension = self.extension.as_ref();
-        extension.map_or(self.time_us, |extension| extension.reach_us)
+        let reach_us = extension.map_or(self.time_us, |extension| extension.reach_us);
+        self.copy_us
+            .map_or(reach_us, |copy_us| copy_us.min(reach_us))
     }
 }
 
@@ -188,6 +192,7 @@ impl ChosenPoints {
     fn offer(&self, base: TopicPoint, time_us: u64) -> Offer {
         let mut offer = Offer {
             backup: self.backup.clone(),
+            copy_us: self.notes.first().and_then(|notes| notes.copy_us(base.id)),
             base,
             time_us,
             has_intact_metadata: self.has_intact_metadata(),
@@ -198,10 +203,12 @@ impl ChosenPoints {
             return offer;
         };
         let base = &mut offer.base;
-        let mut points = self.later.iter();
-        let later = points.find_map(|point| Some((point, point.topic(base.id)?)));
-        match later.filter(|(_, later)| later.files.chain == base.files.chain) {
-            Some((point, later)) => {
+        let notes = self.notes.iter().skip(usize::from(self.base.is_some()));
+        let mut points = self.later.iter().zip(notes);
+        let later = points.find_map(|(point, notes)| Some((point, notes, point.topic(base.id)?)));
+        match later.filter(|(.., later)| later.files.chain == base.files.chain) {
+            Some((point, notes, later)) => {
+                offer.copy_us = notes.copy_us(base.id);
                 let count = later.partitions.len().max(base.partitions.len());
                 base.partitions.resize_with(count, PartitionPoint::default);
                 offer.extension = Some(Extension {

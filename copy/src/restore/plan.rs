@@ -451,6 +451,7 @@ mod tests {
                 files: Files::default(),
             },
             time_us,
+            copy_us: None,
             has_intact_metadata: true,
             extension: None,
             lacks: Vec::new(),

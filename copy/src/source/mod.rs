@@ -5,6 +5,7 @@ mod records;
 mod survey;
 
 use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -47,6 +48,8 @@ pub struct SourceCluster {
     pages: Semaphore,
     /// The clock of the cluster at the last survey, and when that was.
     time: Mutex<(u64, Instant)>,
+    /// Whether a partition with the end and term of its copy counts as unchanged. A broker that starts from an older disk repeats both.
+    trusts_ends: AtomicBool,
 }
 
 impl SourceCluster {
@@ -68,6 +71,7 @@ impl SourceCluster {
             page_bytes: share.map_or(PAGE_BYTES, |share| share.min(PAGE_BYTES)),
             pages: Semaphore::new(PAGES_MAX),
             time: Mutex::new((clock::now_us(), clock::now())),
+            trusts_ends: AtomicBool::new(false),
         }
     }
 
@@ -88,8 +92,14 @@ impl SourceCluster {
         Duration::from_micros(self.now_us().saturating_sub(time_us))
     }
 
+    /// Lets the next round compare the last record of every partition with its copy.
+    pub(crate) fn distrust_ends(&self) {
+        self.trusts_ends.store(false, Ordering::Relaxed);
+    }
+
     /// Counts a round with this result, or with `None` one that has failed.
     pub(crate) fn record(&self, result: Option<&Completeness>) {
+        self.trusts_ends.store(result.is_some(), Ordering::Relaxed);
         self.progress.update(|counters| match result {
             None => counters.failed_rounds += 1,
             Some(result) => {

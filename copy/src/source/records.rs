@@ -1,5 +1,6 @@
 //! Reads the records of one topic that a copy lacks.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -165,7 +166,9 @@ impl Reading<'_> {
                 wanted.end
             )));
         }
-        let unchanged = (wanted.end, wanted.term) == (end, self.held.term);
+        let unchanged = (wanted.end, wanted.term) == (end, self.held.term)
+            && self.held.incomplete.is_none()
+            && self.source.trusts_ends.load(Ordering::Relaxed);
         let Some(last) = self
             .held
             .last

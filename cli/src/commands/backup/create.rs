@@ -47,8 +47,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", value_parser = every, default_value = "10s", requires = "follow")]
     every: Duration,
     /// Delete what is not needed to restore any moment of this last period, such as 30d
-    #[arg(long, value_name = "TIME", value_parser = prune::keep)]
-    keep: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = prune::lenient_keep)]
+    keep: Option<prune::Keep>,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -74,6 +74,17 @@ pub(crate) fn every(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    if let Some(prune::Keep {
+        time,
+        doubt: Some(doubt),
+    }) = &arguments.keep
+    {
+        let message = format!(
+            "--keep is read as {} seconds, and older points are deleted",
+            time.as_secs()
+        );
+        invocation.output.remark(&message, doubt);
+    }
     let topics = patterns(&arguments.topics)?;
     let store = arguments.s3.store(&arguments.destination)?;
     let store = arguments.recipients.apply(store)?;
@@ -153,7 +164,7 @@ async fn open(
     let source = SourceCluster::new(client, topics, arguments.rate, progress.clone());
     Ok(BackupJob::open(source, store)
         .await?
-        .with_keep(arguments.keep))
+        .with_keep(arguments.keep.as_ref().map(|keep| keep.time)))
 }
 
 async fn rounds(
@@ -176,7 +187,7 @@ async fn rounds(
             Err(_) => Ok(()),
         };
         let since_expiry = expired.filter(|_| arguments.follow).map(clock::since);
-        let keep = (arguments.keep)
+        let keep = (arguments.keep.as_ref().map(|keep| keep.time))
             .filter(|keep| is_expiry_due(*keep, since_expiry, result.as_ref().err()));
         expired = keep.map_or(expired, |_| Some(began));
         let (has_expired, freed_files) = expire(job, keep, output).await;

@@ -21,6 +21,9 @@ pub(super) struct PointOutput<'a> {
     pub(super) incomplete: Vec<String>,
     /// The ranges that were deleted before they were copied.
     missed: Vec<String>,
+    /// Up to when the topics that a mirror writes have the records of their source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    copies_complete_until: Option<String>,
     #[serde(skip)]
     short_time: String,
 }
@@ -40,6 +43,9 @@ impl<'a> PointOutput<'a> {
             new_bytes: point.new_bytes,
             incomplete: [notes.lacks.clone(), point.lacks()].concat(),
             missed: point.missed(),
+            copies_complete_until: notes
+                .oldest_copy(point)
+                .map(|(_, until_us)| quorate_json::timestamp(time_of(until_us))),
             short_time: quorate_json::seconds(time_of(point.time_us)),
         }
     }
@@ -56,6 +62,11 @@ impl<'a> PointOutput<'a> {
             counted(self.groups, "group"),
             rounded_size(self.new_bytes)
         ))?;
+        if let Some(until) = &self.copies_complete_until {
+            output.line(format_args!(
+                "  the mirrored topics are complete until {until}"
+            ))?;
+        }
         let mut lacks = self.incomplete.iter().chain(&self.missed);
         lacks.try_for_each(|lack| output.line(format_args!("  {lack}")))
     }

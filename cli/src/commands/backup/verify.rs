@@ -80,6 +80,13 @@ pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failur
         };
         if let Some(max) = arguments.max_age {
             check_age(point.time_us, began_us, max)?;
+            if let Some((topic, until_us)) = notes.oldest_copy(point) {
+                check_copy_age(
+                    topic,
+                    Duration::from_micros(began_us.saturating_sub(until_us)),
+                    max,
+                )?;
+            }
         }
         Ok(if is_complete {
             Exit::Done
@@ -107,6 +114,16 @@ fn check_age(time_us: u64, now_us: u64, max: Duration) -> Result<(), Failure> {
         return Err(failed(message).with_help(SEE_LOG));
     }
     Ok(())
+}
+
+fn check_copy_age(topic: &str, age: Duration, max: Duration) -> Result<(), Failure> {
+    if age <= max {
+        return Ok(());
+    }
+    let message = format!(
+        "the mirrored topic {topic} was last complete {age:.1?} ago, and --max-age is {max:?}"
+    );
+    Err(failed(message).with_help("check that `quorate mirror` runs; if the source has deleted the topic, delete or promote its copy"))
 }
 
 /// What to do about a damaged backup.
