@@ -19,6 +19,7 @@ mod source;
 mod store;
 mod target;
 mod task;
+mod widening;
 
 pub use backup::{Backup, BackupWriter, Expiry, TopicWriter, Verification};
 pub use completeness::{Census, Completeness};

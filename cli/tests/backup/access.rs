@@ -194,3 +194,101 @@ async fn damaged_metadata_never_opens_a_cluster() {
     let mut lines = foreign.stdout.lines();
     assert!(lines.any(|line| line.starts_with("orders/0: ") && line.contains("another data")));
 }
+
+#[quorate_tests::test]
+async fn restore_widens_no_access_in_silence() {
+    const DENY: &str = "deny client/mal all orders";
+    let estate = Estate::new();
+    let (prod, new) = (estate.cluster().await, estate.cluster().await);
+    let setup = [
+        "topic create orders",
+        "backup create old",
+        "backup create b",
+        "acl deny client/mal all orders",
+        "acl allow client/shop all orders",
+        "acl remove 1",
+        "backup create b",
+    ];
+    estate.must(&prod, &setup).await;
+    let earlier = estate
+        .on(&new, "backup restore b --point 1 --dry-run")
+        .await;
+    earlier.says(3, "the restored rules have `allow '*' all,monitor '*'`");
+    earlier.says(3, &format!("adding the rule `{DENY}`"));
+    let exact = estate
+        .on(&new, "backup restore b --point 1 --rules --dry-run")
+        .await;
+    exact.says(3, &format!("`quorate acl {DENY}` adds it"));
+
+    estate
+        .must(
+            &new,
+            &[
+                "backup restore b --topics orders",
+                "topic delete orders --yes",
+            ],
+        )
+        .await;
+    assert_eq!(rules(&new).await, rules(&prod).await);
+    let older = estate.on(&new, "backup restore old").await;
+    older.says(3, "the cluster keeps its access rules");
+    assert_eq!(rules(&new).await, rules(&prod).await);
+
+    estate.must(&new, &["topic delete orders --yes"]).await;
+    estate
+        .on(&new, "backup restore b --point 1 --rules")
+        .await
+        .says(3, DENY);
+    estate.must(&new, &["topic delete orders --yes"]).await;
+    estate
+        .on(&new, "backup restore b --point 1")
+        .await
+        .says(3, DENY);
+    assert_eq!(rules(&new).await, ["allow * all,monitor *", DENY]);
+    let renamed = estate
+        .on(&new, "backup restore b --topics orders --as again")
+        .await;
+    renamed.says(3, "`quorate acl deny client/mal all again` adds it");
+}
+
+#[quorate_tests::test]
+async fn failback_removes_no_denial_and_names_what_it_allows() {
+    let estate = Estate::new();
+    let (prod, standby) = (estate.cluster().await, estate.cluster().await);
+    let mirror = |from: &Cluster, to: &Cluster| {
+        format!(
+            "mirror --from {} --to {} --once --rules",
+            from.name, to.name
+        )
+    };
+    let late = [
+        "topic create orders",
+        "acl allow client/shop all orders",
+        "acl remove 1",
+    ];
+    estate.must(&prod, &late).await;
+    estate.run(&mirror(&prod, &standby)).await.says(0, "");
+    let deny = "acl deny client/mal all orders";
+    let late = [
+        deny,
+        "acl remove 2",
+        "cert revoke client/eve --ban",
+        "cluster fence",
+        "topic delete orders --yes",
+    ];
+    estate.must(&prod, &late).await;
+    estate.must(&standby, &["topic promote orders --yes"]).await;
+    let back = mirror(&standby, &prod);
+    estate
+        .run(&back)
+        .await
+        .says(2, "lack `deny client/mal all orders`");
+    assert_eq!(rules(&prod).await, ["deny client/mal all orders"]);
+    estate.must(&standby, &[deny]).await;
+    estate
+        .run(&back)
+        .await
+        .says(3, "have `allow client/shop all orders`");
+    estate.run(&back).await.says(0, "to ban it in both");
+    assert_eq!(rules(&prod).await, rules(&standby).await);
+}

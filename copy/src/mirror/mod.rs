@@ -15,7 +15,7 @@ use quorate::copy::CopyMark;
 use quorate_protocol::{TopicId, TopicPatterns};
 
 use self::route::MirrorRoute;
-use self::standby::{ClusterTopics, Pairing, has_promoted_all};
+use self::standby::{ClusterTopics, Pairing, Standby, has_promoted_all};
 use self::topic::{MirroredTopic, Positions};
 use crate::completeness::{Census, Completeness};
 use crate::error::{Error, Result};
@@ -116,7 +116,8 @@ impl Mirror {
     ///
     /// # Errors
     /// A cluster does not answer, or refuses the rules; the next round continues at the ends of the copies. [`Error::Refused`]:
-    /// the target is not the standby of the source, and the round has written nothing.
+    /// the target is not the standby of the source, and the round has written nothing; or a failback would remove a denial, and
+    /// the round has written only revocations.
     pub async fn round(&mut self) -> Result<MirrorRound> {
         let result = Box::pin(self.try_round()).await;
         if result.is_err() {
@@ -154,16 +155,23 @@ impl Mirror {
             has_chosen: source.names.values().any(|name| self.pairing.chooses(name)),
             ..MirrorRound::default()
         };
-        let mut held_rules = None;
+        let mut rule_lacks = Vec::new();
         if let Some(access) = &point.access {
             round.notes = route.copy_revocations(access).await?;
+            let widened = route
+                .compare_rules(access, &standby, self.copies_rules)
+                .await?;
+            match self.copies_rules && standby == Standby::Former {
+                true => rule_lacks = widened,
+                false => round.notes.extend(widened),
+            }
             if self.copies_rules {
-                held_rules = route.copy_rules(access, &standby).await?;
+                rule_lacks.extend(route.copy_rules(access, &standby).await?);
             }
         }
         let mark = CopyMark::new(point.time_us, source.id());
         let mut result = Box::pin(self.copy(point, &census, &target, mark, &mut round)).await?;
-        if let Some(lack) = held_rules {
+        for lack in rule_lacks {
             result.add(lack);
         }
         self.route.source.record(Some(&result));

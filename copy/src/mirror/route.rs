@@ -3,11 +3,12 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::mirror::standby::Standby;
 use crate::point::AccessPoint;
 use crate::source::SourceCluster;
 use crate::target::TargetCluster;
+use crate::widening::{Widening, widenings};
 
 /// How often revocations are copied during a long round. The first round of a large cluster takes hours.
 const REVOCATIONS_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,7 +38,7 @@ impl MirrorRoute {
         });
         let note = |ban: quorate::Revocation| {
             format!(
-                "{} is banned in {target_name}, but not in {source_name}; a mirror lifts no ban, so run `quorate cert revoke --undo` there",
+                "{0} is banned in {target_name}, but not in {source_name}, which may admit it; to ban it in both, run `quorate cert revoke {0} --ban` in {source_name}; only if it is to have access again, run `quorate cert revoke {0} --undo` in {target_name}",
                 ban.principal
             )
         };
@@ -58,6 +59,48 @@ impl MirrorRoute {
         }
     }
 
+    /// One sentence for each way in which the source's rules allow more than the target's. Outside a failback, that is the usual
+    /// effect of a change in the source, and only the rules that the source lacks are named.
+    ///
+    /// # Errors
+    /// With `replaces`, a failback would remove a denial.
+    pub(super) async fn compare_rules(
+        &self,
+        access: &AccessPoint,
+        standby: &Standby,
+        replaces: bool,
+    ) -> Result<Vec<String>> {
+        let (source, target) = (&self.source_name, &self.target_name);
+        let is_failback = *standby == Standby::Former;
+        let is_replaced = replaces && *standby == Standby::Passive;
+        if !(is_failback || is_replaced) {
+            return Ok(Vec::new());
+        }
+        let present = AccessPoint::of(self.target.client()).await?.rules;
+        let all = widenings(&present, &access.rules).into_iter();
+        let (lifted, granted): (Vec<_>, Vec<_>) =
+            all.partition(|widening| matches!(widening, Widening::Lifted(_)));
+        if is_failback && replaces && !lifted.is_empty() {
+            let lifted: Vec<_> = lifted.iter().map(ToString::to_string).collect();
+            return Err(Error::refused(
+                format!(
+                    "the failback would remove rules of {target}: those of {source} {}",
+                    lifted.join(", and ")
+                ),
+                format!(
+                    "add each of them in {source} with `quorate acl`; if one is not wanted any more, remove it in {target}"
+                ),
+            ));
+        }
+        let named = lifted
+            .into_iter()
+            .chain(granted.into_iter().filter(|_| is_failback));
+        let sentences = named.map(|widening| {
+            format!("unlike those that {target} had, the rules of {source} {widening}; if that is a mistake, in {source} {}", widening.remedy())
+        });
+        Ok(sentences.collect())
+    }
+
     /// Gives the target the source's rules and quotas. Returns the reason if they differ and have to stay as they are.
     pub(super) async fn copy_rules(
         &self,
@@ -73,7 +116,7 @@ impl MirrorRoute {
                     self.source_name
                 ))
             }
-            Standby::Unproven | Standby::Passive => None,
+            Standby::Unproven | Standby::Passive | Standby::Former => None,
         };
         let is_same = target.apply_access(access, obstacle.is_none()).await?;
         Ok(obstacle.filter(|_| !is_same).map(|why| {

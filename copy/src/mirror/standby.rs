@@ -38,6 +38,8 @@ pub(super) struct Pairing {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Standby {
     Passive,
+    /// The source has taken over from it, and has not copied a topic back yet. Its rules may have changes that the source never got.
+    Former,
     /// Neither cluster has a topic, so nothing shows which one is the source.
     Unproven,
     /// This copy was promoted, so the cluster may have clients.
@@ -143,6 +145,9 @@ impl Pairing {
             Some(copy) if !target.fenced => Standby::PartlyPromoted(copy.name.clone()),
             _ if source.is_empty() && target.is_empty() && !self.adopts => {
                 return Ok(Standby::Unproven);
+            }
+            _ if from_target().any(|copy| !copy.read_only) && !own().any(|copy| copy.read_only) => {
+                Standby::Former
             }
             _ => Standby::Passive,
         };

@@ -1,5 +1,7 @@
 //! Decides who has access after a restore. Revocations are only added, and rules come only from intact metadata.
 
+use std::collections::BTreeSet;
+
 use quorate_protocol::ClusterId;
 
 use crate::error::{Error, Result};
@@ -7,6 +9,7 @@ use crate::point::{AccessPoint, RevocationPoint, RulePoint};
 use crate::restore::choice::ChosenPoints;
 use crate::revocations;
 use crate::target::TargetCluster;
+use crate::widening::{Widening, of_topic, widenings, words};
 
 /// The id of the rule with which a new cluster allows everything. Ids are never reused.
 const OPEN_RULE: u32 = 1;
@@ -21,6 +24,10 @@ pub(super) struct PlannedAccess {
     rules: PlannedRules,
     /// Those of all sources; after [`Self::check`], those that the target lacks.
     pub(super) revocations: Vec<RevocationPoint>,
+    /// The rules of the newest point of all sources.
+    newest: Option<Vec<RulePoint>>,
+    /// The denials of the newest point that were added to the rules of an earlier one.
+    added: Vec<RulePoint>,
     source: Option<ClusterId>,
     is_forced: bool,
     /// Whether the target serves other topics, whose clients depend on its rules.
@@ -30,7 +37,7 @@ pub(super) struct PlannedAccess {
 #[derive(Debug)]
 enum PlannedRules {
     /// Only some topics are restored.
-    Unwanted,
+    Unwanted(Option<AccessPoint>),
     /// Without revocations.
     Intact(AccessPoint),
     /// No source has them intact.
@@ -41,12 +48,27 @@ impl PlannedAccess {
     /// `sources` are ordered from the best. `wants_rules` is false if the target keeps its rules in any case.
     pub(super) fn of(sources: &[ChosenPoints], wants_rules: bool, is_forced: bool) -> Self {
         let mut intact = sources.iter().filter(|source| source.has_intact_metadata());
-        let rules = match intact.find_map(|source| source.state()?.access.clone()) {
-            _ if !wants_rules => PlannedRules::Unwanted,
-            Some(access) => PlannedRules::Intact(AccessPoint {
-                revocations: Vec::new(),
-                ..access
-            }),
+        let mut access = intact.find_map(|source| source.state()?.access.clone());
+        let newest = sources
+            .iter()
+            .filter_map(|source| source.newest_rules.as_ref());
+        let newest = newest
+            .max_by_key(|(time_us, _)| *time_us)
+            .map(|(_, rules)| rules.clone());
+        let mut added = Vec::new();
+        if let Some(access) = &mut access {
+            access.revocations.clear();
+            for widening in widenings(newest.as_deref().unwrap_or_default(), &access.rules) {
+                match widening {
+                    Widening::Lifted(rule) if rule.denies && !is_forced => added.push(rule.clone()),
+                    _ => {}
+                }
+            }
+            access.rules.extend(added.iter().cloned());
+        }
+        let rules = match access {
+            access if !wants_rules => PlannedRules::Unwanted(access),
+            Some(access) => PlannedRules::Intact(access),
             None => PlannedRules::Lost,
         };
         let mut ids = sources
@@ -55,6 +77,8 @@ impl PlannedAccess {
         Self {
             rules,
             revocations: revocations::unite(sources.iter().flat_map(|source| &source.revocations)),
+            newest,
+            added,
             source: ids.find(|id| id.get() != 0),
             is_forced,
             is_in_use: false,
@@ -71,7 +95,8 @@ impl PlannedAccess {
 
     /// Keeps clients from the topics whose names are lost: the rules that denied them to some cannot apply.
     pub(super) fn deny_unnamed(&mut self) {
-        if let PlannedRules::Intact(access) = &mut self.rules {
+        if let PlannedRules::Intact(access) | PlannedRules::Unwanted(Some(access)) = &mut self.rules
+        {
             access.rules.push(RulePoint {
                 denies: true,
                 principals: "client/*".to_owned(),
@@ -82,14 +107,15 @@ impl PlannedAccess {
         }
     }
 
-    /// Compares the plan with the target, and returns what the result will lack. `has_restored`: the target has topics of an
-    /// earlier restore.
+    /// Compares the plan with the target, and returns what the result will lack. `topics` has the name of each topic in the backup
+    /// and in the target. `has_restored`: the target has topics of an earlier restore.
     pub(super) async fn check(
         &mut self,
         target: &TargetCluster,
+        topics: &[(&str, &str)],
         has_other_topics: bool,
         has_restored: bool,
-    ) -> Result<Option<String>> {
+    ) -> Result<Vec<String>> {
         let present = AccessPoint::of(target.client()).await?;
         let admin = target.client().admin();
         // The source itself has every revocation that its administrators have not lifted.
@@ -102,8 +128,23 @@ impl PlannedAccess {
         let has_own_rules = rules.iter().any(|rule| rule.id != OPEN_RULE);
         let is_open = rules.iter().any(|rule| rule.id == OPEN_RULE);
         self.is_in_use = has_other_topics || (has_restored && has_own_rules);
+        let exposed = self.exposed(&present.rules, topics, is_source);
+        let is_new = is_open && !(has_own_rules || has_other_topics || has_restored || is_source);
+        if let PlannedRules::Unwanted(Some(access)) = &self.rules
+            && is_new
+            && !exposed.is_empty()
+        {
+            tracing::warn!(
+                "the cluster is new and open, so it gets the access rules and quotas of the backup"
+            );
+            self.rules = PlannedRules::Intact(access.clone());
+        }
+        let mut lacks = Vec::new();
+        if has_own_rules || is_source {
+            lacks = self.keep_narrower(&present.rules);
+        }
         let lack = match &self.rules {
-            PlannedRules::Intact(access) if !self.replaces_rules() => {
+            PlannedRules::Intact(access) if !self.replaces_rules() && lacks.is_empty() => {
                 let is_same = target.apply_access(access, false).await?;
                 (!is_same).then_some(
                     "the access rules and quotas were not restored, because the cluster has other topics; --rules replaces them",
@@ -117,7 +158,84 @@ impl PlannedAccess {
             ),
             _ => None,
         };
-        Ok(lack.map(str::to_owned))
+        lacks.extend(lack.map(str::to_owned));
+        match self.replaces_rules() {
+            true => lacks.extend(self.compare_with_newest()),
+            false => lacks.extend(exposed),
+        }
+        Ok(lacks)
+    }
+
+    /// Leaves the target its `present` rules if those of the backup allow more, and returns the differences.
+    fn keep_narrower(&mut self, present: &[RulePoint]) -> Vec<String> {
+        let mut lacks = Vec::new();
+        if let PlannedRules::Intact(access) = &self.rules
+            && self.replaces_rules()
+        {
+            for widening in widenings(present, &access.rules) {
+                match self.is_forced {
+                    true => tracing::warn!("unlike the rules of the cluster, those of the backup {widening}"),
+                    false => lacks.push(format!(
+                        "the cluster keeps its access rules and quotas, because those of the backup {widening}; --rules replaces them"
+                    )),
+                }
+            }
+        }
+        self.is_in_use |= !lacks.is_empty();
+        lacks
+    }
+
+    /// What the restored rules allow, and those of the newest point do not.
+    fn compare_with_newest(&self) -> Vec<String> {
+        let (PlannedRules::Intact(access), Some(newest)) = (&self.rules, &self.newest) else {
+            return Vec::new();
+        };
+        for rule in &self.added {
+            tracing::warn!(
+                "adding the rule `{}` of the newest point; --rules leaves it out",
+                words(rule)
+            );
+        }
+        let lacks = widenings(newest, &access.rules)
+            .into_iter()
+            .map(|widening| {
+                format!(
+                    "unlike those of the newest point, the restored rules {widening}; {}",
+                    widening.remedy()
+                )
+            });
+        lacks.collect()
+    }
+
+    /// What the `present` rules of the target allow on the restored topics, and the rules of their source did not.
+    fn exposed(
+        &self,
+        present: &[RulePoint],
+        topics: &[(&str, &str)],
+        is_source: bool,
+    ) -> BTreeSet<String> {
+        let sources: Vec<&[RulePoint]> = match &self.rules {
+            // Its own rules are newer than any backup, but may not apply to a new name.
+            _ if is_source => vec![present],
+            PlannedRules::Intact(access) | PlannedRules::Unwanted(Some(access)) => self
+                .newest
+                .as_deref()
+                .into_iter()
+                .chain([access.rules.as_slice()])
+                .collect(),
+            _ => Vec::new(),
+        };
+        let mut lacks = BTreeSet::new();
+        for (original, name) in topics {
+            let new = of_topic(present, name, name);
+            for rules in &sources {
+                let old = of_topic(rules, original, name);
+                lacks.extend(widenings(&old, &new).into_iter().map(|widening| {
+                    format!("more clients may use {name} than its source: the rules of the cluster {widening}; {}", widening.remedy())
+                }));
+            }
+        }
+        lacks
     }
 
     /// Comes before the first record.

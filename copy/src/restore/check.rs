@@ -45,8 +45,15 @@ impl RestorePlan {
         }
         let (has_other_topics, has_restored) =
             (has_unplanned || has_foreign, !self.skipped.is_empty());
-        let lack = self.access.check(target, has_other_topics, has_restored);
-        self.lacks.extend(lack.await?);
+        let names = self
+            .topics
+            .iter()
+            .map(|topic| (topic.point.name.as_str(), topic.name.as_str()));
+        let names: Vec<_> = names.collect();
+        let lacks = self
+            .access
+            .check(target, &names, has_other_topics, has_restored);
+        self.lacks.extend(lacks.await?);
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use quorate_protocol::internal::shell_word;
 use crate::backup::Backup;
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::point::{Files, Notes, PartitionPoint, Point, RevocationPoint, TopicPoint};
+use crate::point::{Files, Notes, PartitionPoint, Point, RevocationPoint, RulePoint, TopicPoint};
 
 /// How far the time of a point may be ahead of this machine before it counts as wrong.
 const CLOCK_SKEW_US: u64 = 5 * 60 * 1_000_000;
@@ -37,6 +37,8 @@ pub(super) struct ChosenPoints {
     pub(super) notes: Vec<Notes>,
     /// Those of these points, and of the newest one that can be read.
     pub(super) revocations: Vec<RevocationPoint>,
+    /// The time and the access rules of the newest point that can be read.
+    pub(super) newest_rules: Option<(u64, Vec<RulePoint>)>,
     /// Why the newest point cannot be read.
     pub(super) newest_damage: Option<String>,
     until_us: Option<u64>,
@@ -116,6 +118,8 @@ impl ChosenPoints {
         let last_us = last.as_ref().or(base_point.as_ref());
         let now_us = clock::now_us().saturating_add(CLOCK_SKEW_US);
         let latest_us = last_us.map_or(now_us, |point| point.time_us.min(now_us));
+        let newest_rules =
+            last_us.and_then(|point| Some((point.time_us, point.access.as_ref()?.rules.clone())));
         let mut later = Vec::new();
         if let Some(until) = until_us.filter(|_| base < newest) {
             let best = first_where(&backup, |point| reach_us(point, latest_us) >= until).await?;
@@ -130,6 +134,7 @@ impl ChosenPoints {
         let revocations = accesses.flat_map(|access| access.revocations.clone());
         Ok(Self {
             revocations: revocations.collect(),
+            newest_rules,
             backup,
             base: base_point,
             later,

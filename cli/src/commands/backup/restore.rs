@@ -176,6 +176,12 @@ async fn restore(
         let progress = CopyProgress::default();
         let written = progress::show(output, &progress, plan.write(&target, &progress)).await;
         written.map_err(|error| {
+            for lack in &plan.lacks {
+                output.note(format_args!("incomplete: {lack}"));
+            }
+            if plan.replaces_rules() {
+                output.note("the cluster may already have the access rules and quotas of the backup");
+            }
             output.note("the restore has stopped: topics that it has created stay read-only, and the same command continues");
             Failure::from(error)
         })?;
