@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { createSecureContext } from 'node:tls';
 import { fromConnection, QuorateError, UnusableGateway } from './errors.js';
 import { type Request, send } from './http.js';
+import { Turns } from './turns.js';
 
 export interface ClientOptions {
   /** Such as `https://host1:4750`, in the order in which they are tried. Default: `QUORATE_GATEWAY_URL`, split at commas. */
@@ -29,6 +30,8 @@ export interface Call {
   signal: AbortSignal | undefined;
   /** No timeout: a subscription or member that has connected once outlasts an outage. */
   endless?: boolean;
+  /** Each attempt waits for one of the connections for requests before its time begins. */
+  takesTurns?: boolean;
 }
 
 export type Attempt<T> = (send: (request: Request) => Promise<IncomingMessage>, gateway: string) => Promise<T>;
@@ -51,6 +54,7 @@ export class Gateways {
   readonly #headers: Record<string, string> = {};
   readonly #requests: Agent;
   readonly #streams: Agent;
+  readonly #turns = new Turns(CONNECTIONS_MAX);
 
   constructor(options: ClientOptions) {
     const [first, ...others] = options.gateways ?? process.env.QUORATE_GATEWAY_URL?.split(',') ?? [];
@@ -83,15 +87,26 @@ export class Gateways {
 
   /** Repeats `attempt` until it succeeds, fails for good, or the time is over. */
   async retry<T>(call: Call, attempt: Attempt<T>): Promise<T> {
-    const { what, signal, endless } = call;
+    const { what, signal, endless, takesTurns } = call;
     const deadline = endless ? Infinity : performance.now() + this.timeoutMs;
     const failures = new Map<string, QuorateError>();
     let mayBeApplied = false;
+    // Any number of calls may share a signal.
+    if (signal) setMaxListeners(0, signal);
     for (let attempts = 1; ; attempts++) {
       signal?.throwIfAborted();
+      if (takesTurns && !this.#turns.take() && !(await this.#waitForTurn(deadline, signal))) {
+        const causes = [...failures].map(([each, { message }]) => `${each}: ${message}; `).join('');
+        const busy = `all ${CONNECTIONS_MAX} connections were busy; pass many messages to one call, or raise timeoutMs`;
+        throw new QuorateError(`${what} failed for ${this.timeoutMs} ms: ${causes}${busy}`, {
+          code: 'ETIMEDOUT',
+          retryable: true,
+          outcome: mayBeApplied ? 'unknown' : 'not_applied',
+        });
+      }
       const [url] = this.#urls;
       const limitMs = Math.ceil(Math.min(this.timeoutMs / 3, deadline - performance.now()));
-      const error = await this.#try(url, attempt, limitMs, signal);
+      const error = await this.#try(url, attempt, limitMs, signal).finally(() => takesTurns && this.#turns.release());
       if (!(error instanceof QuorateError)) return error.result;
       mayBeApplied ||= error.outcome === 'unknown';
       const isFinal = !error.retryable && !(error instanceof UnusableGateway);
@@ -129,12 +144,19 @@ export class Gateways {
     await pause(backoffMs(3), signal);
   }
 
+  /** False if the deadline has passed. The caller then has no turn. */
+  async #waitForTurn(deadline: number, signal?: AbortSignal): Promise<boolean> {
+    const hasTurn = await this.#turns.wait(deadline - performance.now(), signal);
+    if (hasTurn && !signal?.aborted && performance.now() < deadline) return true;
+    if (hasTurn) this.#turns.release();
+    signal?.throwIfAborted();
+    return false;
+  }
+
   async #try<T>(url: string, attempt: Attempt<T>, ms: number, signal?: AbortSignal): Promise<{ result: T } | QuorateError> {
     const limit = new AbortController();
     const end = (): void => limit.abort(Object.assign(new Error(`no answer within ${ms} ms`), { code: 'ETIMEDOUT' }));
     const timer = setTimeout(end, ms);
-    // Any number of calls may share a signal.
-    if (signal) setMaxListeners(0, signal);
     signal?.addEventListener('abort', end);
     try {
       const result = await attempt((request) => {

@@ -74,7 +74,7 @@ export async function publish(
   if (all.length === 0) return [];
   const path = `/v1/topics/${encodeURIComponent(topic)}/records${ack ? `?ack=${ack}` : ''}`;
   try {
-    return await gateways.retry({ what: `publishing to ${topic}`, signal }, async (send) => {
+    return await gateways.retry({ what: `publishing to ${topic}`, signal, takesTurns: true }, async (send) => {
       const open = all.filter(({ receipt }) => !receipt);
       const body = JSON.stringify({ records: open.map(({ record }) => record) });
       const { results } = (await json(await send({ method: 'POST', path, body }))) as { results?: Result[] };

@@ -138,6 +138,29 @@ test('silent gateway is given up, also by waiting requests', async (t) => {
   assert.equal((await publishing).offset, 0);
 });
 
+test('wait for a connection is not part of an attempt', async (t) => {
+  const [arrived, held] = [new EventEmitter(), [] as ServerResponse[]];
+  const { url } = await standIn(t, (_, response) => held.push(response) === 64 && arrived.emit('full'));
+  const shared = connect({ gateways: [url] });
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const calls = numbers(500).map((json) => shared.publish('t', { json }).catch((error: unknown) => error));
+  // An attempt has 40 s, and a call 120 s.
+  for (let round = 0; round < 3; round++) {
+    await once(arrived, 'full');
+    t.mock.timers.tick(39_000);
+    for (const response of held.splice(0)) response.end(JSON.stringify({ results: [RECEIPT] }));
+  }
+  await once(arrived, 'full');
+  t.mock.timers.tick(3_001);
+  for (const response of held) response.end(JSON.stringify({ results: [RECEIPT] }));
+  const results = await Promise.all(calls);
+  t.mock.timers.reset();
+  assert.equal(results.findIndex((result) => result instanceof Error), 4 * 64);
+  for (const error of results.slice(4 * 64)) {
+    assert(error instanceof PublishError && error.outcome === 'not_applied' && error.message.includes('connections were busy'));
+  }
+});
+
 test('errors name the cause and never the token', async (t) => {
   const proxy = await standIn(t, (request, response) => response.writeHead(400).end(inspect(request.headers)));
   const message = { value: 'x' };
