@@ -258,6 +258,59 @@ def test_blocking_batches_go_on_after_an_error(topic: str) -> None:
             assert [record.text() for record in next(batches)] == ["a"]
 
 
+@pytest.mark.parametrize("when_complete", [False, True])
+def test_spool_opens_at_once_after_a_cancel(
+    topic: str, tmp_path: Path, when_complete: bool
+) -> None:
+    async def main() -> None:
+        spool = quorate.Spool(tmp_path, topic)
+        await _cancel(spool._ensure_open(), when_complete=when_complete)
+        assert await asyncio.gather(*(spool.send("x") for _ in range(5))) == list(range(5))
+        with pytest.raises(quorate.Error, match="open already"):
+            await quorate.Spool(tmp_path, topic)
+        await spool.close()
+
+    asyncio.run(main())
+
+
+def test_wait_for_a_cancelled_spool_ends(
+    topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quorate._spool._UNLOCK_SECONDS", 0.05)
+
+    async def main() -> None:
+        async with quorate.Spool(tmp_path, topic):
+            second = quorate.Spool(tmp_path, topic)
+            await _cancel(second._ensure_open(), when_complete=False)
+            with pytest.raises(quorate.Error, match="open already"):
+                await second
+
+    asyncio.run(main())
+
+
+def test_close_waits_for_a_cancelled_publish(topic: str) -> None:
+    async def main() -> None:
+        async with quorate.Client() as client:
+            await _cancel(client.publish(topic, "first"), when_complete=False)
+        async with quorate.Client() as client:
+            records = client.subscribe(topic, start="earliest", until="tail")
+            assert [record.text() async for record in records] == ["first"]
+
+    asyncio.run(main())
+
+
+def test_close_logs_an_abandoned_publish(
+    topic: str, silent: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def main() -> None:
+        client = await quorate.Client(servers=silent, connect="lazy")
+        await _cancel(client.publish(topic, "first"), when_complete=False)
+        await client.close(0)
+
+    asyncio.run(main())
+    assert "closed with 1 messages that have no receipt" in caplog.text
+
+
 def test_refused_seek_loses_no_record(topic: str) -> None:
     with blocking.Client() as client:
         client.admin.create_topic(topic, partitions=1)
@@ -324,7 +377,7 @@ def test_burst_of_calls_opens_few_connections(topic: str) -> None:
             await client.admin.create_topic(topic, partitions=1, storage="compacted")
             sends = (client.publish(topic, "x", key="k") for _ in range(_CALLS))
             receipts = await asyncio.gather(*sends)
-            assert {receipt.offset for receipt in receipts} == set(range(_CALLS))
+            assert [receipt.offset for receipt in receipts] == list(range(_CALLS))
             await asyncio.gather(
                 *(client.get(topic, "k") for _ in range(_CALLS)),
                 *(client.read(topic, limit=1).page() for _ in range(_CALLS)),

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import logging
 import math
+import time
 import warnings
 from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
@@ -307,10 +309,12 @@ class Client(BaseClient):
     async def close(self, timeout: float = CLOSE_SECONDS) -> None:
         """Closes the groups, producers and subscriptions that are open, then the connections.
 
-        Waits at most `timeout` seconds for the receipts of messages that were sent. Closing again
-        does nothing. If the task is cancelled, everything is closed without waiting for receipts.
+        Waits at most `timeout` seconds for the receipts of messages that were sent, also by a
+        cancelled `publish`. Closing again does nothing. If the task is cancelled, everything is
+        closed in the background.
         """
-        _arguments.time_limit(timeout)
+        limit = _arguments.time_limit(timeout)
+        began = time.monotonic()
         if self._handle is None or self._is_inherited():
             self._take_handle()
             return
@@ -325,8 +329,16 @@ class Client(BaseClient):
         except BaseException:
             self._release()
             raise
-        if (handle := self._release_children()) is not None:
-            await Call(quick.quorate_close, handle, 0, None)
+        if (handle := self._release_children()) is None:
+            return
+        rest = None if limit is None else limit - (time.monotonic() - began)
+        rest_ms = -1 if rest is None else _arguments.milliseconds(rest, "timeout")
+        report = _abi.CloseReport()
+        await Call(quick.quorate_close, handle, rest_ms, ctypes.byref(report))
+        if report.abandoned:
+            logging.getLogger("quorate").warning(
+                "the client was closed with %d messages that have no receipt", report.abandoned
+            )
 
     def _release_children(self) -> int | None:
         """Closes everything but the connections, without waiting. Returns the client's handle."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import os
+import time
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 
@@ -19,6 +20,12 @@ from quorate._resource import Resource
 
 # How long `send` waits for room, in seconds.
 FULL_SECONDS = 30.0
+# How long an opening that was cancelled may still hold the lock, and how often it is tried.
+_UNLOCK_SECONDS = 10.0
+_UNLOCK_PAUSE_SECONDS = 0.01
+
+# The directories whose opening was cancelled, and until when they may be locked by it.
+_unlocking: dict[str, float] = {}
 
 
 class Spool(Resource):
@@ -65,9 +72,45 @@ class Spool(Resource):
             raise ValueError("spool.full_timeout_ms is not used; give `timeout` to `send`")
         # One for each send in progress; done when it has ended.
         self._sends: set[asyncio.Future[None]] = set()
+        # Keeps the order of the calls that wait for a cancelled opening.
+        self._reopening = asyncio.Lock()
 
     def _name(self) -> str:
         return f"{self._directory!r} for {self.topic!r}"
+
+    def _path(self) -> str:
+        return os.path.abspath(self._directory)
+
+    async def _ensure_open(self) -> None:
+        try:
+            await super()._ensure_open()
+        except (asyncio.CancelledError, _errors.ClosedError):
+            if self._opening is not None and not self._opened_handle.value:
+                # The library cannot interrupt the disk; it unlocks the directory afterwards.
+                now = time.monotonic()
+                for directory, until in list(_unlocking.items()):
+                    if until < now:
+                        _unlocking.pop(directory, None)
+                _unlocking[self._path()] = now + _UNLOCK_SECONDS
+            raise
+
+    async def _prepare_open(self) -> None:
+        directory = self._path()
+        until = _unlocking.get(directory, 0)
+        if until < time.monotonic():
+            return
+        async with self._reopening:
+            while not self._opened_handle.value and not self._closed:
+                try:
+                    await self._attempt_to_open()
+                except _errors.Error as error:
+                    if error.kind != "SpoolLocked" or until < time.monotonic():
+                        raise
+                    await asyncio.sleep(_UNLOCK_PAUSE_SECONDS)
+                else:
+                    _unlocking.pop(directory, None)
+            if self._handle is None and not self._closed:
+                self._handle = self._opened_handle.value
 
     def _start_open(self, out: object) -> Call:
         names = _arguments.text(self._directory, "directory"), _arguments.text(self.topic, "topic")
