@@ -215,7 +215,7 @@ impl Admin {
 
     /// The clock of a broker, counted on from the start of its connection.
     pub(crate) async fn broker_time_us(&self) -> Result<u64> {
-        Ok(self.handle.core.pool.any().await?.broker_time_us())
+        Ok(self.handle.core.pool.any_in_time().await?.broker_time_us())
     }
 
     /// Sends a request that changes nothing, and repeats it with another broker if it fails.
