@@ -107,6 +107,14 @@ pub fn inspect(path: &Path) -> Result<CertificateReport, InspectError> {
     Ok(report(&certificate))
 }
 
+/// Reads the first certificate of a PEM text, if it has a valid one.
+#[doc(hidden)]
+#[must_use]
+pub fn inspect_text(pem: &str) -> Option<CertificateReport> {
+    let der = quorate_pem::certificate(pem.as_bytes()).ok()?;
+    Some(report(&parse(&der).ok()?))
+}
+
 /// Whether the private key in `key` belongs to the first certificate in `certificate`.
 ///
 /// # Errors

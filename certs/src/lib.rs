@@ -22,7 +22,7 @@ pub use authority_files::AuthorityFiles;
 pub use files::{KeyFileError, WriteError, check_key_file};
 pub use identity::{Identity, NameError, Role};
 pub use init::{BrokerRequest, InitError, InitRequest, Initialised, init};
-pub use inspect::{CertificateReport, InspectError, inspect, key_matches};
+pub use inspect::{CertificateReport, InspectError, inspect, inspect_text, key_matches};
 pub use renew::Renewed;
 pub use request::{SigningRequest, key_number};
 pub use template::{CA_LIFETIME, backdated_by, is_host};

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate::{Client, ClientBuilder, ErrorCode, OpenSpool, Spool};
+use quorate_certs::CertificateReport;
 
 use crate::client::known_cluster::ClusterCache;
 use crate::failure::{Exit, Failure};
@@ -231,6 +232,14 @@ impl Settings {
     /// The value of a setting.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(|(value, _)| value.as_str())
+    }
+
+    /// The client's certificate, from its text or its file. Connecting reports why it cannot be read.
+    pub(crate) fn certificate(&self) -> Option<CertificateReport> {
+        match self.get("client.cert_pem") {
+            Some(text) => quorate_certs::inspect_text(text),
+            None => quorate_certs::inspect(Path::new(self.get("client.cert_file")?)).ok(),
+        }
     }
 
     /// The context in use.

@@ -124,6 +124,14 @@ async fn restore_adds_later_revocations_but_not_its_own() {
         let refused = estate.run(&line).await;
         refused.says(1, "revokes the certificate of admin/former");
     }
+    let texts = [
+        ("QUORATE_CLIENT__CERT_PEM", &former.cert_file),
+        ("QUORATE_CLIENT__KEY_PEM", former.key_file.as_ref().unwrap()),
+    ];
+    let texts = texts.map(|(name, file)| (name, fs::read_to_string(file).unwrap()));
+    let line = format!("--context {} backup restore b --point 1", new.name);
+    let refused = estate.run_with(&line, &texts).await;
+    refused.says(1, "revokes the certificate of admin/former");
     assert!(new.admit(&former).await.is_some());
     let line = format!("backup restore b --until {before} --topics orders");
     estate.on(&new, &line).await.says(0, "with 2 revocations");

@@ -89,10 +89,15 @@ impl Estate {
 
     /// `quorate` with the words of `line`, and with nothing from the environment of the test.
     pub(crate) async fn run(&self, line: &str) -> Ran {
+        self.run_with(line, &[]).await
+    }
+
+    pub(crate) async fn run_with(&self, line: &str, variables: &[(&str, String)]) -> Ran {
         let built = env!("CARGO_BIN_EXE_quorate").into();
         let mut command = Command::new(std::env::var_os("QUORATE_BIN").unwrap_or(built));
         let home = self.path("");
         command.env_clear().env("HOME", &home).current_dir(&home);
+        command.envs(variables.iter().cloned());
         command.args(line.split_whitespace()).kill_on_drop(true);
         Ran::of(command.stdin(Stdio::null())).await
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
-use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate::Client;
@@ -220,7 +219,7 @@ async fn restore(
 
 /// The principal of this command, if the revocations of the plan would lock it out. It may be the only administrator.
 fn own_revoked_name(plan: &RestorePlan, settings: &Settings) -> Option<String> {
-    let certificate = quorate_certs::inspect(Path::new(settings.get("client.cert_file")?)).ok()?;
+    let certificate = settings.certificate()?;
     let identity = certificate.identity?;
     let name = format!("{}/{}", identity.role(), identity.name());
     let own = plan.revocations().iter();

@@ -1,6 +1,5 @@
 //! `quorate topic create NAME`: creates a topic.
 
-use std::path::Path;
 use std::time::Duration;
 
 use quorate::{BrokerState, Client};
@@ -140,8 +139,7 @@ async fn create(
 
 /// Other principals may be denied the cluster status, and the denial would be audited.
 fn is_administrator(settings: &Settings) -> bool {
-    let file = settings.get("client.cert_file").map(Path::new);
-    let identity = file.and_then(|file| quorate_certs::inspect(file).ok()?.identity);
+    let identity = settings.certificate().and_then(|report| report.identity);
     identity.is_some_and(|identity| identity.role() == Role::Admin)
 }
 
