@@ -19,7 +19,8 @@ def lines(source: Path) -> list[str]:
     files = (file.relative_to(source) for file in (source / PACKAGE).rglob("*.py"))
     names = (".".join(file.with_suffix("").parts).removesuffix(".__init__") for file in files)
     # The lints run before the C library is built, and signatures do not depend on it.
-    without_library = mock.patch.dict(sys.modules, {f"{PACKAGE}._library": mock.MagicMock()})
+    library = mock.MagicMock(memory=b"")
+    without_library = mock.patch.dict(sys.modules, {f"{PACKAGE}._library": library})
     with without_library, mock.patch.object(sys, "path", [str(source), *sys.path]):
         modules = [importlib.import_module(name) for name in names if "._" not in name]
         exports = {
