@@ -1,7 +1,7 @@
 //! Publishes single messages through producers that the client keeps.
 
 use std::future::IntoFuture;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -128,16 +128,14 @@ impl Publish {
         }
         let key = (self.topic.clone(), self.ack);
         let is_open = self.owner.producers().lock().kept(&key).is_some();
-        let mut turn = pin!(turns.acquire(key.0));
-        if !is_open {
-            // Without a connection, the calls would fail one request timeout after the other.
-            tokio::select! {
-                biased;
-                turn = &mut turn => return Ok(turn),
-                connected = Box::pin(core.pool.any_in_time()) => drop(connected?),
-            }
+        let turn = async { Ok(turns.acquire(key.0).await) };
+        if is_open {
+            return turn.await;
         }
-        Ok(turn.await)
+        // Without a connection, the calls would fail one request timeout after the other. The call keeps its place meanwhile.
+        let connected = Box::pin(core.pool.any_in_time());
+        let (turn, _link) = tokio::try_join!(biased; turn, connected)?;
+        Ok(turn)
     }
 
     /// Sends the message and waits for its receipt. Sets `accepted` if a producer has accepted it.
