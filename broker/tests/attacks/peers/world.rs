@@ -26,6 +26,7 @@ use quorate_protocol::{
     PeerBody, PeerHello, PeerHelloAck, PeerMessage, PeerPurpose, ReplicaId, StorageId, Term,
 };
 use quorate_storage::{KnownStarts, SimulatedStorage, StartHistory, Storage};
+use quorate_tests::ReservedPorts;
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::sync::Notify;
@@ -40,6 +41,7 @@ pub(super) struct Cluster {
     pub(super) peers: Authority,
     pub(super) clients: Authority,
     pub(super) members: Vec<Member>,
+    pub(super) _ports: Vec<ReservedPorts>,
 }
 
 /// The settings of a broker.
@@ -158,20 +160,19 @@ impl Setup {
 impl Cluster {
     /// Reserves addresses for the brokers 1 to `count`, and starts none.
     pub(super) fn of(count: u16) -> Self {
-        let sockets: Vec<_> = (0..count)
-            .map(|_| UdpSocket::bind("127.0.0.1:0").unwrap())
-            .collect();
-        let member = |(id, socket): (u16, &UdpSocket)| Member {
+        let ports: Vec<_> = (0..count).map(|_| ReservedPorts::take()).collect();
+        let member = |(id, port): (u16, &ReservedPorts)| Member {
             id: BrokerId::new(id),
             name: name(id),
-            address: socket.local_addr().unwrap().to_string(),
+            address: format!("127.0.0.1:{port}"),
             storage: None,
             replica: None,
         };
         Self {
             peers: Authority::new(),
             clients: Authority::new(),
-            members: (1..).zip(&sockets).map(member).collect(),
+            members: (1..).zip(&ports).map(member).collect(),
+            _ports: ports,
         }
     }
 
