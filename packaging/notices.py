@@ -19,8 +19,17 @@ LICENCE_FILE = re.compile(
     r"((un)?licen[cs]e|copying|copyright|notice)([-_.].*)?|.*\.license", re.IGNORECASE
 )
 SOURCE_SUFFIXES = {".rs", ".c", ".h", ".py", ".sh"}
-# These crates are published without a licence file. Their manifests offer Apache-2.0.
-APACHE_WITHOUT_FILE = {"fxhash", "raft-proto"}
+# These crates are published without a licence file. Their manifests offer this licence.
+WITHOUT_FILE = {
+    "age": "Apache-2.0",
+    "age-core": "Apache-2.0",
+    "cookie-factory": "MIT",
+    "fluent-langneg": "Apache-2.0",
+    "fxhash": "Apache-2.0",
+    "intl_pluralrules": "Apache-2.0",
+    "io_tee": "Apache-2.0",
+    "raft-proto": "Apache-2.0",
+}
 # Where Debian, and where Fedora, has the terms of the GNU C library.
 LIBC_FILES = [
     ["/usr/share/doc/libc6/copyright", "/usr/share/common-licenses/LGPL-2.1"],
@@ -66,15 +75,17 @@ def linked_crates(package: str) -> list[dict[str, Any]]:
     return [known[name, version] for name, version in sorted(linked)]
 
 
-def of_crate(crate: dict[str, Any], apache: str) -> Component:
+def of_crate(crate: dict[str, Any], standard_texts: Path) -> Component:
     directory = Path(crate["manifest_path"]).parent
     files = licence_files(directory)
     if crate["license_file"]:
         files.append(directory / crate["license_file"])
     texts = [read(file) for file in files]
     title = f"{crate['name']} {crate['version']} ({crate['license'] or 'see the text'})"
-    if not texts and crate["name"] in APACHE_WITHOUT_FILE and "Apache-2.0" in title:
-        return Component(f"{title}, by {', '.join(crate['authors'])}", [apache])
+    offered = WITHOUT_FILE.get(crate["name"])
+    if not texts and offered and offered in title:
+        authors = ", ".join(crate["authors"]) or "its authors"
+        return Component(f"{title}, by {authors}", [read(standard_texts / f"{offered}.txt")])
     if not texts:
         raise MissingNoticeError(
             f"{title} has no licence file in {directory}; "
@@ -121,11 +132,10 @@ def components(package: str, static: bool) -> list[Component]:
         raise MissingNoticeError(
             f"{documents} lacks the notices of the standard library; use a toolchain of rustup"
         )
-    apache = read(documents / "licenses/Apache-2.0.txt")
     found = []
     for crate in linked_crates(package):
         if crate["source"]:
-            found.append(of_crate(crate, apache))
+            found.append(of_crate(crate, documents / "licenses"))
         else:
             found += vendored(Path(crate["manifest_path"]).parent)
     return [*found, standard_library(documents), *([c_library()] if static else [])]
