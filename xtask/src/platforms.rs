@@ -26,8 +26,6 @@ pub(crate) fn check() -> Result {
         for setting in ["rustc-cfg=['universal']", "include='none'"] {
             command.args(["--config", &format!("target.{target}.{library}.{setting}")]);
         }
-        // In the ordinary directory, this and other builds would replace each other's macros.
-        command.env("CARGO_TARGET_DIR", task::target_dir().join("platforms"));
         let mut cargo = command.stderr(Stdio::piped()).spawn()?;
         let mut has_warnings = false;
         for line in BufReader::new(cargo.stderr.take().ok_or("no pipe")?).lines() {
