@@ -3,12 +3,11 @@
 use crate::task;
 use crate::task::Result;
 
-/// The arguments of `cargo doc` for both HTML and JSON, so that both use the same compiled
-/// dependencies.
-pub(crate) const DOC: &str =
+const DOC: &str =
     "doc --workspace --features rivals,quorate-json/schema --no-deps --locked --quiet";
 
-/// Tests the comparison, and fails if a line of the released listings does not hold.
+/// Tests the comparison, and fails if rustdoc warns or a line of the released listings does not
+/// hold.
 pub(crate) fn check() -> Result {
     task::run(&mut task::python(
         "-B -m unittest discover --quiet xtask/api",
@@ -25,9 +24,9 @@ fn listings(action: &str) -> Result {
     task::run(
         task::command("cargo", DOC)
             .env("RUSTDOC", task::root().join("xtask/api/rustdoc"))
-            // Warnings belong to the lint `doc`. Other flags also keep cargo from taking its HTML
-            // for this output.
-            .env("RUSTDOCFLAGS", "--cap-lints allow"),
+            // The second flag keeps Cargo from taking the HTML of an earlier `cargo doc` for this
+            // output.
+            .env("RUSTDOCFLAGS", "-D warnings --cfg json"),
     )?;
     task::run(
         task::python("-B xtask/api/listings.py")

@@ -85,13 +85,8 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
         action: crate::platforms::check,
     },
     Task {
-        name: "doc",
-        about: "rustdoc",
-        action: || task::run(task::command("cargo", api::DOC).env("RUSTDOCFLAGS", "-D warnings")),
-    },
-    Task {
         name: "api",
-        about: "that the Rust, C and Python API of the last release is intact",
+        about: "rustdoc, and that the Rust, C and Python API of the last release is intact",
         action: api::check,
     },
 ];
