@@ -1,5 +1,6 @@
 //! The lists that backups and mirrors read are complete beyond one page.
 
+use futures_util::future::try_join_all;
 use quorate::copy::{CopyMark, GroupDefinition};
 use quorate_tests::ClusterPlan;
 
@@ -17,8 +18,10 @@ async fn copies_and_groups_are_listed_beyond_one_page() {
     topic::create(&client, 1).await;
     let copies = client.copies();
     let source = copies.topics().await.unwrap().remove(0);
-    for name in names(1_001) {
-        copies.create(&name, &source).await.unwrap();
+    // A creation mostly waits for its partition to open.
+    for names in names(1_001).chunks(8) {
+        let creations = names.iter().map(|name| copies.create(name, &source));
+        try_join_all(creations).await.unwrap();
     }
     let listed = copies.list().await.unwrap().into_iter();
     let listed: Vec<_> = listed.map(|copy| copy.name).collect();

@@ -122,7 +122,8 @@ impl Source {
             (false, _) => 10_000,
         };
         let seed = number.wrapping_mul(31).wrapping_add(u64::from(self.number));
-        let bytes = seed.to_le_bytes();
-        bytes.iter().copied().cycle().take(length).collect()
+        let mut value = seed.to_le_bytes().repeat(length.div_ceil(8));
+        value.truncate(length);
+        value
     }
 }

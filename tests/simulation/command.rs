@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::thread;
 use std::time::Duration;
 
 use crate::run::Options;
@@ -15,7 +16,7 @@ usage: cargo test --config tests/simulation/optimised.toml -p quorate-tests --te
   --seeds N[..M]  simulate many seeds, each in its own process: from 0 up to N, or from N up to M
   --seconds N     simulated time during which faults are injected (60)
   --brokers N     number of brokers (3)
-  --jobs N        seeds or tests that run in parallel (1)
+  --jobs N        seeds or tests that run in parallel (one for each core)
   --trace FILE    write every event of the seed to a file
   --scenario NAME replay a known failure instead of random faults
   --plant DIR  write a copy of the source with planted bugs, see planted.rs
@@ -66,7 +67,7 @@ impl Command {
             seeds: 0..0,
             seconds: SECONDS,
             brokers: BROKERS,
-            jobs: 1,
+            jobs: thread::available_parallelism().map_or(1, usize::from),
         };
         let mut trace = None;
         let mut aloud = false;

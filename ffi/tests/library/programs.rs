@@ -158,22 +158,31 @@ fn programs_are_clean_under_address_sanitizer() {
     }
 }
 
-#[quorate_tests::test]
-fn programs_are_clean_under_valgrind() {
-    if !support::require("the programs under Valgrind", "valgrind") {
+fn run_under_valgrind(name: &str) {
+    if !support::require(&format!("`{name}` under Valgrind"), "valgrind") {
         return;
     }
     let dir = support::scratch();
-    for name in ["everything", "misuse", "callback", "groups"] {
-        let broker = TestBroker::new();
-        let built = program(name, &[], &dir);
-        let mut command = broker.command("valgrind".as_ref());
-        command.args(["--quiet", "--error-exitcode=99", "--leak-check=full"]);
-        // Memory that lives until the process ends is reachable only through interior pointers.
-        command.args(["--show-leak-kinds=definite,indirect"]);
-        command.arg("--errors-for-leak-kinds=definite,indirect");
-        command.arg("--fair-sched=yes").arg(built);
-        run(&mut command);
+    let broker = TestBroker::new();
+    let built = program(name, &[], &dir);
+    let mut command = broker.command("valgrind".as_ref());
+    command.args(["--quiet", "--error-exitcode=99", "--leak-check=full"]);
+    // Memory that lives until the process ends is reachable only through interior pointers.
+    command.args(["--show-leak-kinds=definite,indirect"]);
+    command.arg("--errors-for-leak-kinds=definite,indirect");
+    command.arg("--fair-sched=yes").arg(built);
+    run(&mut command);
+}
+
+#[quorate_tests::test]
+fn all_functions_are_clean_under_valgrind() {
+    run_under_valgrind("everything");
+}
+
+#[quorate_tests::test]
+fn misuse_callbacks_and_groups_are_clean_under_valgrind() {
+    for name in ["misuse", "callback", "groups"] {
+        run_under_valgrind(name);
     }
 }
 
