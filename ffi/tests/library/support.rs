@@ -49,11 +49,11 @@ fn build() {
     cargo.args(["build", "--quiet", "--locked", "--workspace"]);
     cargo.args(["--lib", "--bins", "--test", "library", "--target-dir"]);
     cargo.arg(built.parent().unwrap()).current_dir(workspace());
-    match built.file_name().unwrap().to_str().unwrap() {
-        "debug" => {}
-        profile => drop(cargo.args(["--profile", profile])),
-    }
-    run(&mut cargo);
+    let profile = match built.file_name().unwrap().to_str().unwrap() {
+        "debug" => "test",
+        profile => profile,
+    };
+    run(cargo.args(["--profile", profile]));
 }
 
 /// Builds the library with this test's profile, once.
