@@ -50,11 +50,12 @@ fuzz_target!(init: start(), |input: &[u8]| -> Corpus { run(input) });
 /// Starts the broker, and sets the environment variables with which the library finds it. The
 /// broker exits with this process.
 fn start() {
+    // This program lies in target/fuzz/TRIPLE/release.
     let program = std::env::current_exe().expect("this program has a path");
-    let mut broker = Command::new(program.with_file_name("broker"));
+    let target = program.ancestors().nth(4).expect("it has four parents");
+    let mut broker = Command::new(target.join("debug/examples/fuzz-broker"));
     broker
         .arg(TOPIC.to_str().expect("it is UTF-8"))
-        .env("ASAN_OPTIONS", "detect_leaks=0")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
     let mut broker = broker.spawn().expect("the broker was built");
