@@ -115,7 +115,9 @@ def main() -> int:
     if messages:
         print("These released lines (-) do not hold; see CONTRIBUTING.md, 'The public API':")
         print("\n".join(messages))
-    return 1 if messages else 0
+        return 1
+    print("The released Rust, C and Python API is intact.")
+    return 0
 
 
 if __name__ == "__main__":
