@@ -18,7 +18,8 @@ use crate::metadata::Entropy;
 use crate::metrics::{Metrics, SpanSink, TimedStorage};
 use crate::transport::{Crypto, Socket};
 
-/// Tests set this environment variable for the brokers that they start as processes. See
+/// Tests set this environment variable for the brokers that they start as processes. It turns off
+/// every protection of the disk, so only builds with debug assertions read it. See
 /// [`DiskStorage::with_fixed_space`].
 const FIXED_SPACE_VARIABLE: &str = "QRT_FIXED_SPACE";
 
@@ -55,9 +56,10 @@ impl Environment {
     /// The machine that this process runs on.
     #[must_use]
     pub fn machine() -> Self {
-        let disk = match std::env::var_os(FIXED_SPACE_VARIABLE) {
-            Some(_) => DiskStorage::with_fixed_space(),
-            None => DiskStorage::new(),
+        let disk = if cfg!(debug_assertions) && std::env::var_os(FIXED_SPACE_VARIABLE).is_some() {
+            DiskStorage::with_fixed_space()
+        } else {
+            DiskStorage::new()
         };
         Self {
             sockets: Arc::new(|address| UdpSocket::bind(address).map(Socket::from)),

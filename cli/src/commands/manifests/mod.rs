@@ -252,7 +252,7 @@ fn image(text: &str) -> Result<String, String> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/:@".contains(&byte);
     match !text.is_empty() && text.bytes().all(allowed) {
         true => Ok(text.to_owned()),
-        false => Err("expected an image such as registry.example.com/quorate:0.4.0".to_owned()),
+        false => Err("expected an image such as registry.example.com/quorate:0.5.0".to_owned()),
     }
 }
 
