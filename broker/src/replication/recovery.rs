@@ -61,7 +61,7 @@ pub(super) fn recover_with<M: StateMachine>(
     }
     let committed = saved.map_or(LogIndex::ZERO, |saved| saved.commit);
     let opened = match journal {
-        Some(journal) => journal.open_log(&spec.dir, identity, spec.log, committed),
+        Some(journal) => journal.open_replica(&spec.dir, identity, spec.log, saved),
         None => open_committed_log(storage, &spec.dir, spec.log, committed),
     };
     let opened = opened.map_err(|error| context.storage(error))?;

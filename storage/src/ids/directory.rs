@@ -37,6 +37,13 @@ pub(crate) fn is_id_file(name: &str) -> bool {
     name == START_FILE || table_range(name).is_some()
 }
 
+/// The offset after the last record that a table in the directory covers; zero without tables.
+pub(crate) fn tables_end(storage: &dyn Storage, dir: &Path) -> std::io::Result<Offset> {
+    let entries = storage.list(dir)?;
+    let ranges = entries.iter().filter_map(|entry| table_range(&entry.name));
+    Ok(ranges.map(|(_, end)| end).max().unwrap_or(Offset::ZERO))
+}
+
 /// The content of the start file. A log that has none has the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct IdStart {

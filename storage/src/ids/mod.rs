@@ -14,7 +14,7 @@ mod records;
 mod table;
 mod tables;
 
-pub(crate) use directory::{is_id_file, start_path, table_path};
+pub(crate) use directory::{is_id_file, start_path, table_path, tables_end};
 pub use files::IdFiles;
 pub(crate) use files::IdFilesGuard;
 pub use merge::IdMergeLimits;

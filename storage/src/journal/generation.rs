@@ -16,13 +16,16 @@ use super::record::{JournalWrite, decode};
 use crate::checkpoint::Checkpoint;
 use crate::entry::{Entry, EntryKind};
 use crate::error::{CreateError, OpenError, ReadError, WriteError};
-use crate::file::{Fault, Storage, create_dir_durably};
+use crate::file::{Access, Fault, Storage, create_dir_durably};
 use crate::identity::LogIdentity;
 use crate::layout::in_memory;
 use crate::log::{ChainedEntry, LogConfig, LogWriter, create_log, open_log};
+use crate::segment::{DurableMark, PAGE, SegmentHeader, segment_path};
 
 /// No Raft group has this number.
 pub(crate) const GROUP: GroupId = GroupId::new(u32::MAX);
+/// The index of the checkpoint with which a generation begins.
+const START: LogIndex = LogIndex::new(1);
 /// The format needs a term, but the journal has no elections.
 const TERM: Term = Term::new(1);
 const CONFIG: LogConfig = LogConfig {
@@ -73,7 +76,7 @@ impl Generation {
         remove(&**storage, &dir)?;
         create_dir_durably(&**storage, root)?;
         let first = Checkpoint {
-            index: LogIndex::new(1),
+            index: START,
             term: TERM,
             membership: Bytes::new(),
             next_offset: Offset::ZERO,
@@ -119,6 +122,45 @@ impl Generation {
         self.writer.release_cache();
         Ok(())
     }
+
+    /// Lets the durable mark cover the last append. Once the next generation takes appends, this
+    /// one is no longer the latest, and damage in it must not pass for a torn write.
+    pub(super) fn end(mut self) -> Result<(), WriteError> {
+        self.writer.write(&[], true)
+    }
+}
+
+/// The generations after `last` that were flushed more than once, ascending. A generation takes its
+/// second append only after the state log names it durably, so the state log has lost that record.
+/// Writes nothing: opening a generation would raise its mark.
+pub(crate) fn used_after(storage: &dyn Storage, root: &Path, last: u64) -> io::Result<Vec<u64>> {
+    let mut used = Vec::new();
+    if !storage.exists(root)? {
+        return Ok(used);
+    }
+    for entry in storage.list(root)? {
+        let Some(number) = entry
+            .name
+            .parse::<u64>()
+            .ok()
+            .filter(|number| *number > last)
+        else {
+            continue;
+        };
+        let path = segment_path(&root.join(entry.name), START.next());
+        if !storage.exists(&path)? {
+            continue;
+        }
+        let mut page = vec![0; in_memory(PAGE)];
+        storage.open(&path, Access::Read)?.read_at(&mut page, 0)?;
+        let header = SegmentHeader::decode(&page).ok();
+        let mark = header.and_then(|header| DurableMark::newest(&page, header.fingerprint()));
+        if mark.is_some_and(|mark| mark.last_index > START) {
+            used.push(number);
+        }
+    }
+    used.sort_unstable();
+    Ok(used)
 }
 
 /// Passes all copies in a generation to `found`, the oldest first.

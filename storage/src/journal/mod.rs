@@ -17,7 +17,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_protocol::{LogIndex, ReplicaId, Term};
 
-pub(crate) use generation::GROUP as JOURNAL_GROUP;
+pub(crate) use generation::{GROUP as JOURNAL_GROUP, used_after};
 pub use record::JournalWrite;
 pub(crate) use record::decode as decode_copies;
 
@@ -123,7 +123,8 @@ impl Journal {
     ///
     /// # Errors
     /// A generation is missing, damaged or of another data directory, so that acknowledged entries
-    /// may be lost; or the operating system reports an error.
+    /// may be lost; the record is older than a generation that was in use; or the operating system
+    /// reports an error.
     pub fn open(
         storage: &Arc<dyn Storage>,
         root: &Path,
@@ -136,6 +137,11 @@ impl Journal {
             generation::read(storage, root, generations.id(number), |replica, copy| {
                 add_copy(unrestored.entry(replica).or_default(), copy);
             })?;
+        }
+        let unnamed = used_after(&**storage, root, generations.last);
+        if let Some(number) = unnamed.map_err(|error| OpenError::io(root, error))?.first() {
+            let why = "it was in use, but the state log has lost the record that names it";
+            return Err(OpenError::damaged(&root.join(number.to_string()), 0, why));
         }
         // A crash may have left generations that had ended, or that the record did not name yet.
         generation::remove_except(&**storage, root, generations.numbers())?;
@@ -150,7 +156,7 @@ impl Journal {
 
     /// As [`open_committed_log`](crate::open_committed_log), but first restores the entries that
     /// the log of this replica has lost in a crash. Every log that may have used the journal must
-    /// be opened with this.
+    /// be opened through it.
     ///
     /// # Errors
     /// As [`open_log`](crate::open_log). The journal then keeps the entries.
@@ -161,9 +167,39 @@ impl Journal {
         config: LogConfig,
         committed: LogIndex,
     ) -> Result<OpenedLog, OpenError> {
+        self.restore_log(dir, identity, config, committed, None)
+    }
+
+    /// As [`open_log`](Self::open_log), with the replica's record in the state log. Its term tells
+    /// which copies cannot have been replaced, so that a log which ends before them is damaged.
+    ///
+    /// # Errors
+    /// As [`open_log`](Self::open_log).
+    #[doc(hidden)]
+    pub fn open_replica(
+        &self,
+        dir: &Path,
+        identity: LogIdentity,
+        config: LogConfig,
+        saved: Option<HardState>,
+    ) -> Result<OpenedLog, OpenError> {
+        let committed = saved.map_or(LogIndex::ZERO, |saved| saved.commit);
+        let term = saved.map(|saved| saved.term);
+        self.restore_log(dir, identity, config, committed, term)
+    }
+
+    fn restore_log(
+        &self,
+        dir: &Path,
+        identity: LogIdentity,
+        config: LogConfig,
+        committed: LogIndex,
+        term: Option<Term>,
+    ) -> Result<OpenedLog, OpenError> {
         let copies = self.unrestored.lock().get(&identity.replica).cloned();
         let known = OpenContext {
             committed,
+            term,
             shared: None,
             copies: copies.as_deref().map(|copies| (identity, copies)),
         };
@@ -198,6 +234,7 @@ impl Journal {
             return false;
         };
         let replica = writer.shared.identity.replica;
+        writer.is_journaled = true;
         // A second attempt gets the error again, or succeeds and replaces the entries.
         writer.write(entries, false).is_ok()
             && (entries.iter().zip(chains))
@@ -228,9 +265,10 @@ impl Journal {
     }
 
     /// Ends the current generation and, with `begin`, begins the next. Then calls `flush_logs`,
-    /// which must flush every log that had entries staged before that call, and removes the
-    /// generations that have ended. Entries of logs that are not opened yet are copied to a new
-    /// generation. Appends go on meanwhile.
+    /// which must flush every log that had entries staged before that call, by a
+    /// [`write`](LogWriter::write) without entries, and removes the generations that have ended.
+    /// Entries of logs that are not opened yet are copied to a new generation. Appends go on
+    /// meanwhile.
     ///
     /// # Errors
     /// After `Temporary` the journal is usable, and still has its older generations.
@@ -245,7 +283,8 @@ impl Journal {
         if begin || !self.unrestored.lock().is_empty() {
             self.begin_generation(&mut generations, save)?;
         } else {
-            *self.current.lock() = None;
+            let ended = self.current.lock().take();
+            ended.map_or(Ok(()), Generation::end)?;
         }
         flush_logs()?;
         // Only after the logs are flushed may the record stop naming their copies. The files are
@@ -292,7 +331,8 @@ impl Journal {
         let saved = save(newer.into());
         let successor = saved.is_ok().then_some(next);
         let ended = std::mem::replace(&mut *self.current.lock(), successor);
-        drop((unrestored, ended));
-        saved
+        drop(unrestored);
+        saved?;
+        ended.map_or(Ok(()), Generation::end)
     }
 }

@@ -21,8 +21,9 @@ impl ChainedEntry {
     }
 }
 
-/// The copies that continue a log after `end`. The others are in the log already, or were replaced.
-pub(super) fn continuation(mut end: LogCursor, copies: &[ChainedEntry]) -> Vec<Entry> {
+/// The copies that continue a log after `end`, and its end with them. The others are in the log
+/// already, were replaced, or follow entries that are lost.
+pub(super) fn continuation(mut end: LogCursor, copies: &[ChainedEntry]) -> (Vec<Entry>, LogCursor) {
     let mut entries = Vec::new();
     for copy in copies {
         if copy.entry.index == end.next_index && copy.chain == end.chain {
@@ -31,7 +32,7 @@ pub(super) fn continuation(mut end: LogCursor, copies: &[ChainedEntry]) -> Vec<E
             entries.push(copy.entry.clone());
         }
     }
-    entries
+    (entries, end)
 }
 
 impl LogWriter {

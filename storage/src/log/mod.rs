@@ -8,6 +8,7 @@ mod active_file;
 mod chained;
 mod check;
 mod create;
+mod evidence;
 mod fetch;
 mod open;
 mod pins;

@@ -10,6 +10,7 @@ use quorate_protocol::{HybridTime, LogIndex, Offset, Term};
 
 use super::active_file::ActiveFile;
 use super::chained::{ChainedEntry, continuation};
+use super::evidence::Evidence;
 use super::recovery::{OpenedSegment, SegmentScan, TornTail};
 use super::replica_file::{read_replica, replica_path};
 use super::segment_state::Segment;
@@ -110,6 +111,8 @@ pub fn open_committed_log(
 pub(crate) struct OpenContext<'a> {
     /// The log must hold all entries up to this one.
     pub(crate) committed: LogIndex,
+    /// The term that the replica has saved.
+    pub(crate) term: Option<Term>,
     /// The state shared with existing readers, which continue with the log that is opened.
     pub(crate) shared: Option<&'a Arc<SharedLog>>,
     /// The journal's copies of the entries of a replica.
@@ -131,30 +134,33 @@ pub(crate) fn open_with(
         return Err(OpenError::damaged(&replica_path(dir), 0, why));
     }
     let checkpoints = CheckpointStore::new(Arc::clone(storage), dir, identity);
-    let (sealed, mut scan) = recover_segments(&**storage, dir, &listing.bases, identity)?;
+    let indices = checkpoints
+        .indices()
+        .map_err(|error| error.into_open_error(dir))?;
+    let (mut sealed, mut scan) = scan_segments(&**storage, dir, &listing.bases, identity)?;
     let copies = known.copies.filter(|(owner, _)| *owner == identity);
-    let lost = continuation(scan.segment.end, copies.map_or(&[], |(_, copies)| copies));
+    let evidence = Evidence {
+        committed: known.committed,
+        term: known.term,
+        copies: copies.map_or(&[], |(_, copies)| copies),
+        checkpoints: &indices,
+    };
     // Entries that only the journal has were acknowledged too, so they count towards the end.
-    let last = lost.last().map(|entry| entry.index);
-    if last.unwrap_or_else(|| scan.segment.last_index()) < known.committed {
-        let why = "the log ends before an entry that this broker knows to be committed";
-        return Err(OpenError::damaged(
-            &scan.segment.path,
-            scan.segment.end.position,
-            why,
-        ));
+    let (lost, end) = continuation(scan.segment.end, evidence.copies);
+    evidence.check(&**storage, dir, &scan, &end)?;
+    if scan.is_blank()
+        && let Some(older) = sealed.pop_back()
+    {
+        scan = undo_roll(&**storage, dir, scan, older, end_time(&sealed), identity)?;
     }
     scan.make_durable(&**storage)?;
     // A log that goes through the journal is not flushed, so its torn end is expected.
     let torn = scan.torn.filter(|_| lost.is_empty());
     let crc = scan.crc;
     let state = SegmentMap::new(sealed, scan.segment);
-    let indices = checkpoints
-        .indices()
-        .map_err(|error| error.into_open_error(dir))?;
     let newest = newest_checkpoint(&checkpoints, &indices, &state, dir)?;
     let compacted = open_compacted(storage, dir, config, &state)?;
-    let ids = IdFiles::open(storage, dir, identity.tag, state.log_end())?;
+    let ids = IdFiles::open(storage, dir, identity.tag, end.next_offset)?;
     let shared = match shared {
         Some(shared) => {
             *shared.ids.write() = ids;
@@ -195,7 +201,10 @@ fn restore(writer: &mut LogWriter, lost: &[Entry]) -> Result<(), OpenError> {
         return Ok(());
     }
     let dir = writer.shared.dir.clone();
-    writer.write(lost, true).map_err(|error| match error {
+    // The journal drops its copies now, so the durable mark must cover them.
+    let written = writer.write(lost, true);
+    let marked = written.and_then(|()| writer.write(&[], true));
+    marked.map_err(|error| match error {
         WriteError::Temporary { path, source } => OpenError::Temporary { path, source },
         WriteError::Fatal { path, source } => OpenError::Io { path, source },
         WriteError::Invalid { why, .. } => OpenError::damaged(&dir, 0, why),
@@ -277,7 +286,7 @@ fn is_temporary(name: &str) -> bool {
 }
 
 /// Reads the footers of the sealed segments, and scans the newest one.
-fn recover_segments(
+fn scan_segments(
     storage: &dyn Storage,
     dir: &Path,
     bases: &[LogIndex],
@@ -294,19 +303,15 @@ fn recover_segments(
     }
     let opening = OpenedSegment::new(storage, dir, *last, identity)?;
     check_follows(sealed.back(), &opening.header, dir)?;
-    let time = sealed
-        .back()
-        .map_or(HybridTime::new(0), |segment| segment.end.time);
-    let mut scan = opening.scan(dir, false, time)?;
-    if scan.is_blank()
-        && let Some(older) = sealed.pop_back()
-    {
-        let time = sealed
-            .back()
-            .map_or(HybridTime::new(0), |segment| segment.end.time);
-        scan = undo_roll(storage, dir, scan, older, time, identity)?;
-    }
+    let scan = opening.scan(dir, false, end_time(&sealed))?;
     Ok((sealed, scan))
+}
+
+/// The time of the last entry in these segments.
+fn end_time(sealed: &VecDeque<Segment>) -> HybridTime {
+    sealed
+        .back()
+        .map_or(HybridTime::new(0), |segment| segment.end.time)
 }
 
 /// Removes a newest segment without entries and scans the one before it instead. So the next entry
@@ -321,6 +326,8 @@ fn undo_roll(
 ) -> Result<SegmentScan, OpenError> {
     let base = older.header.base_index;
     let mut scan = OpenedSegment::new(storage, dir, base, identity)?.scan(dir, true, time)?;
+    // Until now the blank segment has shown that all of this one is durable.
+    scan.raise_marks()?;
     scan.clear_successor_mark()?;
     let path = &blank.segment.path;
     storage
@@ -372,7 +379,7 @@ fn open_writer(
 }
 
 /// The newest intact checkpoint that fits the log. It must be at or after the entry before the
-/// first one in the log. A checkpoint after the last entry means that entries were lost.
+/// first one in the log.
 fn newest_checkpoint(
     store: &CheckpointStore,
     indices: &[LogIndex],
@@ -380,11 +387,6 @@ fn newest_checkpoint(
     dir: &Path,
 ) -> Result<Checkpoint, OpenError> {
     let before_first = state.first_index().prev();
-    let last = state.last_index();
-    if let Some(beyond) = indices.last().filter(|index| **index > last) {
-        let why = "the log ends before this checkpoint";
-        return Err(OpenError::damaged(&checkpoint_path(dir, *beyond), 0, why));
-    }
     for index in indices
         .iter()
         .rev()

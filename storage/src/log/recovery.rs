@@ -204,8 +204,9 @@ impl OpenedSegment {
         };
         let bad = scan.frames()?;
         let sealed = footer.is_some_and(|footer| scan.ends_with(&footer));
-        // Without the successor mark, this would look like a crash right after sealing.
-        if let (true, false, Some(next)) = (sealed, synced, successor) {
+        // Without the successor mark, this would look like a crash right after sealing, or, if the
+        // segment is damaged too, like a torn write.
+        if let (false, Some(next)) = (synced, successor) {
             let why = "the segment is missing, but the previous one records that it was created";
             return Err(OpenError::damaged(&segment_path(dir, next), 0, why));
         }

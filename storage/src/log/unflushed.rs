@@ -57,6 +57,11 @@ pub fn may_have_lost_writes(storage: &Arc<dyn Storage>, dir: &Path) -> io::Resul
     Ok(read != BYTES || !same)
 }
 
+/// Whether the log may have been written without flushing since it was last closed.
+pub(super) fn is_marked_unflushed(storage: &dyn Storage, dir: &Path) -> io::Result<bool> {
+    storage.exists(&path(dir))
+}
+
 fn path(dir: &Path) -> PathBuf {
     dir.join(FILE)
 }

@@ -75,7 +75,7 @@ impl SegmentScan {
     }
 
     /// Sets both durable marks to the end of the frames, which must be durable.
-    fn raise_marks(&self) -> Result<(), OpenError> {
+    pub(super) fn raise_marks(&self) -> Result<(), OpenError> {
         let mark = DurableMark::at(&self.segment.end).encode(self.segment.fingerprint);
         // One flush for each, so that a torn write leaves the other mark valid.
         for sector in MARK_SECTORS {

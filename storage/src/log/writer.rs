@@ -46,6 +46,8 @@ pub struct LogWriter {
     /// File and text of the error after which all calls are refused.
     failed: Option<(PathBuf, String)>,
     scratch: Vec<u8>,
+    /// The journal has got copies of entries since the last flush without entries.
+    pub(crate) is_journaled: bool,
     pub(crate) spares: SpareFiles,
     _ids: IdFilesGuard,
 }
@@ -67,6 +69,7 @@ impl LogWriter {
             roller,
             failed: None,
             scratch: Vec::new(),
+            is_journaled: false,
             spares: SpareFiles::default(),
         }
     }
@@ -74,7 +77,8 @@ impl LogWriter {
     /// Writes entries in order. With `sync`, everything written so far is durable when this
     /// returns. If the index of an entry is not above the last one, the log is first truncated
     /// there. Without entries this only flushes, and if there is nothing to flush, it brings the
-    /// durable mark up to date and frees the preallocated space.
+    /// durable mark up to date and frees the preallocated space. It also brings the mark up to date
+    /// if the journal has copies of entries, so that the journal can drop them.
     ///
     /// # Errors
     /// After `Temporary` the log is usable and has none of these entries. `Invalid` changes
@@ -324,6 +328,11 @@ impl LogWriter {
     fn flush_after(&mut self, entries: &[Entry]) -> Result<(), Fault> {
         let covered = self.active_file.durable.length..self.active_file.end.position;
         self.flush()?;
+        if entries.is_empty() && std::mem::take(&mut self.is_journaled) {
+            // This one flush has covered many that were acknowledged. Without their copies, only
+            // the mark shows that damage in them is no torn write.
+            self.flush()?;
+        }
         let active_file = &mut self.active_file;
         match entries.last() {
             Some(last) => {

@@ -163,12 +163,21 @@ impl OpenSegment<'_> {
             Err(error) => format!("cannot read {}: {error}", self.path.display()),
         };
         if cursor.next_index <= self.durable {
-            let last = self.skip_damage(group).prev();
+            if !self.find_frame(group, self.durable) {
+                self.cursor.position = self.len();
+                self.cursor.next_index = self.durable.next();
+            }
+            let last = self.cursor.next_index.prev();
             return Some(Salvaged::Damage { why, last });
         }
         // The journal has a later entry, but not the next one.
         let copy = copy.filter(|copy| copy.entry.index > cursor.next_index)?;
         (copy.entry.term() >= cursor.term).then_some(())?;
+        // The entries between them had flushes of their own, so the file may have some of them.
+        if self.find_frame(group, copy.entry.index) {
+            let last = self.cursor.next_index.prev();
+            return Some(Salvaged::Damage { why, last });
+        }
         self.cursor.next_index = copy.entry.index;
         self.cursor.chain = copy.chain;
         Some(Salvaged::Damage {
@@ -202,12 +211,15 @@ impl OpenSegment<'_> {
         Ok((frame, summary, batch))
     }
 
-    /// Moves to the next intact frame among the durable ones, or behind them. Returns the index
-    /// there. Frames that a reused file has from its former segment have lower indices.
-    fn skip_damage(&mut self, group: GroupId) -> LogIndex {
-        let wanted = self.cursor.next_index.get()..=self.durable.get();
-        let len = self.window.as_ref().map_or(0, |window| window.len);
-        for position in (self.cursor.position..len).step_by(ALIGNMENT) {
+    fn len(&self) -> u64 {
+        self.window.as_ref().map_or(0, |window| window.len)
+    }
+
+    /// Moves to the next intact frame up to the index `last`, if there is one. Frames that a reused
+    /// file has from its former segment have lower indices.
+    fn find_frame(&mut self, group: GroupId, last: LogIndex) -> bool {
+        let wanted = self.cursor.next_index.get()..=last.get();
+        for position in (self.cursor.position..self.len()).step_by(ALIGNMENT) {
             let index = self.bytes(position, ALIGNMENT).first_chunk();
             if !index.is_some_and(|index| wanted.contains(&u64::from_le_bytes(*index))) {
                 continue;
@@ -219,12 +231,10 @@ impl OpenSegment<'_> {
                 self.cursor.position = position;
                 self.cursor.next_index = frame.index;
                 self.lacks_chain = true;
-                return frame.index;
+                return true;
             }
         }
-        self.cursor.position = len;
-        self.cursor.next_index = self.durable.next();
-        self.cursor.next_index
+        false
     }
 
     fn missing_successor(&self) -> Option<Salvaged> {

@@ -20,7 +20,7 @@ pub use self::log::SalvagedLog;
 use crate::data_dir::{DataDirError, LOCK_FILE, STORAGE_FILE, expected_state_logs};
 use crate::file::Storage;
 use crate::identity::LogIdentity;
-use crate::journal::{JOURNAL_GROUP, Journal, JournalRecord, add_copy, decode_copies};
+use crate::journal::{JOURNAL_GROUP, Journal, JournalRecord, add_copy, decode_copies, used_after};
 use crate::json_file::{fields, read_small};
 use crate::log::{ChainedEntry, log_identity};
 use crate::state_log::{HardStates, StateLogError, StateLogLocation, read_states};
@@ -153,15 +153,20 @@ impl SalvagedDir {
         None
     }
 
-    /// Reads the generations that the state log names, or all if it names none.
+    /// Reads the generations that the state log names or must have named, or all if it names none.
     fn read_journal(&mut self) {
         let root = self.root.join(JOURNAL);
         let saved = self.states.get(&Journal::RECORD).copied();
         let (tag, numbers) = match saved.map(JournalRecord::from) {
-            Some(record) => (
-                Some(GroupTag::new(record.journal)),
-                record.numbers().collect(),
-            ),
+            Some(record) => {
+                let unnamed = used_after(&*self.storage, &root, *record.numbers().end());
+                let unnamed = unnamed.unwrap_or_else(|error| {
+                    self.note_journal(format!("cannot read {}: {error}", root.display()));
+                    Vec::new()
+                });
+                let numbers = record.numbers().chain(unnamed).collect();
+                (Some(GroupTag::new(record.journal)), numbers)
+            }
             None => {
                 let listed = self.storage.list(&root).unwrap_or_default();
                 let numbers = listed.iter().filter_map(|entry| entry.name.parse().ok());

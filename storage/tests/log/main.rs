@@ -12,6 +12,7 @@
 mod compaction;
 mod crash;
 mod disk;
+mod evidence;
 mod faults;
 mod fixture;
 mod golden;

@@ -7,8 +7,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::LogIndex;
-
 use super::install_record::write_install_record;
 use super::verify::VerifiedSnapshot;
 use crate::error::OpenError;
@@ -84,16 +82,9 @@ pub fn reopen_log(
     config: LogConfig,
     reader: &LogReader,
 ) -> Result<OpenedLog, OpenError> {
-    let shared = Some(reader.shared());
-    let committed = LogIndex::ZERO;
-    open_with(
-        storage,
-        dir,
-        config,
-        OpenContext {
-            committed,
-            shared,
-            copies: None,
-        },
-    )
+    let known = OpenContext {
+        shared: Some(reader.shared()),
+        ..OpenContext::default()
+    };
+    open_with(storage, dir, config, known)
 }
