@@ -1,17 +1,14 @@
-//! Closes large removed files on a storage thread.
+//! Closes removed files on a storage thread.
 //!
 //! The kernel frees a removed file when its last handle is closed, which takes about a millisecond
-//! per MiB. A reader may have that handle and drop it on the thread that serves the network.
+//! per MiB, and never ends on a disk that hangs. A reader may have that handle and drop it on the
+//! thread that serves the network.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Weak};
 
 use super::thread_pool::ThreadPool;
-
-/// Smaller files are closed at once. At a millisecond per MiB, that blocks the caller for less than
-/// 8 ms.
-const BYTES_MIN: u64 = 8 << 20;
 
 /// A reference to an open file. It must be dropped after all others.
 #[derive(Debug)]
@@ -35,7 +32,7 @@ impl Drop for DeferredClose {
         if ThreadPool::runs_this_thread() {
             return;
         }
-        let is_slow = |about: fs::Metadata| about.nlink() == 0 && about.len() >= BYTES_MIN;
+        let is_slow = |about: fs::Metadata| about.nlink() == 0;
         let slow = self.file.take_if(|file| file.metadata().is_ok_and(is_slow));
         if let (Some(file), Some(pool)) = (slow, self.pool.upgrade()) {
             pool.submit(Box::new(move || drop(file)));
@@ -63,26 +60,21 @@ mod tests {
     }
 
     #[test]
-    fn only_a_large_removed_file_is_closed_by_a_storage_thread() {
+    fn only_a_removed_file_is_closed_by_a_storage_thread() {
         let dir = tempfile::tempdir().unwrap();
         let storage = DiskStorage::new();
         let (proceed, waiting) = mpsc::channel();
         let block = move || waiting.recv().unwrap();
         storage.submit(IoPool::Background, Box::new(block));
-        let files = [
-            ("large", BYTES_MIN, true),
-            ("small", BYTES_MIN - 1, true),
-            ("kept", BYTES_MIN, false),
-        ];
-        for (name, len, is_removed) in files {
+        for (name, is_removed) in [("removed", true), ("kept", false)] {
             let path = dir.path().join(name);
             let file = storage.open(&path, Access::CreateNew).unwrap();
-            file.set_len(len).unwrap();
+            file.set_len(1).unwrap();
             if is_removed {
                 storage.remove(&path).unwrap();
             }
         }
-        assert_eq!(open_files(dir.path()), ["large (deleted)"]);
+        assert_eq!(open_files(dir.path()), ["removed (deleted)"]);
         proceed.send(()).unwrap();
         storage.wait_idle();
         assert!(open_files(dir.path()).is_empty());

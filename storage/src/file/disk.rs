@@ -113,6 +113,7 @@ impl Storage for DiskStorage {
         let file = Arc::new(options.open(path)?);
         Ok(Arc::new(DiskFile {
             _close: DeferredClose::new(&file, &self.background),
+            allows_cached_reads: platform::allow_cached_reads(&file),
             file,
         }))
     }
@@ -221,6 +222,7 @@ fn existing(entry: &fs::DirEntry) -> io::Result<Option<DirEntry>> {
 #[derive(Debug)]
 struct DiskFile {
     file: Arc<fs::File>,
+    allows_cached_reads: bool,
     /// Fields are dropped in this order.
     _close: DeferredClose,
 }
@@ -243,7 +245,10 @@ impl File for DiskFile {
     }
 
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
-        platform::read_cached(&self.file, buffer, position)
+        match self.allows_cached_reads {
+            true => platform::read_cached(&self.file, buffer, position),
+            false => Ok(None),
+        }
     }
 
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {

@@ -12,6 +12,12 @@ use rustix::io::{Errno, ReadWriteFlags};
 
 use crate::layout::in_memory;
 
+/// Stops reads of a file from updating its access time, for which they would wait for the journal
+/// of the file system. Returns false if that is refused: only the owner of the file may do it.
+pub(super) fn keep_access_time(file: &File) -> bool {
+    rustix::fs::fcntl_setfl(file, OFlags::NOATIME).is_ok()
+}
+
 /// Reads until the buffer is full or the file ends. `None` if that would wait for the device.
 pub(super) fn read_cached(
     file: &File,
@@ -72,6 +78,20 @@ fn alignment(file: &OwnedFd) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn read_from_the_cache_leaves_the_access_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a");
+        std::fs::write(&path, b"hello").unwrap();
+        let file = File::open(&path).unwrap();
+        let long_ago = std::time::UNIX_EPOCH;
+        let times = std::fs::FileTimes::new().set_accessed(long_ago);
+        file.set_times(times).unwrap();
+        assert!(keep_access_time(&file));
+        read_cached(&file, &mut [0; 5], 0).unwrap();
+        assert_eq!(file.metadata().unwrap().accessed().unwrap(), long_ago);
+    }
 
     #[test]
     fn any_range_is_read_exactly_or_not_at_all() {

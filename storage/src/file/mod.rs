@@ -194,6 +194,20 @@ pub trait Storage: Debug + Send + Sync {
         usual
     }
 
+    /// Reports that a file could not be read, or with `InvalidData` that its content is wrong.
+    /// Returns whether the file counts as damaged. Only the volume of a running broker keeps such
+    /// reports. Never waits for the device.
+    #[doc(hidden)]
+    fn report_unreadable(&self, _path: &Path, _error: &io::Error) -> bool {
+        false
+    }
+
+    /// Whether [`Storage::report_unreadable`] has found this file to be damaged.
+    #[doc(hidden)]
+    fn is_damaged(&self, _path: &Path) -> bool {
+        false
+    }
+
     /// Runs work on a thread of a pool. The caller limits how much work it has outstanding.
     fn submit(&self, lane: IoPool, work: Work);
 }

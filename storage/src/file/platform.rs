@@ -28,6 +28,15 @@ pub(super) fn read_direct(path: &Path, position: u64, len: usize) -> io::Result<
     Err(io::ErrorKind::Unsupported.into())
 }
 
+/// Prepares a file for [`read_cached`]. Returns false if such a read could wait for the device.
+pub(super) fn allow_cached_reads(file: &File) -> bool {
+    #[cfg(target_os = "linux")]
+    if is_linux() {
+        return super::linux::keep_access_time(file);
+    }
+    false
+}
+
 /// Reads from the cache. Elsewhere every read may wait for the device, so the result is `None`.
 pub(super) fn read_cached(
     file: &File,
