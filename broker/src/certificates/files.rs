@@ -2,9 +2,10 @@
 //! restart.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::sync::{Notify, watch};
-use tokio_util::sync::CancellationToken;
+use quorate_storage::{IoPool, Storage};
+use tokio::sync::{Notify, oneshot, watch};
 
 use crate::alarms::{AlarmKind, OwnState};
 use crate::auth::CertificateAuthority;
@@ -17,6 +18,20 @@ use crate::transport::{BrokerTls, TlsConfigError};
 
 const REVOKED: &str = "a list in tls.crl_file revokes its certificate, so its gateway and its links fail and it cannot \
                        start again: get a new certificate from the CA";
+
+/// How long a poll waits for the certificate files. The revocation lists may be on another disk.
+const READ_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Runs work on a thread of `threads`, because files may be on a disk that hangs.
+pub(super) fn read_on<T: Send + 'static>(
+    threads: &dyn Storage,
+    read: impl FnOnce() -> T + Send + 'static,
+) -> oneshot::Receiver<T> {
+    let (sender, receiver) = oneshot::channel();
+    // The broker may have stopped.
+    threads.submit(IoPool::Read, Box::new(move || drop(sender.send(read()))));
+    receiver
+}
 
 /// The certificates of this broker, and the files that they are in.
 pub(crate) struct CertificateFiles {
@@ -47,14 +62,14 @@ impl CertificateFiles {
         }
     }
 
-    /// Polls the files until the broker stops, and checks them at once when `reload` is notified.
+    /// Polls the files, and checks them at once when `reload` is notified. Never ends.
     pub(crate) async fn watch(
         self,
         local_status: Arc<watch::Sender<LocalStatus>>,
         own_state: Arc<OwnState>,
         clock: Arc<dyn Clock>,
         reload: Arc<Notify>,
-        stop: CancellationToken,
+        threads: Arc<dyn Storage>,
     ) {
         let mut changed = ChangedFiles::new(self.in_use);
         let mut pause = FileChange::None.next_look();
@@ -66,18 +81,31 @@ impl CertificateFiles {
         // A program that embeds the broker may have started it with files that `quorate serve`
         // refuses.
         let must_fit = check_listeners_fit(&self.config).is_ok();
+        let config = Arc::new(self.config);
+        let mut unfinished = None;
         loop {
             let waited_interval = tokio::select! {
-                () = stop.cancelled() => return,
                 () = reload.notified() => false,
                 () = tokio::time::sleep(pause) => pause == FileChange::None.next_look(),
             };
-            let change = changed.check(self.config.tls.read(), |content| {
-                if must_fit {
-                    check_listeners_fit(&self.config)?;
-                }
-                self.tls.replace(content)
+            let mut reading = unfinished.take().unwrap_or_else(|| {
+                let config = Arc::clone(&config);
+                read_on(&*threads, move || config.tls.read())
             });
+            let change = match tokio::time::timeout(READ_TIME_MAX, &mut reading).await {
+                // Only files that have changed, and were read a moment ago, are read here again.
+                Ok(Ok(files)) => changed.check(files, |content| {
+                    if must_fit {
+                        check_listeners_fit(&config)?;
+                    }
+                    self.tls.replace(content)
+                }),
+                Ok(Err(_)) => FileChange::Incomplete,
+                Err(_) => {
+                    unfinished = Some(reading);
+                    FileChange::None
+                }
+            };
             let of_lists = crl.poll(changed.in_use()).await;
             let revoked = self.tls.is_revoked().then(|| REVOKED.to_owned());
             own_state.set_alarm(AlarmKind::CertificateRevoked, revoked);

@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
+use quorate_storage::Storage;
+
 use crate::alarms::{AlarmKind, OwnState};
+use crate::certificates::files::read_on;
 use crate::config::FileChange;
 use crate::transport::BrokerTls;
 
@@ -11,6 +14,7 @@ use crate::transport::BrokerTls;
 pub(crate) fn watch_rules(
     tls: Arc<BrokerTls>,
     own_state: Arc<OwnState>,
+    threads: Arc<dyn Storage>,
 ) -> impl Future<Output = ()> + Send {
     let mut rules = tls.rules().subscribe();
     own_state.set_identity_rules(rules.borrow_and_update().hash());
@@ -34,7 +38,9 @@ pub(crate) fn watch_rules(
                 // Handshakes that had begun with the earlier rules are complete.
                 tls.close_untrusted();
             }
-            last = poll(&tls, &own_state, &last);
+            let (tls, own_state) = (Arc::clone(&tls), Arc::clone(&own_state));
+            let polled = read_on(&*threads, move || poll(&tls, &own_state, &last));
+            last = polled.await.unwrap_or(FileChange::Incomplete);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{ByteSize, HybridTime, StorageId};
-use quorate_storage::{DataDir, KnownStarts, StateLogLocation};
+use quorate_storage::{DataDir, KnownStarts, StateLogLocation, Storage};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -41,6 +41,7 @@ use crate::monitor::Monitor;
 use crate::monitor::clock_skew::ClockWatch;
 use crate::monitor::components::Components;
 use crate::monitor::disk::{Disk, DiskWatch};
+use crate::monitor::disk_faults::DiskFaults;
 use crate::monitor::failures::{FailureWatch, watch_audit_log};
 use crate::monitor::raft_groups::{RaftGroups, storage_failed};
 use crate::monitor::thread_load::watch_thread_load;
@@ -84,10 +85,11 @@ async fn start(
 ) -> Result<Broker, StartError> {
     let began = environment.clock.monotonic();
     let metrics = Arc::<Metrics>::default();
+    let device = Arc::clone(&environment.storage);
     let mut environment = environment.timed(&metrics);
     let membership = MembershipFile::new(&config, &environment.storage);
     let disk = Disk::new(environment.storage, &config.node.data_dir);
-    environment.storage = Arc::new(disk.storage.clone());
+    environment.storage = disk.volume();
     let (data, fresh) = open_data(&config, mode, &environment)?;
     let client = bind(CLIENTS, config.listeners.client, &environment)?;
     let peer = bind(PEERS, config.listeners.peer, &environment)?;
@@ -104,6 +106,7 @@ async fn start(
         reload: Arc::default(),
         clock: Arc::new(CheckedClock::new(Arc::clone(&environment.clock))),
         environment,
+        device,
         disk,
         data: Arc::new(data),
         local_status: Arc::default(),
@@ -192,6 +195,8 @@ struct Startup {
     /// Triggers a reload of the certificate files.
     reload: Arc<Notify>,
     environment: Environment,
+    /// The disk without the layers that measure it and keep its reserve.
+    device: Arc<dyn Storage>,
     disk: Disk,
     /// The cluster time, which timestamps records and everything that is compared with them.
     clock: Arc<CheckedClock>,
@@ -267,8 +272,9 @@ impl Startup {
             sessions.clone(),
         ));
         self.tracker.spawn(watch.clone().watch_peers(peers.clone()));
+        let faults = self.disk_faults(&metadata);
         self.tracker
-            .spawn(watch.watch_state(groups.clone(), metadata.clone()));
+            .spawn(watch.watch_state(groups.clone(), metadata.clone(), faults));
         let dir = data.root().to_owned();
         self.spawn_until_stopped(Arc::clone(&service).watch_contact());
         self.spawn_until_stopped(Arc::clone(&service).follow_quotas());
@@ -308,6 +314,16 @@ impl Startup {
             monitor,
             reload: Arc::clone(&self.reload),
             data,
+        }
+    }
+
+    fn disk_faults(&self, metadata: &Metadata) -> DiskFaults {
+        DiskFaults {
+            device: Arc::clone(&self.device),
+            health: Arc::clone(&self.disk.health),
+            data_dir: self.data.root().to_owned(),
+            registry: metadata.registry().clone(),
+            own_state: Arc::clone(&self.own_state),
         }
     }
 
@@ -384,10 +400,11 @@ impl Startup {
         self.spawn_until_stopped(watch_rules(
             Arc::clone(&self.tls),
             Arc::clone(&self.own_state),
+            Arc::clone(&self.device),
         ));
         let own_state = Arc::clone(&self.own_state);
-        let watch = files.watch(status, own_state, self.clock(), reload, self.stop.clone());
-        self.tracker.spawn(watch);
+        let threads = Arc::clone(&self.device);
+        self.spawn_until_stopped(files.watch(status, own_state, self.clock(), reload, threads));
     }
 
     fn start_peers(

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config;
 use crate::metadata::LocalStatus;
 use crate::metrics::{Metrics, float};
+use crate::monitor::watched_storage::{DiskHealth, WatchedStorage};
 use crate::session::Service;
 
 /// Maximum time between two checks of the free space, normally and while space is low.
@@ -27,7 +28,8 @@ const DISK_HYSTERESIS_PERCENT: u8 = 2;
 /// The disk with the data directory.
 #[derive(Clone)]
 pub(crate) struct Disk {
-    pub(crate) storage: ReservedStorage,
+    storage: ReservedStorage,
+    pub(crate) health: Arc<DiskHealth>,
     /// Notified when enough was written that the free space should be checked.
     check_due: Arc<Notify>,
 }
@@ -40,8 +42,17 @@ impl Disk {
         let check = Box::new(move || notify.notify_one());
         Self {
             storage: ReservedStorage::new(storage, dir.join(RESERVE_FILE), check),
+            health: Arc::default(),
             check_due,
         }
+    }
+
+    /// The volume that the broker works with.
+    pub(crate) fn volume(&self) -> Arc<dyn Storage> {
+        Arc::new(WatchedStorage {
+            inner: Arc::new(self.storage.clone()),
+            health: Arc::clone(&self.health),
+        })
     }
 }
 
@@ -80,7 +91,7 @@ impl DiskWatch {
 
     pub(crate) async fn run(mut self, service: Arc<Service>, stop: CancellationToken) {
         loop {
-            match self.space().await {
+            match stop.run_until_cancelled(self.space()).await.flatten() {
                 Some(Ok(space)) => self.handle_space(space, &service),
                 Some(Err(error)) => {
                     tracing::warn!(folder = %self.dir.display(), %error, "cannot read the free disk space");

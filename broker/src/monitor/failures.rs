@@ -10,6 +10,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::audit::AuditLog;
 use crate::metadata::{LocalStatus, Metadata};
+use crate::monitor::disk_faults::DiskFaults;
 use crate::monitor::raft_groups::{RaftGroups, storage_failed};
 use crate::peers::Peers;
 use crate::replication::Poison;
@@ -71,11 +72,17 @@ impl FailureWatch {
 
     /// Reports a failed disk, a halt of the metadata group, the removal of this broker, or a
     /// restart request.
-    pub(crate) async fn watch_state(self, groups: RaftGroups, metadata: Metadata) {
+    pub(crate) async fn watch_state(
+        self,
+        groups: RaftGroups,
+        metadata: Metadata,
+        disk: DiskFaults,
+    ) {
         let poison = tokio::select! {
             biased;
             () = self.stop.cancelled() => return,
             poison = storage_failed(&groups) => poison,
+            poison = disk.run() => poison,
             () = metadata.halted() => {
                 tracing::error!("the metadata group failed; the broker exits");
                 self.report.send_replace(Some(Exit::MetadataHalted));

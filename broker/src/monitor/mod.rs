@@ -7,9 +7,12 @@ pub(crate) mod clock_skew;
 mod compatibility;
 pub(crate) mod components;
 pub(crate) mod disk;
+mod disk_activity;
+pub(crate) mod disk_faults;
 pub(crate) mod failures;
 pub(crate) mod raft_groups;
 pub(crate) mod thread_load;
+pub(crate) mod watched_storage;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -72,6 +72,7 @@ impl Compactor {
                 Ok(Some(bytes)) => pause(bytes, INDEX_BYTES_PER_SECOND).await,
                 Ok(None) => return,
                 Err(error) => {
+                    report(&partition, &error);
                     let partition = partition.spec().label();
                     tracing::warn!(partition, %error, "could not index the keys of a log; will retry");
                     return;
@@ -90,7 +91,12 @@ impl Compactor {
         if order.pass == 0 || is_done || log.log_end() < order.until {
             return;
         }
-        let mut pass = log.compact(order);
+        // Waits for a lock that is held while a snapshot replaces the files.
+        let reader = log.clone();
+        let begin = move || reader.compact(order);
+        let Some(mut pass) = self.run_on(IoPool::Background, begin).await else {
+            return;
+        };
         loop {
             let step = move || {
                 let stepped = pass.step();
@@ -109,9 +115,7 @@ impl Compactor {
                     pause(step.bytes, BYTES_PER_SECOND).await;
                 }
                 Err(error) => {
-                    if let PassError::Unreadable(error) = &error {
-                        partition.note_unreadable(error);
-                    }
+                    report(&partition, &error);
                     let partition = partition.spec().label();
                     tracing::warn!(partition, %error, "could not compact a log; will retry");
                     return;
@@ -139,6 +143,12 @@ impl Compactor {
         let work = move || drop(sender.send(step()));
         self.storage.submit(pool, Box::new(work));
         receiver.await.ok()
+    }
+}
+
+fn report(partition: &Partition, error: &PassError) {
+    if let PassError::Unreadable(error) = error {
+        partition.health().note_read_error(error);
     }
 }
 

@@ -144,9 +144,7 @@ impl PartitionMachine {
     /// Refuses a batch that may be a duplicate. A damaged replica is replaced, and the producer
     /// tries again.
     fn unreadable_ids(&self, error: &ReadError) -> Admission<Reply> {
-        if matches!(error, ReadError::Damaged { .. })
-            && self.progress.note_damage(error.to_string())
-        {
+        if self.filed_ids.report(error) && self.progress.note_damage(error.to_string()) {
             tracing::error!(%error, "a replica's stored message ids are damaged");
         }
         let detail = format!("cannot search the stored message ids: {error}");

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use quorate_protocol::{GroupId, ReplicaId};
+use quorate_storage::{ReadError, Storage};
 
 use crate::replication::OpenError;
 
@@ -55,6 +56,23 @@ impl PartitionOpenError {
         match self {
             Self::Lost { .. } => true,
             Self::Replica { source, .. } => source.is_damage(),
+            _ => false,
+        }
+    }
+
+    /// Reports a file of the log that could not be read to the volume. Returns whether it is
+    /// damaged.
+    pub(super) fn report(&self, storage: &dyn Storage) -> bool {
+        let Self::Replica {
+            source: OpenError::Log { source, .. },
+            ..
+        } = self
+        else {
+            return false;
+        };
+        match (source.downcast_ref(), source.downcast_ref()) {
+            (Some(quorate_storage::OpenError::Io { path, source }), _)
+            | (_, Some(ReadError::Io { path, source })) => storage.report_unreadable(path, source),
             _ => false,
         }
     }

@@ -8,7 +8,9 @@ use quorate_storage::{IoPool, LogReader, PassError, ReadError, ReadMode, ReadOut
 use tokio::sync::oneshot;
 
 use crate::partition::batch_cache::BatchCache;
+use crate::partition::health::ReplicaHealth;
 use crate::partition::progress::Progress;
+use crate::replication::unreadable::is_temporary;
 
 /// Why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -72,6 +74,7 @@ pub(crate) struct CommittedReader {
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) cache: Arc<BatchCache>,
+    pub(crate) health: Arc<ReplicaHealth>,
     /// How many of the newest records a new reader gets; `None`: all. A reader that continues from
     /// an offset gets every record that is still stored.
     pub(crate) history: Option<u64>,
@@ -119,6 +122,8 @@ impl CommittedReader {
         if let Some(batches) = self.cache.read(from, end, bytes_max) {
             return Ok(batches);
         }
+        // Even a read from the page cache may start to read ahead, and then wait for the device.
+        self.check_disk()?;
         let end = end.min(until);
         match self.log.read(from, end, bytes_max, ReadMode::NoWait) {
             Ok(ReadOutcome::Batches(batches)) => return Ok(batches),
@@ -195,21 +200,53 @@ impl CommittedReader {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PartitionReadError> {
+        self.check_disk()?;
         let (sender, receiver) = oneshot::channel();
         // The reader may have stopped waiting.
         self.storage
             .submit(IoPool::Read, Box::new(move || drop(sender.send(work()))));
-        receiver.await.map_err(|_| PartitionReadError::Closed)
+        let done = self.health.unless_stalled(receiver).await;
+        let done = done.ok_or_else(|| self.stalled())?;
+        done.map_err(|_| PartitionReadError::Closed)
     }
 
+    fn check_disk(&self) -> Result<(), PartitionReadError> {
+        match self.health.are_reads_stalled() {
+            true => Err(self.stalled()),
+            false => Ok(()),
+        }
+    }
+
+    /// The answer to a reader that would wait for a stalled disk.
+    pub(crate) fn stalled(&self) -> PartitionReadError {
+        let why = "the disk of this broker does not respond, and no other replica can take over";
+        self.redirected(PartitionReadError::Unavailable(why.to_owned()))
+    }
+
+    /// Passes an error on to the repair, and returns the answer to the reader.
     fn read_error(&self, asked: Offset, error: ReadError) -> PartitionReadError {
+        let why = error.to_string();
         match error {
             ReadError::OutOfRange { .. } => {
                 let (start, end) = self.progress.range();
                 PartitionReadError::OutOfRange { asked, start, end }
             }
-            error @ ReadError::Damaged { .. } => PartitionReadError::Damaged(error.to_string()),
-            error => PartitionReadError::Unavailable(error.to_string()),
+            _ if self.health.note_read_error(&error) => {
+                self.redirected(PartitionReadError::Damaged(why))
+            }
+            // The reader's next attempts succeed, or show that the file is damaged.
+            ReadError::Io { source, .. } if !is_temporary(&source) => {
+                self.redirected(PartitionReadError::Unavailable(why))
+            }
+            _ => PartitionReadError::Unavailable(why),
+        }
+    }
+
+    /// If another replica can take over, the reader only has to ask again.
+    fn redirected(&self, error: PartitionReadError) -> PartitionReadError {
+        match self.health.can_redirect() {
+            true => PartitionReadError::NotServing,
+            false => error,
         }
     }
 }

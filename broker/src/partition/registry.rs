@@ -13,8 +13,8 @@ use parking_lot::RwLock;
 use quorate_protocol::{
     ByteSize, GroupId, GroupTag, PartitionId, ReplicaId, StorageMode, TopicId, TopicSettings,
 };
-use quorate_storage::{Storage, log_exists, log_identity};
-use tokio::sync::watch;
+use quorate_storage::{IoPool, Storage, log_exists, log_identity};
+use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -26,6 +26,7 @@ use crate::partition::copy::TopicCopies;
 use crate::partition::cursors::SharedCursors;
 use crate::partition::dedup::TABLE_IDS_DEFAULT;
 use crate::partition::handle::{Partition, PartitionMetrics};
+use crate::partition::health::{DiskStall, ReplicaHealth};
 use crate::partition::machine::PartitionMachine;
 use crate::partition::marks::Marks;
 use crate::partition::open_error::{DeleteError, PartitionOpenError};
@@ -140,6 +141,7 @@ struct RegistryInner {
     marks: Arc<Marks>,
     metrics: Arc<Metrics>,
     space: SpaceReports,
+    disk_stall: watch::Sender<Option<DiskStall>>,
     quotas: Arc<StorageAccounts>,
     /// The message ids that a partition collects in memory for one table.
     table_ids: AtomicUsize,
@@ -177,6 +179,7 @@ impl Registry {
             shared: Arc::new(RegistryInner {
                 config,
                 space: SpaceReports::new(replication.clone()),
+                disk_stall: watch::Sender::default(),
                 replication,
                 storage,
                 clock,
@@ -224,6 +227,11 @@ impl Registry {
     /// Which disks are low on space, and what blocks freeing it.
     pub(crate) fn space(&self) -> &SpaceReports {
         &self.shared.space
+    }
+
+    /// What the disk does not complete, while it is stalled.
+    pub(crate) fn disk_stall(&self) -> &watch::Sender<Option<DiskStall>> {
+        &self.shared.disk_stall
     }
 
     /// The stored bytes of the topic quotas.
@@ -383,7 +391,7 @@ impl Registry {
                 self.marks().changed_ids.mark(spec.group);
                 open.loss_accepted.remove(&spec.replica);
             }
-            Err(error) if error.is_damage() => {
+            Err(error) if error.is_damage() || error.report(&*self.shared.storage) => {
                 let mut damage = Damage::of(&spec, error.to_string());
                 damage.forgetful = error.is_forgetful();
                 open.damaged_replicas.insert(spec.group, damage);
@@ -420,17 +428,7 @@ impl Registry {
             spec.name.clone(),
         ))
         .with_table_ids(self.shared.table_ids.load(Ordering::Relaxed));
-        let group = GroupSpec {
-            group: spec.group,
-            tag: spec.tag,
-            replica: spec.replica,
-            voters: spec.birth.clone(),
-            holders: spec.members.holders().collect(),
-            dir,
-            durability: durability(&spec.settings),
-            release: self.accepts_loss(&spec),
-            log: retention::log_config(&spec.settings, spec.segment_bytes),
-        };
+        let group = self.group_spec(&spec, dir);
         let opened = self.shared.replication.open(group, machine).await;
         let group = opened.map_err(|source| PartitionOpenError::Replica {
             partition: label,
@@ -441,22 +439,43 @@ impl Registry {
             marks.changed_ids.mark(id);
             resume();
         });
+        let metrics = &self.shared.metrics;
+        let health = ReplicaHealth::new(
+            spec.label(),
+            metrics.crc_failures.of("where", "disk"),
+            Arc::clone(&progress),
+            Arc::clone(&self.shared.storage),
+            self.disk_stall().subscribe(),
+        );
         let reads = CommittedReader {
+            health: Arc::new(health),
             log: group.reader().clone(),
             storage: Arc::clone(&self.shared.storage),
             progress,
             cache,
             history: config.history(&spec.settings),
         };
-        let metrics = &self.shared.metrics;
         let metrics = PartitionMetrics {
             topic: metrics.topic(spec.name.as_str()),
-            damages: metrics.crc_failures.of("where", "disk"),
             traced: TracedBatches::default(),
         };
         Ok(Partition::new(
             spec, settings, group, reads, cursors, metrics,
         ))
+    }
+
+    fn group_spec(&self, spec: &PartitionSpec, dir: PathBuf) -> GroupSpec {
+        GroupSpec {
+            group: spec.group,
+            tag: spec.tag,
+            replica: spec.replica,
+            voters: spec.birth.clone(),
+            holders: spec.members.holders().collect(),
+            dir,
+            durability: durability(&spec.settings),
+            release: self.accepts_loss(spec),
+            log: retention::log_config(&spec.settings, spec.segment_bytes),
+        }
     }
 
     /// Allows a replica to open although it may have lost acknowledged records. Needed when so many
@@ -532,21 +551,24 @@ impl Registry {
         spec: &PartitionSpec,
         dir: &Path,
     ) -> Result<(), PartitionOpenError> {
-        let storage = &self.shared.storage;
         let path = || dir.to_owned();
         let failed = |source| PartitionOpenError::Io {
             path: path(),
             source,
         };
         if spec.made {
-            let exists = log_exists(storage, dir).map_err(failed)?;
+            let exists = self
+                .on_disk(dir, log_exists)
+                .await
+                .flatten()
+                .map_err(failed)?;
             let lost = || PartitionOpenError::Lost {
                 partition: spec.label(),
                 folder: path(),
             };
             return exists.then_some(()).ok_or_else(lost);
         }
-        match log_identity(storage, dir) {
+        match self.on_disk(dir, log_identity).await.map_err(failed)? {
             Ok(Some(found)) if found.replica > spec.replica => {
                 return Err(PartitionOpenError::Superseded {
                     folder: path(),
@@ -564,12 +586,27 @@ impl Registry {
             let removed = replication.delete(spec.group, spec.replica, path()).await;
             return removed.map_err(failed);
         }
-        let quarantined = quarantine(storage.as_ref(), dir).map_err(failed)?;
-        if let Some(dir) = quarantined {
+        let quarantined = self.on_disk(dir, |storage, dir| quarantine(&**storage, dir));
+        if let Some(dir) = quarantined.await.flatten().map_err(failed)? {
             let dir = dir.display();
             tracing::warn!(folder = %dir, "the directory of an earlier replica of {} was quarantined: a new one is copied from its peers", spec.label());
         }
         Ok(())
+    }
+
+    /// Does work in a directory on a thread that may wait for the disk.
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        dir: &Path,
+        work: fn(&Arc<dyn Storage>, &Path) -> T,
+    ) -> io::Result<T> {
+        let (sender, receiver) = oneshot::channel();
+        let (storage, dir) = (Arc::clone(&self.shared.storage), dir.to_owned());
+        // The caller may have stopped waiting.
+        let work = move || drop(sender.send(work(&storage, &dir)));
+        self.shared.storage.submit(IoPool::Flush, Box::new(work));
+        let done = receiver.await;
+        done.map_err(|_| io::ErrorKind::Interrupted.into())
     }
 
     /// Closes the replica of a group and keeps its directory.
@@ -609,7 +646,8 @@ impl Registry {
             replica,
         } = deleted;
         let dir = group_dir(&self.shared.config.data_dir, group, tag);
-        let found = log_identity(&self.shared.storage, &dir);
+        let found = self.on_disk(&dir, log_identity).await;
+        let found = found.map_err(|source| DeleteError { group, source })?;
         if found.is_ok_and(|found| found.is_some_and(|found| found.replica > replica)) {
             return Ok(());
         }

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::{GroupId, RecordBatch, ReplicaId};
-use quorate_storage::{IoPool, ReadError, ReadMode, ReadOutcome, Storage};
+use quorate_protocol::{GroupId, LogIndex, Offset, RecordBatch, ReplicaId};
+use quorate_storage::{
+    IdCheck, IoPool, KeyCheck, LogReader, ReadError, ReadMode, ReadOutcome, Storage,
+};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +22,105 @@ const STEP_BYTES: usize = 1 << 20;
 const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum time between two reads of the same replica.
 const REPEAT_AFTER: Duration = Duration::from_secs(3_600);
+/// Attempts to read one place, before the scrubber continues behind it.
+const ATTEMPTS_MAX: u32 = 3;
+/// The pause after a failed attempt. It is so long that the next failure counts as damage.
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+
+/// A place in the files of a replica, in the order in which they are read. Ranges are half-open.
+#[derive(Debug, Clone, Copy)]
+enum Place {
+    Compacted { next: Offset, end: Offset },
+    Keys,
+    Ids,
+    Entries { next: LogIndex, end: LogIndex },
+}
+
+/// The work that remains at a [`Place`].
+enum Remaining {
+    Compacted { next: Offset, end: Offset },
+    Keys(Box<KeyCheck>),
+    Ids(IdCheck),
+    Entries { next: LogIndex, end: LogIndex },
+}
+
+impl Place {
+    fn all(log: &LogReader) -> [Self; 4] {
+        let sealed = log.segments().into_iter().rfind(|segment| segment.sealed);
+        let compacted = Self::Compacted {
+            next: log.log_start(),
+            end: log.compacted_until(),
+        };
+        let entries = Self::Entries {
+            next: log.first_index(),
+            end: sealed.map_or(LogIndex::ZERO, |segment| segment.last_index.next()),
+        };
+        [compacted, Self::Keys, Self::Ids, entries]
+    }
+
+    /// The work from here on, without the records that were removed meanwhile.
+    fn remaining(self, log: &LogReader) -> Option<Remaining> {
+        match self {
+            Self::Compacted { next, end } => {
+                let next = next.max(log.log_start());
+                (next < end).then_some(Remaining::Compacted { next, end })
+            }
+            Self::Keys => log.check_keys().map(Box::new).map(Remaining::Keys),
+            Self::Ids => {
+                let tables = log.ids().tables();
+                (tables.count() > 0).then(|| Remaining::Ids(tables.check()))
+            }
+            Self::Entries { next, end } => {
+                let next = next.max(log.first_index());
+                (next < end).then_some(Remaining::Entries { next, end })
+            }
+        }
+    }
+
+    /// The segment after the one with this place, if it is in a segment.
+    fn next_segment(self, log: &LogReader) -> Option<Self> {
+        let Self::Entries { next, end } = self else {
+            return None;
+        };
+        let mut bases = log.segments().into_iter().map(|one| one.base_index);
+        let next = bases.find(|base| *base > next)?;
+        Some(Self::Entries { next, end })
+    }
+}
+
+impl Remaining {
+    /// Where this work begins again after an error.
+    const fn place(&self) -> Place {
+        match *self {
+            Self::Compacted { next, end } => Place::Compacted { next, end },
+            Self::Keys(_) => Place::Keys,
+            Self::Ids(_) => Place::Ids,
+            Self::Entries { next, end } => Place::Entries { next, end },
+        }
+    }
+
+    /// Reads and verifies up to [`STEP_BYTES`]. Blocks on disk I/O.
+    fn step(self, log: &LogReader) -> Result<Option<Self>, ReadError> {
+        Ok(match self {
+            Self::Compacted { next, end } => {
+                let ReadOutcome::Batches(batches) =
+                    log.read(next, end, STEP_BYTES, ReadMode::Blocking)?
+                else {
+                    unreachable!("a blocking read has a result");
+                };
+                let next = batches.last().map_or(end, RecordBatch::next_offset);
+                Place::Compacted { next, end }.remaining(log)
+            }
+            Self::Keys(check) => check.step()?.map(Box::new).map(Self::Keys),
+            Self::Ids(check) => check.step()?.map(Self::Ids),
+            Self::Entries { next, end } => {
+                let entries = log.entries(next, end, STEP_BYTES)?;
+                let next = entries.last().map_or(end, |last| last.index.next());
+                Place::Entries { next, end }.remaining(log)
+            }
+        })
+    }
+}
 
 /// The scrubber task.
 pub(crate) struct Scrubber {
@@ -70,83 +171,56 @@ impl Scrubber {
     /// of one replica.
     async fn read(&self, partition: &Partition) {
         let log = partition.log();
-        let mut next = log.log_start();
-        let end = log.compacted_until();
-        while next < end {
-            let reader = log.clone();
-            let read = move || match reader.read(next, end, STEP_BYTES, ReadMode::Blocking)? {
-                ReadOutcome::Batches(batches) => {
-                    Ok(batches.last().map_or(end, RecordBatch::next_offset))
+        for place in Place::all(log) {
+            let mut remaining = place.remaining(log);
+            let mut failures = 0;
+            while let Some(work) = remaining {
+                let place = work.place();
+                let error = match self.step(partition, work).await {
+                    None => return,
+                    Some(Ok(rest)) => {
+                        // The checks of keys and ids begin again after an error.
+                        if matches!(place, Place::Compacted { .. } | Place::Entries { .. }) {
+                            failures = 0;
+                        }
+                        remaining = rest;
+                        tokio::time::sleep(step_pause(self.registry.scrub_rate())).await;
+                        continue;
+                    }
+                    Some(Err(error)) => error,
+                };
+                failures += 1;
+                if partition.health().note_read_error(&error) || failures == ATTEMPTS_MAX {
+                    let partition = partition.spec().label();
+                    tracing::warn!(partition, %error, "could not check stored records; continuing behind them");
+                    failures = 0;
+                    remaining = place.next_segment(log).and_then(|next| next.remaining(log));
+                    continue;
                 }
-                ReadOutcome::WouldBlock => Ok(next),
-            };
-            match self.step(partition, read).await {
-                Some(reached) if reached > next => next = reached,
-                _ => return,
-            }
-        }
-        let mut checking = log.check_keys();
-        while let Some(check) = checking {
-            let Some(rest) = self.step(partition, || check.step()).await else {
-                return;
-            };
-            checking = rest;
-        }
-        let mut checking = Some(log.ids().tables())
-            .filter(|ids| ids.count() > 0)
-            .map(|ids| ids.check());
-        while let Some(check) = checking {
-            let Some(rest) = self.step(partition, || check.step()).await else {
-                return;
-            };
-            checking = rest;
-        }
-        let sealed = log.segments().into_iter().rfind(|segment| segment.sealed);
-        let Some(end) = sealed.map(|segment| segment.last_index.next()) else {
-            return;
-        };
-        let mut next = log.first_index();
-        while next < end {
-            let reader = log.clone();
-            let read = move || {
-                let entries = reader.entries(next, end, STEP_BYTES)?;
-                Ok(entries.last().map_or(next, |last| last.index.next()))
-            };
-            match self.step(partition, read).await {
-                Some(reached) if reached > next => next = reached,
-                // Retention removed the segment meanwhile, or it cannot be read.
-                _ => return,
+                // Otherwise retention or compaction has removed the file meanwhile.
+                if matches!(error, ReadError::Io { .. }) {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                remaining = place.remaining(log);
             }
         }
     }
 
-    /// Reads and verifies up to [`STEP_BYTES`], then waits. Returns what `read` returns; `None` if
-    /// it failed, which is reported, if the replica was deleted, or if the broker stops.
-    async fn step<T: Send + 'static>(
+    /// Does one step on the background pool; `None` if the replica was deleted, or the broker
+    /// stops.
+    async fn step(
         &self,
         partition: &Partition,
-        read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
-    ) -> Option<T> {
-        self.registry.by_group(partition.spec().group)?;
+        work: Remaining,
+    ) -> Option<Result<Option<Remaining>, ReadError>> {
+        let open = self.registry.by_group(partition.spec().group)?;
+        (open.spec().replica == partition.spec().replica).then_some(())?;
         let (sender, receiver) = oneshot::channel();
+        let log = partition.log().clone();
         // The scrubber may have been stopped.
-        let read = move || drop(sender.send(read()));
+        let read = move || drop(sender.send(work.step(&log)));
         self.storage.submit(IoPool::Background, Box::new(read));
-        let reached = receiver.await.ok()?;
-        match reached {
-            Ok(reached) => {
-                tokio::time::sleep(step_pause(self.registry.scrub_rate())).await;
-                return Some(reached);
-            }
-            // Retention or compaction removed the file meanwhile.
-            Err(ReadError::NoEntry { .. } | ReadError::OutOfRange { .. }) => {}
-            Err(error @ ReadError::Damaged { .. }) => partition.note_damage(error.to_string()),
-            Err(error) => {
-                let partition = partition.spec().label();
-                tracing::warn!(partition, %error, "could not check stored records; will retry");
-            }
-        }
-        None
+        receiver.await.ok()
     }
 }
 

@@ -43,6 +43,7 @@ mod store;
 mod tail;
 mod term_runs;
 mod ticket;
+pub(crate) mod unreadable;
 mod volumes;
 
 pub use config::{Durability, ElectionWindow, GroupSpec, ReplicationConfig};

@@ -67,7 +67,10 @@ impl ReconcilerContext {
         let topology = self.topology();
         let members = || topology.brokers.keys().copied();
         let reports = self.liveness.leaders.broker_reports();
-        let unfit = |id: &BrokerId| reports.get(id).is_some_and(|report| report.draining);
+        let stalled = self.liveness.stalled();
+        let unfit = |id: &BrokerId| {
+            stalled.contains(id) || reports.get(id).is_some_and(|report| report.draining)
+        };
         // Like a broker with a low disk, a cordoned one gets only the replicas that no other can
         // take.
         let cordoned = &topology.balancing.cordoned;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_protocol::{BrokerId, GroupId, ReplicaId};
+use quorate_protocol::{Alarm, BrokerId, GroupId, ReplicaId};
 
 use crate::alarms::AlarmKind;
 use crate::metadata::quorum::directory::BrokerDirectory;
@@ -33,6 +33,59 @@ pub(crate) enum MembershipDenial {
     Most,
 }
 
+/// The alarms that a broker can report at once.
+const ALARMS_MAX: usize = 64;
+/// What the alarm about a damaged replica of group 0 has in place of a partition.
+pub(crate) const METADATA_LABEL: &str = "the metadata";
+
+/// The damaged replicas of other brokers. They are known from the alarms, which brokers of all
+/// versions send: the text of each begins with the label of its partition.
+#[derive(Debug)]
+pub(crate) struct DamagedReplicas {
+    known: BTreeSet<(String, BrokerId)>,
+    /// The brokers with more damaged replicas than their alarms may name.
+    incomplete: BTreeSet<BrokerId>,
+}
+
+impl DamagedReplicas {
+    fn new(alarms: &[Alarm]) -> Self {
+        let damages = alarms
+            .iter()
+            .filter(|alarm| AlarmKind::ReplicaDamaged.matches(alarm));
+        let known: BTreeSet<_> = damages
+            .filter_map(|alarm| {
+                let (broker, text) = (alarm.broker?, alarm.text.as_str());
+                let text = text
+                    .strip_prefix(&format!("broker {broker}: "))
+                    .unwrap_or(text);
+                Some((text.split_once(": ")?.0.to_owned(), broker))
+            })
+            .collect();
+        let mut incomplete: BTreeSet<_> = known.iter().map(|(_, broker)| *broker).collect();
+        incomplete.retain(|broker| {
+            let own = alarms.iter().filter(|alarm| alarm.broker == Some(*broker));
+            own.count() >= ALARMS_MAX
+        });
+        Self { known, incomplete }
+    }
+
+    pub(crate) fn contains(&self, label: &str, broker: BrokerId) -> bool {
+        self.known.contains(&(label.to_owned(), broker))
+    }
+
+    /// As [`Self::contains`], but also if the broker may have left the replica out.
+    pub(crate) fn may_contain(&self, label: &str, broker: BrokerId) -> bool {
+        self.incomplete.contains(&broker) || self.contains(label, broker)
+    }
+
+    /// The damaged ones among the replicas of a group.
+    pub(crate) fn among(&self, label: &str, members: &Members) -> BTreeSet<ReplicaId> {
+        let holders = members.holders();
+        let damaged = holders.filter(|(_, broker)| self.contains(label, *broker));
+        damaged.map(|(replica, _)| replica).collect()
+    }
+}
+
 impl Liveness {
     /// The connected brokers, this one included.
     pub(crate) fn up(&self) -> BTreeSet<BrokerId> {
@@ -46,11 +99,23 @@ impl Liveness {
         up
     }
 
-    /// Brokers that are about to stop, or whose metadata is not up to date.
+    /// Brokers that are about to stop, whose metadata is not up to date, or whose disk is stalled.
     fn unfit_to_lead(&self) -> BTreeSet<BrokerId> {
         let reports = self.leaders.broker_reports().into_iter();
         let unfit = reports.filter(|(_, report)| report.draining || report.catching_up);
-        unfit.map(|(id, _)| id).collect()
+        unfit.map(|(id, _)| id).chain(self.stalled()).collect()
+    }
+
+    /// The other brokers whose disk does not respond.
+    pub(crate) fn stalled(&self) -> BTreeSet<BrokerId> {
+        let alarms = self.leaders.alarms_of(|_| true).into_iter();
+        let stalled = alarms.filter(|alarm| AlarmKind::DiskStalled.matches(alarm));
+        stalled.filter_map(|alarm| alarm.broker).collect()
+    }
+
+    /// The replicas that the other brokers have reported as damaged.
+    pub(crate) fn damaged_replicas(&self) -> DamagedReplicas {
+        DamagedReplicas::new(&self.leaders.alarms_of(|_| true))
     }
 
     /// Which brokers refuse this one as a non-member, if none is connected.
@@ -128,6 +193,24 @@ pub(crate) fn successor(
     best.map(|(_, replica)| *replica)
 }
 
+/// Whether the other voters can elect a leader without this replica's vote.
+pub(crate) fn others_can_elect(
+    now: &Inspection,
+    own: ReplicaId,
+    members: &Members,
+    working: &BTreeSet<BrokerId>,
+) -> bool {
+    let voters = &now.membership.voters;
+    let others = now.progress.iter().filter(|member| {
+        let broker = members.broker_of(member.replica);
+        member.replica != own
+            && member.active
+            && voters.contains(&member.replica)
+            && broker.is_some_and(|broker| working.contains(&broker))
+    });
+    others.count() > voters.len() / 2
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_protocol::{LogIndex, Term};
@@ -166,6 +249,22 @@ mod tests {
             &tried.iter().copied().map(ReplicaId::new).collect(),
         );
         chosen.map(ReplicaId::get)
+    }
+
+    #[test]
+    fn damaged_replicas_are_known_from_alarms() {
+        let broker = BrokerId::new(2);
+        let damaged = |count: usize| {
+            let text = |number| format!("orders/{number}: cannot read g/1: error");
+            let alarm = |number| AlarmKind::ReplicaDamaged.of_broker(broker, &text(number));
+            DamagedReplicas::new(&Vec::from_iter((0..count).map(alarm)))
+        };
+        let few = damaged(ALARMS_MAX - 1);
+        assert!(few.contains("orders/1", broker));
+        assert!(!few.contains("orders/1", BrokerId::new(3)));
+        assert!(!few.may_contain("orders/100", broker));
+        let many = damaged(ALARMS_MAX);
+        assert!(many.may_contain("orders/100", broker) && !many.contains("orders/100", broker));
     }
 
     #[test]

@@ -4,16 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_protocol::{GroupId, ReplicaId};
-use tokio::time::timeout;
 
+use crate::alarms::AlarmKind;
 use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::reconciler::context::ReconcilerContext;
-use crate::metadata::reconciler::liveness::{eligible_leaders, successor};
 use crate::metadata::reconciler::safety;
-use crate::metadata::reconciler::transfer::TRANSFER_TIME_MAX;
+use crate::metadata::reconciler::transfer::ANY_ELIGIBLE;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::topology::PartitionRef;
-use crate::partition::{Damage, Leadership, Partition};
+use crate::partition::{Damage, Partition};
 
 /// Rounds without a leader after which a replica that may have lost records is opened as it is, if
 /// a majority of the group's brokers is reachable.
@@ -55,6 +54,10 @@ impl ReopenedReplicas {
 impl ReconcilerContext {
     /// Rebuilds damaged replicas, if the group keeps its majority without them in the meantime.
     pub(crate) async fn repair(&self, repairs: &mut RepairState) {
+        // The alarms of partitions are not kept there, so this one is about group 0.
+        if self.own_state.has_alarm(AlarmKind::ReplicaDamaged) {
+            self.transfer_metadata_leadership(&ANY_ELIGIBLE).await;
+        }
         let damaged = self.registry.damaged();
         let RepairState {
             logged,
@@ -77,7 +80,7 @@ impl ReconcilerContext {
                 .by_group(group)
                 .filter(Partition::is_ready_leader);
             let obstacle = match led {
-                Some(partition) => self.transfer_and_rebuild(&partition, &damage).await,
+                Some(partition) => self.transfer_damaged(&partition).await,
                 None => self.request_rebuild(&damage).await,
             };
             let Some(obstacle) = obstacle else {
@@ -147,27 +150,41 @@ impl ReconcilerContext {
         })
     }
 
-    /// Transfers the leadership first, because a damaged replica must not lead. Then rebuilds the
-    /// replica at once: a preferred leader would otherwise get the leadership back in the next
-    /// round.
-    async fn transfer_and_rebuild(&self, partition: &Partition, damage: &Damage) -> Option<String> {
-        let eligible = eligible_leaders(&self.topology(), &self.liveness);
-        let own = partition.spec().replica;
-        let members = partition.members();
+    /// A damaged replica must not lead. The next round rebuilds it. Returns what prevents the
+    /// transfer, if anything.
+    async fn transfer_damaged(&self, partition: &Partition) -> Option<String> {
+        let (spec, members) = (partition.spec(), partition.members());
         let now = partition.inspect().await?;
-        let Some(next) = successor(&now, own, &members, &eligible, &BTreeSet::new()) else {
+        // Publishers would wait while such a replica catches up, which the damage may prevent.
+        let behind = now.progress.iter().filter(|one| one.matched < now.commit);
+        let behind: BTreeSet<_> = behind.map(|one| one.replica).collect();
+        let successors = self.successors(&ANY_ELIGIBLE);
+        let next = successors.choose(&spec.label(), &members, spec.replica, &now, &behind);
+        partition.health().set_has_successor(next.is_some());
+        let Some(next) = next else {
             return Some("this replica leads, and no other replica can take over".to_owned());
         };
-        let mut leadership = partition.leadership();
         partition.transfer(next);
-        let taken_over = async {
-            let other = |now: &Leadership| now.leader.is_some_and(|leader| leader != own);
-            leadership.wait_for(other).await.is_ok()
-        };
-        match timeout(TRANSFER_TIME_MAX, taken_over).await {
-            Ok(true) => self.request_rebuild(damage).await,
-            Ok(false) | Err(_) => None,
+        None
+    }
+
+    /// Why the partition may still need what is intact in a damaged replica, if it may: another one
+    /// may be damaged in another place, and the third lack the records of both places.
+    fn why_needed(&self, damage: &Damage) -> Option<&'static str> {
+        let topology = self.topology();
+        let replicas = &topology.assignment(partition_of_damage(damage))?.replicas;
+        // A replica that is only being added has no record that the others lack.
+        replicas
+            .iter()
+            .find(|held| held.replica == damage.replica)?;
+        let report = self.liveness.leaders.report(damage.group);
+        let others = report.in_sync().filter(|broker| *broker != self.own_id());
+        if !report.is_reported || others.count() <= replicas.len() / 2 {
+            return Some("too few of the other replicas are in sync");
         }
+        let damaged = self.liveness.damaged_replicas();
+        let is_damaged = damaged.contains(&damage.label, report.leader?);
+        is_damaged.then_some("the replica that leads is damaged too")
     }
 
     /// Returns what prevents the rebuild, if anything.
@@ -183,6 +200,9 @@ impl ReconcilerContext {
         let command = PlanCommand::RebuildReplica { partition, replica };
         if let Err(refused) = safety::check(&self.topology(), &command, &up) {
             return Some(refused.detail);
+        }
+        if let Some(why) = self.why_needed(damage) {
+            return Some(why.to_owned());
         }
         let partition = &damage.label;
         let why = &damage.why;

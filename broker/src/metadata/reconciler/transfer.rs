@@ -7,16 +7,17 @@ use quorate_protocol::{BrokerId, GroupId, ReplicaId};
 
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::liveness::{
-    Liveness, eligible_leaders, steady_leaders, successor,
+    DamagedReplicas, Liveness, METADATA_LABEL, eligible_leaders, others_can_elect, steady_leaders,
+    successor,
 };
 use crate::metadata::state::topology::Topology;
-use crate::partition::Partition;
-use crate::replication::RaftRole;
+use crate::partition::{Members, Partition};
+use crate::replication::{Inspection, RaftRole};
 
 /// Groups whose leadership is transferred at the same time.
 const BATCH_MAX: usize = 64;
 /// Time after which a transfer counts as failed. Raft has given up by then.
-pub(crate) const TRANSFER_TIME_MAX: Duration = Duration::from_millis(1_500);
+const TRANSFER_TIME_MAX: Duration = Duration::from_millis(1_500);
 /// Interval between checks whether group 0 has another leader.
 const INTERVAL: Duration = Duration::from_millis(5);
 
@@ -26,12 +27,44 @@ type TriedSuccessors = BTreeMap<GroupId, BTreeSet<ReplicaId>>;
 /// Returns brokers that may take over.
 type Candidates = fn(&Topology, &Liveness) -> BTreeSet<BrokerId>;
 
+/// Chooses the replicas that take over from those of this broker.
+pub(super) struct Successors {
+    /// The brokers that may take over, the earlier ones first.
+    eligible: Vec<BTreeSet<BrokerId>>,
+    damaged: DamagedReplicas,
+    /// While this broker cannot flush a vote: the brokers that can.
+    voting: Option<BTreeSet<BrokerId>>,
+}
+
+impl Successors {
+    /// The best intact replica that was not `tried`. None if it could not win its election: the
+    /// group would lose the leader that it has.
+    pub(super) fn choose(
+        &self,
+        label: &str,
+        members: &Members,
+        own: ReplicaId,
+        now: &Inspection,
+        tried: &BTreeSet<ReplicaId>,
+    ) -> Option<ReplicaId> {
+        let can_elect = |voting| others_can_elect(now, own, members, voting);
+        if !self.voting.as_ref().is_none_or(can_elect) {
+            return None;
+        }
+        let excluded = &self.damaged.among(label, members) | tried;
+        let mut eligible = self.eligible.iter();
+        eligible.find_map(|brokers| successor(now, own, members, brokers, &excluded))
+    }
+}
+
+/// Brokers in a crash loop take over only if no other can.
+pub(super) const ANY_ELIGIBLE: [Candidates; 2] = [steady_leaders, eligible_leaders];
+
 impl ReconcilerContext {
     /// Transfers every leadership that another broker can take. Returns whether none is left.
     /// Cancel safe.
     pub(crate) async fn transfer_leaderships(&self) -> bool {
-        let candidates: [Candidates; 2] = [steady_leaders, eligible_leaders];
-        self.transfer_to(&candidates, &BTreeSet::new()).await
+        self.transfer_to(&ANY_ELIGIBLE, &BTreeSet::new()).await
     }
 
     /// The same to these brokers only, the earlier ones first, and without the partitions in
@@ -48,12 +81,17 @@ impl ReconcilerContext {
         self.registry.led().is_empty()
     }
 
-    fn brokers_of(&self, candidates: &[Candidates]) -> Vec<BTreeSet<BrokerId>> {
+    pub(super) fn successors(&self, candidates: &[Candidates]) -> Successors {
         let topology = self.topology();
-        candidates
-            .iter()
-            .map(|brokers| brokers(&topology, &self.liveness))
-            .collect()
+        let eligible = candidates.iter();
+        let eligible = eligible.map(|brokers| brokers(&topology, &self.liveness));
+        let stall = *self.registry.disk_stall().borrow();
+        let cannot_vote = stall.is_some_and(|stall| stall.flushes);
+        Successors {
+            eligible: eligible.collect(),
+            damaged: self.liveness.damaged_replicas(),
+            voting: cannot_vote.then(|| &self.liveness.up() - &self.liveness.stalled()),
+        }
     }
 
     /// Transfers the next batch. Returns `false` if no leadership can be transferred.
@@ -63,7 +101,7 @@ impl ReconcilerContext {
         kept: &BTreeSet<GroupId>,
         tried: &mut TriedSuccessors,
     ) -> bool {
-        let eligible = self.brokers_of(candidates);
+        let successors = self.successors(candidates);
         let mut leaderships = self.registry.leadership_changes();
         let mut asked: Vec<Partition> = Vec::new();
         for (group, now) in self.registry.inspect_led().await {
@@ -77,9 +115,8 @@ impl ReconcilerContext {
             let own = partition.spec().replica;
             let members = partition.members();
             let refused = tried.entry(group).or_default();
-            let next = eligible
-                .iter()
-                .find_map(|brokers| successor(&now, own, &members, brokers, refused));
+            let next = successors.choose(&partition.spec().label(), &members, own, &now, refused);
+            partition.health().set_has_successor(next.is_some());
             if let Some(next) = next {
                 refused.insert(next);
                 partition.transfer(next);
@@ -101,18 +138,16 @@ impl ReconcilerContext {
         true
     }
 
-    async fn transfer_metadata_leadership(&self, candidates: &[Candidates]) {
+    pub(super) async fn transfer_metadata_leadership(&self, candidates: &[Candidates]) {
         let group = self.proposer.group();
         let mut tried = BTreeSet::new();
         while group.status().role == RaftRole::Leader {
-            let eligible = self.brokers_of(candidates);
+            let successors = self.successors(candidates);
             let members = self.metadata_members();
             let now = group.inspect().await;
             let next = now.and_then(|now| {
                 let own = group.status().leader?;
-                eligible
-                    .iter()
-                    .find_map(|brokers| successor(&now, own, &members, brokers, &tried))
+                successors.choose(METADATA_LABEL, &members, own, &now, &tried)
             });
             let Some(next) = next else {
                 return;

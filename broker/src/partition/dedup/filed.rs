@@ -16,6 +16,7 @@ use quorate_storage::{
 
 use crate::partition::dedup::fingerprint::BatchFingerprint;
 use crate::partition::dedup::window::IdWindow;
+use crate::replication::unreadable::report_read_error;
 
 /// The default of `storage.dedup_table_ids`.
 pub(crate) const TABLE_IDS_DEFAULT: usize = 65_536;
@@ -275,6 +276,12 @@ impl FiledIds {
             }
             None => Ok(Vec::new()),
         }
+    }
+
+    /// Reports the error of a search to the volume. Returns whether the replica is damaged.
+    pub(crate) fn report(&self, error: &ReadError) -> bool {
+        let (_, storage) = self.files.as_ref().expect("only files are searched");
+        report_read_error(&**storage, error)
     }
 
     /// Drops the result of a search that was not used.

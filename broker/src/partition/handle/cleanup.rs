@@ -107,7 +107,7 @@ impl Partition {
 
     /// Hides the records that were appended before a time.
     async fn hide_before(&self, micros: u64) -> Result<Option<RetentionStep>, GroupError> {
-        // A disk error is reported by the next reader of the records; the next run retries.
+        // The repair has the error; the next run retries.
         let Ok(first) = self.shared.reads.resolve_start(Start::Time(micros)).await else {
             return Ok(None);
         };

@@ -12,9 +12,15 @@ use crate::partition::handle::Partition;
 use crate::partition::reads::{PartitionReadError, ReadEnd};
 
 impl Partition {
-    /// Whether followers may serve readers. A topic that can lose acknowledged records uses their
-    /// offsets again, and only its leader knows of that in time.
+    /// Whether followers may serve readers, as far as this replica knows: never while it is damaged
+    /// or its disk is stalled.
     pub(crate) fn followers_may_serve(&self) -> bool {
+        self.topic_allows_followers() && self.health().is_good()
+    }
+
+    /// A topic that can lose acknowledged records uses their offsets again, and only its leader
+    /// knows of that in time.
+    fn topic_allows_followers(&self) -> bool {
         let settings = self.shared.settings.get();
         settings.ack == AckLevel::QUORUM
             && settings.flush_interval_us == 0
@@ -50,13 +56,10 @@ impl Partition {
             return Err(PartitionReadError::Closed);
         }
         let reads = &self.shared.reads;
-        let resolved = async {
-            Ok((
-                reads.resolve_start(from).await?,
-                reads.resolve_end(until).await?,
-            ))
-        };
-        resolved.await.map_err(|error| self.report_damage(error))
+        Ok((
+            reads.resolve_start(from).await?,
+            reads.resolve_end(until).await?,
+        ))
     }
 
     /// On the leader: the end of what any replica may have delivered. Two followers can commit
@@ -65,7 +68,7 @@ impl Partition {
         let progress = &self.shared.progress;
         let (_, high_watermark) = progress.range();
         let elsewhere = Offset::new(progress.committed_elsewhere.load(Ordering::Relaxed));
-        match self.followers_may_serve() {
+        match self.topic_allows_followers() {
             true => high_watermark.max(elsewhere),
             false => high_watermark,
         }

@@ -40,7 +40,7 @@ impl Partition {
         let files = self.log().ids();
         files.retry();
         if let Err(damage) = files.require(Offset::ZERO) {
-            self.note_damage(damage.to_string());
+            self.health().note_damage(damage.to_string());
         }
     }
 }

@@ -14,13 +14,14 @@ use quorate_protocol::{
     BrokerId, ByteSize, ConsumerGroupId, DraftBatch, ErrorCode, HybridTime, Offset, ProducerId,
     RecordBatch, ReplicaId, SpoolFound, Start, Term, Until,
 };
-use quorate_storage::{CompactionOrder, LogReader, ReadError};
+use quorate_storage::{CompactionOrder, LogReader};
 use tokio::sync::watch;
 
-use crate::metrics::{Counter, TopicMeter, TracedBatches};
+use crate::metrics::{TopicMeter, TracedBatches};
 use crate::partition::append::{AppendError, PendingAppend};
 use crate::partition::condition::{Condition, NewestOfKey};
 use crate::partition::cursors::{CursorChange, SharedCursors, encode_changes};
+use crate::partition::health::ReplicaHealth;
 use crate::partition::machine::{PartitionMachine, Proposal, Reply};
 use crate::partition::progress::{Leadership, Progress};
 use crate::partition::reads::{CommittedReader, PartitionReadError, ReadEnd};
@@ -63,8 +64,6 @@ struct PartitionInner {
 #[derive(Debug)]
 pub(crate) struct PartitionMetrics {
     pub(crate) topic: Arc<TopicMeter>,
-    /// Counts replicas whose stored records are damaged.
-    pub(crate) damages: Counter,
     pub(crate) traced: TracedBatches,
 }
 
@@ -100,6 +99,8 @@ impl Partition {
     ) -> Self {
         let progress = Arc::clone(&reads.progress);
         let subscribers = Arc::new(Subscribers::new(Arc::clone(&reads.cache)));
+        let is_replicated = spec.members.brokers().nth(1).is_some();
+        reads.health.set_replicated(is_replicated);
         let members = RwLock::new(spec.members.clone());
         Self {
             shared: Arc::new(PartitionInner {
@@ -149,6 +150,8 @@ impl Partition {
 
     /// Replaces the list of replicas.
     pub(crate) fn set_members(&self, members: Members) {
+        let is_replicated = members.brokers().nth(1).is_some();
+        self.health().set_replicated(is_replicated);
         *self.shared.members.write() = members;
     }
 
@@ -157,13 +160,9 @@ impl Partition {
         self.shared.group.reader()
     }
 
-    /// Reports that stored records are damaged, so that this replica is rebuilt from its peers.
-    pub(crate) fn note_damage(&self, why: String) {
-        let partition = self.shared.spec.label();
-        if self.shared.progress.note_damage(why.clone()) {
-            self.shared.metrics.damages.increment();
-            tracing::error!(partition, why, "a replica's stored records are damaged");
-        }
+    /// The health of this replica, to which every reader of its log passes errors.
+    pub(crate) fn health(&self) -> &ReplicaHealth {
+        &self.shared.reads.health
     }
 
     /// Why the stored records are damaged, if they are.
@@ -351,8 +350,7 @@ impl Partition {
         until: Offset,
         bytes_max: usize,
     ) -> Result<Vec<RecordBatch>, PartitionReadError> {
-        let read = self.shared.reads.read(from, until, bytes_max).await;
-        let batches = read.map_err(|error| self.report_damage(error))?;
+        let batches = self.shared.reads.read(from, until, bytes_max).await?;
         let bytes = batches.iter().map(RecordBatch::len).sum();
         self.shared.progress.count_delivered(bytes);
         Ok(batches)
@@ -386,13 +384,6 @@ impl Partition {
         }
     }
 
-    /// Reports damage that compaction has found.
-    pub(crate) fn note_unreadable(&self, error: &ReadError) {
-        if matches!(error, ReadError::Damaged { .. }) {
-            self.note_damage(error.to_string());
-        }
-    }
-
     /// The newest record of a key in a compacted topic, unless it is a tombstone or has expired;
     /// and the first offset that was not searched. Takes into account all records that were
     /// acknowledged before the call. Cancel safe.
@@ -406,8 +397,7 @@ impl Partition {
     ) -> Result<(Option<RecordBatch>, Offset), PartitionReadError> {
         self.serving()?;
         self.confirm().await?;
-        let found = self.shared.reads.newest(key, now_micros).await;
-        found.map_err(|error| self.report_damage(error))
+        self.shared.reads.newest(key, now_micros).await
     }
 
     /// The position of a spool, with all batches that were committed before the call. Cancel safe.
@@ -420,19 +410,6 @@ impl Partition {
         Ok(self.shared.progress.spools.read().find(producer))
     }
 
-    /// Reports damage. If there are other replicas, the error becomes `NotServing`, so that the
-    /// reader retries on one of them.
-    fn report_damage(&self, error: PartitionReadError) -> PartitionReadError {
-        let PartitionReadError::Damaged(why) = error else {
-            return error;
-        };
-        self.note_damage(why.clone());
-        if self.members().brokers().nth(1).is_some() {
-            return PartitionReadError::NotServing;
-        }
-        PartitionReadError::Damaged(why)
-    }
-
     /// The offset of a start position. Afterwards [`Self::describe`] counts all records that were
     /// acknowledged before the call. Cancel safe.
     ///
@@ -442,8 +419,7 @@ impl Partition {
     pub async fn resolve_start(&self, start: Start) -> Result<Offset, PartitionReadError> {
         self.serving()?;
         self.confirm().await?;
-        let resolved = self.shared.reads.resolve_start(start).await;
-        resolved.map_err(|error| self.report_damage(error))
+        self.shared.reads.resolve_start(start).await
     }
 
     /// The offsets of both ends of a range, resolved after one confirmation by a majority, so that
@@ -461,13 +437,10 @@ impl Partition {
         if !reads.knows_start(from) || !matches!(until, Until::Offset(_) | Until::Never) {
             self.confirm().await?;
         }
-        let resolved = async {
-            Ok((
-                reads.resolve_start(from).await?,
-                reads.resolve_end(until).await?,
-            ))
-        };
-        resolved.await.map_err(|error| self.report_damage(error))
+        Ok((
+            reads.resolve_start(from).await?,
+            reads.resolve_end(until).await?,
+        ))
     }
 
     /// The status of the partition on this broker.
@@ -532,10 +505,12 @@ impl Partition {
     /// Waits until every record that is committed by now is readable here. Fails if this replica
     /// has lost the leadership without knowing.
     async fn confirm(&self) -> Result<(), PartitionReadError> {
-        match self.shared.group.read_barrier().await {
-            Ok(()) => Ok(()),
-            Err(GroupError::Closed) => Err(PartitionReadError::Closed),
-            Err(_) => Err(PartitionReadError::NotServing),
+        let barrier = self.shared.group.read_barrier();
+        match self.health().unless_stalled(barrier).await {
+            Some(Ok(())) => Ok(()),
+            Some(Err(GroupError::Closed)) => Err(PartitionReadError::Closed),
+            Some(Err(_)) => Err(PartitionReadError::NotServing),
+            None => Err(self.shared.reads.stalled()),
         }
     }
 }

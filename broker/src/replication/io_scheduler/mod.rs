@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{GroupId, LogIndex, ReplicaId};
-use quorate_storage::{HardState, IoPool, Journal, LogWriter, Storage, WriteError};
+use quorate_storage::{HardState, IoPool, Journal, LogWriter, ReadError, Storage, WriteError};
 use tokio::sync::{oneshot, watch};
 
 use self::shared_flush::JournalQueue;
@@ -36,6 +36,7 @@ use crate::replication::shard::action::{CheckpointJob, FetchJob, WriteJob};
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::input::{Completion, Input};
 use crate::replication::shard_files::ShardFiles;
+use crate::replication::unreadable::{is_temporary, report_read_error};
 
 /// How long a log has no writes before its durable mark is brought up to date. After a crash,
 /// opening such a log flushes nothing.
@@ -75,6 +76,10 @@ pub(super) struct IoScheduler<M: StateMachine> {
     batch_bytes_max: usize,
     /// Some work waits for space on the disk.
     waits_for_space: AtomicBool,
+    /// Reads that wait for memory or file descriptors.
+    postponed_fetches: Mutex<Vec<FetchJob>>,
+    /// A check of the space for the journal is queued or runs.
+    checks_space: AtomicBool,
     metrics: Arc<Metrics>,
 }
 
@@ -109,6 +114,8 @@ impl<M: StateMachine> IoScheduler<M> {
             poison,
             batch_bytes_max,
             waits_for_space: AtomicBool::new(false),
+            postponed_fetches: Mutex::default(),
+            checks_space: AtomicBool::new(false),
             metrics,
         })
     }
@@ -127,11 +134,17 @@ impl<M: StateMachine> IoScheduler<M> {
         &self.metrics
     }
 
-    pub(super) fn set_disk_low(&self, low: bool) {
+    pub(super) fn set_disk_low(self: &Arc<Self>, low: bool) {
         self.disk_low.store(low, Ordering::Relaxed);
-        // Otherwise only a rotation checks, on a thread that may block.
-        if low || self.journal_policy.lock().is_disk_low() {
-            self.check_journal_space();
+        // Otherwise only a rotation checks.
+        let is_due = low || self.journal_policy.lock().is_disk_low();
+        if is_due && !self.checks_space.swap(true, Ordering::Relaxed) {
+            let io = Arc::clone(self);
+            let check = move || {
+                io.check_journal_space();
+                io.checks_space.store(false, Ordering::Relaxed);
+            };
+            self.storage.submit(IoPool::Read, Box::new(check));
         }
     }
 
@@ -153,10 +166,14 @@ impl<M: StateMachine> IoScheduler<M> {
         self.states.save(replica, hard)
     }
 
-    /// Drops the hard state of a deleted replica.
-    pub(super) fn forget(&self, replica: ReplicaId) {
-        self.states.forget(replica);
-        self.journal.forget(replica);
+    /// Drops the hard state of a deleted replica, before any later work of the background pool. A
+    /// flush holds the locks that this needs.
+    pub(super) fn forget(self: &Arc<Self>, replica: ReplicaId) {
+        let io = Arc::clone(self);
+        self.in_background(&*self.storage, move || {
+            io.states.forget(replica);
+            io.journal.forget(replica);
+        });
     }
 
     pub(super) fn poisoned(&self) -> watch::Receiver<Option<Poison>> {
@@ -265,6 +282,10 @@ impl<M: StateMachine> IoScheduler<M> {
         // Set again by the work that still finds no space.
         if !self.waits_for_space.swap(false, Ordering::Relaxed) {
             return;
+        }
+        let fetches = std::mem::take(&mut *self.postponed_fetches.lock());
+        for job in fetches {
+            self.fetch(job);
         }
         let groups: Vec<_> = self.groups.lock().values().cloned().collect();
         for files in groups {
@@ -550,7 +571,23 @@ impl<M: StateMachine> IoScheduler<M> {
         let io = Arc::clone(self);
         let storage = Arc::clone(files.reader.storage());
         let read = move || {
-            let entries = files.read(from, until, bytes_max);
+            let entries = match files.read(from, until, bytes_max) {
+                // The halt has only the text of the error, and the error may be over.
+                Err(halt @ Halt::ReadFailed(_)) => {
+                    match files.reader.entries(from, until, bytes_max) {
+                        Ok(entries) => Ok(entries),
+                        Err(ReadError::NoEntry { .. }) => Ok(Vec::new()),
+                        Err(ReadError::Io { source, .. }) if is_temporary(&source) => {
+                            return io.postpone(job, &source);
+                        }
+                        Err(error) if report_read_error(&*io.storage, &error) => {
+                            Err(Halt::Broken(error.to_string()))
+                        }
+                        Err(_) => Err(halt),
+                    }
+                }
+                read => read,
+            };
             io.complete(Completion::Fetched {
                 group,
                 epoch,
@@ -559,6 +596,14 @@ impl<M: StateMachine> IoScheduler<M> {
             });
         };
         storage.submit(IoPool::Read, Box::new(read));
+    }
+
+    /// Repeats a read with the work that waits for space. The replica is intact, and stays open.
+    fn postpone(&self, job: FetchJob, error: &std::io::Error) {
+        tracing::warn!(group = %job.group, %error, "could not read entries of a log; will retry");
+        self.postponed_fetches.lock().push(job);
+        self.waits_for_space.store(true, Ordering::Relaxed);
+        self.inbox.wake();
     }
 
     pub(super) fn checkpoint(self: &Arc<Self>, job: CheckpointJob) {

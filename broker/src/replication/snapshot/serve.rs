@@ -1,15 +1,20 @@
 //! The sending side of one transfer. The next chunk is read from disk while one is sent.
+//!
+//! The sender compares each file with its checksum, because the receiver does not say why it
+//! rejects one. Files that cannot be read are reported to the volume, and so reach the repair.
 
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::{
-    Bounded, DecodeError, ErrorCode, GroupId, LogIndex, Message, ReplicaId,
-    SNAPSHOT_CHUNK_BYTES_MAX, SnapshotChunk, SnapshotDone, SnapshotManifest, SnapshotOpen,
-    SnapshotResume,
+    Bounded, Crc32c, DecodeError, ErrorCode, GroupId, LogIndex, Message, ReplicaId,
+    SNAPSHOT_CHUNK_BYTES_MAX, SnapshotChunk, SnapshotDone, SnapshotFile, SnapshotFileKind,
+    SnapshotManifest, SnapshotOpen, SnapshotResume,
 };
-use quorate_storage::{IoPool, SnapshotExport, SnapshotExportError, Storage};
+use quorate_storage::{CheckpointError, IoPool, SnapshotExport, SnapshotExportError, Storage};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::metrics;
@@ -23,9 +28,9 @@ use crate::replication::snapshot::{disk_task, stream};
 /// A transfer is refused if it waits longer than this for others to end. It is shorter than the
 /// time without progress after which the receiver gives up.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
-/// While copies to a learner are paused, its request is refused after this time, because it repeats
-/// the request at once.
-const PAUSED_DELAY: Duration = Duration::from_secs(1);
+/// A request that cannot be served for now is refused after this time, because the receiver repeats
+/// it at once.
+const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 
 /// Why a transfer was not sent completely.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +44,9 @@ pub(super) enum ServeError {
     #[error("the receiver is short of disk space; the transfer continues when it has enough")]
     Paused,
     #[error("a file cannot be read: {0}")]
-    Read(#[from] std::io::Error),
+    Read(#[from] io::Error),
+    #[error("{} is damaged", .0.display())]
+    Damaged(PathBuf),
     #[error("{0}")]
     Panicked(#[from] WorkerPanicked),
 }
@@ -53,8 +60,37 @@ pub(super) struct OutgoingTransfers {
     pub(super) sent_bytes: metrics::Counter,
 }
 
+/// Reads the chunks of a snapshot in order, and checks each file that it reads from its start. A
+/// receiver that finds a resumed file wrong asks for all of it.
+struct CheckedExport {
+    export: SnapshotExport,
+    /// The checksum of the present file up to the last chunk; `None` if the file was resumed.
+    crc: Option<Crc32c>,
+}
+
+impl CheckedExport {
+    /// Blocks on disk I/O. Fails with `InvalidData` at the last chunk of a damaged file.
+    fn read(&mut self, file: usize, at: u64) -> io::Result<Bytes> {
+        let bytes = self.export.read(file, at, SNAPSHOT_CHUNK_BYTES_MAX)?;
+        if at == 0 {
+            self.crc = Some(Crc32c::new());
+        }
+        if let Some(crc) = &mut self.crc {
+            crc.update(&bytes);
+        }
+        let listed = self.export.files().get(file);
+        let listed = listed.expect("a chunk belongs to a listed file");
+        let complete = self.crc.take_if(|_| at + bytes.len() as u64 == listed.len);
+        if complete.is_some_and(|crc| crc.value() != listed.crc) {
+            let why = "its content differs from its checksum";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        Ok(bytes)
+    }
+}
+
 /// A read that has ended: the files, and the bytes of one chunk.
-type ReadChunk = (SnapshotExport, std::io::Result<Bytes>);
+type ReadChunk = (CheckedExport, io::Result<Bytes>);
 
 impl OutgoingTransfers {
     /// Sends the files for a valid request. `throttled`: the group and the receiver, if that is a
@@ -67,27 +103,36 @@ impl OutgoingTransfers {
         stream: &mut dyn SnapshotStream,
     ) -> Result<(), ServeError> {
         if throttled.is_some_and(|(group, learner)| self.throttle.is_paused(group, learner)) {
-            tokio::time::sleep(PAUSED_DELAY).await;
-            let why = ServeError::Paused.to_string();
-            return Ok(stream::reject(stream, ErrorCode::DISK_FULL, &why).await?);
+            return refuse_slowly(stream, ErrorCode::DISK_FULL, &ServeError::Paused).await;
         }
         let queued = tokio::time::timeout(QUEUE_TIMEOUT, self.slots.acquire());
-        let Ok(Ok(_slot)) = queued.await else {
+        let Ok(Ok(slot)) = queued.await else {
             let why = "too many snapshot transfers are in progress; try again later";
             return Ok(stream::reject(stream, ErrorCode::OVERLOADED, why).await?);
         };
         let shipment = match self.collect(transfer, open).await? {
             Ok(shipment) => shipment,
+            Err(error @ SnapshotExportError::Absent { .. }) => {
+                let why = error.to_string();
+                return Ok(stream::reject(stream, ErrorCode::PRECONDITION_FAILED, &why).await?);
+            }
             Err(error) => {
-                let code = code_of(&error);
-                return Ok(stream::reject(stream, code, &error.to_string()).await?);
+                report(transfer, &error);
+                drop(slot);
+                return refuse_slowly(stream, ErrorCode::DATA_UNAVAILABLE, &error).await;
             }
         };
+        let storage = transfer.reader.storage().as_ref();
+        let mut paths = shipment.files().iter().map(|file| path_of(transfer, file));
+        if let Some(path) = paths.find(|path| storage.is_damaged(path)) {
+            drop((shipment, slot));
+            let error = ServeError::Damaged(path);
+            return refuse_slowly(stream, ErrorCode::DATA_UNAVAILABLE, &error).await;
+        }
         let commit = shipment.last_index();
         let files = Bounded::clipped(shipment.files().iter().copied());
         let manifest = SnapshotManifest { files, commit };
         stream::send(stream, vec![manifest.to_frame()]).await?;
-        let storage = transfer.reader.storage().as_ref();
         let resume = stream::receive(stream).await?;
         let SnapshotResume { have } = SnapshotResume::decode_frame(&resume.header, &resume.body)?;
         let fits = have.len() == shipment.files().len()
@@ -99,7 +144,7 @@ impl OutgoingTransfers {
             return Err(ServeError::Resume);
         }
         let bytes = self
-            .send_chunks(storage, shipment, &have, throttled, stream)
+            .send_chunks(transfer, shipment, &have, throttled, stream)
             .await?;
         stream::send(stream, vec![SnapshotDone { bytes }.to_frame()]).await?;
         // Keep the stream until the receiver has read everything. The receiver reports the outcome
@@ -119,7 +164,20 @@ impl OutgoingTransfers {
         let checkpoints = transfer.checkpoints.clone();
         let point = (open.index, open.term);
         let commit: LogIndex = transfer.status.borrow().commit;
-        let work = move || reader.export_snapshot(&checkpoints, point, commit);
+        let dir = transfer.spec.dir.clone();
+        let work = move || match reader.export_snapshot(&checkpoints, point, commit) {
+            // Retention removes the segments before their checkpoint, so this one is missing.
+            Err(SnapshotExportError::Absent { index })
+                if matches!(checkpoints.load(index), Err(CheckpointError::Absent { .. }))
+                    && reader.first_index() == index.next() =>
+            {
+                Err(SnapshotExportError::Io {
+                    path: dir.join(format!("{:020}.ckpt", index.get())),
+                    source: io::ErrorKind::NotFound.into(),
+                })
+            }
+            exported => exported,
+        };
         disk_task::run(&**transfer.reader.storage(), IoPool::Read, work)
             .await
             .map_err(|_| WorkerPanicked)
@@ -128,19 +186,25 @@ impl OutgoingTransfers {
     /// Sends the missing bytes of each file; returns how many there were.
     async fn send_chunks(
         &self,
-        storage: &dyn Storage,
-        shipment: SnapshotExport,
+        transfer: &GroupTransfer,
+        export: SnapshotExport,
         have: &[u64],
         throttled: Option<(GroupId, ReplicaId)>,
         stream: &mut dyn SnapshotStream,
     ) -> Result<u64, ServeError> {
         let mut sent = 0;
-        let lens: Vec<u64> = shipment.files().iter().map(|file| file.len).collect();
+        let storage = transfer.reader.storage().as_ref();
+        let lens: Vec<u64> = export.files().iter().map(|file| file.len).collect();
+        let shipment = CheckedExport { export, crc: None };
         let mut positions = ChunkPositions::new(&lens, have);
         let mut coming = positions.next().map(|at| (at, read(storage, shipment, at)));
         while let Some(((file, at), reading)) = coming.take() {
             let (shipment, bytes) = reading.await.map_err(|_| WorkerPanicked)?;
-            let bytes = bytes?;
+            let bytes = bytes.inspect_err(|error| {
+                let listed = shipment.export.files().get(file);
+                let listed = listed.expect("a chunk belongs to a listed file");
+                storage.report_unreadable(&path_of(transfer, listed), error);
+            })?;
             // The next chunk is read from the disk while this one is sent.
             coming = positions.next().map(|at| (at, read(storage, shipment, at)));
             self.rate.wait_for(bytes.len()).await;
@@ -163,13 +227,49 @@ impl OutgoingTransfers {
     }
 }
 
+async fn refuse_slowly(
+    stream: &mut dyn SnapshotStream,
+    code: ErrorCode,
+    why: &(dyn std::error::Error + Sync),
+) -> Result<(), ServeError> {
+    tokio::time::sleep(REFUSAL_DELAY).await;
+    Ok(stream::reject(stream, code, &why.to_string()).await?)
+}
+
+/// Reports a file that could not be listed to the volume.
+fn report(transfer: &GroupTransfer, error: &SnapshotExportError) {
+    let storage = transfer.reader.storage();
+    match error {
+        SnapshotExportError::Damaged { path, why } => {
+            storage.report_unreadable(path, &io::Error::new(io::ErrorKind::InvalidData, *why));
+        }
+        SnapshotExportError::Io { path, source } => {
+            storage.report_unreadable(path, source);
+        }
+        _ => {}
+    }
+}
+
+/// The name under which a file is reported: its own, for those that are read from the disk while
+/// they are sent.
+fn path_of(transfer: &GroupTransfer, file: &SnapshotFile) -> PathBuf {
+    let (base, last) = (file.base.get(), file.last.get());
+    transfer.spec.dir.join(match file.kind {
+        SnapshotFileKind::SEGMENT => format!("{base:020}.seg"),
+        SnapshotFileKind::KEYS => format!("{last:020}.keys"),
+        SnapshotFileKind::PART => format!("{base:020}-{last:020}.part"),
+        SnapshotFileKind::ID_TABLE => format!("{base:020}-{last:020}.ids"),
+        other => format!("{other:?}"),
+    })
+}
+
 fn read(
     storage: &dyn Storage,
-    mut shipment: SnapshotExport,
+    mut shipment: CheckedExport,
     (file, at): (usize, u64),
 ) -> oneshot::Receiver<ReadChunk> {
     disk_task::run(storage, IoPool::Read, move || {
-        let bytes = shipment.read(file, at, SNAPSHOT_CHUNK_BYTES_MAX);
+        let bytes = shipment.read(file, at);
         (shipment, bytes)
     })
 }
@@ -209,13 +309,6 @@ impl Iterator for ChunkPositions<'_> {
             }
             (self.file, self.at) = (self.file + 1, None);
         }
-    }
-}
-
-const fn code_of(error: &SnapshotExportError) -> ErrorCode {
-    match error {
-        SnapshotExportError::Absent { .. } => ErrorCode::PRECONDITION_FAILED,
-        _ => ErrorCode::DATA_UNAVAILABLE,
     }
 }
 
