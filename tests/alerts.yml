@@ -109,3 +109,10 @@ tests:
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 9m, exp_samples: [{labels: '{}', value: 0}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 11m, exp_samples: [{labels: '{}', value: 1}]}
+  - name: a broker that is behind for a minute raises an alert
+    interval: 1m
+    input_series:
+      - {series: 'quorate_metadata_behind{job="quorate",instance="a"}', values: 0x4 1 0x4 1x4}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 6m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 13m, exp_samples: [{labels: '{}', value: 1}]}

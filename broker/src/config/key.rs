@@ -408,7 +408,7 @@ pub(crate) static KEYS: [Key; 71] = [
         ("limits", "metadata_silence_ms_max"),
         number(Unit::Millisecond, 0, 3_600_000),
         KeyDefault::Value("0"),
-        "How long this broker serves clients while it has no contact to the metadata's leader, and so cannot learn of revocations. 0: without limit.",
+        "How long this broker serves clients while it cannot confirm that it has applied all metadata, and so may miss revocations. 0: without limit. Less than 1 s counts as 1 s.",
     ),
     key(
         ("limits", "shutdown_ms_max"),

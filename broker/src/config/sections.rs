@@ -122,7 +122,7 @@ pub struct LimitsConfig {
     /// Partitions of a topic that is created when a producer first opens it; `None`: topics are not
     /// created.
     pub auto_create_partitions: Option<u32>,
-    /// How long clients are served without contact to the metadata's leader; `None`: without limit.
+    /// How long clients are served without confirmed metadata; `None`: without limit.
     pub metadata_silence_max: Option<Duration>,
     /// The longest time from the shutdown signal until the process exits.
     pub shutdown_max: Duration,

@@ -3,10 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use quorate_protocol::{BrokerId, ClusterStatus, ClusterStatusRequest, ErrorCode, GroupId, Term};
+use quorate_protocol::{
+    Bounded, BrokerId, BrokerState, BrokerStatus, ClusterHealth, ClusterStatus,
+    ClusterStatusRequest, ErrorCode, GroupId, Term,
+};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -25,6 +29,7 @@ use crate::metadata::reports::follower_reads::FollowerReads;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::reports::peer_requests::PeerRequestHandler;
 use crate::metadata::settings::{Config, Entropy, LocalStatus};
+use crate::metadata::staleness::checks::StalenessChecks;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::machine::AppliedMetadata;
@@ -71,6 +76,7 @@ pub(super) struct MetadataInner {
     pub(super) zones: Arc<ZoneWatch>,
     pub(super) follower_reads: Arc<FollowerReads>,
     pub(super) balancer: Balancer,
+    pub(super) staleness: Arc<StalenessChecks>,
     pub(super) storage_meter: Arc<StorageMeter>,
     /// Answers requests of other brokers for as long as this handle lives.
     pub(super) _peer_requests: Arc<PeerRequestHandler>,
@@ -169,7 +175,22 @@ impl Metadata {
             zones: &shared.zones,
             clock: shared.clock.as_ref(),
         };
-        builder.status(request)
+        let mut status = builder.status(request);
+        // The others learn this from the broker's reports. Its own report can be from its start.
+        if !shared.context.current.load(Ordering::Relaxed) {
+            let mut brokers = status.brokers.into_vec();
+            let is_own = |broker: &&mut BrokerStatus| broker.id == shared.config.id;
+            if let Some(own) = brokers.iter_mut().find(is_own)
+                && own.state == BrokerState::UP
+            {
+                own.state = BrokerState::CATCHING_UP;
+            }
+            status.brokers = Bounded::clipped(brokers);
+            if status.health == ClusterHealth::OK {
+                status.health = ClusterHealth::DEGRADED;
+            }
+        }
+        status
     }
 
     /// Whether the metadata is usable on this broker.
@@ -226,6 +247,7 @@ impl Metadata {
     }
 
     /// Resolves when this broker knows a leader of group 0, or when it knows none. Cancel safe.
+    #[doc(hidden)]
     pub async fn leader_known(&self, known: bool) {
         let mut status = self.shared.proposer.group().watch();
         let reached = status.wait_for(|status| status.leader.is_some() == known);

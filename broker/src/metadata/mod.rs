@@ -7,7 +7,7 @@
 //! A subject, such as `topics`, `zones` or `quotas`, is a directory. Its `state` has the data, the
 //! command and their encoding; `apply` changes the replicated state; `requests` has the methods of
 //! [`Metadata`]. They are separate files because `state::apply` imports the first, and the other
-//! two depend on it. `state`, `quorum`, `reports` and `reconciler` serve all subjects.
+//! two depend on it. `state`, `quorum`, `reports`, `reconciler` and `staleness` serve all subjects.
 
 mod access;
 mod balancer;
@@ -30,6 +30,7 @@ mod reconciler;
 mod reports;
 mod revocations;
 mod settings;
+mod staleness;
 mod start;
 mod state;
 mod topics;

@@ -35,10 +35,13 @@ use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::reports::peer_requests::{PeerRequestHandler, WeakPeerRequestHandler};
 use crate::metadata::reports::send::{ReportHistory, StatusReporter};
 use crate::metadata::settings::{Config, Environment, FirstStart, MetadataStartError};
+use crate::metadata::staleness::checks::StalenessChecks;
+use crate::metadata::staleness::read_index::ReadIndexHandler;
 use crate::metadata::state::machine::{AppliedMetadata, MetadataMachine};
 use crate::metadata::state::origin::ClusterOrigin;
 use crate::metadata::zones::own_zone::OwnZone;
 use crate::metadata::zones::status::ZoneWatch;
+use crate::metrics::Metrics;
 
 impl Metadata {
     /// Opens group 0, registers this broker, and opens its partitions. Returns once every partition
@@ -116,6 +119,7 @@ impl Metadata {
             preferred_leader: config.preferred_leader,
         };
         let (storage, metrics) = (environment.storage, environment.metrics);
+        let staleness = start_checks(&context, &clock, &metrics, &tracker, &stop);
         let balancer = Balancer::new(context.clone(), Arc::clone(&clock), storage, metrics);
         let reconciled_epoch = start_controllers(&context, &balancer, &handler, &tracker, stop);
         let metadata = Self::of(MetadataInner {
@@ -135,14 +139,33 @@ impl Metadata {
             zones,
             follower_reads: Arc::clone(&handler.follower_reads),
             balancer,
+            staleness,
             storage_meter,
             _peer_requests: handler,
         });
-        let epoch = metadata.topology().epoch();
-        metadata.wait_for_local_replicas(epoch).await;
-        metadata.shared.storage_meter.measure_all();
-        Ok(metadata)
+        Ok(metadata.with_open_replicas().await)
     }
+
+    /// Waits until the replicas of the present topology are open.
+    async fn with_open_replicas(self) -> Self {
+        self.wait_for_local_replicas(self.topology().epoch()).await;
+        self.shared.storage_meter.measure_all();
+        self
+    }
+}
+
+/// Starts the task that checks whether this broker's metadata is current.
+fn start_checks(
+    context: &ReconcilerContext,
+    clock: &Arc<dyn Clock>,
+    metrics: &Arc<Metrics>,
+    tracker: &TaskTracker,
+    stop: &CancellationToken,
+) -> Arc<StalenessChecks> {
+    let staleness = StalenessChecks::new(Arc::clone(clock), Arc::clone(metrics));
+    let checks = Arc::clone(&staleness).run(context.clone());
+    tracker.spawn(stop.clone().run_until_cancelled_owned(checks));
+    staleness
 }
 
 /// Starts the tasks that open and move replicas, and the one that notices this broker's removal.
@@ -338,7 +361,10 @@ fn handle_peer_requests(
         .tracker
         .spawn(stop.run_until_cancelled_owned(checks));
     if let Some(peers) = &proposer.directory().peers {
-        peers.set_request_handler(Arc::new(WeakPeerRequestHandler(Arc::downgrade(&handler))));
+        peers.set_request_handler(Arc::new(ReadIndexHandler {
+            proposer: Arc::downgrade(proposer),
+            others: WeakPeerRequestHandler(Arc::downgrade(&handler)),
+        }));
     }
     handler
 }

@@ -178,6 +178,9 @@ catalogue! {
     offline_partitions: Gauge = Gauge::default(),
     /// Index of the last entry of the metadata log that this broker has applied.
     metadata_applied_index: Gauge = Gauge::default(),
+    /// 1 if this broker has not been able to confirm its metadata for ten seconds: the alarm
+    /// `metadata_behind`.
+    metadata_behind: Gauge = Gauge::default(),
     /// The feature level that is active in the cluster.
     feature_level: Gauge = Gauge::default(),
 

@@ -5,6 +5,7 @@
 //! the log ends.
 
 use std::collections::VecDeque;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ pub(super) async fn serve_state(
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
     let params: CopyStateParams = open::params(opened)?;
-    open::target(session, opened, Permission::Backup)?;
+    open::target(session, opened, Permission::Backup).await?;
     let partition = led_partition(session, opened).await?;
     if params.promoted {
         let mut changes = session.service().metadata().registry().leadership_changes();
@@ -75,14 +76,10 @@ pub(super) async fn serve(
     opened: &StreamOpen,
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
-    session.check_stream(Access::to(Permission::ManageCluster))?;
+    let check = || ready(session.check_stream(Access::to(Permission::ManageCluster)));
+    session.confirmed(check).await?;
     let partition = led_partition(session, opened).await?;
-    session
-        .service()
-        .metadata()
-        .require_feature_level(3)
-        .await
-        .map_err(Refusal::from)?;
+    session.require_feature_level(3).await?;
     let (state, _) = partition.copy_state(false).await.map_err(Refusal::from)?;
     let copying = partition.copy_status().check_copying();
     copying.map_err(|refusal| Refusal::new(refusal.code, refusal.detail))?;
@@ -106,7 +103,7 @@ pub(super) async fn serve(
 }
 
 async fn led_partition(session: &Arc<Session>, opened: &StreamOpen) -> Result<Partition, Refusal> {
-    let partition = open::target(session, opened, Permission::Read)?;
+    let partition = open::target(session, opened, Permission::Read).await?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;
     Ok(partition)
 }
@@ -226,19 +223,9 @@ impl CopyStream<'_> {
 }
 
 async fn group_named(session: &Session, name: &str) -> Result<ConsumerGroupId, Refusal> {
-    let mut topology = session.service().metadata().watch();
-    let known = topology.wait_for(|topology| topology.consumer_group(name).is_some());
-    let found = timeout(METADATA_WAIT, known)
-        .await
-        .ok()
-        .and_then(Result::ok);
-    let id = found.and_then(|topology| Some(topology.consumer_group(name)?.id));
-    id.ok_or_else(|| {
-        Refusal::new(
-            ErrorCode::UNKNOWN_GROUP,
-            format!("there is no consumer group {name}"),
-        )
-    })
+    let groups = session.service().consumer_groups();
+    let find = || ready(groups.group(name).map_err(Refusal::from));
+    Ok(session.confirmed(find).await?.id)
 }
 
 fn refusal(error: AppendError) -> Refusal {

@@ -26,6 +26,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have fewer complete copies than they should"
           description: "Nothing is lost, but one more broker may be needed than is there. Look for one that is down or behind."
+      - alert: QuorateMetadataBehind
+        expr: quorate_metadata_behind > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is behind with the metadata"
+          description: "It misses new topics, rules and revocations. Check its disk, its links to the other brokers, and that a majority is up."
       - alert: QuorateZoneViolation
         expr: max by (job) (quorate_zone_violation) > 0
         labels: {severity: warning}

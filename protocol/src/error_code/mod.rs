@@ -98,7 +98,7 @@ codes! {
     SESSION_EXPIRED = 0x0203 "SessionExpired",
     /// The broker is shutting down.
     DRAINING = 0x0204 "Draining",
-    /// The metadata of the client is out of date.
+    /// The metadata of the client or the broker is out of date.
     STALE_TOPOLOGY = 0x0205 "StaleTopology",
     /// A limit on the number of topics, consumer groups or other objects is reached, or on the rate
     /// of a caller.

@@ -69,9 +69,9 @@ const TABLE: &[ErrorInfo] = table! {
     DRAINING: "the broker is shutting down",
         cause "The broker was asked to stop, and transfers its leaderships to other brokers.",
         fix "Use another broker. Clients do this automatically.";
-    STALE_TOPOLOGY: "the metadata of the client is out of date",
-        cause "Topics or replicas changed after the client had fetched its metadata.",
-        fix "Fetch the metadata again and retry. Clients do this automatically.";
+    STALE_TOPOLOGY: "the metadata of the client or the broker is out of date",
+        cause "Topics or replicas changed after the client had fetched its metadata, or the broker cannot confirm with a majority that its own metadata is current.",
+        fix "Retry, if possible with another broker or gateway. Clients do this automatically. If the error persists, see `quorate cluster status`.";
     QUOTA_EXCEEDED: "a limit is reached",
         cause "There are as many topics, partitions, consumer groups or other objects as allowed, the topics of a quota store as many bytes as it allows, or a caller of the gateway exceeds its rate or its quota.",
         fix "The message names the limit: delete what is not needed, or raise the limit. Waiting helps only if the answer names a time.";

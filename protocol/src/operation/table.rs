@@ -258,6 +258,9 @@ operations! {
         PEER_RETENTION = 120;
         /// Between brokers: what the sender reports about itself beside `PEER_STATUS`.
         PEER_FACTS = 121;
+        /// Between brokers, from feature level 5 on: asks the metadata leader for an index that
+        /// covers every committed entry. The request has no body, and the reply is one `u64`.
+        PEER_READ_INDEX = 122;
     }
 }
 

@@ -93,6 +93,8 @@ pub(crate) enum Repeat {
 struct SendState {
     /// Whether a broker may have carried it out, or may still do so.
     maybe_applied: bool,
+    /// Why the last attempt that ended in time has failed.
+    last_error: Option<Error>,
 }
 
 /// What an error says about a change whose answer was lost.
@@ -275,7 +277,8 @@ impl Admin {
         let asking = self.ask_until_answered(op.spec, question.to_bytes(), repeat, sent);
         let Ok(reply) = self.handle.core.executor.timeout(limit, asking).await else {
             let message = format!("no broker answered within {limit:?}");
-            return Err(Error::new(ErrorCode::TIMEOUT, message).because(core.pool.no_broker()));
+            let reason = core.pool.no_broker().or_else(|| sent.last_error.take());
+            return Err(Error::new(ErrorCode::TIMEOUT, message).because(reason));
         };
         let (body, fields) = reply?;
         // The broker has carried out the request, because it sent an answer to it.
@@ -311,7 +314,7 @@ impl Admin {
             };
             let error = match asked {
                 Ok(Ok(reply)) => return Ok(reply),
-                Ok(Err(error)) => error,
+                Ok(Err(error)) => sent.last_error.insert(error).clone(),
                 Err(_) => Error::new(ErrorCode::TIMEOUT, "no broker answered in time"),
             };
             if !error.is_retryable() || (sent.maybe_applied && repeat == Repeat::Forbidden) {

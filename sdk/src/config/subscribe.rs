@@ -23,6 +23,9 @@ pub enum OnTruncated {
     Earliest,
     /// Reports the gap and continues at the end of the log.
     Latest,
+    /// Like `Earliest` if the start was removed, and like `Error` if it is beyond the end.
+    #[doc(hidden)]
+    SkipRemoved,
 }
 
 /// What the broker does if this subscription does not keep up.

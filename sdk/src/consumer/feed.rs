@@ -161,15 +161,16 @@ impl Feed {
         let Some((start, end)) = error.offsets() else {
             return Err(error.clone());
         };
-        let to = match self.on_truncated {
-            OnTruncated::Error => return Err(error.clone()),
-            OnTruncated::Earliest => start,
-            OnTruncated::Latest => end,
-        };
         let from = match (self.progress.next, WireStart::try_from(self.start)) {
             (Some(next), _) => next,
             (None, Ok(WireStart::Offset(offset))) => offset,
             (None, _) => start,
+        };
+        let to = match self.on_truncated {
+            OnTruncated::Error => return Err(error.clone()),
+            OnTruncated::SkipRemoved if from > end => return Err(error.clone()),
+            OnTruncated::Earliest | OnTruncated::SkipRemoved => start,
+            OnTruncated::Latest => end,
         };
         if from < to {
             self.queue.start_at_gap(from);

@@ -1,6 +1,7 @@
 //! The state of one client connection after its Hello: identity, credit, streams and deadlines.
 
 mod access;
+mod confirm;
 pub(super) mod lifetime;
 pub(super) mod open;
 mod throttling;
@@ -26,11 +27,6 @@ use crate::transport::{Connection, ConnectionLost};
 
 /// The feature level from which partitions store the positions of spools.
 const SPOOLS_LEVEL: u16 = 3;
-/// A producer id may have been assigned through another broker a moment ago. This broker looks it
-/// up every `OWNER_LOOKUP_INTERVAL`, at most `OWNER_LOOKUPS_MAX` times, until its metadata has
-/// caught up.
-const OWNER_LOOKUP_INTERVAL: Duration = Duration::from_millis(10);
-const OWNER_LOOKUPS_MAX: usize = 100;
 /// Maximum characters of client-supplied text in a log line.
 const LOGGED_CHARACTERS_MAX: usize = 256;
 /// How long the control stream may take to deliver its last frames before the connection is closed.
@@ -187,8 +183,9 @@ impl Session {
         PanicGuard(self)
     }
 
-    /// Waits until the session has to end, because of its age or the broker's shutdown. Announces
-    /// the end to the client, gives its streams time to finish, then lets the control stream end.
+    /// Waits until the session has to end: because of its age, the broker's shutdown, or because
+    /// another broker has newer metadata. Announces the end to the client, gives its streams time
+    /// to finish, then lets the control stream end.
     pub(crate) async fn wait_for_expiry(&self) {
         let Lifetime { notice_after, .. } = self.params.lifetime;
         let deadline = tokio::select! {
@@ -196,6 +193,12 @@ impl Session {
                 self.send_go_away(GoAwayReason::DRAINING, deadline);
                 deadline
             }
+            // Only once: a client that returns needs a partition that no other broker can lead.
+            () = self.service.metadata().becomes_overtaken() => {
+                self.send_go_away(GoAwayReason::DRAINING, FINAL_FRAMES_TIMEOUT);
+                FINAL_FRAMES_TIMEOUT
+            }
+            () = self.abandoned() => FINAL_FRAMES_TIMEOUT,
             () = tokio::time::sleep(notice_after) => {
                 let notice = self.params.lifetime.notice();
                 self.send_go_away(GoAwayReason::SESSION_DEADLINE, notice);
@@ -211,6 +214,15 @@ impl Session {
         }
         self.over.cancel();
         tokio::time::sleep(FINAL_FRAMES_TIMEOUT).await;
+    }
+
+    /// Resolves when the client was [sent elsewhere](Self::send_elsewhere) and its last stream has
+    /// ended. Clients leave it to the broker to close such a connection.
+    async fn abandoned(&self) {
+        // The sender lives as long as `self`, so the wait cannot fail.
+        drop(self.go_away().wait_for(Option::is_some).await);
+        self.streams.close();
+        self.streams.wait().await;
     }
 
     /// Resolves if nothing arrives from the client in the next moments, and otherwise never. A
@@ -344,10 +356,12 @@ impl Session {
         self.over.cancelled().await;
     }
 
-    /// Why this session ends: the shutdown of the broker, or the age of the session.
+    /// Why this session ends: the shutdown of the broker, its metadata, or the age of the session.
     pub(crate) fn expiry_reason(&self) -> Refusal {
         if self.service.is_draining() {
             Refusal::new(ErrorCode::DRAINING, "the broker is shutting down")
+        } else if let Some(detail) = self.service.metadata().why_behind() {
+            Refusal::new(ErrorCode::SESSION_EXPIRED, detail)
         } else {
             let detail = "the session has reached its maximum age: connect again";
             Refusal::new(ErrorCode::SESSION_EXPIRED, detail)
@@ -423,26 +437,26 @@ impl Session {
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
-    /// Refuses a producer id that was not assigned to this client's principal. Waits a moment for
-    /// an id that this broker does not know yet.
+    /// Refuses a producer id that was not assigned to this client's principal.
     pub(crate) async fn check_owner(&self, producer: ProducerId) -> Result<(), Refusal> {
-        let mut owner = self.service.owner_of(producer);
-        if owner.is_none() && self.service.metadata().has_dropped(producer) {
-            let detail = format!("producer id {producer} has expired: continue under a new one");
-            return Err(Refusal::new(ErrorCode::UNKNOWN_PRODUCER, detail));
+        let foreign = || {
+            let detail = format!("producer id {producer} was not assigned to this principal");
+            Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail)
+        };
+        let is_dropped = || self.service.metadata().has_dropped(producer);
+        // The id may have been assigned through another broker a moment ago.
+        if self.service.owner_of(producer).is_none() && !is_dropped() {
+            self.catch_up_before(&foreign()).await?;
         }
-        for _ in 0..OWNER_LOOKUPS_MAX {
-            if owner.is_some() {
-                break;
+        match self.service.owner_of(producer) {
+            Some(owner) if owner == self.principal => Ok(()),
+            None if is_dropped() => {
+                let detail =
+                    format!("producer id {producer} has expired: continue under a new one");
+                Err(Refusal::new(ErrorCode::UNKNOWN_PRODUCER, detail))
             }
-            tokio::time::sleep(OWNER_LOOKUP_INTERVAL).await;
-            owner = self.service.owner_of(producer);
+            _ => Err(foreign()),
         }
-        if owner == Some(self.principal) {
-            return Ok(());
-        }
-        let detail = format!("producer id {producer} was not assigned to this principal");
-        Err(Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail))
     }
 
     /// Checks that this principal may publish under a producer id: it was assigned to it, or is
@@ -455,8 +469,14 @@ impl Session {
             let detail = format!("producer id {producer} belongs to a spool of another principal");
             return Err(Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail));
         }
+        self.require_feature_level(SPOOLS_LEVEL).await
+    }
+
+    /// Refuses a stream that needs a higher feature level than the cluster has.
+    pub(crate) async fn require_feature_level(&self, needed: u16) -> Result<(), Refusal> {
         let metadata = self.service.metadata();
-        Ok(metadata.require_feature_level(SPOOLS_LEVEL).await?)
+        let check = || async { Ok(metadata.require_feature_level(needed).await?) };
+        self.confirmed(check).await
     }
 }
 

@@ -1,5 +1,6 @@
 //! The checks that precede every stream on a partition: permission, partition and leadership.
 
+use std::future::ready;
 use std::sync::Arc;
 
 use quorate_protocol::{
@@ -19,7 +20,18 @@ pub(crate) fn params<B: Body>(open: &StreamOpen) -> Result<B, Refusal> {
 }
 
 /// The partition of a stream, if the client has this permission on it.
-pub(crate) fn target(
+pub(crate) async fn target(
+    session: &Session,
+    open: &StreamOpen,
+    permission: Permission,
+) -> Result<Partition, Refusal> {
+    session
+        .confirmed(|| ready(known_target(session, open, permission)))
+        .await
+}
+
+/// The same by the metadata that this broker has now.
+fn known_target(
     session: &Session,
     open: &StreamOpen,
     permission: Permission,

@@ -1,5 +1,6 @@
 //! GROUP streams: the connection of one consumer group member to this broker.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,12 +62,13 @@ pub(crate) async fn serve(
     let join = GroupJoin::decode_frame(&frame.header, &frame.body)?;
     // Otherwise the stream would keep this memory until it ends.
     drop(frame);
-    if let Err(fenced) = session.service().metadata().check_fence() {
-        return end(stream, &fenced.into()).await;
-    }
-    let mut topics = join.topics.iter();
-    let checked = topics.try_for_each(|topic| session.check_stream(consume.on(topic.as_str())));
-    if let Err(refusal) = checked.and_then(|()| check_new_group(session, group, &join)) {
+    let check = || {
+        session.service().metadata().check_fence()?;
+        let mut topics = join.topics.iter();
+        topics.try_for_each(|topic| session.check_stream(consume.on(topic.as_str())))?;
+        check_new_group(session, group, &join)
+    };
+    if let Err(refusal) = session.confirmed(|| ready(check())).await {
         return end(stream, &refusal).await;
     }
     let (frames, received) = mpsc::channel(FRAMES_MAX);

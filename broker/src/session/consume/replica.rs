@@ -49,9 +49,10 @@ impl ServedAs {
         partition: &Partition,
         deadline_ms: u32,
     ) -> Result<(), Refusal> {
+        let is_behind = || session.service().metadata().is_behind();
         match self {
             Self::Leader => open::await_leader(session, partition, deadline_ms).await,
-            Self::Follower(_) if partition.followers_may_serve() => Ok(()),
+            Self::Follower(_) if partition.followers_may_serve() && !is_behind() => Ok(()),
             Self::Follower(_) => Err(not_current(partition)),
         }
     }

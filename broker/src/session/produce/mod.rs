@@ -90,7 +90,7 @@ async fn accept(
     opened: &StreamOpen,
 ) -> Result<(Partition, ProduceParams), StreamError> {
     let params: ProduceParams = open::params(opened)?;
-    let partition = open::target(session, opened, Permission::Publish)?;
+    let partition = open::target(session, opened, Permission::Publish).await?;
     session.check_producer(params.producer).await?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;
     Ok((partition, params))

@@ -23,12 +23,20 @@ use quorate_protocol::{
 
 use crate::audit::AuditedAction;
 use crate::auth::Role;
-use crate::metadata::HistoryEntry;
+use crate::metadata::{HistoryEntry, Topology};
 use crate::session::connection::Session;
 use crate::session::consume::newest;
 use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
 use crate::session::stream::deadline::limited;
+
+/// The errors of a request for which this broker has not reached a majority.
+const NO_MAJORITY: [ErrorCode; 4] = [
+    ErrorCode::STALE_TOPOLOGY,
+    ErrorCode::LEADER_UNKNOWN,
+    ErrorCode::AMBIGUOUS_COMMIT,
+    ErrorCode::TIMEOUT,
+];
 
 type ReplyBody = Result<Blob<1_000_000>, Refusal>;
 
@@ -163,12 +171,7 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: &DecodedRequest)
     let service = session.service();
     let (spec, resource) = wanted.row();
     let topology = service.topology();
-    let by_id = || Some(topology.topic(resource.topic_id?)?.name.as_str());
-    let access = Access {
-        permission: spec.permission,
-        topic: resource.topic.or_else(by_id),
-        group: resource.group,
-    };
+    let access = access_of(&topology, spec, &resource);
     let change = wanted.is_audited().then(|| wanted.action(session, access));
     let running = Running {
         session,
@@ -184,18 +187,19 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: &DecodedRequest)
             None => service.metadata().clone(),
         },
     };
-    let executing = async {
-        session.check(access)?;
+    let executing = session.confirmed(|| async {
+        session.check(access_of(&service.topology(), spec, &resource))?;
         let body = match wanted {
             DecodedRequest::Client(wanted) => {
                 check_fence(session, wanted)?;
+                check_list(session, wanted)?;
                 execute(&running, wanted).await?
             }
             DecodedRequest::Added(wanted) => execute_added(&running, wanted).await?,
         };
         Blob::new(body)
             .map_err(|_| invalid("the reply does not fit one frame: request fewer topics"))
-    };
+    });
     let outcome = tokio::time::timeout(limited(request.deadline_ms), executing).await;
     let outcome = outcome.unwrap_or_else(|_| {
         let code = match spec.effect {
@@ -208,15 +212,54 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: &DecodedRequest)
             "the metadata group did not answer before the deadline",
         ))
     });
-    let failure = outcome
-        .as_ref()
-        .err()
-        .map(|refusal| (refusal.code, refusal.detail.as_str()));
+    let refusal = outcome.as_ref().err();
+    // A client with one connection would repeat its request here.
+    if refusal.is_some_and(|refusal| NO_MAJORITY.contains(&refusal.code))
+        && service.metadata().is_behind()
+    {
+        session.send_elsewhere();
+    }
+    let failure = refusal.map(|refusal| {
+        let code = refusal.unconfirmed.unwrap_or(refusal.code);
+        (code, refusal.detail.as_str())
+    });
     let is_denied = failure.is_some_and(|(code, _)| code == ErrorCode::AUTHORIZATION_FAILED);
     if let Some(action) = change.or_else(|| is_denied.then(|| wanted.action(session, access))) {
         session.requester().record(action, failure);
     }
     outcome
+}
+
+/// The access that a request needs.
+fn access_of<'a>(topology: &'a Topology, spec: OpSpec, resource: &Resource<'a>) -> Access<'a> {
+    let by_id = || Some(topology.topic(resource.topic_id?)?.name.as_str());
+    Access {
+        permission: spec.permission,
+        topic: resource.topic.or_else(by_id),
+        group: resource.group,
+    }
+}
+
+/// Refuses to list the metadata while another broker has a newer one. If none has, an old list is
+/// better than no list.
+fn check_list(session: &Session, request: &ClientRequest) -> Result<(), Refusal> {
+    use ClientRequest as R;
+    let is_list = matches!(
+        request,
+        R::ListTopics(..)
+            | R::ListCopies(..)
+            | R::ListDefinedGroups(..)
+            | R::ListAccessRules(..)
+            | R::TestAccess(..)
+            | R::ListRevocations(..)
+            | R::ListGatewayTokens(..)
+            | R::ListJoinTokens(..)
+    );
+    let metadata = session.service().metadata();
+    match is_list && metadata.is_overtaken() {
+        true => Err(metadata.unconfirmed().into()),
+        false => Ok(()),
+    }
 }
 
 /// Refuses the requests that a fence forbids.

@@ -29,11 +29,13 @@ pub(super) async fn metadata(
     let service = session.service();
     // Every client may learn the brokers. A request for several topics returns those that it may
     // see.
-    if let [name] = &*wanted.topics
-        && !name.as_str().starts_with(INTERNAL)
-        && !is_pattern(name.as_str())
-    {
-        session.check(Access::to(Permission::Describe).on(name.as_str()))?;
+    let single = match &*wanted.topics {
+        [name] => Some(name.as_str()),
+        _ => None,
+    };
+    let single = single.filter(|name| !name.starts_with(INTERNAL) && !is_pattern(name));
+    if let Some(name) = single {
+        session.check(Access::to(Permission::Describe).on(name))?;
     }
     if wanted.create {
         let names = wanted
@@ -46,6 +48,9 @@ pub(super) async fn metadata(
         let allowed: Vec<&str> = allowed.collect();
         let principal = session.identity().short_name();
         service.metadata().auto_create(&principal, allowed).await?;
+    }
+    if let Some(name) = single {
+        catch_up_if_incomplete(session, name).await?;
     }
     let topology = service.topology();
     let mut topics: Vec<&Arc<Topic>> = if wanted.topics.is_empty() {
@@ -79,6 +84,30 @@ pub(super) async fn metadata(
         brokers: metadata::describe::brokers(&topology),
         topics: Bounded::clipped(infos),
     })
+}
+
+/// A client takes the absence of the one topic that it has asked for as final. It also keeps asking
+/// a broker that knows no leader, unless the reply is late.
+async fn catch_up_if_incomplete(session: &Session, name: &str) -> Result<(), Refusal> {
+    let metadata = session.service().metadata();
+    let topology = metadata.topology();
+    let Some(topic) = topology.topics_matching([name]).pop() else {
+        let absent = Refusal::new(
+            ErrorCode::UNKNOWN_TOPIC,
+            format!("there is no topic {name}"),
+        );
+        return session.catch_up_before(&absent).await;
+    };
+    if metadata.is_behind()
+        && topic
+            .partitions
+            .iter()
+            .any(|one| metadata.lacks_leader(one))
+    {
+        // Without a majority, the client still needs the partitions that have a leader.
+        let _is_current = metadata.confirm_current().await.is_ok();
+    }
+    Ok(())
 }
 
 pub(super) async fn create(

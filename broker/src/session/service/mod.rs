@@ -74,7 +74,7 @@ pub struct Service {
     sessions: AtomicU64,
     drain: watch::Sender<Option<Duration>>,
     refuses_publishing: AtomicBool,
-    /// Whether this broker has been out of contact with the metadata leader for too long.
+    /// Whether this broker has not been able to confirm its metadata for too long.
     cut_off: watch::Sender<bool>,
     authorizer: Arc<Authorizer>,
     metrics: Arc<SessionMetrics>,

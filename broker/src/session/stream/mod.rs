@@ -135,6 +135,8 @@ pub(crate) struct Refusal {
     pub(crate) retry_after_ms: u32,
     /// The available offsets: the log start and the high watermark.
     pub(crate) range: Option<(Offset, Offset)>,
+    /// The error that the client would get if this broker knew that its metadata is current.
+    pub(crate) unconfirmed: Option<ErrorCode>,
 }
 
 impl Refusal {
@@ -146,6 +148,7 @@ impl Refusal {
             leader: None,
             retry_after_ms: 0,
             range: None,
+            unconfirmed: None,
         }
     }
 

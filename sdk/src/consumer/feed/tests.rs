@@ -179,6 +179,7 @@ fn truncated_start_follows_the_option() {
     };
     let cases = [
         (OnTruncated::Earliest, "!0..10", 10),
+        (OnTruncated::SkipRemoved, "!0..10", 10),
         (OnTruncated::Latest, "!0..90", 90),
     ];
     for (choice, gap, next) in cases {
