@@ -178,9 +178,17 @@ impl App {
         action: &str,
         access: Access<'_>,
     ) -> Result<(), Problem> {
-        self.host()
-            .authorize(caller, action, access)
-            .map_err(Problem::forbidden)
+        self.decide(|host| host.authorize(caller, action, access))
+    }
+
+    /// A denial gets the version of the rules, for [`Self::confirm_denial`].
+    fn decide(&self, ask: impl FnOnce(&dyn Host) -> Result<(), String>) -> Result<(), Problem> {
+        let version = self.host().rules_version();
+        ask(self.host()).map_err(|reason| {
+            let mut denied = Problem::forbidden(reason);
+            denied.denied_by = Some(version);
+            denied
+        })
     }
 
     /// Like [`Self::authorize`], for a stream that is then opened for the caller.
@@ -195,9 +203,47 @@ impl App {
     /// Authorizes following a topic from the feed that all callers share.
     pub(crate) fn authorize_feed(&self, caller: &Caller, topic: &str) -> Result<(), Problem> {
         let access = Access::to(Permission::Subscribe).on(topic);
-        self.host()
-            .authorize_stream(caller, access)
-            .map_err(Problem::forbidden)
+        self.decide(|host| host.authorize_stream(caller, access))
+    }
+
+    /// Returns once the host has every change from before the call. Otherwise the caller gets a
+    /// retryable problem, with the `refusal` that it could expect in case no gateway can confirm.
+    pub(crate) async fn catch_up_before(&self, refusal: &str) -> Result<(), Problem> {
+        let confirmed = self.host().confirm_current().await;
+        confirmed.map_err(|reason| Problem::behind(format!("{refusal}; but {reason}")))
+    }
+
+    /// What a caller gets after this gateway has denied its request: that problem if the access
+    /// rules were current, and otherwise a retryable one.
+    pub(crate) async fn confirm_denial(&self, denied: Problem) -> Problem {
+        match self.catch_up_before(denied.detail()).await {
+            Err(behind) => behind,
+            Ok(()) if denied.denied_by == Some(self.host().rules_version()) => denied,
+            Ok(()) => Problem::behind(format!(
+                "{}; but the access rules have just changed: try again",
+                denied.detail()
+            )),
+        }
+    }
+
+    /// Refuses at once what would wait for its timeout, because this gateway is behind and does not
+    /// reach the topic.
+    pub(crate) async fn check_reach(&self, topic: &str) -> Result<(), Problem> {
+        if !self.host().cannot_reach(topic) {
+            return Ok(());
+        }
+        let refusal = format!("there is no topic {topic}, or it has no leader");
+        self.catch_up_before(&refusal).await
+    }
+
+    /// Ends a stream of these topics and patterns that is better served by another gateway.
+    pub(crate) fn check_staying<'a>(
+        &self,
+        topics: impl IntoIterator<Item = &'a String>,
+    ) -> Result<(), Problem> {
+        let topics: Vec<_> = topics.into_iter().map(String::as_str).collect();
+        let reason = self.host().reason_to_move(&topics);
+        reason.map_or(Ok(()), |reason| Err(Problem::behind(reason)))
     }
 
     /// Checks whether a caller may still follow a topic.
@@ -285,8 +331,8 @@ impl App {
         })
     }
 
-    /// Waits until this caller's credentials are refused, or it may not subscribe to one of these
-    /// topics any more.
+    /// Waits until this caller's credentials are refused, it may not subscribe to one of these
+    /// topics any more, or it should move to another gateway.
     pub(crate) async fn access_withdrawn(&self, caller: &Caller, topics: &[String]) -> Problem {
         loop {
             // Created before the check, so that no change is missed.
@@ -300,6 +346,10 @@ impl App {
                 return problem;
             }
             changed.await;
+            // Not at the start: a caller without a better gateway gets what this one can deliver.
+            if let Err(problem) = self.check_staying(topics) {
+                return problem;
+            }
         }
     }
 

@@ -457,6 +457,34 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// The next change of what [`check`](Self::check) returns, from now on.
     fn access_changed(&self) -> AccessChange;
 
+    /// Resolves once the host has every change of topics, rules and tokens from before the call, or
+    /// after a short time with the reason why it may not. A host that is never behind its cluster
+    /// need not implement this, nor the next three methods.
+    #[doc(hidden)]
+    fn confirm_current(&self) -> StoreFuture<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// A number that changes with the access rules.
+    #[doc(hidden)]
+    fn rules_version(&self) -> u64 {
+        0
+    }
+
+    /// Whether the host knows no way to a topic, which may be because it is behind.
+    #[doc(hidden)]
+    fn cannot_reach(&self, _topic: &str) -> bool {
+        false
+    }
+
+    /// Why a stream of these topics and patterns should move to another gateway, if it should.
+    /// While the host is behind, [`access_changed`](Self::access_changed) resolves every few
+    /// seconds.
+    #[doc(hidden)]
+    fn reason_to_move(&self, _topics: &[&str]) -> Option<String> {
+        None
+    }
+
     /// The revocation lists for client certificates. A host without any need not implement this.
     #[doc(hidden)]
     fn revocation_lists(&self) -> RevocationLists {

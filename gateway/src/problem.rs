@@ -28,6 +28,8 @@ const DETAIL_BYTES_MAX: usize = 1024;
 /// A refused or failed request.
 #[derive(Clone, Debug)]
 pub(crate) struct Problem {
+    /// For a denial by this gateway: the version of the access rules, which may be out of date.
+    pub(crate) denied_by: Option<u64>,
     status: StatusCode,
     name: &'static str,
     code: ErrorCode,
@@ -70,6 +72,7 @@ struct ErrorFields<'a> {
 impl Problem {
     fn new(status: StatusCode, name: &'static str, code: ErrorCode, detail: String) -> Self {
         Self {
+            denied_by: None,
             status,
             name,
             code,
@@ -106,6 +109,11 @@ impl Problem {
     pub(crate) fn forbidden(detail: impl Into<String>) -> Self {
         let code = ErrorCode::AUTHORIZATION_FAILED;
         Self::new(StatusCode::FORBIDDEN, "FORBIDDEN", code, detail.into())
+    }
+
+    /// This gateway's broker may be behind with the metadata, so another gateway should be asked.
+    pub(crate) fn behind(detail: impl Into<String>) -> Self {
+        Self::of(ErrorCode::STALE_TOPOLOGY, detail)
     }
 
     /// The request was meant for another host.
@@ -354,6 +362,7 @@ impl From<Error> for Problem {
             _ => error.to_string(),
         };
         Self {
+            denied_by: None,
             status,
             name,
             code: error.code(),

@@ -63,7 +63,11 @@ async fn login(
         let detail = "a preview does not log in: open the link in a browser";
         return Ok((uncached, Problem::forbidden(detail)).into_response());
     }
-    let redeemed = redeem(&app, &link.token).await?;
+    let mut redeemed = redeem(&app, &link.token).await?;
+    if redeemed.is_none() {
+        app.catch_up_before("this login link is unknown").await?;
+        redeemed = redeem(&app, &link.token).await?;
+    }
     let now = app.clock().wall();
     let known = redeemed.and_then(|principal| app.host().named(&principal).ok());
     let caller = known.ok_or_else(|| {

@@ -134,11 +134,10 @@ impl Follower {
                 let reader = HistorySubscription::open(feeds, topic, start, &partitions).await?;
                 (reader.position(), Some(reader))
             }
-            // If records were removed since, the reader reports them as missing. The log of a
-            // topic in memory may end before these positions.
+            // If records were removed since, the reader reports them as missing.
             FollowStart::Resume(LastEventId { next, .. }) => {
                 let reader = HistorySubscription::resume(feeds, &listener.feed, &next).await?;
-                (next.min(&reader.position()), Some(reader))
+                (next, Some(reader))
             }
         };
         next.follow_added(follows_added);
@@ -176,15 +175,11 @@ impl Follower {
             }
         };
         let reader = OrderedReader::open(feeds, subscribe, wait).await?;
-        let first = reader.position();
         Ok(Self {
             feeds: Arc::clone(feeds),
             format,
             listener,
-            next: match resumed {
-                Some(next) => next.min(&first),
-                None => first,
-            },
+            next: resumed.unwrap_or_else(|| reader.position()),
             source: RecordSource::Ordered(Box::new(reader)),
             catching_up,
             was_at_end: false,

@@ -44,7 +44,8 @@ impl fmt::Debug for HistoryReader {
 }
 
 /// Builds a subscription that continues at these positions, and reports records that are no longer
-/// in the log as missing. It fails if another topic has the name of the feed's topic now.
+/// in the log as missing. It fails if a position is beyond the end of the log, or if another topic
+/// has the name of the feed's topic now.
 pub(super) fn resuming(feeds: &TopicFeeds, feed: &TopicFeed, next: &Positions) -> Subscribe {
     let position = Position::new(feed.id, next.to_map());
     let subscribe = feeds.client.subscribe(&feed.topic).resume_at(position);
@@ -53,7 +54,7 @@ pub(super) fn resuming(feeds: &TopicFeeds, feed: &TopicFeed, next: &Positions) -
         true => subscribe.partitions([]).from(Start::Earliest),
         false => subscribe,
     };
-    subscribe.on_truncated(OnTruncated::Earliest)
+    subscribe.on_truncated(OnTruncated::SkipRemoved)
 }
 
 impl HistorySubscription {

@@ -75,14 +75,6 @@ impl Positions {
         self.get(index(partition)) < to
     }
 
-    /// The smaller offset of both in each partition.
-    pub(crate) fn min(mut self, other: &Self) -> Self {
-        for (next, other) in self.next.iter_mut().zip(&other.next) {
-            *next = (*next).min(*other);
-        }
-        self
-    }
-
     /// Advances to `other` in the partitions where it is further. Returns the skipped records as
     /// (partition, from, to).
     pub(crate) fn skip_to(&mut self, other: &Self) -> Vec<(u32, u64, u64)> {

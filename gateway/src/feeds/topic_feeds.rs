@@ -189,7 +189,7 @@ impl TopicFeeds {
         // on first use.
         let described = self.client.admin().topic(topic).await?;
         let subscribe = self.client.subscribe(topic).from(Start::Latest);
-        let records = subscribe.on_truncated(OnTruncated::Earliest).await?;
+        let records = subscribe.on_truncated(OnTruncated::SkipRemoved).await?;
         let position = Position::of(&records);
         let mut begin = Positions::new(position.offsets());
         begin.follow_added(true);

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 pub(super) const GOING_AWAY: u16 = 1001;
 /// The client may not stay connected.
 pub(super) const POLICY: u16 = 1008;
-/// The client may connect again later; its subscriber was too slow.
+/// The client may connect again later: its subscriber was too slow, or the broker is behind.
 pub(super) const TRY_AGAIN_LATER: u16 = 1013;
 
 /// A close code and a text that explains it.

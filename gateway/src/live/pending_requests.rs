@@ -174,6 +174,13 @@ impl PendingRequests {
         Ok(())
     }
 
+    /// Answers a request that this gateway has denied, once that is confirmed.
+    pub(super) fn deny(&mut self, app: &App, id: RequestId, denied: Problem) {
+        let app = app.clone();
+        let task = async move { Err(app.confirm_denial(denied).await) };
+        self.starting = Some((id, Box::pin(task)));
+    }
+
     /// Writes replies to completed requests.
     pub(super) fn poll(
         &mut self,
@@ -237,6 +244,7 @@ async fn subscribe(
     request: Subscribe,
     writer: SocketEventWriter,
 ) -> Result<Started, Problem> {
+    app.check_reach(&request.topic).await?;
     let start = FollowStart::At(request.start, request.partitions);
     let topic = (request.topic.as_str(), request.format);
     let order = request.ordered_within;
@@ -276,6 +284,7 @@ async fn join(client: Client, request: Join) -> Result<Started, Problem> {
 
 /// Accepts a message, which fixes its order among the messages of this connection.
 async fn accept(app: App, caller: Caller, request: Publish) -> Result<Started, Problem> {
+    app.check_reach(&request.topic).await?;
     let now = app.clock().wall();
     let id = request.id.or_else(|| message_id::fresh(now));
     let id =

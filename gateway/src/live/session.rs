@@ -138,6 +138,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                     let end = SessionEnd::by_gateway(close_reason::POLICY, problem.detail());
                     return Poll::Ready(end);
                 }
+                if let Err(problem) = self.app.check_staying(self.subscribers.topics()) {
+                    let code = close_reason::TRY_AGAIN_LATER;
+                    return Poll::Ready(SessionEnd::by_gateway(code, problem.detail()));
+                }
             }
             let received = match self.poll_receive(cx) {
                 Poll::Ready(ControlFlow::Break(end)) => return Poll::Ready(end),
@@ -254,9 +258,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 out,
             )
         });
-        if let Err(problem) = started {
-            self.replies
-                .error(&mut self.socket.out, &id, &problem, None);
+        match started {
+            Ok(()) => {}
+            Err(denied) if denied.denied_by.is_some() => {
+                self.requests.deny(&self.app, id, denied);
+            }
+            Err(problem) => self
+                .replies
+                .error(&mut self.socket.out, &id, &problem, None),
         }
     }
 

@@ -205,6 +205,9 @@ async fn take(
         withdrawn = app.access_withdrawn(&caller, &member.topics) => return Err(withdrawn),
         taken = app.queue_members().take(&member, max, wait) => taken?,
     };
+    if taken.is_empty() {
+        app.check_staying(&member.topics)?;
+    }
     let records = taken.iter().map(TakenView::from).collect();
     let warnings = match taken.is_empty() {
         true => app.queue_members().warnings(&member).await,

@@ -13,7 +13,7 @@ use crate::problem::Problem;
 use crate::request::headers::list_items;
 
 /// The sender of a request, if its credentials are valid and it is within its rate of requests.
-pub(crate) fn authenticate(parts: &Parts, app: &App) -> Result<Caller, Problem> {
+pub(crate) async fn authenticate(parts: &Parts, app: &App) -> Result<Caller, Problem> {
     let remote = parts.extensions.get::<ConnectionInfo>();
     let refused = |problem: Problem| {
         let address = remote.map(|remote| remote.address);
@@ -21,7 +21,7 @@ pub(crate) fn authenticate(parts: &Parts, app: &App) -> Result<Caller, Problem> 
         problem
     };
     let caller = match bearer(&parts.headers)? {
-        Some(token) => by_token(token, app).map_err(refused)?,
+        Some(token) => by_token(token, app).await.map_err(refused)?,
         None => match app.login_cookies().caller(&parts.headers, app.host()) {
             Some(caller) => caller,
             None => by_certificate(remote, app).map_err(refused)?,
@@ -52,16 +52,20 @@ fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     }
 }
 
-fn by_token(token: &str, app: &App) -> Result<Caller, Problem> {
-    let known = app.tokens().caller(token).or_else(|| {
+async fn by_token(token: &str, app: &App) -> Result<Caller, Problem> {
+    const UNKNOWN: &str = "this token is unknown";
+    let stored = || {
         let hash = hex(&hash(token));
         Some(app.host().stored_token(&hash)?.with_stored_token(&hash))
-    });
-    match known {
+    };
+    match app.tokens().caller(token).or_else(stored) {
         Some(caller) => Ok(caller),
         None if is_jwt(token) => by_jwt(token, app)
             .map_err(|reason| Problem::unauthorized(format!("this JWT is refused: {reason}"))),
-        None => Err(Problem::unauthorized("this token is unknown")),
+        None => {
+            app.catch_up_before(UNKNOWN).await?;
+            stored().ok_or_else(|| Problem::unauthorized(UNKNOWN))
+        }
     }
 }
 

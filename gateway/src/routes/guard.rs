@@ -3,7 +3,7 @@
 use axum::extract::{FromRequestParts, RawPathParams, Request, State};
 use axum::http::request::Parts;
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use quorate::QuotaLimit;
 use quorate_protocol::{Access, Permission, Rpc};
 
@@ -111,12 +111,29 @@ pub(super) async fn enforce(
     State((app, guard, resource, sends_events)): State<(App, Guard, Option<Resource>, bool)>,
     request: Request,
     next: Next,
-) -> Result<Response, Problem> {
+) -> Response {
     if matches!(guard, Guard::Public) {
-        return Ok(next.run(request).await);
+        return next.run(request).await;
     }
+    let route = (guard, resource, sends_events);
+    let mut response = run(app.clone(), route, request, next).await.into_response();
+    // Handlers authorize what the body names, so a denial may also come from them.
+    let is_denial = |problem: &&Problem| problem.denied_by.is_some();
+    if let Some(denied) = response.extensions().get().filter(is_denial).cloned() {
+        response = app.confirm_denial(denied).await.into_response();
+    }
+    response
+}
+
+/// Runs the handler for a caller that the guard admits.
+async fn run(
+    app: App,
+    (guard, resource, sends_events): (Guard, Option<Resource>, bool),
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
     let (mut parts, body) = request.into_parts();
-    let caller = authenticate(&parts, &app)?;
+    let caller = authenticate(&parts, &app).await?;
     if let Guard::Requires(required) = guard
         && let Err(refusal) = authorize(&app, &caller, (required, resource), &mut parts).await
     {
@@ -159,7 +176,12 @@ async fn authorize(
     if required.has_topic_in_body && app.host().check(caller, permission, None).is_ok() {
         return Ok(());
     }
-    app.authorize(caller, action, access)
+    app.authorize(caller, action, access)?;
+    // The routes with a quota are those that move records.
+    match access.topic.filter(|_| required.quota.is_some()) {
+        Some(topic) => app.check_reach(topic).await,
+        None => Ok(()),
+    }
 }
 
 impl FromRequestParts<App> for Caller {

@@ -298,12 +298,38 @@ impl Host for BrokerHost {
     fn access_changed(&self) -> AccessChange {
         let access = self.monitor.authorizer().changed();
         let identities = self.monitor.identity_rules_changed();
+        let metadata = self.monitor.metadata();
+        let behind = metadata.map(|metadata| metadata.streams_need_check());
         AccessChange::new(async move {
             tokio::select! {
                 () = access => {}
                 () = identities => {}
+                Some(()) = async { behind?.await; Some(()) } => {}
             }
         })
+    }
+
+    fn confirm_current(&self) -> StoreFuture<'_, ()> {
+        Box::pin(async {
+            let confirmed = self.metadata()?.confirm_current().await;
+            confirmed.map_err(|error| error.detail)
+        })
+    }
+
+    fn rules_version(&self) -> u64 {
+        self.monitor.authorizer().rules().version
+    }
+
+    fn cannot_reach(&self, topic: &str) -> bool {
+        let metadata = self.monitor.metadata();
+        metadata.is_none_or(|metadata| metadata.cannot_reach(topic))
+    }
+
+    fn reason_to_move(&self, topics: &[&str]) -> Option<String> {
+        let metadata = self.monitor.metadata()?;
+        metadata
+            .why_behind()
+            .filter(|_| metadata.should_move(topics))
     }
 
     fn revocation_lists(&self) -> RevocationLists {
@@ -314,10 +340,17 @@ impl Host for BrokerHost {
         let health = self.monitor.health();
         let stopping = self.stopping.load(Ordering::Relaxed);
         let shutdown = stopping.then(|| "the broker is shutting down".to_owned());
+        let metadata = self.monitor.metadata();
+        let behind = metadata.and_then(|metadata| metadata.why_behind());
         Health {
             live: health.live,
-            ready: health.ready && !stopping,
-            reasons: health.reasons.into_iter().chain(shutdown).collect(),
+            ready: health.ready && !stopping && behind.is_none(),
+            reasons: health
+                .reasons
+                .into_iter()
+                .chain(behind)
+                .chain(shutdown)
+                .collect(),
         }
     }
 
