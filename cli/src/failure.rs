@@ -18,6 +18,8 @@ pub(crate) enum Exit {
     Usage,
     /// The command succeeded in part.
     Partly,
+    /// A command for which `Failed` means "no" has got no answer.
+    NoAnswer,
     /// The broker was removed from its cluster.
     Removed,
     /// The network endpoint or the metadata group of the broker failed.
@@ -42,6 +44,7 @@ impl Exit {
             Self::Failed => 1,
             Self::Usage => 2,
             Self::Partly => 3,
+            Self::NoAnswer => 4,
             Self::Removed => 69,
             Self::EndpointDied => 70,
             Self::StoragePoisoned => 74,
@@ -187,6 +190,15 @@ impl Failure {
     #[must_use]
     pub(crate) fn with_index(mut self, index: u64) -> Self {
         self.index = Some(index);
+        self
+    }
+
+    /// For a command that answers a question: a script must not take its failure for a "no".
+    #[must_use]
+    pub(crate) fn without_answer(mut self) -> Self {
+        if self.exit == Exit::Failed {
+            self.exit = Exit::NoAnswer;
+        }
         self
     }
 

@@ -25,6 +25,10 @@ pub(crate) struct Arguments {
 
 /// Prints the record; exit status 1 if there is none.
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    answer(arguments, invocation).map_err(Failure::without_answer)
+}
+
+fn answer(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_client(invocation.verbose);
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
     let topic = arguments.topic;

@@ -29,6 +29,8 @@ fn get_prints_the_newest_value_until_the_key_is_deleted() {
     home.json(&["topic", "create", "orders"]);
     let plain = home.run(&["get", "orders", "ann"]);
     assert!(plain.stderr.contains("is not compacted"), "{plain:?}");
+    // Only "there is no value" has the exit status 1.
+    assert_eq!(home.run(&["get", "no-such-topic", "ann"]).code, 4);
 }
 
 #[quorate_tests::test]

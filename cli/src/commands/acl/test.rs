@@ -37,6 +37,10 @@ struct TestOutput<'a> {
 
 /// Exits with 1 if it is not allowed, so that scripts can use it.
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    answer(arguments, invocation).map_err(Failure::without_answer)
+}
+
+fn answer(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
     let principal = arguments.principal;
     let action = arguments.action;
