@@ -5,8 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate::Client;
-use quorate_tests::{Brokers, ClusterPlan, History, Load, Plan, eventually};
+use quorate_tests::{
+    Brokers, ClusterPlan, History, Load, LogDir, Plan, eventually, flip, read_all,
+};
 
+use crate::operator::{Operator, stored};
 use crate::topic;
 
 const PARTITIONS: u32 = 12;
@@ -86,4 +89,70 @@ async fn records_of_a_deleted_topic_leave_the_journal() {
     delivery.await.unwrap();
     assert_eq!(broker.terminate(1).await, Some(0));
     assert_eq!(generations(&broker), 0);
+}
+
+/// The large message has a flush of its own, which the durable mark does not cover yet. Only the
+/// journal shows that it was complete.
+#[quorate_tests::test]
+async fn damage_before_journaled_records_is_reported_and_recovered() {
+    const LARGE: usize = 20;
+    let mut broker = ClusterPlan::single().start().await;
+    let client = broker.client().await;
+    topic::create(&client, 2).await;
+    for number in 0..40 {
+        let filler = if number == LARGE { 200_000 } else { 0 };
+        let partition = u32::from(number % 2 == 1);
+        topic::publish(&client, partition, number..number + 1, filler).await;
+    }
+    let mut before = stored(&client, "orders").await;
+    broker.kill(1).await;
+    let victim = topic::text(LARGE);
+    let dir = LogDir::holding(&broker.data_dir(1), victim.as_bytes());
+    let (segment, at) = dir.place_of(victim.as_bytes()).unwrap();
+    flip(&segment, at + 100_000);
+    let damaged = fs::read(&segment).unwrap();
+    // The clean stop after each start rotates the journal.
+    for _ in 0..2 {
+        broker.restart(1).await;
+        let client = broker.client().await;
+        eventually("the alarm", async || {
+            let mut alarms = client
+                .admin()
+                .cluster_status()
+                .await
+                .ok()?
+                .alarms
+                .into_iter();
+            alarms.find(|alarm| alarm.code == "replica_damaged" && alarm.text.contains("orders/0"))
+        })
+        .await;
+        assert_eq!(read_all(&client, "orders", 1).await.unwrap().len(), 20);
+        assert_eq!(broker.terminate(1).await, Some(0));
+        assert!(fs::read(&segment).unwrap() == damaged);
+    }
+
+    let operator = Operator::new();
+    let data = broker.data_dir(1);
+    let recover = format!("cluster recover --data {} --into rescue", data.display());
+    operator
+        .expect(&format!("{recover} --fill-gaps"), 3, &["orders/0"])
+        .await;
+    broker.restart(1).await;
+    operator.add_context("prod", &broker).await;
+    operator.ok("topic delete orders --yes").await;
+    operator
+        .expect("backup restore rescue --topics orders --yes", 3, &[])
+        .await;
+    let mut after = stored(&broker.client().await, "orders").await;
+    let lost = (0, LARGE as u64 / 2);
+    assert_ne!(
+        after.remove(&lost).unwrap().value,
+        before.remove(&lost).unwrap().value
+    );
+    assert!(after.keys().eq(before.keys()));
+    assert!(
+        after
+            .iter()
+            .all(|(at, record)| record.value == before[at].value)
+    );
 }
