@@ -99,6 +99,11 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
 pub(crate) struct Rate(NonZeroU64);
 
 impl Rate {
+    #[cfg(feature = "tools")]
+    pub(crate) const fn per_second(self) -> u64 {
+        self.0.get()
+    }
+
     /// The time between message 0 and the message with this index.
     pub(crate) fn due(self, index: u64) -> Duration {
         let micros = u128::from(index) * 1_000_000 / u128::from(self.0.get());

@@ -28,6 +28,7 @@ fn faults_cause_no_loss() {
         "duration_ms",
         "faults",
         "balancer_rounds",
+        "slow_links",
         "sent",
         "acked",
         "not_applied",
@@ -49,6 +50,25 @@ fn faults_cause_no_loss() {
     assert!(handled >= result["acked"].as_u64().unwrap(), "{result}");
     assert!(result["faults"]["member_kill"].is_u64(), "{result}");
     assert_eq!(home.temporary_files(), 0);
+}
+
+/// The only step of this seed isolates a broker for about 3 s, behind a slow link.
+#[quorate_tests::test]
+fn broker_catches_up_over_a_slow_link() {
+    let (ran, result) = torture(&Home::new(), &["--for", "1s", "--seed", "6108"]);
+    assert_eq!((ran.code, &result["ok"]), (0, &true.into()), "{result}");
+    assert_eq!(result["faults"]["slow_link"], 1, "{result}");
+    assert_eq!(result["faults"]["partition"], 1, "{result}");
+    let slow = &result["slow_links"];
+    let keys = [
+        "catch_ups",
+        "catch_up_ms_max",
+        "carried_bytes",
+        "dropped_packets",
+    ];
+    assert_keys(slow, &keys);
+    assert_eq!(slow["catch_ups"], 1, "{result}");
+    assert!(slow["carried_bytes"].as_u64().unwrap() > 0, "{result}");
 }
 
 #[quorate_tests::test]

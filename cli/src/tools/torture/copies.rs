@@ -49,7 +49,7 @@ pub(super) async fn kept(topic: &TestTopic) -> Result<KeptOffsets, Failure> {
 }
 
 /// Describes the topic; retries after transient errors.
-async fn describe(topic: &TestTopic) -> Result<TopicDescription, Failure> {
+pub(super) async fn describe(topic: &TestTopic) -> Result<TopicDescription, Failure> {
     let begin = clock::now();
     loop {
         match topic.client.admin().topic(&topic.name).await {

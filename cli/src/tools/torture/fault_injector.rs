@@ -42,7 +42,7 @@ impl FaultInjector {
             InjectedFault::Stop(one) => self.start(&[*one]).await?,
             InjectedFault::Isolate(_)
             | InjectedFault::BlockInbound(_)
-            | InjectedFault::BlockOutbound(_) => self.network.heal(),
+            | InjectedFault::BlockOutbound(_) => self.network.reconnect(),
             InjectedFault::Network(_) => self.network.packet_faults(PacketFaults::default()),
         }
         Ok(())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::tools::random::Random;
 use crate::tools::torture::network::PacketFaults;
+use crate::tools::torture::slow_link::SlowLink;
 
 const FAULT_TIME: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(6)];
 const PAUSE_TIME: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(4)];
@@ -12,6 +13,14 @@ const PAUSE_TIME: [Duration; 2] = [Duration::from_millis(100), Duration::from_se
 const ALL_ONE_IN: u64 = 5;
 /// The probability, in percent, of packet faults during another fault.
 const PACKET_FAULTS_PERCENT: u8 = 25;
+/// One in this many steps has a slow link.
+const SLOW_LINK_ONE_IN: u64 = 8;
+/// How long a broker is away before it returns over a slow link. At the default rate it misses up
+/// to 36 MB, which is more than the queues between two brokers hold.
+const ABSENCE_TIME: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(16)];
+/// A slow link is not slower than twice this, so that the metadata and a large message pass in time
+/// whatever the producers' rate.
+const LOAD_MIN: u64 = 500_000;
 
 /// A fault. Numbers are broker ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +89,8 @@ pub(super) fn names(brokers: &[u16]) -> String {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FaultStep {
     pub(super) faults: Vec<InjectedFault>,
+    /// It begins with the faults, and lasts until its broker has caught up after them.
+    pub(super) slow_link: Option<SlowLink>,
     pub(super) duration: Duration,
     pub(super) pause: Duration,
 }
@@ -100,15 +111,23 @@ impl FaultStep {
 pub(super) struct FaultPlan {
     random: Random,
     brokers: u16,
+    /// The bytes per second that a follower needs to keep up.
+    load: u64,
 }
 
 impl FaultPlan {
-    pub(super) const fn new(seed: u64, brokers: u16) -> Self {
-        let random = Random::new(seed);
-        Self { random, brokers }
+    pub(super) const fn new(seed: u64, brokers: u16, load: u64) -> Self {
+        Self {
+            random: Random::new(seed),
+            brokers,
+            load,
+        }
     }
 
-    pub(super) fn step(&mut self) -> FaultStep {
+    pub(super) fn step(&mut self, slow_links: bool) -> FaultStep {
+        if slow_links && self.brokers > 1 && self.random.below(SLOW_LINK_ONE_IN) == 0 {
+            return self.slow_step();
+        }
         let mut faults = vec![self.fault()];
         let alone = matches!(faults.first(), Some(InjectedFault::Network(_)));
         if self.brokers > 1 && !alone && self.random.percent(PACKET_FAULTS_PERCENT) {
@@ -118,6 +137,32 @@ impl FaultPlan {
         let [least, most] = PAUSE_TIME;
         FaultStep {
             faults,
+            slow_link: None,
+            duration: self.random.between(shortest, longest),
+            pause: self.random.between(least, most),
+        }
+    }
+
+    /// A link with two to three times the load. It has no packet faults, which would keep QUIC from
+    /// using its rate.
+    fn slow_step(&mut self) -> FaultStep {
+        let broker = self.broker();
+        let absence = match self.random.below(4) {
+            0 => None,
+            1 => Some(InjectedFault::Isolate(broker)),
+            2 => Some(InjectedFault::Stop(broker)),
+            _ => Some(InjectedFault::Kill(vec![broker])),
+        };
+        let load = self.load.max(LOAD_MIN);
+        let slow_link = SlowLink {
+            broker,
+            bytes_per_second: (load.saturating_mul(2)).saturating_add(self.random.below(load)),
+        };
+        let [shortest, longest] = absence.as_ref().map_or(FAULT_TIME, |_| ABSENCE_TIME);
+        let [least, most] = PAUSE_TIME;
+        FaultStep {
+            faults: Vec::from_iter(absence),
+            slow_link: Some(slow_link),
             duration: self.random.between(shortest, longest),
             pause: self.random.between(least, most),
         }
@@ -175,8 +220,26 @@ mod tests {
     use super::*;
 
     fn steps(seed: u64, brokers: u16) -> Vec<FaultStep> {
-        let mut plan = FaultPlan::new(seed, brokers);
-        (0..500).map(|_| plan.step()).collect()
+        let mut plan = FaultPlan::new(seed, brokers, 0);
+        (0..500).map(|_| plan.step(true)).collect()
+    }
+
+    #[test]
+    fn slow_link_has_room_and_follows_an_absence_of_its_broker() {
+        for (load, least) in [(LOAD_MIN - 1, 2 * LOAD_MIN), (3_000_000, 6_000_000)] {
+            let mut plan = FaultPlan::new(5, 3, load);
+            let mut kinds = BTreeSet::new();
+            for step in (0..500).map(|_| plan.step(true)) {
+                let Some(link) = step.slow_link else { continue };
+                assert!((least..least * 3 / 2).contains(&link.bytes_per_second));
+                let name = format!("broker-{}", link.broker);
+                assert!((step.faults.iter()).all(|fault| fault.to_string().contains(&name)));
+                kinds.insert(step.faults.first().map(InjectedFault::kind));
+            }
+            let all = [None, Some("kill"), Some("partition"), Some("restart")];
+            assert_eq!(kinds, all.into());
+            assert!((0..500).all(|_| plan.step(false).slow_link.is_none()));
+        }
     }
 
     #[test]
@@ -205,6 +268,7 @@ mod tests {
 
     #[test]
     fn single_broker_has_no_network_faults() {
+        assert!(steps(4, 1).iter().all(|step| step.slow_link.is_none()));
         let faults = steps(4, 1).into_iter().flat_map(|step| step.faults);
         assert!(
             faults

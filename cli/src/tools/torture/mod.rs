@@ -1,5 +1,5 @@
-//! `quorate torture`: kills, pauses and isolates brokers under load, and checks that no message is
-//! lost.
+//! `quorate torture`: kills, pauses and isolates brokers under load, slows their links, and checks
+//! that no message is lost.
 
 mod arguments;
 mod balancing;
@@ -16,6 +16,7 @@ mod power;
 mod producers;
 mod rollback;
 mod round;
+mod slow_link;
 mod summary;
 mod topic;
 
@@ -38,6 +39,7 @@ use crate::tools::torture::fault_plan::FaultPlan;
 use crate::tools::torture::network::Network;
 use crate::tools::torture::other_version::{OtherVersion, VersionPart};
 use crate::tools::torture::power::{MountNamespace, PowerSupply};
+use crate::tools::torture::producers::ValueSizes;
 use crate::tools::torture::round::RoundRunner;
 use crate::tools::torture::summary::Summary;
 use crate::tools::torture::topic::retry;
@@ -96,7 +98,8 @@ async fn test(
             power.unmount().await?;
             return layout.remove_if_temporary().and(Err(failure));
         }
-        let plan = FaultPlan::new(seed, arguments.brokers);
+        let load = ValueSizes::MIXED.bytes_per_second(arguments.rate);
+        let plan = FaultPlan::new(seed, arguments.brokers, load);
         let steps = StepReporter::of_progress(&invocation.output);
         let mut runner = RoundRunner::new(arguments, injector, plan, steps, seed);
         (runner.other, runner.power) = (other, power);
@@ -109,6 +112,7 @@ async fn test(
             }
         };
         summary.add_faults(&runner.fault_counts, runner.steps.elapsed());
+        summary.slow_links = runner.slow_links;
         local::kill(&mut runner.injector.brokers).await?;
         if let Some(power) = &mut runner.power {
             power.unmount().await?;

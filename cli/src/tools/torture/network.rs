@@ -3,8 +3,8 @@
 //!
 //! Every broker advertises a proxy address of this process. Packets to it are relayed to the
 //! address at which the broker listens, through one socket per sender, so that answers take the
-//! same way back. Each direction of each link can drop, duplicate and delay packets. This needs no
-//! privileges.
+//! same way back. Each direction of each link can drop, duplicate and delay packets, and the
+//! links to one broker can share a rate. This needs no privileges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,20 +12,27 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::net::UdpSocket;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::failure::Failure;
 use crate::local::free_ports::{FreePorts, PortUse};
 use crate::local::ports::ClusterPorts;
 use crate::local::{BrokerProcess, Layout};
+use crate::process::clock;
+use crate::process::clock::Instant;
 use crate::tools::random::Random;
+use crate::tools::torture::slow_link::{Bottleneck, SlowLink, Traffic};
 
 /// The largest UDP packet.
 const PACKET_BYTES_MAX: usize = 65_536;
 /// The most delayed packets per socket; further ones are dropped.
 const LATE_MAX: usize = 4096;
+/// The most packets in front of a slow link; further ones are dropped. Below 200 MB/s, its limit of
+/// time is reached first.
+const QUEUED_MAX: usize = 16_384;
 /// The longest delay of a packet; many other packets overtake it.
 const LATE_BY: Duration = Duration::from_millis(60);
 /// The largest datagram that brokers use, as on ordinary networks. The relay receives single
@@ -46,6 +53,8 @@ struct NetworkFaults {
     /// Blocked directions of links: from, to.
     cut: BTreeSet<(u16, u16)>,
     packet_faults: PacketFaults,
+    /// Shared by all relays.
+    bottleneck: Option<Arc<Mutex<Bottleneck>>>,
 }
 
 /// What the relay does with a packet.
@@ -55,6 +64,16 @@ enum PacketAction {
     Passed,
     Doubled,
     Late(Duration),
+    /// It waits in front of a slow link until then.
+    Queued(Instant),
+}
+
+/// A packet in front of a slow link.
+#[derive(Debug)]
+struct QueuedPacket {
+    due: Instant,
+    route: Route,
+    bytes: Vec<u8>,
 }
 
 /// The relayed network. It stops when this is dropped.
@@ -66,6 +85,7 @@ pub(crate) struct Network {
     /// The address that each broker advertises.
     proxies: BTreeMap<u16, SocketAddr>,
     faults: watch::Sender<NetworkFaults>,
+    queue: mpsc::Sender<QueuedPacket>,
     relays: JoinSet<io::Error>,
 }
 
@@ -75,11 +95,13 @@ impl Network {
         let failed = |error| Failure::system("cannot relay packets between brokers", &error);
         let mut free = FreePorts::default();
         let listener = |id| Ok((id, (Ipv4Addr::LOCALHOST, free.take(PortUse::Udp)?).into()));
+        let (queue, queued) = mpsc::channel(QUEUED_MAX);
         let mut network = Self {
             listener: ports.ids().map(listener).collect::<Result<_, Failure>>()?,
             _listener_ports: free,
             proxies: BTreeMap::new(),
             faults: watch::Sender::new(NetworkFaults::default()),
+            queue,
             relays: JoinSet::new(),
         };
         for (id, listener) in network.listener.clone() {
@@ -91,6 +113,7 @@ impl Network {
             let opened = network.serve(id, listener, Arc::new(proxy), seed).await;
             opened.map_err(failed)?;
         }
+        network.relays.spawn(pass_when_due(queued));
         Ok(network)
     }
 
@@ -131,9 +154,24 @@ impl Network {
             .send_modify(|faults| faults.packet_faults = packet_faults);
     }
 
-    /// Removes all faults.
-    pub(crate) fn heal(&self) {
-        self.faults.send_replace(NetworkFaults::default());
+    /// Undoes every [`cut`](Self::cut).
+    pub(crate) fn reconnect(&self) {
+        self.faults.send_modify(|faults| faults.cut.clear());
+    }
+
+    /// Limits the rate of the packets to one broker.
+    pub(super) fn slow_down(&self, link: SlowLink) {
+        let bottleneck = Arc::new(Mutex::new(Bottleneck::new(link, clock::now())));
+        self.faults
+            .send_modify(|faults| faults.bottleneck = Some(bottleneck));
+    }
+
+    /// Removes that limit, and returns what has arrived at it.
+    pub(super) fn speed_up(&self) -> Traffic {
+        let mut removed = None;
+        self.faults
+            .send_modify(|faults| removed = faults.bottleneck.take());
+        removed.map_or_else(Traffic::default, |bottleneck| bottleneck.lock().traffic)
     }
 
     /// The error of a relay that has ended. The results of the test are invalid then.
@@ -175,6 +213,7 @@ impl Network {
             socket,
             routes,
             faults: self.faults.subscribe(),
+            queue: self.queue.clone(),
             random: Random::new(seed ^ (number << 48)),
         };
         self.relays.spawn(relay.run());
@@ -201,12 +240,25 @@ impl Route {
     }
 }
 
+/// One task sends all packets of a slow link, so that they keep their order.
+async fn pass_when_due(mut queued: mpsc::Receiver<QueuedPacket>) -> io::Error {
+    while let Some(packet) = queued.recv().await {
+        // A timer would round each wait up to a millisecond.
+        if packet.due > clock::now() {
+            tokio::time::sleep_until(packet.due).await;
+        }
+        packet.route.pass(&packet.bytes).await;
+    }
+    io::Error::other("the queue of the slow links was closed")
+}
+
 /// Relays the packets that one socket receives.
 struct Relay {
     socket: Arc<UdpSocket>,
     /// Routes by sender. Packets of other senders are ignored.
     routes: BTreeMap<SocketAddr, Route>,
     faults: watch::Receiver<NetworkFaults>,
+    queue: mpsc::Sender<QueuedPacket>,
     random: Random,
 }
 
@@ -227,7 +279,10 @@ impl Relay {
             else {
                 continue;
             };
-            let action = self.faults.borrow().action(route.link, &mut self.random);
+            let action = self
+                .faults
+                .borrow()
+                .action(route.link, length, &mut self.random);
             match action {
                 PacketAction::Lost => continue,
                 PacketAction::Late(_) if late.len() >= LATE_MAX => continue,
@@ -239,6 +294,11 @@ impl Relay {
                     });
                     continue;
                 }
+                PacketAction::Queued(due) => {
+                    let (route, bytes) = (route.clone(), packet.to_vec());
+                    let _lost = self.queue.try_send(QueuedPacket { due, route, bytes });
+                    continue;
+                }
                 PacketAction::Doubled => route.pass(packet).await,
                 PacketAction::Passed => {}
             }
@@ -248,14 +308,18 @@ impl Relay {
 }
 
 impl NetworkFaults {
-    fn action(&self, link: (u16, u16), random: &mut Random) -> PacketAction {
+    fn action(&self, link: (u16, u16), bytes: usize, random: &mut Random) -> PacketAction {
         let PacketFaults {
             lost,
             doubled,
             late,
         } = self.packet_faults;
+        let bottleneck = self.bottleneck.as_ref().map(|shared| shared.lock());
         if self.cut.contains(&link) || random.percent(lost) {
             PacketAction::Lost
+        } else if let Some(mut slow) = bottleneck.filter(|slow| slow.link.broker == link.1) {
+            let due = slow.admit(bytes, clock::now());
+            due.map_or(PacketAction::Lost, PacketAction::Queued)
         } else if random.percent(late) {
             PacketAction::Late(random.between(Duration::ZERO, LATE_BY))
         } else if random.percent(doubled) {
@@ -274,31 +338,62 @@ mod tests {
     fn blocked_link_has_one_direction_and_faults_hit_all_links() {
         let mut random = Random::new(1);
         let mut faults = NetworkFaults::default();
-        assert_eq!(faults.action((1, 2), &mut random), PacketAction::Passed);
+        assert_eq!(faults.action((1, 2), 1, &mut random), PacketAction::Passed);
         faults.cut.insert((1, 2));
-        assert_eq!(faults.action((1, 2), &mut random), PacketAction::Lost);
-        assert_eq!(faults.action((2, 1), &mut random), PacketAction::Passed);
+        assert_eq!(faults.action((1, 2), 1, &mut random), PacketAction::Lost);
+        assert_eq!(faults.action((2, 1), 1, &mut random), PacketAction::Passed);
         faults.packet_faults.doubled = 100;
-        assert_eq!(faults.action((2, 1), &mut random), PacketAction::Doubled);
+        assert_eq!(faults.action((2, 1), 1, &mut random), PacketAction::Doubled);
         faults.packet_faults.late = 100;
         assert!(
-            matches!(faults.action((2, 1), &mut random), PacketAction::Late(by) if by <= LATE_BY)
+            matches!(faults.action((2, 1), 1, &mut random), PacketAction::Late(by) if by <= LATE_BY)
         );
         faults.packet_faults.lost = 100;
-        assert_eq!(faults.action((2, 1), &mut random), PacketAction::Lost);
+        assert_eq!(faults.action((2, 1), 1, &mut random), PacketAction::Lost);
     }
 
-    #[tokio::test]
-    async fn proxies_relay_packets_until_the_link_is_blocked() {
+    async fn three_brokers() -> Network {
         let options = crate::local::ClusterOptions {
             nodes: Some(3),
             zones: None,
             base_port: Some(0),
             gateways: false,
         };
-        let network = Network::open(&ClusterPorts::new(options).unwrap(), 1)
-            .await
-            .unwrap();
+        let ports = ClusterPorts::new(options).unwrap();
+        Network::open(&ports, 1).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn slow_link_keeps_its_rate_and_order_after_an_isolation() {
+        let network = three_brokers().await;
+        let one = UdpSocket::bind(network.listener[&1]).await.unwrap();
+        let two = UdpSocket::bind(network.listener[&2]).await.unwrap();
+        network.slow_down(SlowLink {
+            broker: 2,
+            bytes_per_second: 400_000,
+        });
+        network.cut(1, 2);
+        network.reconnect();
+        let action = |link| (network.faults.borrow()).action(link, 1, &mut Random::new(1));
+        assert_eq!(action((2, 1)), PacketAction::Passed);
+        let (begin, mut buffer) = (clock::now(), [0; 1000]);
+        for number in 0..20 {
+            let packet = [number; 1000];
+            one.send_to(&packet, network.proxies[&2]).await.unwrap();
+        }
+        for number in 0..20 {
+            two.recv_from(&mut buffer).await.unwrap();
+            assert_eq!(buffer, [number; 1000]);
+        }
+        assert!(clock::since(begin) >= Duration::from_millis(50));
+        assert!(matches!(action((3, 2)), PacketAction::Queued(_)));
+        assert_ne!(network.speed_up(), Traffic::default());
+        assert_eq!(action((3, 2)), PacketAction::Passed);
+    }
+
+    #[tokio::test]
+    async fn proxies_relay_packets_until_the_link_is_blocked() {
+        let network = three_brokers().await;
         let one = UdpSocket::bind(network.listener[&1]).await.unwrap();
         let two = UdpSocket::bind(network.listener[&2]).await.unwrap();
         let mut buffer = [0; 16];

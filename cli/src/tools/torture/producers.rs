@@ -23,6 +23,9 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 const GRACE: Duration = Duration::from_secs(10);
 const RESENDS_MAX: usize = 200;
 const LARGE_BYTES: usize = 200_000;
+/// What brokers send to a follower for each message besides its value, at most: its key, the
+/// headers of its batch and packet, and the acknowledgement of the consumer group.
+const OVERHEAD_BYTES: u64 = 500;
 
 /// The lengths of the values.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +46,13 @@ impl ValueSizes {
         large_one_in: 2003,
         small: [0, 100, 1000, 7000],
     };
+
+    /// What a follower must receive to keep up with producers of this rate.
+    pub(super) fn bytes_per_second(self, rate: Rate) -> u64 {
+        let small = self.small.iter().sum::<usize>() / self.small.len();
+        let message = small as u64 + LARGE_BYTES as u64 / self.large_one_in + OVERHEAD_BYTES;
+        message.saturating_mul(rate.per_second())
+    }
 
     /// A value that differs from every other value of its length.
     fn value(self, key: &str, number: u64) -> Vec<u8> {

@@ -26,6 +26,7 @@ use crate::tools::torture::other_version::{OTHER_SUBSCRIBER, OtherVersion, Versi
 use crate::tools::torture::power::PowerSupply;
 use crate::tools::torture::producers::{PRODUCERS, TestProducer, ValueSizes};
 use crate::tools::torture::rollback::DataCopies;
+use crate::tools::torture::slow_link::{SlowLink, SlowLinkCounts, catch_up};
 use crate::tools::torture::topic::{TestTopic, delete, retry};
 use crate::tools::torture::{consumers, copies};
 
@@ -34,6 +35,8 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long messages are published before the copies are made that `--plant-loss` restores.
 const TIME_BEFORE_COPIES: Duration = Duration::from_secs(2);
+/// The kind of fault, as in the JSON output.
+const SLOW_LINK: &str = "slow_link";
 
 /// Runs rounds on one cluster.
 #[derive(Debug)]
@@ -55,6 +58,7 @@ pub(super) struct RoundRunner<'a> {
     pub(super) group_counts: HandledCounts,
     moving: Option<MovingTopic>,
     pub(super) balancer_rounds: usize,
+    pub(super) slow_links: SlowLinkCounts,
 }
 
 impl<'a> RoundRunner<'a> {
@@ -79,6 +83,7 @@ impl<'a> RoundRunner<'a> {
             group_counts: HandledCounts::default(),
             moving: None,
             balancer_rounds: 0,
+            slow_links: SlowLinkCounts::default(),
         }
     }
 
@@ -95,6 +100,11 @@ impl<'a> RoundRunner<'a> {
             self.steps.step("finalized", text)?;
         }
         Ok(())
+    }
+
+    /// Whether all brokers run this version, and use its features.
+    fn is_one_version(&self) -> bool {
+        self.other.is_none() || self.part == VersionPart::Finalized
     }
 
     /// Restarts one broker whose version is not the one of this part; returns whether there was
@@ -137,7 +147,7 @@ impl<'a> RoundRunner<'a> {
         let reading = consumers::read_ranges(topic.clone(), seed);
         consumers.tasks.spawn(reading);
         // The other version may support neither consumer groups nor the balancer.
-        let knows_groups = self.other.is_none() || self.part == VersionPart::Finalized;
+        let knows_groups = self.is_one_version();
         let mut producers = ClientTasks::default();
         let calm = producers.stop.subscribe();
         let group = knows_groups.then(|| TestGroup::new(number, layout, calm));
@@ -172,7 +182,7 @@ impl<'a> RoundRunner<'a> {
             self.moving = Some(MovingTopic::create(&topic, self.arguments.brokers).await?);
         }
         let clients = [&mut producers, &mut consumers];
-        self.inject_faults(clients, &topic.history, group.as_ref(), time)
+        self.inject_faults(clients, &topic, group.as_ref(), time)
             .await?;
         let text = "all faults are over; waiting for replicas and subscribers";
         self.steps.step("settle", text)?;
@@ -227,7 +237,7 @@ impl<'a> RoundRunner<'a> {
     async fn inject_faults(
         &mut self,
         mut clients: [&mut ClientTasks; 2],
-        history: &History,
+        topic: &TestTopic,
         group: Option<&TestGroup>,
         time: Duration,
     ) -> Result<(), Failure> {
@@ -241,10 +251,10 @@ impl<'a> RoundRunner<'a> {
             let all_down = match &mut self.power {
                 Some(power) => {
                     power
-                        .run_outage(&mut self.injector, &self.steps, history)
+                        .run_outage(&mut self.injector, &self.steps, &topic.history)
                         .await?
                 }
-                None => self.run_step().await?,
+                None => self.run_step(topic).await?,
             };
             if let Some((group, all_down)) = group.zip(all_down) {
                 group.note_outage(all_down);
@@ -263,9 +273,16 @@ impl<'a> RoundRunner<'a> {
 
     /// Injects the next faults of the plan and undoes them. Returns the time during which all
     /// brokers were down, if they were.
-    async fn run_step(&mut self) -> Result<Option<Range<Duration>>, Failure> {
-        let step = self.plan.step();
+    async fn run_step(&mut self, topic: &TestTopic) -> Result<Option<Range<Duration>>, Failure> {
+        // Versions up to 0.4 may never catch up over a slow link.
+        let step = self.plan.step(self.is_one_version());
         let since = clock::since_boot();
+        if let Some(link) = step.slow_link {
+            *self.fault_counts.entry(SLOW_LINK).or_default() += 1;
+            let text = format!("{link}, until it has caught up");
+            self.steps.step(SLOW_LINK, &text)?;
+            self.injector.network.slow_down(link);
+        }
         for fault in &step.faults {
             self.report(fault, step.duration)?;
             self.injector.inject(fault).await?;
@@ -275,10 +292,27 @@ impl<'a> RoundRunner<'a> {
             self.injector.undo(fault).await?;
         }
         let during = since..clock::since_boot();
+        if let Some(link) = step.slow_link {
+            self.end_slow_link(topic, link).await?;
+        }
         tokio::time::sleep(step.pause).await;
         Ok(step
             .stops_all(self.injector.brokers.len())
             .then_some(during))
+    }
+
+    /// Checks that the broker behind a slow link catches up, and then gives it fast links again.
+    async fn end_slow_link(&mut self, topic: &TestTopic, link: SlowLink) -> Result<(), Failure> {
+        let took = catch_up(topic, link).await;
+        self.slow_links
+            .add_traffic(self.injector.network.speed_up());
+        // A broker that has crashed is the better explanation.
+        self.injector.check()?;
+        let took = took?;
+        self.slow_links.add_catch_up(took);
+        let seconds = took.as_secs_f64();
+        let text = format!("broker-{} has caught up in {seconds:.1} s", link.broker);
+        self.steps.step("caught_up", &text)
     }
 
     fn report(&mut self, fault: &InjectedFault, duration: Duration) -> Result<(), Failure> {

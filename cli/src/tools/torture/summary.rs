@@ -11,6 +11,7 @@ use crate::failure::Failure;
 use crate::output::{Output, encoding};
 use crate::tools::torture::arguments::FileSystem;
 use crate::tools::torture::handlings::HandledCounts;
+use crate::tools::torture::slow_link::SlowLinkCounts;
 
 /// Violations that are printed. The file beside the data has more of them.
 const SHOWN_MAX: usize = 20;
@@ -74,6 +75,7 @@ pub(super) struct Summary {
     group: HandledCounts,
     /// The rounds in which the balancer has taken steps.
     pub(super) balancer_rounds: usize,
+    pub(super) slow_links: SlowLinkCounts,
     #[serde(skip_serializing_if = "Option::is_none")]
     power_cuts: Option<CutCounts>,
     violations: Vec<String>,
@@ -193,6 +195,14 @@ impl Summary {
         ))?;
         let rounds = encoding::counted(self.balancer_rounds, "round");
         output.line(format_args!("the balancer took steps in {rounds}"))?;
+        let slow = &self.slow_links;
+        if slow.catch_ups > 0 {
+            output.line(format_args!(
+                "brokers caught up over {}, in at most {:.1} s",
+                encoding::counted(slow.catch_ups, "slow link"),
+                Duration::from_millis(slow.catch_up_ms_max).as_secs_f64()
+            ))?;
+        }
         if let Some(cuts) = &self.power_cuts {
             output.line(format_args!(
                 "{} receipts in {} partitions, {} power cuts ({} during recovery, {} with records in the journal), {} lost",
