@@ -33,9 +33,6 @@ const STEPS_PER_ROUND: u32 = 10;
 /// Rounds that a learner must keep up before it becomes a voter, unless it has every committed
 /// entry.
 const ROUNDS_TO_VOTE: u32 = 2;
-/// Rounds without a leader of group 0 after which a broker gives up its leaderships: it no longer
-/// learns of new topics and producers, but other brokers may.
-const ROUNDS_WITHOUT_LEADER_MAX: u32 = 3;
 /// Rounds that the preferred leader must keep up before it leads again.
 const ROUNDS_TO_LEAD: u32 = 3;
 /// Maximum number of leaderships returned to preferred leaders per round.
@@ -52,8 +49,6 @@ pub(crate) struct Reconciler {
     settled: Arc<Topology>,
     catch_up: BTreeMap<GroupId, CatchUpTracker>,
     repairs: RepairState,
-    /// Consecutive rounds without a known leader of group 0.
-    rounds_without_leader: u32,
 }
 
 impl Reconciler {
@@ -64,7 +59,6 @@ impl Reconciler {
             settled: Arc::default(),
             catch_up: BTreeMap::new(),
             repairs: RepairState::default(),
-            rounds_without_leader: 0,
         }
     }
 
@@ -117,13 +111,10 @@ impl Reconciler {
         self.update_moves();
         let topology = self.context.topology();
         let own = topology.brokers.get(&self.context.own_id());
-        self.rounds_without_leader = match self.context.proposer.group().status().leader {
-            Some(_) => 0,
-            None => self.rounds_without_leader + 1,
-        };
-        let current = self.rounds_without_leader < ROUNDS_WITHOUT_LEADER_MAX;
-        self.context.current.store(current, Ordering::Relaxed);
-        let unfit = self.context.local_status.borrow().is_unfit_to_lead();
+        // A broker that is behind does not learn of new topics and producers, but others may.
+        let current = self.context.current.load(Ordering::Relaxed);
+        let unfit = self.context.local_status.borrow().is_unfit_to_lead()
+            || self.context.own_state.has_alarm(AlarmKind::DiskStalled);
         if unfit || !current || own.is_some_and(|own| own.draining || own.leaving) {
             self.context.transfer_leaderships().await;
         } else if self.context.own_state.has_alarm(AlarmKind::CrashLoop) {
@@ -202,15 +193,19 @@ impl Reconciler {
     ) -> bool {
         let mut changes = Vec::new();
         let mut done = Vec::new();
+        let damaged = self.context.liveness.damaged_replicas();
         for (partition, now) in inspected {
             let group = partition.spec().group;
             let Some(pending_move) = self.pending_moves.get(&group) else {
                 continue;
             };
-            let target = TargetMembers {
+            let mut target = TargetMembers {
                 voters: pending_move.to.clone(),
                 learners: Vec::new(),
             };
+            // A leader that leaves hands over to the first one that has caught up.
+            let last = damaged.among(&partition.spec().label(), &partition.members());
+            target.voters.sort_by_key(|voter| last.contains(voter));
             let view = GroupView {
                 own: partition.spec().replica,
                 membership: &now.membership,
@@ -252,6 +247,7 @@ impl Reconciler {
     /// Transfers each partition to its preferred leader once that replica has caught up.
     fn return_leaderships(&self, topology: &Topology, inspected: &[(Partition, Inspection)]) {
         let eligible = steady_leaders(topology, &self.context.liveness);
+        let damaged = self.context.liveness.damaged_replicas();
         let settled = inspected
             .iter()
             .filter(|(partition, _)| !self.pending_moves.contains_key(&partition.spec().group));
@@ -261,7 +257,9 @@ impl Reconciler {
                 .replicas_caught_up(partition.spec().group, ROUNDS_TO_LEAD)
                 .contains(&preferred);
             let votes = now.membership.voters.contains(&preferred);
-            (keeps_up && votes && eligible.contains(&broker)).then_some((partition, preferred))
+            let is_fit = eligible.contains(&broker)
+                && !damaged.may_contain(&partition.spec().label(), broker);
+            (keeps_up && votes && is_fit).then_some((partition, preferred))
         });
         for (partition, preferred) in returns.take(RETURNED_PER_ROUND) {
             tracing::debug!(partition = %partition.spec().label(), "returning leadership to the preferred leader");
