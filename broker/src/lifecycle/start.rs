@@ -324,6 +324,7 @@ impl Startup {
             data_dir: self.data.root().to_owned(),
             registry: metadata.registry().clone(),
             own_state: Arc::clone(&self.own_state),
+            metrics: Arc::clone(&self.metrics),
         }
     }
 

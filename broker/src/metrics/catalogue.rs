@@ -207,6 +207,8 @@ catalogue! {
     /// Space on the volume of the data directory: 0 enough, 1 low, 2 full, so that publishing is
     /// refused.
     disk_state: Gauge = Gauge::default(),
+    /// 1 while the disk of the data directory does not respond, otherwise 0.
+    disk_stalled: Gauge = Gauge::default(),
     /// Checksum failures, by `where`: produce (received batches), disk (stored records).
     crc_failures: Labelled<Counter> = Labelled::default(),
     /// Time from the start of this broker until it was ready.

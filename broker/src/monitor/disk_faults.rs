@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::alarms::{AlarmKind, OwnState};
+use crate::metrics::Metrics;
 use crate::monitor::disk_activity::Direction;
 use crate::monitor::watched_storage::DiskHealth;
 use crate::partition::{DiskStall, Registry, group_of_dir};
@@ -40,6 +41,7 @@ pub(crate) struct DiskFaults {
     pub(crate) data_dir: PathBuf,
     pub(crate) registry: Registry,
     pub(crate) own_state: Arc<OwnState>,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 impl DiskFaults {
@@ -81,6 +83,8 @@ impl DiskFaults {
         }
         let text = stall.map(|_| STALLED_TEXT.to_owned());
         self.own_state.set_alarm(AlarmKind::DiskStalled, text);
+        let is_stalled = u8::from(stall.is_some());
+        self.metrics.disk_stalled.set(f64::from(is_stalled));
     }
 
     /// Marks the replica with this file as damaged. One that is not open learns it when it opens.

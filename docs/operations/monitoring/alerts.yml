@@ -60,6 +60,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left"
           description: "It refuses to publish below storage.disk_stop_percent, and gives its leaderships away."
+      - alert: QuorateDiskStalled
+        expr: quorate_disk_stalled > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not respond"
+          description: "Other brokers take over its partitions where they can. Check the disk and the kernel's log."
       - alert: QuorateReleaseBlocked
         expr: sum by (job) (quorate_release_blocked_records) > 0
         for: 10m
