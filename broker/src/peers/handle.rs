@@ -14,7 +14,7 @@ use crate::peers::hub::Hub;
 use crate::peers::interface::{
     Channel, HeartbeatFrame, Lane, MessageReceiver, PeerError, RequestHandler, SnapshotServer,
 };
-use crate::peers::peer::{ControlFrame, Peer};
+use crate::peers::peer::{ControlFrame, LANE_APPEND_BYTES, Peer};
 use crate::peers::settings::{Config, Environment, Member};
 use crate::peers::states::PeerStates;
 use crate::peers::{accept, dial, monitor, snapshots};
@@ -50,6 +50,12 @@ impl Peers {
     /// The round trip above which a link raises an alarm.
     pub(crate) fn round_trip_max(&self) -> Duration {
         self.0.endpoint.links().round_trip_max
+    }
+
+    /// The bytes of appends that may be in flight on a lane without overflowing its queue, if the
+    /// other broker has the same stream window as this one.
+    pub(crate) fn lane_bytes(&self) -> usize {
+        LANE_APPEND_BYTES + self.0.endpoint.links().peer_window as usize
     }
 
     /// The statistics of the connection on which this broker sends to `to`, if it is open.

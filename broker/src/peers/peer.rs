@@ -16,10 +16,13 @@ use crate::peers::queue::Queue;
 use crate::peers::settings::Member;
 use crate::peers::snapshot_slot::SnapshotSlot;
 use crate::peers::states::PeerHealth;
-use crate::transport::WeakPeerConnection;
+use crate::transport::{PEER_BATCH_BYTES_MAX, WeakPeerConnection};
 
-/// Bytes that may be queued per lane and peer.
-const LANE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes of appends that replication may have in flight on a lane, beside its stream window.
+pub(crate) const LANE_APPEND_BYTES: usize = 14 * 1024 * 1024;
+/// Bytes that may be queued per lane and peer: those, the largest batch as the last append, and the
+/// headers and answers between them.
+const LANE_BYTES_MAX: usize = LANE_APPEND_BYTES + PEER_BATCH_BYTES_MAX as usize + 2 * 1024 * 1024;
 /// Bytes of requests that may be queued per peer.
 const CONTROL_BYTES_MAX: usize = 4 * 1024 * 1024;
 

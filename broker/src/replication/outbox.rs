@@ -26,6 +26,12 @@ pub trait PeerSender: Debug + Send + Sync {
     fn longest_round_trip(&self) -> Duration {
         Duration::ZERO
     }
+
+    /// The bytes of appends that may be in flight on a lane without overflowing it, if known.
+    #[doc(hidden)]
+    fn lane_bytes(&self) -> Option<usize> {
+        None
+    }
 }
 
 impl PeerSender for (Peers, Channel) {
@@ -41,6 +47,10 @@ impl PeerSender for (Peers, Channel) {
         let states = self.0.states();
         let longest = states.borrow().values().map(|peer| peer.rtt).max();
         longest.unwrap_or_default()
+    }
+
+    fn lane_bytes(&self) -> Option<usize> {
+        Some(self.0.lane_bytes())
     }
 }
 
@@ -68,6 +78,10 @@ impl Outbox {
         self.sender
             .as_ref()
             .map_or(Duration::ZERO, |sender| sender.longest_round_trip())
+    }
+
+    pub(super) fn lane_bytes(&self) -> Option<usize> {
+        self.sender.as_ref()?.lane_bytes()
     }
 
     pub(super) fn put(&mut self, message: PeerMessage) {

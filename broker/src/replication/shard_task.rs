@@ -70,7 +70,10 @@ pub(super) struct ShardTask<M: StateMachine> {
 }
 
 impl<M: StateMachine> ShardTask<M> {
-    pub(super) fn new(parts: ShardTaskParts<M>) -> Self {
+    pub(super) fn new(mut parts: ShardTaskParts<M>) -> Self {
+        if let Some(bytes) = parts.outbox.lane_bytes() {
+            parts.shard.set_lane_bytes(bytes);
+        }
         Self {
             parts,
             inputs: Vec::new(),

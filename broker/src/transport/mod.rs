@@ -56,6 +56,7 @@ pub use crate::transport::listener::{Listener, ListenerConfig};
 pub use crate::transport::peer_connection::{PeerConnection, WeakPeerConnection};
 pub(crate) use crate::transport::peer_endpoint::CertificateChanges;
 pub use crate::transport::peer_endpoint::{DialError, PeerConfig, PeerEndpoint, Traffic};
+pub(crate) use crate::transport::quic::PEER_BATCH_BYTES_MAX;
 pub use crate::transport::receiver::{FrameReceiver, ReceiveError};
 pub use crate::transport::sampler::Sampler;
 pub use crate::transport::sender::{FrameSender, SendError};

@@ -110,7 +110,10 @@ impl<M: StateMachine> Replica<M> {
             let Some((from, until)) = self.raw.mut_store().next_fetch() else {
                 return;
             };
-            out.push(Action::Fetch(self.fetch_job(from, until)));
+            out.push(Action::Fetch(FetchJob {
+                bytes_max: self.read_bytes(from),
+                ..self.fetch_job(from, until)
+            }));
         }
     }
 

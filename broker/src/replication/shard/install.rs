@@ -68,10 +68,15 @@ impl<M: StateMachine> Replica<M> {
         finished: bool,
     ) -> Result<(), Halt> {
         let pending = self.raw.raft.prs().get(peer.get());
-        if pending.is_some_and(|progress| progress.pending_snapshot == index.get()) {
-            self.snapshot_report(peer, finished)?;
+        if pending.is_none_or(|progress| progress.pending_snapshot != index.get()) {
+            return Ok(());
         }
-        Ok(())
+        if !finished {
+            self.peers.note_failed_offer(peer, self.ticks);
+            return Ok(());
+        }
+        self.peers.note_installed(peer);
+        self.snapshot_report(peer, true)
     }
 
     /// Reports to the engine that the snapshot for `peer` has ended, so that it sends entries

@@ -7,9 +7,9 @@ pub mod action;
 mod apply;
 mod applying;
 mod campaigns;
-mod catch_up;
 mod dispatch;
 mod enrolled;
+mod followers;
 pub mod halt;
 mod idle;
 mod idle_replica;
@@ -19,6 +19,7 @@ mod install;
 mod leadership;
 mod learner_reads;
 mod limits;
+mod pacing;
 mod pause;
 mod peer_activity;
 mod persistence;
@@ -31,8 +32,10 @@ mod receive;
 mod replica;
 mod retention;
 mod screen;
+mod send_window;
 mod step_down;
 mod tickets;
+mod unanswered;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -52,6 +55,8 @@ use crate::replication::shard::idle::IdleReplicas;
 use crate::replication::shard::input::{Input, PeerEvent, ReplicaSetup};
 use crate::replication::shard::inspect::ReplicaView;
 use crate::replication::shard::learner_reads::LearnerReads;
+use crate::replication::shard::limits::Limits;
+use crate::replication::shard::pacing::Pacing;
 use crate::replication::shard::replica::Replica;
 use crate::replication::ticket::GroupError;
 
@@ -86,8 +91,7 @@ pub struct Shard<M: StateMachine> {
     /// Entries that wait for the disk exceed their memory limit: nothing is appended until they
     /// fall below it.
     backlogged: bool,
-    /// The longest round trip to another broker.
-    round_trip: Duration,
+    pacing: Pacing,
     learner_reads: LearnerReads,
 }
 
@@ -96,6 +100,7 @@ impl<M: StateMachine> Shard<M> {
     pub fn new(config: ReplicationConfig) -> Self {
         Self {
             idle: IdleReplicas::new(&config),
+            pacing: Pacing::new(Limits::new(&config)),
             config,
             groups: BTreeMap::new(),
             halted: BTreeMap::new(),
@@ -109,18 +114,23 @@ impl<M: StateMachine> Shard<M> {
             openings: 0,
             panics: 0,
             backlogged: false,
-            round_trip: Duration::ZERO,
             learner_reads: LearnerReads::default(),
         }
     }
 
     /// Sets the longest round trip to another broker.
     pub(in crate::replication) const fn set_round_trip(&mut self, round_trip: Duration) {
-        self.round_trip = round_trip;
+        self.pacing.round_trip = round_trip;
+    }
+
+    /// Sets how many bytes a lane holds without dropping messages.
+    pub(in crate::replication) const fn set_lane_bytes(&mut self, bytes: usize) {
+        self.pacing.lane_bytes = bytes;
     }
 
     /// Sets the table with the brokers of other replicas.
     pub(in crate::replication) fn set_routes(&mut self, routes: Arc<Routes>) {
+        self.pacing.routes = Arc::clone(&routes);
         self.idle.enrolled.routes = routes;
     }
 
@@ -167,8 +177,11 @@ impl<M: StateMachine> Shard<M> {
         }
         let backlogged = self.backlogged;
         for group in std::mem::take(&mut self.dirty) {
-            self.call(group, out, |replica, out| {
-                replica.turn(now, backlogged, out)
+            self.call_paced(group, out, |replica, pacing, out| {
+                let first = out.len();
+                replica.turn(now, backlogged, out)?;
+                replica.pace(pacing, out, first);
+                Ok(())
             });
             let Some(replica) = self.groups.get_mut(&group) else {
                 continue;
@@ -185,7 +198,21 @@ impl<M: StateMachine> Shard<M> {
                 self.ticking.remove(&group);
             }
         }
+        self.grant_appends(out);
         self.fetch(out);
+    }
+
+    /// Lets followers that wait for a send window go on, while it has room.
+    fn grant_appends(&mut self, out: &mut Vec<Action<M>>) {
+        while let Some((group, follower, bytes)) = self.pacing.grant(|group, follower, place| {
+            let replica = self.groups.get(&group);
+            replica.is_some_and(|replica| replica.waits_at(follower, place))
+        }) {
+            self.drive(group, out, |replica, _| {
+                replica.grant_append(follower, bytes);
+                Ok(())
+            });
+        }
     }
 
     /// Starts the reads that groups wait for, within the limit of all groups.
@@ -326,11 +353,12 @@ impl<M: StateMachine> Shard<M> {
     }
 
     fn tick(&mut self, out: &mut Vec<Action<M>>) {
+        self.pacing.tick();
         self.pause_idle_replicas(out);
         // A leader that leaves its sets hears nothing for one round trip, which must not fail its
         // quorum check.
         let half_timeout = self.config.tick.as_micros() * self.config.election_ticks as u128 / 2;
-        let may_enrol = self.round_trip.as_micros() < half_timeout;
+        let may_enrol = self.pacing.round_trip.as_micros() < half_timeout;
         let due = self
             .idle
             .tick(may_enrol, |message| out.push(Action::Send(message)));
@@ -355,11 +383,7 @@ impl<M: StateMachine> Shard<M> {
     }
 
     fn tick_replica(&mut self, group: GroupId, may_campaign: bool, out: &mut Vec<Action<M>>) {
-        let round_trip = self.round_trip;
-        self.call(group, out, |replica, out| {
-            replica.limits.round_trip = round_trip;
-            replica.tick(may_campaign, out)
-        });
+        self.call(group, out, |replica, out| replica.tick(may_campaign, out));
         if self.groups.get(&group).is_some_and(Replica::wants_a_turn) {
             self.dirty.insert(group);
         }
@@ -446,6 +470,16 @@ impl<M: StateMachine> Shard<M> {
         out: &mut Vec<Action<M>>,
         call: impl FnOnce(&mut Replica<M>, &mut Vec<Action<M>>) -> Result<(), Halt>,
     ) {
+        self.call_paced(group, out, |replica, _, out| call(replica, out));
+    }
+
+    /// As [`Self::call`], with the send windows.
+    fn call_paced(
+        &mut self,
+        group: GroupId,
+        out: &mut Vec<Action<M>>,
+        call: impl FnOnce(&mut Replica<M>, &mut Pacing, &mut Vec<Action<M>>) -> Result<(), Halt>,
+    ) {
         let Some(replica) = self.groups.get_mut(&group) else {
             return;
         };
@@ -458,7 +492,7 @@ impl<M: StateMachine> Shard<M> {
             if let Some(idle) = &idle {
                 replica.resume(idle);
             }
-            call(replica, out)
+            call(replica, &mut self.pacing, out)
         }));
         match outcome {
             Ok(Ok(())) => {}

@@ -47,7 +47,6 @@ impl<M: StateMachine> Replica<M> {
         if idle.is_due() {
             return None;
         }
-        self.pace_followers();
         // The shard does not count the entries of idle replicas. It does count a page that was read
         // for an absent follower.
         self.evict(0);

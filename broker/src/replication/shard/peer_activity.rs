@@ -1,32 +1,28 @@
 //! Tracks a replica's contact with each of its peers.
 
-use quorate_protocol::{LogIndex, ReplicaId};
+use std::collections::BTreeMap;
+
+use quorate_protocol::ReplicaId;
 
 use crate::replication::membership::Membership;
 
 /// Ticks after which an offer of a snapshot is repeated if the peer has not reported its outcome. A
 /// minute, at the default tick.
 const OFFER_TICKS: u64 = 1200;
+/// The longest pause between two attempts of a peer to fetch a snapshot. Five seconds, at the
+/// default tick.
+const OFFER_BACKOFF_TICKS_MAX: u64 = 100;
 
 /// When each peer was last heard from, and which messages to it were lost. Times are in ticks.
 #[derive(Debug, Default)]
 pub(super) struct PeerActivity {
     heard: Vec<(ReplicaId, u64)>,
-    /// Open offers of snapshots.
+    /// Open offers of snapshots, and when each is repeated.
     offered: Vec<(ReplicaId, u64)>,
     /// Peers for which a message could not be built.
     unsent: Vec<ReplicaId>,
-    /// Large appends that were sent to find the end of a peer's log and have no answer yet.
-    probes: Vec<(Probe, u64)>,
-}
-
-/// An append to a peer whose log is not known to match.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Probe {
-    pub(super) peer: ReplicaId,
-    pub(super) term: u64,
-    /// The index before its first entry.
-    pub(super) previous: LogIndex,
+    /// How many snapshots in a row each peer has failed to install.
+    failed_offers: BTreeMap<ReplicaId, u32>,
 }
 
 impl PeerActivity {
@@ -56,7 +52,21 @@ impl PeerActivity {
 
     pub(super) fn note_offer(&mut self, peer: ReplicaId, now: u64) {
         self.end_offer(peer);
-        self.offered.push((peer, now));
+        self.offered.push((peer, now + OFFER_TICKS));
+    }
+
+    /// The peer could not install the snapshot. The pause before the next offer doubles with each
+    /// failure, because every attempt may cost a whole transfer.
+    pub(super) fn note_failed_offer(&mut self, peer: ReplicaId, now: u64) {
+        let failures = self.failed_offers.entry(peer).or_default();
+        let pause = 2_u64.saturating_pow(*failures).min(OFFER_BACKOFF_TICKS_MAX);
+        *failures = failures.saturating_add(1);
+        self.end_offer(peer);
+        self.offered.push((peer, now + pause));
+    }
+
+    pub(super) fn note_installed(&mut self, peer: ReplicaId) {
+        self.failed_offers.remove(&peer);
     }
 
     pub(super) fn end_offer(&mut self, peer: ReplicaId) {
@@ -65,28 +75,14 @@ impl PeerActivity {
 
     pub(super) fn end_all_offers(&mut self) {
         self.offered.clear();
+        self.failed_offers.clear();
     }
 
-    /// Peers whose offer, or whose report of its outcome, was probably lost.
+    /// Peers whose offer, or whose report of its outcome, was probably lost, and those
+    /// whose pause after a failure has ended.
     pub(super) fn overdue_offers(&self, now: u64) -> Vec<ReplicaId> {
-        let late = |(peer, at): &(ReplicaId, u64)| (now - at >= OFFER_TICKS).then_some(*peer);
+        let late = |(peer, due): &(ReplicaId, u64)| (now >= *due).then_some(*peer);
         self.offered.iter().filter_map(late).collect()
-    }
-
-    /// Whether this probe has to be sent: not while the same one may still be in flight.
-    pub(super) fn begin_probe(&mut self, probe: Probe, now: u64, ticks: u64) -> bool {
-        let repeats = |(known, at): &(Probe, u64)| *known == probe && now - at < ticks;
-        if self.probes.iter().any(repeats) {
-            return false;
-        }
-        self.end_probe(probe.peer);
-        self.probes.push((probe, now));
-        true
-    }
-
-    /// The peer has answered a probe, or the probe may be lost.
-    pub(super) fn end_probe(&mut self, peer: ReplicaId) {
-        self.probes.retain(|(probe, _)| probe.peer != peer);
     }
 
     pub(super) fn note_unsent(&mut self, peer: ReplicaId) {
@@ -103,19 +99,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unanswered_probe_is_repeated_only_after_its_time() {
-        let mut peers = PeerActivity::default();
-        let probe = |peer, previous| Probe {
-            peer: ReplicaId::new(peer),
-            term: 3,
-            previous: LogIndex::new(previous),
+    fn pause_after_a_failed_snapshot_doubles_up_to_a_limit() {
+        let (mut peers, peer) = (PeerActivity::default(), ReplicaId::new(2));
+        let pause = |peers: &mut PeerActivity| {
+            peers.note_failed_offer(peer, 0);
+            (0..).find(|now| peers.overdue_offers(*now) == [peer])
         };
-        assert!(peers.begin_probe(probe(2, 7), 100, 10));
-        assert!(!peers.begin_probe(probe(2, 7), 109, 10));
-        assert!(peers.begin_probe(probe(3, 7), 109, 10), "another peer");
-        assert!(peers.begin_probe(probe(2, 7), 110, 10), "it may be lost");
-        assert!(peers.begin_probe(probe(2, 5), 111, 10), "another place");
-        peers.end_probe(ReplicaId::new(2));
-        assert!(peers.begin_probe(probe(2, 5), 112, 10), "it was answered");
+        let pauses = [(); 9].map(|()| pause(&mut peers).unwrap());
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 100, 100]);
+        peers.note_installed(peer);
+        assert_eq!(pause(&mut peers), Some(1));
     }
 }

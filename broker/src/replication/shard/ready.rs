@@ -7,18 +7,14 @@ use quorate_protocol::{
     control_batch,
 };
 use quorate_storage::{Entry, EntryKind, HardState};
-use raft::{ProgressState, eraftpb};
+use raft::eraftpb;
 
 use crate::replication::engine;
 use crate::replication::machine::StateMachine;
 use crate::replication::shard::action::{Action, ReadyNumber, WriteJob};
 use crate::replication::shard::halt::Halt;
-use crate::replication::shard::peer_activity::Probe;
 use crate::replication::shard::persistence::UnpersistedReady;
 use crate::replication::shard::replica::Replica;
-
-/// Smaller appends are repeated at once: they cost little, and a new replica misses its first ones.
-const PROBE_BYTES_MIN: usize = 64 << 10;
 
 impl<M: StateMachine> Replica<M> {
     /// Everything that a group does in one turn. While the shard is `backlogged` (too much waits
@@ -221,9 +217,6 @@ impl<M: StateMachine> Replica<M> {
                 self.peers.note_unsent(to);
                 continue;
             };
-            if self.repeats_probe(raw, &body) {
-                continue;
-            }
             if matches!(body, PeerBody::Snapshot { .. }) {
                 self.peers.note_offer(to, self.ticks);
             }
@@ -236,31 +229,6 @@ impl<M: StateMachine> Replica<M> {
                 body,
             }));
         }
-    }
-
-    /// Whether the same append may still be in flight. While the engine looks for the end of a
-    /// peer's log, it repeats the append after each heartbeat. Heartbeats overtake appends, so over
-    /// a slow connection the copies would fill its queue.
-    fn repeats_probe(&mut self, raw: &eraftpb::Message, body: &PeerBody) -> bool {
-        let PeerBody::Append {
-            previous, entries, ..
-        } = body
-        else {
-            return false;
-        };
-        let progress = self.raw.raft.prs().get(raw.to);
-        let probes = progress.is_some_and(|progress| progress.state == ProgressState::Probe);
-        let bytes: usize = entries.iter().map(|entry| entry.batch.len()).sum();
-        if !probes || bytes < PROBE_BYTES_MIN {
-            return false;
-        }
-        let probe = Probe {
-            peer: ReplicaId::new(raw.to),
-            term: raw.term,
-            previous: *previous,
-        };
-        let ticks = self.election_ticks();
-        !self.peers.begin_probe(probe, self.ticks, ticks)
     }
 
     /// A message of the engine in its wire form. None if one of its entries is not in memory any

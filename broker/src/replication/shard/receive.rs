@@ -2,7 +2,7 @@
 
 use quorate_protocol::{PeerBody, PeerEntry, PeerMessage};
 use quorate_storage::{Entry, EntryKind};
-use raft::eraftpb;
+use raft::{ProgressState, eraftpb};
 
 use crate::replication::engine;
 use crate::replication::machine::StateMachine;
@@ -38,7 +38,7 @@ impl<M: StateMachine> Replica<M> {
                 return self.receive_snapshot_status(message.from, index, finished);
             }
             PeerBody::Appended { .. } | PeerBody::Mismatch { .. } => {
-                self.peers.end_probe(message.from);
+                self.followers.note_answer(&message);
             }
             // A leader elected by this vote may be missing committed entries.
             PeerBody::ForgetfulVote => self.may_have_lost = true,
@@ -59,9 +59,15 @@ impl<M: StateMachine> Replica<M> {
     ) -> Result<(), Halt> {
         let led = self.leads_as_announced();
         let committed = self.committed();
+        let muted = self.mute(message);
         // The engine refuses responses of replicas that it does not know, which is no failure.
         if let Some(message) = engine::inbound(message, entries) {
             drop(self.raw.step(message));
+        }
+        if let Some((state, paused)) = muted {
+            let progress = self.raw.raft.mut_prs().get_mut(message.from.get());
+            let progress = progress.expect("the reply to a heartbeat removes no member");
+            (progress.state, progress.paused) = (state, paused);
         }
         if led && !self.leads_as_announced() {
             // From here on, the entry that is committed at an index may be another leader's.
@@ -69,6 +75,26 @@ impl<M: StateMachine> Replica<M> {
         }
         self.repair_progress();
         Ok(())
+    }
+
+    /// Keeps the engine from answering a heartbeat reply with an append, by showing it the one state
+    /// in which it does not. Returns the follower's real state, and whether it was paused.
+    fn mute(&mut self, message: &PeerMessage) -> Option<(ProgressState, bool)> {
+        let is_reply = matches!(message.body, PeerBody::HeartbeatReply { .. });
+        if !is_reply || !self.is_leader() || message.term != self.term() {
+            return None;
+        }
+        let (id, small_bytes) = (message.from, self.limits.small_append());
+        let progress = self.raw.raft.mut_prs().get_mut(id.get())?;
+        let real = (progress.state, progress.paused);
+        if !self
+            .followers
+            .takes_heartbeat_reply(id, real.0, small_bytes)
+        {
+            return None;
+        }
+        progress.state = ProgressState::Snapshot;
+        Some(real)
     }
 
     /// Keeps an entry until the engine returns it in a `Ready`, and gives it in the engine's form.

@@ -15,6 +15,7 @@ use crate::replication::membership::Membership;
 use crate::replication::shard::action::{Action, Epoch};
 use crate::replication::shard::applying::Applying;
 use crate::replication::shard::campaigns::CampaignRank;
+use crate::replication::shard::followers::Followers;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::input::ReplicaSetup;
 use crate::replication::shard::leadership::Leadership;
@@ -61,6 +62,7 @@ pub(super) struct Replica<M: StateMachine> {
     pub(super) applying: Applying<M::Reply>,
     pub(super) retention: Retention,
     pub(super) peers: PeerActivity,
+    pub(super) followers: Followers,
     /// Acknowledged entries may be missing, here or on the replicas that elected this one, and the
     /// log does not record that yet.
     pub(super) may_have_lost: bool,
@@ -113,6 +115,7 @@ impl<M: StateMachine> Replica<M> {
             applying: Applying::new(recovered.applied),
             retention: Retention::new(recovered.log_start, recovered.checkpoint, recovered.trim),
             peers: PeerActivity::default(),
+            followers: Followers::default(),
             may_have_lost: recovered.may_have_lost,
             published: (LogIndex::ZERO, Offset::ZERO, Offset::ZERO),
             repaired_progress: 0,
@@ -242,7 +245,6 @@ impl<M: StateMachine> Replica<M> {
         self.halt_if_due()?;
         self.step_down_if_stalled()?;
         self.repeat_offers()?;
-        self.pace_followers();
         if self.persistence.tick() {
             self.hint(out);
         }
@@ -297,7 +299,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn unreachable(&mut self, peer: ReplicaId) -> Result<(), Halt> {
-        self.peers.end_probe(peer);
+        self.followers.note_loss(peer);
         self.raw.report_unreachable(peer.get());
         self.repair_progress();
         Ok(())

@@ -17,7 +17,6 @@ fn add(total: &mut Stats, stats: Stats) {
     total.headers += stats.headers;
     total.transfers += stats.transfers;
     total.duplicated += stats.duplicated;
-    total.repaired += stats.repaired;
     total.replaced += stats.replaced;
     total.messages += stats.messages;
     total.reads += stats.reads;
@@ -108,7 +107,7 @@ fn duplicated_messages_do_no_harm_during_transfers() {
         (sim.reordering, sim.transferring, sim.trimming) = (true, true, seed % 2 == 0);
         sim
     });
-    assert!(total.transfers > 0 && total.duplicated > 0 && total.repaired > 0);
+    assert!(total.transfers > 0 && total.duplicated > 0);
 }
 
 /// With more voters, a majority is ahead of the leader's own disk more often.

@@ -127,7 +127,9 @@ fn outdated_snapshot_is_discarded() {
         sim.round_without_installs();
     }
     sim.propose(other, 3, 20);
-    sim.round_without_installs();
+    while sim.view(other).committed < sim.view(other).last {
+        sim.round_without_installs();
+    }
     let acked = sim.view(other).committed.get();
     let term = sim.view(other).term;
     assert!(sim.nodes[&behind].shadow.has(acked, term));

@@ -14,6 +14,7 @@ use crate::replication::inbox::Inbox;
 use crate::replication::io_scheduler::IoScheduler;
 use crate::replication::recovered::Recovered;
 use crate::replication::recovery::recover;
+use crate::replication::routes::Routes;
 use crate::replication::shard::Shard;
 use crate::replication::shard::action::{Action, ReadyNumber, WriteJob};
 use crate::replication::shard::input::{Completion, GroupRequest, Input, ReplicaSetup};
@@ -22,6 +23,7 @@ use crate::replication::shard_files::ShardFiles;
 use crate::replication::status::GroupStatus;
 use crate::replication::tests::Rng;
 use crate::replication::tests::test_machine::{GROUP, TestMachine, time};
+use crate::replication::tests::trio::broker;
 
 pub(super) fn replica(id: u64) -> ReplicaId {
     ReplicaId::new(id)
@@ -176,7 +178,10 @@ impl Node {
             window,
             status,
         }))));
-        let shard = Shard::new(config(self.tail_bytes_max));
+        let mut shard = Shard::new(config(self.tail_bytes_max));
+        let routes = Arc::new(Routes::default());
+        routes.set(GROUP, (1..10).map(|id| (replica(id), broker(id))).collect());
+        shard.set_routes(routes);
         self.process = Some(Process {
             shard,
             io,

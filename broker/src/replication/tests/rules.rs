@@ -268,6 +268,28 @@ fn replica_halts_if_its_leader_differs_below_the_commit() {
 }
 
 #[test]
+fn late_rejection_does_not_undo_what_a_follower_confirmed() {
+    let mut sim = Sim::new(1, &[1, 2, 3]);
+    let leader = sim.elect();
+    sim.propose(leader, 3, 20);
+    sim.converge();
+    let (follower, view) = (leader % 3 + 1, sim.view(leader));
+    sim.hang_up(follower);
+    let rejection = PeerBody::Mismatch {
+        index: view.last,
+        commit: index(1),
+        hint: index(1),
+        hint_term: Term::new(1),
+    };
+    let late = message(follower, leader, view.term.get(), rejection);
+    sim.feed(leader, vec![Input::Peer(PeerEvent::Message(late))]);
+    assert_eq!(sim.view(leader).repaired_progress, 1);
+    sim.propose(leader, 1, 20);
+    sim.converge();
+    assert_eq!(sim.view(follower).last, sim.view(leader).last);
+}
+
+#[test]
 fn message_for_another_replica_is_ignored() {
     let mut sim = Sim::new(1, &[1, 2, 3]);
     sim.elect();

@@ -35,7 +35,6 @@ pub(super) struct Stats {
     pub(super) headers: u64,
     pub(super) transfers: u64,
     pub(super) duplicated: u64,
-    pub(super) repaired: u64,
     pub(super) replaced: u64,
     pub(super) messages: u64,
     pub(super) reads: u64,
@@ -164,9 +163,6 @@ impl Sim {
         if let (Some(before), Some(after)) = (&before, node.view()) {
             self.stats.conflicts += u64::from(after.last < before.last);
             self.stats.headers += after.headers_only.saturating_sub(before.headers_only);
-            self.stats.repaired += after
-                .repaired_progress
-                .saturating_sub(before.repaired_progress);
         }
         let membership = before.map_or_else(Membership::default, |before| before.membership);
         self.check(id, &membership);

@@ -62,7 +62,9 @@ pub(super) struct TestMachine {
 
 fn value(number: u64, len: usize) -> Vec<u8> {
     let mut value = number.to_le_bytes().to_vec();
-    value.extend((0..len as u64).map(|at| mix_bits(number ^ (at << 32)) as u8));
+    // Longer values repeat these bytes, because computing all would dominate the tests' time.
+    let pattern = (0..len.min(251) as u64).map(|at| mix_bits(number ^ (at << 32)) as u8);
+    value.extend_from_slice(&Vec::from_iter(pattern).repeat(len.div_ceil(251))[..len]);
     value
 }
 

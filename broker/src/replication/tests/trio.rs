@@ -1,6 +1,6 @@
 //! Several brokers through the public interface, with a simulated network.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,32 @@ use crate::replication::tests::node::{TAG, replica};
 use crate::replication::tests::test_machine::{GROUP, Receipt, TestMachine, TestProposal, time};
 use crate::replication::ticket::{GroupError, Ticket};
 
+pub(super) const TICK: Duration = Duration::from_millis(5);
+
+/// The lanes for appends to one broker, which carry only what the test lets them.
+#[derive(Debug)]
+pub(super) struct SlowLink {
+    to: BrokerId,
+    pub(super) queue: VecDeque<(BrokerId, PeerMessage)>,
+    pub(super) sent_bytes: usize,
+    /// The bytes of the first message that have been carried.
+    carried_bytes: usize,
+}
+
+impl SlowLink {
+    pub(super) const fn to(to: BrokerId) -> Self {
+        Self {
+            to,
+            queue: VecDeque::new(),
+            sent_bytes: 0,
+            carried_bytes: 0,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Net {
+    pub(super) slow: Mutex<Option<SlowLink>>,
     pub(super) peer_inboxes: Mutex<BTreeMap<BrokerId, Arc<PeerInbox<TestMachine>>>>,
     /// Isolated brokers.
     pub(super) cut: Mutex<BTreeSet<BrokerId>>,
@@ -36,6 +60,24 @@ pub(super) struct Net {
     lives: Mutex<BTreeMap<BrokerId, u64>>,
     /// Number of envelopes, and of messages in them.
     carried: Mutex<(u64, u64)>,
+}
+
+impl Net {
+    /// Lets the slow link carry so many bytes.
+    pub(super) fn carry(&self, bytes: usize) {
+        let mut slow = self.slow.lock();
+        let link = slow.as_mut().unwrap();
+        link.carried_bytes += bytes;
+        while let Some((from, message)) = link.queue.pop_front() {
+            let len = Envelope::encoded_len(&message);
+            if len > link.carried_bytes {
+                return link.queue.push_front((from, message));
+            }
+            link.carried_bytes -= len;
+            self.peer_inboxes.lock()[&link.to].deliver(from, vec![message], len);
+        }
+        link.carried_bytes = 0;
+    }
 }
 
 #[derive(Debug)]
@@ -46,10 +88,19 @@ struct Cable {
 }
 
 impl PeerSender for Cable {
-    fn send(&self, to: BrokerId, _lane: Lane, messages: Vec<PeerMessage>) {
+    fn send(&self, to: BrokerId, lane: Lane, messages: Vec<PeerMessage>) {
         if self.net.lives.lock().get(&self.me) != Some(&self.life) {
             return;
         }
+        let mut slow = self.net.slow.lock();
+        if let Some(link) = slow.as_mut().filter(|link| link.to == to)
+            && lane == Lane::Append
+        {
+            link.sent_bytes += messages.iter().map(Envelope::encoded_len).sum::<usize>();
+            let from_me = |message| (self.me, message);
+            return link.queue.extend(messages.into_iter().map(from_me));
+        }
+        drop(slow);
         {
             let mut carried = self.net.carried.lock();
             *carried = (carried.0 + 1, carried.1 + messages.len() as u64);
@@ -119,7 +170,7 @@ pub(super) fn spec(group: GroupId, id: u64, holders: &[u64]) -> GroupSpec {
 }
 
 impl ThreeBrokers {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         Self::start_as(Durability::Flush).await
     }
 
@@ -160,7 +211,7 @@ impl ThreeBrokers {
             metrics: Arc::default(),
         };
         let config = ReplicationConfig {
-            tick: Duration::from_millis(5),
+            tick: TICK,
             ..ReplicationConfig::default()
         };
         let life = {
