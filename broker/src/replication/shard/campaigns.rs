@@ -22,18 +22,43 @@ const CAMPAIGNS_YIELDING_MAX: usize = 16;
 /// Ticks for which that limit outlasts the election, so that clients find the leader and get their
 /// first acks.
 const YIELDING_TICKS: u32 = 4;
+/// Elections that a replica may lose before it counts as unable to win: a first one, and one after
+/// a split vote.
+const ATTEMPTS_MAX: u32 = 2;
 /// Ticks after its last record or proposal for which a group counts as in use. A minute, at the
 /// default tick.
 const IN_USE_TICKS: u64 = 1200;
 
 /// A replica's place among those that wait to start an election; the lowest is first. A group that
-/// cannot elect a leader therefore does not delay one that has just lost its own.
+/// cannot elect a leader therefore does not delay one that has just lost its own. Such groups take
+/// turns by the time that they have waited, so that one which regains its majority waits for one
+/// round of them at most, however long it had none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CampaignRank {
-    /// Elections since the replica last knew a leader.
+    /// Elections since the replica last knew a leader, up to [`ATTEMPTS_MAX`].
     attempts: u32,
     is_unused: bool,
     waited_ticks: Reverse<u32>,
+}
+
+impl CampaignRank {
+    /// Clients keep a group without a majority in use, which must not shut out the idle ones.
+    const fn with_use(self, is_in_use: bool) -> Self {
+        Self {
+            is_unused: !is_in_use || self.attempts == ATTEMPTS_MAX,
+            ..self
+        }
+    }
+
+    /// Counts a tick at which the election was due.
+    fn count(&mut self, has_started: bool) {
+        if has_started {
+            self.attempts = (self.attempts + 1).min(ATTEMPTS_MAX);
+            self.waited_ticks.0 = 0;
+        } else {
+            self.waited_ticks.0 = self.waited_ticks.0.saturating_add(1);
+        }
+    }
 }
 
 /// The elections of a shard at one tick.
@@ -62,11 +87,7 @@ impl Campaigns {
         }
         let is_due = replica.is_election_due();
         if is_due {
-            let is_unused = !replica.is_in_use();
-            let rank = CampaignRank {
-                is_unused,
-                ..replica.campaign_rank
-            };
+            let rank = replica.campaign_rank.with_use(replica.is_in_use());
             self.due.push((rank, replica.group()));
         } else {
             self.running += usize::from(replica.is_campaigning());
@@ -137,12 +158,10 @@ impl<M: StateMachine> Replica<M> {
     /// Ticks the engine, unless that would start an election which has to wait.
     pub(super) fn tick_engine(&mut self, may_campaign: bool) {
         if self.is_election_due() {
-            let rank = &mut self.campaign_rank;
+            self.campaign_rank.count(may_campaign);
             if !may_campaign {
-                rank.waited_ticks.0 = rank.waited_ticks.0.saturating_add(1);
                 return;
             }
-            (rank.attempts, rank.waited_ticks.0) = (rank.attempts.saturating_add(1), 0);
         } else if self.raw.raft.leader_id != INVALID_ID {
             self.campaign_rank = CampaignRank::default();
         }
@@ -222,7 +241,28 @@ mod tests {
 
     #[test]
     fn fewest_attempts_go_first_then_the_longest_wait() {
-        let due = [(3, 50), (0, 1), (1, 9), (0, 2)];
+        let due = [(2, 50), (0, 1), (1, 9), (0, 2)];
         assert_eq!(admitted(CAMPAIGNS_MAX - 3, &due), [3, 1, 2]);
+    }
+
+    #[test]
+    fn long_outage_does_not_delay_an_election() {
+        // Group 0 is idle and has lost many elections. The others are in use, and begin to lose.
+        let mut ranks = vec![CampaignRank::default(); 1 + 2 * CAMPAIGNS_MAX];
+        (0..100).for_each(|_| ranks[0].count(true));
+        let starts = (0..30).map(|_| {
+            let due = ranks.iter().zip(0..);
+            let due = due.map(|(rank, group)| (rank.with_use(group > 0), GroupId::new(group)));
+            let campaigns = Campaigns {
+                due: due.collect(),
+                ..Campaigns::default()
+            };
+            for (group, starts) in campaigns.admit() {
+                ranks[group.get() as usize].count(starts);
+            }
+            ranks[0].waited_ticks.0
+        });
+        let longest_wait = starts.max().unwrap();
+        assert!(longest_wait <= 2 * ATTEMPTS_MAX, "{longest_wait} rounds");
     }
 }
