@@ -8,11 +8,11 @@ use quorate_protocol::{Alarm, BrokerId, PeerFacts};
 
 use crate::alarms::AlarmKind;
 
-/// The alarms that this broker raises about itself, and the facts from which every broker derives
-/// others.
+/// The alarms that this broker raises, and the facts from which every broker derives others.
 #[derive(Debug, Default)]
 pub(crate) struct OwnState {
     alarms: Mutex<BTreeMap<AlarmKind, String>>,
+    about_others: Mutex<Vec<Alarm>>,
     facts: Mutex<PeerFacts>,
 }
 
@@ -24,6 +24,15 @@ impl OwnState {
             Some(text) => alarms.insert(kind, text),
             None => alarms.remove(&kind),
         };
+    }
+
+    /// Replaces the alarms about other brokers.
+    pub(crate) fn set_alarms_about_others(&self, alarms: Vec<Alarm>) {
+        *self.about_others.lock() = alarms;
+    }
+
+    pub(crate) fn alarms_about_others(&self) -> Vec<Alarm> {
+        self.about_others.lock().clone()
     }
 
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {

@@ -92,11 +92,13 @@ async fn lost_disk(walk: &Walk, lab: &mut Lab, admin: &Admin) {
     fs::rename(&data, &kept).unwrap();
     lab.begin(3);
     let refused = walk.raised(admin, "peer_refused", "broker 3").await;
+    let stalled = walk.raised(admin, "replica_stalled", "broker 3").await;
     lab.kill(3).await;
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&kept, &data).unwrap();
     lab.start(&[3]).await;
     refused.ended(admin).await;
+    stalled.ended(admin).await;
 }
 
 /// Returns an address that forwards packets to `target` and back, with a delay while `is_slow` is

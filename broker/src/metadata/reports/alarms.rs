@@ -84,6 +84,8 @@ pub(crate) fn own_alarms(
     if ahead.unsigned_abs() > CLOCK_SKEW_US_MAX {
         alarms.push(clock_skew(own_id, ahead));
     }
+    // Last, so that a list that is cut short has this broker's own.
+    alarms.extend(own_state.alarms_about_others());
     alarms
 }
 

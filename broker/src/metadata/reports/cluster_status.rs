@@ -1,7 +1,7 @@
 //! The status of the cluster as this broker sees it, from connections, reports and metadata.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_protocol::quantity::counted;
@@ -151,6 +151,11 @@ impl StatusBuilder<'_> {
         alarms.splice(..0, self.topology.fence_alarm());
         let up = |id: &BrokerId| states.get(id).is_some_and(|peer| peer.state == Reach::Up);
         alarms.extend(self.leaders.alarms_of(up));
+        // Every broker that sees the stall of another one reports it.
+        let mut stalled = BTreeSet::new();
+        alarms.retain(|alarm| {
+            !AlarmKind::ReplicaStalled.matches(alarm) || stalled.insert(alarm.broker)
+        });
         for (id, peer) in states.iter() {
             if let Some(reason) = &peer.refused {
                 alarms.push(AlarmKind::PeerRefused.of_broker(*id, reason));

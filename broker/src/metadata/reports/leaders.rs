@@ -207,7 +207,7 @@ impl Leaders {
         self.shared.table.read().facts.clone()
     }
 
-    /// Handles the alarms that a broker has raised about itself.
+    /// Handles the alarms that a broker has raised.
     pub(in crate::metadata) fn handle_alarms(&self, from: BrokerId, alarms: PeerAlarms) {
         let is_paused = alarms
             .alarms
@@ -221,7 +221,7 @@ impl Leaders {
         table.alarms.insert(from, alarms.alarms.into_vec());
     }
 
-    /// The alarms that these other brokers have raised about themselves.
+    /// The alarms that these other brokers have raised.
     pub(in crate::metadata) fn alarms_of(&self, brokers: impl Fn(&BrokerId) -> bool) -> Vec<Alarm> {
         let table = self.shared.table.read();
         let reported = table.alarms.iter().filter(|(broker, _)| brokers(broker));
@@ -327,7 +327,9 @@ impl PartitionReport {
     pub(crate) fn in_sync(&self) -> impl Iterator<Item = BrokerId> {
         let led = self.leader.is_some();
         let followers = self.followers.iter().filter(move |_| led);
-        let complete = followers.filter(|follower| follower.in_sync);
+        // The followers may be those of the previous leader, with the present one among them.
+        let complete =
+            followers.filter(|follower| follower.in_sync && Some(follower.broker) != self.leader);
         self.leader
             .into_iter()
             .chain(complete.map(|follower| follower.broker))
@@ -355,7 +357,7 @@ struct ReportTable {
     led: BTreeMap<GroupId, LedRecord>,
     brokers: BTreeMap<BrokerId, BrokerReport>,
     facts: BTreeMap<BrokerId, BrokerFacts>,
-    /// What other brokers have raised about themselves.
+    /// What other brokers have raised.
     alarms: BTreeMap<BrokerId, Vec<Alarm>>,
     /// The number of full lists that each broker has begun to send.
     lists: BTreeMap<BrokerId, u64>,
@@ -512,5 +514,20 @@ mod tests {
         assert_eq!(newest(None, at(one, 5)), (one, 5));
         assert_eq!(newest(at(two, 1), None), (two, 1));
         assert_eq!(newest(None, None), (None, 0));
+    }
+
+    #[test]
+    fn new_leader_is_in_sync_only_once() {
+        let follower = |id| FollowerState {
+            broker: BrokerId::new(id),
+            lag: 0,
+            in_sync: true,
+        };
+        let report = PartitionReport {
+            leader: Some(BrokerId::new(2)),
+            followers: vec![follower(2), follower(3)],
+            ..PartitionReport::default()
+        };
+        assert_eq!(Vec::from_iter(report.in_sync()), [2, 3].map(BrokerId::new));
     }
 }

@@ -13,3 +13,4 @@ pub(super) mod leaders;
 pub(super) mod peer_requests;
 mod ranges;
 pub(super) mod send;
+mod stalls;

@@ -24,6 +24,7 @@ use crate::metadata::join_all::join_all;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reports::alarms::{copy_paused, own_alarms};
 use crate::metadata::reports::leaders::Leaders;
+use crate::metadata::reports::stalls::{Behind, Stalls};
 use crate::metadata::settings::LocalStatus;
 use crate::partition::{ChangeCursor, Partition};
 use crate::peers::Reach;
@@ -80,6 +81,7 @@ pub(crate) struct ReportHistory {
     lists: u32,
     /// How far the changes of leadership are reported.
     changes: ChangeCursor,
+    stalls: Stalls,
 }
 
 impl ReportHistory {
@@ -263,12 +265,18 @@ impl StatusReporter {
         let registry = self.leaders.registry();
         let inspected = registry.inspect_led().await;
         let ready = inspected.iter().filter(|(_, inspection)| inspection.ready);
+        let mut behind = self.unreachable();
         let led = ready.filter_map(|(group, inspection)| {
             let partition = registry.by_group(*group)?;
             let before = self.history.committed.get(group).copied();
-            Some(led_partition(&partition, inspection, before))
+            let led = led_partition(&partition, inspection, before);
+            add_lagging_voters(&mut behind, &partition, inspection, &led);
+            Some(led)
         });
         let led = led.collect();
+        let (own_id, now) = (self.own_id(), self.clock.monotonic());
+        let stalled = self.history.stalls.update(own_id, &behind, now);
+        self.own_state.set_alarms_about_others(stalled);
         if regular {
             let commits = inspected.iter().map(|(group, seen)| (*group, seen.commit));
             self.history.committed = commits.collect();
@@ -382,6 +390,23 @@ impl StatusReporter {
         up.map(|(broker, _)| *broker).collect()
     }
 
+    /// The brokers to which this one has no working connection. One that was added and has never
+    /// started has no replica yet.
+    fn unreachable(&self) -> BTreeMap<BrokerId, Behind> {
+        let Some(peers) = &self.proposer.directory().peers else {
+            return BTreeMap::new();
+        };
+        let states = Arc::clone(&peers.states().borrow());
+        let away = states
+            .iter()
+            .filter(|(broker, state)| state.state != Reach::Up && !peers.is_unstarted(**broker));
+        away.map(|(broker, state)| {
+            let reason = state.obstacle().unwrap_or("no answer");
+            (*broker, Behind::Unreachable(reason.to_owned()))
+        })
+        .collect()
+    }
+
     fn forget_deleted(&self) {
         let topology = self.proposer.directory().applied.topology.borrow().clone();
         let partitions = topology.topics().flat_map(|topic| &topic.partitions);
@@ -430,6 +455,40 @@ fn led_partition(
         bytes: status.bytes.get(),
         subscribers: u32::try_from(status.subscribers).unwrap_or(u32::MAX),
         followers: Bounded::clipped(followers),
+    }
+}
+
+/// Adds the voters of a partition that are not in sync. The alarm `move_stalled` watches learners.
+fn add_lagging_voters(
+    behind: &mut BTreeMap<BrokerId, Behind>,
+    partition: &Partition,
+    inspection: &Inspection,
+    led: &LedPartition,
+) {
+    for follower in led.followers.iter().filter(|follower| !follower.in_sync) {
+        let members = partition.members();
+        let voter = inspection.progress.iter().find(|progress| {
+            members.broker_of(progress.replica) == Some(follower.broker)
+                && inspection.membership.voters.contains(&progress.replica)
+        });
+        let Some(voter) = voter else {
+            continue;
+        };
+        let state = match (voter.active, voter.snapshot) {
+            (false, _) => "does not answer",
+            (true, true) => "is waiting for a snapshot, or receiving it",
+            (true, false) => "does not reduce its lag",
+        };
+        let entry = behind.entry(follower.broker);
+        let first = || Behind::Replicas {
+            count: 0,
+            lag: 0,
+            example: (partition.spec().label(), state),
+        };
+        if let Behind::Replicas { count, lag, .. } = entry.or_insert_with(first) {
+            *count += 1;
+            *lag = lag.saturating_add(follower.lag);
+        }
     }
 }
 
