@@ -19,8 +19,20 @@ impl<M: StateMachine> Replica<M> {
         {
             return Ok(());
         }
+        // A full disk has a reserve for votes.
+        if !self.persistence.is_disk_full() && !self.others_can_elect() {
+            return Ok(());
+        }
         self.best_successor()
             .map_or(Ok(()), |successor| self.transfer(successor))
+    }
+
+    /// Whether a successor wins without this replica's vote. Otherwise a transfer would leave the
+    /// group without a leader until the vote is flushed.
+    fn others_can_elect(&self) -> bool {
+        let voters = &self.membership.voters;
+        let others = voters.iter().filter(|id| **id != self.identity.replica);
+        others.filter(|id| self.is_active(**id)).count() > voters.len() / 2
     }
 
     /// Halts the replica at once, or, if it leads and has a successor, after one election timeout
