@@ -79,7 +79,7 @@ pub(crate) enum Command {
     #[command(hide = true)]
     #[cfg(feature = "tools")]
     DemoStep(demo::processing_step::Arguments),
-    /// Test the guarantees: kill, pause, isolate and slow down brokers under load; check every message
+    /// Test the guarantees: kill, pause, isolate and slow brokers under load; check each message
     #[cfg(feature = "tools")]
     Torture(torture::Arguments),
     /// Run a member of the consumer group of `torture`

@@ -24,7 +24,7 @@ use crate::local::{BrokerProcess, Layout};
 use crate::process::clock;
 use crate::process::clock::Instant;
 use crate::tools::random::Random;
-use crate::tools::torture::slow_link::{Bottleneck, SlowLink, Traffic};
+use crate::tools::torture::slow_link::{Bottleneck, LinkTraffic, SlowLink};
 
 /// The largest UDP packet.
 const PACKET_BYTES_MAX: usize = 65_536;
@@ -167,11 +167,11 @@ impl Network {
     }
 
     /// Removes that limit, and returns what has arrived at it.
-    pub(super) fn speed_up(&self) -> Traffic {
+    pub(super) fn speed_up(&self) -> LinkTraffic {
         let mut removed = None;
         self.faults
             .send_modify(|faults| removed = faults.bottleneck.take());
-        removed.map_or_else(Traffic::default, |bottleneck| bottleneck.lock().traffic)
+        removed.map_or_else(LinkTraffic::default, |bottleneck| bottleneck.lock().traffic)
     }
 
     /// The error of a relay that has ended. The results of the test are invalid then.
@@ -387,7 +387,7 @@ mod tests {
         }
         assert!(clock::since(begin) >= Duration::from_millis(50));
         assert!(matches!(action((3, 2)), PacketAction::Queued(_)));
-        assert_ne!(network.speed_up(), Traffic::default());
+        assert_ne!(network.speed_up(), LinkTraffic::default());
         assert_eq!(action((3, 2)), PacketAction::Passed);
     }
 

@@ -43,7 +43,7 @@ fn megabytes(bytes: u64) -> f64 {
 
 /// What has arrived at a bottleneck.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Traffic {
+pub(super) struct LinkTraffic {
     carried_bytes: u64,
     dropped_packets: u64,
 }
@@ -54,7 +54,7 @@ pub(super) struct Bottleneck {
     pub(super) link: SlowLink,
     /// When the last packet in the queue will have passed.
     idle_at: Instant,
-    pub(super) traffic: Traffic,
+    pub(super) traffic: LinkTraffic,
 }
 
 impl Bottleneck {
@@ -62,7 +62,7 @@ impl Bottleneck {
         Self {
             link,
             idle_at: now,
-            traffic: Traffic::default(),
+            traffic: LinkTraffic::default(),
         }
     }
 
@@ -90,7 +90,7 @@ pub(super) struct SlowLinkCounts {
 }
 
 impl SlowLinkCounts {
-    pub(super) fn add_traffic(&mut self, traffic: Traffic) {
+    pub(super) fn add_traffic(&mut self, traffic: LinkTraffic) {
         self.carried_bytes += traffic.carried_bytes;
         self.dropped_packets += traffic.dropped_packets;
     }
@@ -183,7 +183,7 @@ mod tests {
         }
         assert_eq!(queue.admit(1, now), None);
         assert!(queue.admit(1000, now + MILLISECOND).is_some());
-        let traffic = Traffic {
+        let traffic = LinkTraffic {
             carried_bytes: 102_000,
             dropped_packets: 1,
         };
