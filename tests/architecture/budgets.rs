@@ -21,7 +21,7 @@ const OWN_BUDGETS: &[(&str, usize)] = &[
     ("docs/internals/speed.md", 1_900),
     ("docs/internals/spool.md", 1_500),
     ("docs/internals/storage.md", 7_100),
-    ("docs/internals/testing.md", 5_700),
+    ("docs/internals/testing.md", 6_000),
     ("docs/internals/tests-of-guarantees.md", 2_500),
     ("docs/start.md", 1_300),
     ("tests/conformance/README.md", 1_400),

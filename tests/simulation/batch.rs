@@ -93,6 +93,7 @@ fn explain(options: &Options, violations: &[String]) {
 fn replay(options: &Options) -> String {
     let what = match options.scenario {
         Some(scenario) => format!("--scenario {}", scenario.name),
+        None if options.lasting => "--lasting".to_owned(),
         None => format!("--seconds {}", options.time.as_secs()),
     };
     format!(
@@ -170,7 +171,7 @@ pub(crate) fn hunt(batch: &Batch, names: &[String]) -> bool {
         let mut found = BTreeMap::new();
         for_each_seed(batch, one.name, |seed, ended| {
             // A seed that fails without the bug does not prove that the bug was detected.
-            if ended.good || !run_in_child(seed, batch, &[]).good {
+            if ended.good || !run_in_child(seed, batch, batch.options_of(seed)).good {
                 return ControlFlow::Continue(());
             }
             found.insert(seed, ended.violation().to_owned());
@@ -218,7 +219,7 @@ fn for_each_seed(
             let Some(seed) = waiting.lock().next() else {
                 return;
             };
-            let ended = run_planted(seed, batch, planted, &[]);
+            let ended = run_planted(seed, batch, planted, batch.options_of(seed));
             if look.lock()(seed, ended).is_break() {
                 *waiting.lock() = 0..0;
             }

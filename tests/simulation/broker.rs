@@ -129,6 +129,11 @@ impl BrokerHost {
         drop(self.host.spawn(running));
     }
 
+    /// Sets `limits.metadata_silence_ms_max` for the next start.
+    pub(crate) const fn limit_silence(&mut self, time: Duration) {
+        self.config.limits.metadata_silence_max = Some(time);
+    }
+
     /// Replaces the disk by an empty one; `mode` applies to the next start.
     pub(crate) fn renew(&mut self, mode: InitMode) {
         self.disk.replace();

@@ -14,7 +14,8 @@ const USAGE: &str = "\
 usage: cargo test --config tests/simulation/optimised.toml -p quorate-tests --test simulation -- [OPTIONS]
   --seed N        simulate one seed in this process
   --seeds N[..M]  simulate many seeds, each in its own process: from 0 up to N, or from N up to M
-  --seconds N     simulated time during which faults are injected (60)
+  --lasting       faults that stay while the checks run; without it, --seeds has them in every fourth history
+  --seconds N     simulated time during which random faults are injected (60)
   --brokers N     number of brokers (3)
   --jobs N        seeds or tests that run in parallel (one for each core)
   --trace FILE    write every event of the seed to a file
@@ -56,6 +57,19 @@ pub(crate) struct Batch {
     pub(crate) seconds: u64,
     pub(crate) brokers: u16,
     pub(crate) jobs: usize,
+    /// Whether all histories have lasting faults.
+    pub(crate) lasting: bool,
+}
+
+impl Batch {
+    /// The options that choose the kind of a seed's history. The short tests use the first seeds,
+    /// so those keep their random faults.
+    pub(crate) const fn options_of(&self, seed: u64) -> &'static [&'static str] {
+        match self.lasting || (seed % 4 == 3 && seed > 7) {
+            true => &["--lasting"],
+            false => &[],
+        }
+    }
 }
 
 impl Command {
@@ -68,6 +82,7 @@ impl Command {
             seconds: SECONDS,
             brokers: BROKERS,
             jobs: thread::available_parallelism().map_or(1, usize::from),
+            lasting: false,
         };
         let mut trace = None;
         let mut aloud = false;
@@ -86,6 +101,7 @@ impl Command {
                 "--scenario" => scenario = Some(disaster(value()?)?),
                 "--plant" => return Ok(Self::Plant(PathBuf::from(value()?))),
                 "--traffic" => return Ok(Self::Traffic(number(value()?)?)),
+                "--lasting" => batch.lasting = true,
                 "--hunt" => hunts = true,
                 "--disasters" => {
                     words.extend(disasters::all().map(|one| one.name.to_owned()));
@@ -99,9 +115,9 @@ impl Command {
                 word => words.push(word.to_owned()),
             }
         }
-        if scenario.is_some() && (seeds.is_some() || hunts) {
+        if scenario.is_some() && (seeds.is_some() || hunts || batch.lasting) {
             return Err(format!(
-                "--scenario runs one seed, so leave out --seeds and --hunt\n{USAGE}"
+                "--scenario runs one seed, so leave out --seeds, --lasting and --hunt\n{USAGE}"
             ));
         }
         if let Some(seed) = seed.or_else(|| scenario.map(|_| SCENARIO_SEED)) {
@@ -110,6 +126,7 @@ impl Command {
                 time: Duration::from_secs(batch.seconds),
                 brokers: batch.brokers,
                 scenario,
+                lasting: batch.lasting,
                 trace,
                 aloud,
             }));
@@ -120,6 +137,7 @@ impl Command {
         }
         Ok(match seeds {
             Some(seeds) => Self::Batch(Batch { seeds, ..batch }),
+            None if batch.lasting => return Err(format!("--lasting needs seeds\n{USAGE}")),
             None => Self::Tests(words, batch.jobs),
         })
     }

@@ -81,6 +81,32 @@ pub(crate) fn inflict(
     None
 }
 
+/// The blocks in the files of logs that consist of this byte, in the order of the files' names: the
+/// file, the block, and whether it was durable before the latest flush.
+pub(crate) fn blocks_of(
+    volume: &SimulatedStorage,
+    dir: &Path,
+    byte: u8,
+) -> Vec<(PathBuf, Range<usize>, bool)> {
+    let files = files(volume, dir);
+    let has_records = |path: &&PathBuf| {
+        let name = path.to_str().unwrap();
+        (name.ends_with(".seg") || name.ends_with(".part")) && !name.contains("-journal")
+    };
+    let mut found = Vec::new();
+    for path in files.iter().filter(has_records) {
+        let bytes = volume.contents(path).unwrap();
+        let durable = durable(path, &bytes, &files);
+        for (number, block) in bytes.chunks(BLOCK).enumerate() {
+            if block == [byte; BLOCK] {
+                let end = (number + 1) * BLOCK;
+                found.push((path.clone(), end - BLOCK..end, end <= durable.end));
+            }
+        }
+    }
+    found
+}
+
 /// All files in a directory that a start would read, with their content.
 pub(crate) fn copy(volume: &SimulatedStorage, dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let files = files(volume, dir).into_iter();

@@ -3,9 +3,10 @@
 //! Each process gets its own [`Mounted`] storage. After the end of the process that storage has no
 //! effect, so that destructors cannot write.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::io::IoSlice;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,8 @@ use crate::{clock, damage, trace};
 
 /// The length of the header of a segment.
 const PAGE: u64 = 4096;
+/// How often work that waits for a hung disk checks whether the disk answers again.
+const HUNG_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A disk, which is kept when the processes that use it exit.
 #[derive(Debug)]
@@ -54,6 +57,32 @@ struct State {
     /// Even a write into blocks that a file has finds no space.
     refuses_overwrites: bool,
     damaged: bool,
+    hang: Option<Hang>,
+    /// Whether work of a thread pool is running.
+    in_pool: bool,
+    /// The calls outside of the thread pools while the disk hung.
+    blocking_calls: BTreeSet<String>,
+    sector: Option<BadSector>,
+}
+
+/// What a disk that never answers leaves to its readers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hang {
+    /// The page cache has the files.
+    Cached,
+    /// Every read needs the device.
+    Uncached,
+}
+
+/// A sector that stays bad until its file is removed or its directory is renamed.
+#[derive(Clone, Debug)]
+pub(crate) struct BadSector {
+    path: PathBuf,
+    bytes: Range<usize>,
+    /// Reads fail. Otherwise they return a wrong bit.
+    unreadable: bool,
+    /// When the broker first read it.
+    pub(crate) first_read: Option<Duration>,
 }
 
 /// The place in a recovery at which the power fails.
@@ -81,6 +110,10 @@ impl Disk {
             failing: [false; 2],
             refuses_overwrites: false,
             damaged: false,
+            hang: None,
+            in_pool: false,
+            blocking_calls: BTreeSet::new(),
+            sector: None,
         };
         Arc::new(Self {
             seed,
@@ -151,6 +184,76 @@ impl Disk {
     /// Stalls the disk for a while.
     pub(crate) fn stall(&self, time: Duration) {
         self.state.lock().stalled_until = clock::now() + time;
+    }
+
+    /// Completes no work until [`Self::clear_faults`].
+    pub(crate) fn hang(&self, hang: Hang) {
+        self.state.lock().hang = Some(hang);
+    }
+
+    /// The calls that would have stopped the broker's own thread, because the disk hung.
+    pub(crate) fn blocking_calls(&self) -> BTreeSet<String> {
+        self.state.lock().blocking_calls.clone()
+    }
+
+    /// Notes a call that needs the device.
+    fn note_call(&self, call: &str, path: &Path) {
+        let mut state = self.state.lock();
+        if state.hang.is_some() && !state.in_pool {
+            let call = format!("{call} of {}", path.display());
+            state.blocking_calls.insert(call);
+        }
+    }
+
+    /// Makes a sector unreadable, or flips one of its bits. The broker may be running.
+    pub(crate) fn spoil(&self, path: &Path, bytes: Range<usize>, unreadable: bool) {
+        let what = if unreadable { "unreadable" } else { "damaged" };
+        let line = format!("{}: {} is {what} at {bytes:?}", self.host, path.display());
+        trace::log("disk", &line);
+        let mut state = self.state.lock();
+        if !unreadable {
+            let mut content = self.volume().contents(path).unwrap();
+            content[bytes.start] ^= 1;
+            self.volume().plant(path, &content);
+            state.damaged = true;
+        }
+        state.sector = Some(BadSector {
+            path: path.to_owned(),
+            bytes,
+            unreadable,
+            first_read: None,
+        });
+    }
+
+    /// The bad sector, while its file is in use.
+    pub(crate) fn bad_sector(&self) -> Option<BadSector> {
+        self.state.lock().sector.clone()
+    }
+
+    /// Notes a read; fails if it includes an unreadable sector. A read from the page cache then
+    /// finds nothing, and does not reach the sector.
+    fn read(&self, path: &Path, position: u64, length: usize, waits: bool) -> io::Result<()> {
+        let start = usize::try_from(position).unwrap();
+        let is_read = |sector: &&mut BadSector| {
+            sector.path == path && start < sector.bytes.end && sector.bytes.start < start + length
+        };
+        let mut state = self.state.lock();
+        let Some(sector) = state.sector.as_mut().filter(is_read) else {
+            return Ok(());
+        };
+        if waits || !sector.unreadable {
+            sector.first_read.get_or_insert_with(clock::now);
+        }
+        match sector.unreadable {
+            true => Err(rustix::io::Errno::IO.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// Forgets the bad sector if it is in this file or directory, which is no longer in use.
+    fn release(&self, path: &Path) {
+        let sector = &mut self.state.lock().sector;
+        sector.take_if(|sector| sector.path.starts_with(path));
     }
 
     /// Limits the free space; `None` removes the limit.
@@ -230,6 +333,7 @@ impl Disk {
         state.fails_at_append = false;
         (state.aim, state.later_aims) = (None, Vec::new());
         state.failing = [false; 2];
+        (state.hang, state.sector) = (None, None);
     }
 
     /// The volume, without delays and faults.
@@ -313,6 +417,7 @@ impl Mounted {
     /// Records a change of a directory, unless the power fails before it.
     fn change_names(&self, what: Change, path: &Path) -> io::Result<()> {
         change(&self.disk, &self.power)?;
+        self.disk.note_call("a change", path);
         let name = path.as_os_str().as_encoded_bytes();
         self.disk.record(what, 0, (name.len(), crc32c(name)));
         Ok(())
@@ -349,6 +454,7 @@ fn change(disk: &Disk, power: &Power) -> io::Result<()> {
 impl Storage for Mounted {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>> {
         self.power.check()?;
+        self.disk.note_call("open", path);
         if access == Access::CreateNew {
             self.change_names(Change::Name, path)?;
         }
@@ -367,16 +473,20 @@ impl Storage for Mounted {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         self.power.check()?;
+        self.disk.note_call("list", path);
         self.disk.volume().list(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.change_names(Change::Name, to)?;
+        self.disk.release(from);
+        self.disk.release(to);
         self.disk.volume().rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.change_names(Change::Name, path)?;
+        self.disk.release(path);
         self.disk.volume().remove(path)
     }
 
@@ -396,6 +506,7 @@ impl Storage for Mounted {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         self.power.check()?;
+        self.disk.note_call("exists", path);
         self.disk.volume().exists(path)
     }
 
@@ -406,6 +517,7 @@ impl Storage for Mounted {
 
     fn space(&self, path: &Path) -> io::Result<Space> {
         self.power.check()?;
+        self.disk.note_call("space", path);
         self.disk.volume().space(path)
     }
 
@@ -415,6 +527,8 @@ impl Storage for Mounted {
         if self.disk.state.lock().random.chance(250) {
             return Err(io::ErrorKind::Unsupported.into());
         }
+        self.disk.note_call("a read", path);
+        self.disk.read(path, position, len, true)?;
         self.disk.volume().read_from_device(path, position, len)
     }
 
@@ -452,13 +566,19 @@ impl Storage for Mounted {
         };
         let queue = Arc::clone(queue);
         let power = Arc::clone(&self.power);
+        let disk = Arc::clone(&self.disk);
         drop(runtime.spawn(async move {
             tokio::time::sleep(delay).await;
+            while disk.state.lock().hang.is_some() {
+                tokio::time::sleep(HUNG_INTERVAL).await;
+            }
             // Work is done in the order in which it was submitted, even if its timers fire out of
             // order.
             let work = queue.lock().waiting.pop_front();
             if power.supply() == Supply::On {
+                disk.state.lock().in_pool = true;
                 work.into_iter().for_each(|work| work());
+                disk.state.lock().in_pool = false;
             }
         }));
     }
@@ -499,6 +619,7 @@ impl Opened {
 
     fn flush(&self) -> io::Result<()> {
         change(&self.disk, &self.power)?;
+        self.disk.note_call("a flush", &self.path);
         self.disk.record(Change::Flush, 0, (0, 0));
         self.file.sync_all()
     }
@@ -510,6 +631,8 @@ impl File for Opened {
         if self.disk.fails(0) {
             return Err(io::Error::other("injected read error"));
         }
+        self.disk.note_call("a read", &self.path);
+        self.disk.read(&self.path, position, buffer.len(), true)?;
         self.file.read_at(buffer, position)
     }
 
@@ -517,6 +640,15 @@ impl File for Opened {
         self.power.check()?;
         // Some reads miss the page cache.
         if self.disk.state.lock().random.chance(500) {
+            return Ok(None);
+        }
+        let is_uncached = self.disk.state.lock().hang == Some(Hang::Uncached);
+        if is_uncached
+            || self
+                .disk
+                .read(&self.path, position, buffer.len(), false)
+                .is_err()
+        {
             return Ok(None);
         }
         self.file.read_at_nowait(buffer, position)
@@ -533,6 +665,7 @@ impl File for Opened {
         }
         drop(state);
         change(&self.disk, &self.power)?;
+        self.disk.note_call("a write", &self.path);
         self.count_aimed(position);
         let length = slices.iter().map(|slice| slice.len()).sum();
         let checksum = slices.first().map_or(0, |slice| crc32c(slice));
@@ -556,6 +689,7 @@ impl File for Opened {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         change(&self.disk, &self.power)?;
+        self.disk.note_call("set_len", &self.path);
         self.disk.record(Change::Length, len, (0, 0));
         self.file.set_len(len)
     }

@@ -185,7 +185,8 @@ fn is_settled(one: &PartitionHealth) -> bool {
     one.in_sync.len() == 3 && one.leader.as_ref() == one.replicas.first()
 }
 
-fn run<T: Send + 'static>(
+/// Runs a task on the probing client, and waits for its result.
+pub(crate) fn run<T: Send + 'static>(
     world: &mut World,
     failure: &str,
     task: impl Future<Output = quorate::Result<T>> + Send + 'static,

@@ -55,6 +55,10 @@ mod interpose;
 #[cfg(simulator)]
 mod large_topic;
 #[cfg(simulator)]
+mod lasting;
+#[cfg(simulator)]
+mod link;
+#[cfg(simulator)]
 mod machines;
 #[cfg(simulator)]
 mod members;

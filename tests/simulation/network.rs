@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use quorate_protocol::crc32c;
 
 use crate::clock::TICK;
+use crate::link::Link;
 use crate::random::Random;
 use crate::trace::Event;
 use crate::{clock, trace};
@@ -55,7 +56,7 @@ pub(crate) struct Volume {
     pub(crate) bytes: u64,
 }
 
-/// What was sent over each link: from, to.
+/// What each link has carried: from, to.
 pub(crate) type LinkVolumes = BTreeMap<(IpAddr, IpAddr), Volume>;
 
 /// One datagram.
@@ -84,6 +85,8 @@ struct State {
     faults: DatagramFaults,
     /// The cut links: from, to.
     cut: BTreeSet<(IpAddr, IpAddr)>,
+    /// The links with a rate, each with the pairs of hosts that share it: from, to.
+    slow: Vec<(BTreeSet<(IpAddr, IpAddr)>, Link)>,
     mailboxes: BTreeMap<SocketAddr, Arc<Mutex<Mailbox>>>,
     /// Datagrams that have not arrived, by arrival time and number.
     in_transit: BTreeMap<(Duration, u64), (SocketAddr, Datagram)>,
@@ -98,6 +101,7 @@ impl Network {
             random: Random::new(seed, "network"),
             faults: DatagramFaults::default(),
             cut: BTreeSet::new(),
+            slow: Vec::new(),
             mailboxes: BTreeMap::new(),
             in_transit: BTreeMap::new(),
             next_port: PORT_FIRST,
@@ -136,6 +140,19 @@ impl Network {
         self.state.lock().cut.insert((from, to));
     }
 
+    /// Sends all datagrams between a host and some others over one such link in each direction,
+    /// until [`Self::remove_rates`].
+    pub(crate) fn limit_rate(&self, host: IpAddr, others: &[IpAddr], link: Link) {
+        let inward = others.iter().map(|other| (*other, host)).collect();
+        let outward = others.iter().map(|other| (host, *other)).collect();
+        let slow = &mut self.state.lock().slow;
+        slow.extend([(inward, link), (outward, link)]);
+    }
+
+    pub(crate) fn remove_rates(&self) {
+        self.state.lock().slow.clear();
+    }
+
     /// Restores the links among some hosts.
     pub(crate) fn reunite(&self, hosts: &BTreeSet<IpAddr>) {
         let among = |(from, to): &(IpAddr, IpAddr)| hosts.contains(from) && hosts.contains(to);
@@ -157,7 +174,7 @@ impl Network {
         self.state.lock().counts
     }
 
-    /// What was sent since the last call; nothing at the first.
+    /// What the links have carried since the last call; nothing at the first.
     pub(crate) fn take_volumes(&self) -> LinkVolumes {
         let volumes = &mut self.state.lock().volumes;
         volumes.replace(LinkVolumes::new()).unwrap_or_default()
@@ -165,12 +182,12 @@ impl Network {
 
     pub(crate) fn send(&self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
         let mut state = self.state.lock();
-        if let Some(volumes) = &mut state.volumes {
+        let (bytes, arrivals) = state.apply_faults((from, to), bytes);
+        if let (Some(volumes), [Some(_), _]) = (&mut state.volumes, arrivals) {
             let volume = volumes.entry((from.ip(), to.ip())).or_default();
             volume.datagrams += 1;
             volume.bytes += bytes.len() as u64;
         }
-        let (bytes, arrivals) = state.apply_faults((from, to), bytes);
         trace::record(Event::Sent {
             from,
             to,
@@ -247,7 +264,16 @@ impl State {
             let at = usize::try_from(self.random.within(0..bytes.len() as u64)).unwrap();
             Arc::make_mut(&mut copy)[at] ^= 1 << self.random.within(0..8);
         }
-        let mut first = clock::now() + TICK + self.milliseconds(0..far + 1);
+        let way = (from.ip(), to.ip());
+        let sent = match self.slow.iter_mut().find(|(ways, _)| ways.contains(&way)) {
+            Some((_, link)) => link.enqueue(clock::now(), bytes.len()),
+            None => Some(clock::now()),
+        };
+        let Some(sent) = sent else {
+            self.counts.lost += 1;
+            return (copy, [None, None]);
+        };
+        let mut first = sent + TICK + self.milliseconds(0..far + 1);
         if self.random.chance(held) {
             self.counts.held += 1;
             first += self.milliseconds(1..20);

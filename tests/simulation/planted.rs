@@ -5,6 +5,7 @@
 
 mod balancer;
 mod groups;
+mod lasting;
 mod spools;
 mod tested;
 mod topic_copies;
@@ -350,6 +351,7 @@ pub(crate) fn simulated() -> impl Iterator<Item = &'static Planted> {
     CORE.iter()
         .chain(balancer::ALL)
         .chain(groups::ALL)
+        .chain(lasting::ALL)
         .chain(spools::ALL)
         .chain(zones::ALL)
         .chain(topic_copies::ALL)

@@ -20,6 +20,7 @@ use crate::counters::COUNTERS;
 use crate::dates::Dates;
 use crate::fault::Fault;
 use crate::host::{Host, Slot};
+use crate::lasting::{Lasting, Setup};
 use crate::nemesis::Nemesis;
 use crate::operator::{Done, Operator, Task};
 use crate::scenario::{Scenario, Step};
@@ -27,8 +28,8 @@ use crate::trace::Summary;
 use crate::workload::{Plan, Shared, TOPIC};
 use crate::world::World;
 use crate::{
-    balancer, clock, copies, counters, coverage, large_topic, members, merged, spools, tombstones,
-    topic_copies, trace, workload, zones,
+    balancer, clock, copies, counters, coverage, large_topic, lasting, members, merged, spools,
+    tombstones, topic_copies, trace, workload, zones,
 };
 
 /// Limit for the first start of a cluster, and for the creation of its first topic.
@@ -54,6 +55,8 @@ const FLUSH_INTERVAL: Duration = Duration::from_millis(200);
 const DEADLINE: Duration = Duration::from_secs(5);
 /// How much later than its deadline such a publish may end.
 const GRACE: Duration = Duration::from_millis(500);
+/// How long applications that did not run during the checks run before lasting faults end.
+const LATE_WORK: Duration = Duration::from_secs(2);
 /// The number of the first probing producer.
 const PROBE: u32 = 1_000;
 
@@ -69,6 +72,8 @@ pub(crate) struct Options {
     pub(crate) brokers: u16,
     /// Replaces the random faults.
     pub(crate) scenario: Option<Scenario>,
+    /// Whether the faults stay while the checks run, instead of random ones that end.
+    pub(crate) lasting: bool,
     /// The file that receives every event.
     pub(crate) trace: Option<PathBuf>,
     /// Whether to print log lines.
@@ -121,6 +126,8 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
         (plan.replicas, plan.spares, plan.tasks, plan.flushed) = (3, 0, &[], true);
         plan.zones = 0;
         (scenario.prepare)(&mut plan);
+    } else if options.lasting {
+        lasting::prepare(&mut plan);
     } else {
         plan = balancer::draw(plan);
     }
@@ -135,6 +142,7 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
         working: BTreeMap::new(),
         process_starts: [0; 2],
         probes: 0,
+        lasted: Vec::new(),
         plan,
         violations: Vec::new(),
         verdict: Verdict::default(),
@@ -150,31 +158,13 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
     run.violations.append(&mut run.comparison.differences);
     let (mut unsafe_steps, moves) = balancer::findings();
     run.violations.append(&mut unsafe_steps);
-    let operated = run.operated.lock().clone();
-    let faults = Fault::ALL.map(|fault| {
-        let count = run.nemesis.done.get(&fault);
-        (format!("{fault:?}"), count.copied().unwrap_or(0))
-    });
-    let tasks = Task::ALL.map(|task| {
-        let count = operated.get(&task);
-        (format!("{task:?}"), count.copied().unwrap_or(0))
-    });
-    let mut reached: Vec<_> = faults.into_iter().chain(tasks).chain(moves).collect();
-    reached.push((
-        "checkpoints-compared".to_owned(),
-        run.comparison.checkpoints,
-    ));
-    reached.extend(coverage::seen().map(|(event, count)| (event.to_owned(), count)));
-    let datagrams = run.world.network.counts();
-    let datagrams = [
-        ("sent", datagrams.sent),
-        ("lost", datagrams.lost),
-        ("doubled", datagrams.doubled),
-        ("held", datagrams.held),
-        ("damaged", datagrams.damaged),
-        ("cut", datagrams.cut),
-    ];
-    reached.extend(datagrams.map(|(kind, count)| (format!("datagrams-{kind}"), count)));
+    let mut reached = run.reached();
+    reached.extend(moves);
+    if options.lasting {
+        // A count of 0 demands the event of a batch, and most events need random faults.
+        reached.retain(|(_, count)| *count > 0);
+        reached.append(&mut run.lasted);
+    }
     drop(run.world);
     Outcome {
         verdict: run.verdict,
@@ -198,6 +188,8 @@ struct Run {
     process_starts: [u32; 2],
     /// The number of probes so far.
     probes: u32,
+    /// The counted events of a history with lasting faults.
+    lasted: Vec<(String, u64)>,
     plan: Plan,
     violations: Vec<String>,
     verdict: Verdict,
@@ -207,11 +199,21 @@ struct Run {
 impl Run {
     /// Runs all phases, until one fails.
     fn whole(&mut self, options: &Options) {
+        let setup = options.lasting.then(|| Setup::draw(options.seed));
+        if let Some(setup) = &setup {
+            setup.configure(&mut self.world);
+        }
         let done = self.create_cluster().and_then(|()| {
-            self.work(options.scenario.is_none() && !self.nemesis.has_faults());
-            match options.scenario {
-                Some(scenario) => self.play(scenario)?,
-                None => self.inject_faults(options.time),
+            if let Some(setup) = setup {
+                let endured = self.endure(setup);
+                endured.map_err(|what| self.violated(&what)).ok()?;
+                self.violations.is_empty().then_some(())?;
+            } else {
+                self.work(options.scenario.is_none() && !self.nemesis.has_faults());
+                match options.scenario {
+                    Some(scenario) => self.play(scenario)?,
+                    None => self.inject_faults(options.time),
+                }
             }
             self.nemesis.end(&mut self.world);
             self.recover().and_then(|probe| self.settle(probe))
@@ -219,6 +221,36 @@ impl Run {
         if done.is_some() {
             self.compare();
         }
+    }
+
+    /// How often each fault, task and rare event occurred.
+    fn reached(&self) -> Vec<(String, u64)> {
+        let operated = self.operated.lock().clone();
+        let faults = Fault::ALL.map(|fault| {
+            let count = self.nemesis.done.get(&fault);
+            (format!("{fault:?}"), count.copied().unwrap_or(0))
+        });
+        let tasks = Task::ALL.map(|task| {
+            let count = operated.get(&task);
+            (format!("{task:?}"), count.copied().unwrap_or(0))
+        });
+        let mut reached: Vec<_> = faults.into_iter().chain(tasks).collect();
+        reached.push((
+            "checkpoints-compared".to_owned(),
+            self.comparison.checkpoints,
+        ));
+        reached.extend(coverage::seen().map(|(event, count)| (event.to_owned(), count)));
+        let datagrams = self.world.network.counts();
+        let datagrams = [
+            ("sent", datagrams.sent),
+            ("lost", datagrams.lost),
+            ("doubled", datagrams.doubled),
+            ("held", datagrams.held),
+            ("damaged", datagrams.damaged),
+            ("cut", datagrams.cut),
+        ];
+        reached.extend(datagrams.map(|(kind, count)| (format!("datagrams-{kind}"), count)));
+        reached
     }
 
     fn violated(&mut self, what: &str) {
@@ -415,6 +447,24 @@ impl Run {
         }
     }
 
+    /// Injects faults that stay, and checks the cluster while they last.
+    fn endure(&mut self, setup: Setup) -> Result<(), String> {
+        let mut lasting = Lasting::prepare(setup, &self.plan, &mut self.world)?;
+        if setup.busy {
+            self.work(false);
+        }
+        let checked = lasting.check(&mut self.world);
+        self.violations.extend(lasting.violations());
+        self.lasted = lasting.reached();
+        checked?;
+        if !setup.busy {
+            self.work(false);
+            self.world.run_for(LATE_WORK);
+        }
+        lasting.end(&mut self.world);
+        Ok(())
+    }
+
     /// Runs the steps of a scenario, until a check fails.
     fn play(&mut self, scenario: Scenario) -> Option<()> {
         for step in scenario.steps() {
@@ -431,6 +481,11 @@ impl Run {
                 Step::LargeTopic | Step::ManyElections | Step::IdleElections => {
                     let client = self.serve()?;
                     let checked = large_topic::check(step, &mut self.world, client);
+                    checked.map_err(|what| self.violated(&what)).ok()?;
+                }
+                Step::HopelessElections => {
+                    let client = self.serve()?;
+                    let checked = lasting::check_elections(&mut self.world, &client);
                     checked.map_err(|what| self.violated(&what)).ok()?;
                 }
                 _ => {}

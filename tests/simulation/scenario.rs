@@ -70,6 +70,8 @@ pub(crate) enum Step {
     ManyElections,
     /// Pause a broker that leads idle partitions, and cut its links in each direction.
     IdleElections,
+    /// Give a partition its majority back while hundreds of others have lost theirs.
+    HopelessElections,
     /// Check that the balancer comes to rest, with all replicas in sync.
     Balanced,
 }
@@ -112,6 +114,7 @@ impl Step {
             | Self::Balanced
             | Self::LargeTopic
             | Self::IdleElections
+            | Self::HopelessElections
             | Self::ManyElections => {}
             _ => self.apply_to_disk(world),
         }
@@ -179,4 +182,4 @@ const REORDERED: DatagramFaults = DatagramFaults {
 };
 
 /// Longer than any simulation.
-const FOREVER: Duration = Duration::from_secs(86_400);
+pub(crate) const FOREVER: Duration = Duration::from_secs(86_400);

@@ -116,6 +116,7 @@ fn batch(seconds: u64) -> Batch {
         seconds,
         brokers: 3,
         jobs: 1,
+        lasting: false,
     }
 }
 
@@ -128,6 +129,8 @@ fn options_are_not_ignored() -> Result<(), String> {
         "--hunt",
         "--hunt no-such-bug",
         "--scenario kip-966 --seeds 5",
+        "--lasting",
+        "--lasting --seed 1",
     ]
     .map(parse);
     match &parsed {
@@ -136,7 +139,9 @@ fn options_are_not_ignored() -> Result<(), String> {
             Ok(Command::Hunt(..)),
             Err(_),
             Err(_),
-        ] if options.scenario.is_some() => Ok(()),
+            Err(_),
+            Ok(Command::Seed(lasting)),
+        ] if options.scenario.is_some() && lasting.lasting => Ok(()),
         _ => Err(format!("{parsed:?}")),
     }
 }

@@ -23,8 +23,13 @@ const RESTART: Duration = Duration::from_secs(1);
 /// The last byte of the first client's address.
 const CLIENTS_FROM: u8 = 100;
 
-fn id_of(at: usize) -> BrokerId {
+pub(crate) fn id_of(at: usize) -> BrokerId {
     BrokerId::new(u16::try_from(at + 1).unwrap())
+}
+
+fn servers<'a>(brokers: impl Iterator<Item = &'a BrokerHost>) -> String {
+    let server = |broker: &BrokerHost| format!("{}:{CLIENT_PORT}", broker.host.address);
+    brokers.map(server).collect::<Vec<_>>().join(",")
 }
 
 /// All machines and the network.
@@ -38,6 +43,7 @@ pub(crate) struct World {
     duties: Vec<Duty>,
     /// Brokers that are about to be removed from the cluster, by index.
     leaving: BTreeSet<usize>,
+    authority: Authority,
     dir: PathBuf,
 }
 
@@ -88,18 +94,39 @@ pub(crate) struct Connecting {
 }
 
 impl Connecting {
+    /// The same client with another certificate.
+    pub(crate) fn with_identity(self, identity: Identity) -> Self {
+        Self { identity, ..self }
+    }
+
+    /// The same client in another zone.
+    pub(crate) fn with_zone(self, zone: &'static str) -> Self {
+        Self { zone, ..self }
+    }
+
+    /// The same client, which at first knows only these brokers.
+    pub(crate) fn with_servers(self, brokers: &[&BrokerHost]) -> Self {
+        let servers = servers(brokers.iter().copied());
+        Self { servers, ..self }
+    }
+
+    /// Makes one attempt to connect.
+    pub(crate) async fn attempt(&self) -> quorate::Result<Client> {
+        Client::builder()
+            .servers(&self.servers)
+            .ca_file(&self.authority)
+            .cert_file(&self.identity.certificate)
+            .key_file(&self.identity.key)
+            .client_id(&self.name)
+            .set("client.zone", self.zone)
+            .environment(self.environment.clone())
+            .await
+    }
+
     /// Retries until the client is connected.
     pub(crate) async fn connect(self) -> Client {
         loop {
-            let client = Client::builder()
-                .servers(&self.servers)
-                .ca_file(&self.authority)
-                .cert_file(&self.identity.certificate)
-                .key_file(&self.identity.key)
-                .client_id(&self.name)
-                .set("client.zone", self.zone)
-                .environment(self.environment.clone());
-            match client.await {
+            match self.attempt().await {
                 Ok(client) => return client,
                 Err(error) => trace::log(&self.name, &format!("cannot connect: {error}")),
             }
@@ -136,8 +163,7 @@ impl World {
         };
         let initial = usize::from(brokers);
         let brokers: Vec<_> = (1..=brokers + spares).map(broker).collect();
-        let server = |broker: &BrokerHost| format!("{}:{CLIENT_PORT}", broker.host.address);
-        let servers = brokers.iter().map(server).collect::<Vec<_>>().join(",");
+        let servers = servers(brokers.iter());
         let client = |number: u8| {
             let name = format!("client-{}", number + 1);
             let host = Host::new(&name, CLIENTS_FROM + number, &network);
@@ -173,8 +199,15 @@ impl World {
             network,
             brokers,
             clients,
+            authority,
             dir: dir.to_owned(),
         }
+    }
+
+    /// Issues a certificate for the new principal `client/NAME` on a client's machine.
+    pub(crate) fn new_principal(&mut self, at: usize, name: &str) -> Identity {
+        let address = self.clients[at].host.address;
+        self.authority.issue("client", name, address)
     }
 
     /// Runs every process that has something to do now. Then advances the time to the next event,
