@@ -18,7 +18,7 @@ use crate::metadata::staleness::read_index::check;
 use crate::metadata::staleness::standing::{CheckResults, Standing};
 use crate::metrics::Metrics;
 
-/// Time between two checks that nobody waits for.
+/// Time between two regular checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Least time between two checks in a cluster of several brokers.
 const PAUSE: Duration = Duration::from_millis(10);

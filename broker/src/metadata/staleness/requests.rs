@@ -113,7 +113,7 @@ impl Metadata {
     }
 
     /// The error that sends a client to another broker.
-    pub(crate) fn unconfirmed(&self) -> MetadataError {
+    fn unconfirmed(&self) -> MetadataError {
         let detail = format!(
             "broker {} cannot confirm with a majority that its metadata is current: ask another \
              broker, or try again",

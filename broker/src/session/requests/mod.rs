@@ -13,7 +13,9 @@ mod spools;
 mod topics;
 mod zones;
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::{
@@ -30,13 +32,8 @@ use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
 use crate::session::stream::deadline::limited;
 
-/// The errors of a request for which this broker has not reached a majority.
-const NO_MAJORITY: [ErrorCode; 4] = [
-    ErrorCode::STALE_TOPOLOGY,
-    ErrorCode::LEADER_UNKNOWN,
-    ErrorCode::AMBIGUOUS_COMMIT,
-    ErrorCode::TIMEOUT,
-];
+/// After this time, a request that is still running makes the broker check its metadata.
+const LATE_AFTER: Duration = Duration::from_secs(1);
 
 type ReplyBody = Result<Blob<1_000_000>, Refusal>;
 
@@ -192,7 +189,7 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: &DecodedRequest)
         let body = match wanted {
             DecodedRequest::Client(wanted) => {
                 check_fence(session, wanted)?;
-                check_list(session, wanted)?;
+                check_current(session, wanted).await?;
                 execute(&running, wanted).await?
             }
             DecodedRequest::Added(wanted) => execute_added(&running, wanted).await?,
@@ -200,7 +197,11 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: &DecodedRequest)
         Blob::new(body)
             .map_err(|_| invalid("the reply does not fit one frame: request fewer topics"))
     });
-    let outcome = tokio::time::timeout(limited(request.deadline_ms), executing).await;
+    let outcome = tokio::select! {
+        biased;
+        outcome = tokio::time::timeout(limited(request.deadline_ms), executing) => outcome,
+        never = send_elsewhere_if_late(session) => match never {},
+    };
     let outcome = outcome.unwrap_or_else(|_| {
         let code = match spec.effect {
             OpEffect::Read => ErrorCode::TIMEOUT,
@@ -214,9 +215,7 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: &DecodedRequest)
     });
     let refusal = outcome.as_ref().err();
     // A client with one connection would repeat its request here.
-    if refusal.is_some_and(|refusal| NO_MAJORITY.contains(&refusal.code))
-        && service.metadata().is_behind()
-    {
+    if refusal.is_some_and(|refusal| refusal.unconfirmed.is_some()) {
         session.send_elsewhere();
     }
     let failure = refusal.map(|refusal| {
@@ -240,9 +239,26 @@ fn access_of<'a>(topology: &'a Topology, spec: OpSpec, resource: &Resource<'a>) 
     }
 }
 
-/// Refuses to list the metadata while another broker has a newer one. If none has, an old list is
-/// better than no list.
-fn check_list(session: &Session, request: &ClientRequest) -> Result<(), Refusal> {
+/// A request may be late because this broker is behind. The client then has to repeat it at another
+/// one.
+async fn send_elsewhere_if_late(session: &Session) -> Infallible {
+    tokio::time::sleep(LATE_AFTER).await;
+    if session
+        .service()
+        .metadata()
+        .confirm_current()
+        .await
+        .is_err()
+    {
+        session.send_elsewhere();
+    }
+    std::future::pending().await
+}
+
+/// Refuses to change the metadata while this broker is behind, which would end with an unknown
+/// outcome, and to list it while another broker is current. If none is, an old list is better than
+/// no list.
+async fn check_current(session: &Session, request: &ClientRequest) -> Result<(), Refusal> {
     use ClientRequest as R;
     let is_list = matches!(
         request,
@@ -255,11 +271,17 @@ fn check_list(session: &Session, request: &ClientRequest) -> Result<(), Refusal>
             | R::ListGatewayTokens(..)
             | R::ListJoinTokens(..)
     );
+    let may_need_no_majority = matches!(
+        request,
+        R::ClusterChange(..) | R::DeleteRecords(..) | R::ChangeGroup(..) | R::DropParked(..)
+    );
+    let is_change = request.spec().effect == OpEffect::Change && !may_need_no_majority;
     let metadata = session.service().metadata();
-    match is_list && metadata.is_overtaken() {
-        true => Err(metadata.unconfirmed().into()),
-        false => Ok(()),
+    if (is_list && metadata.is_overtaken()) || (is_change && metadata.is_behind()) {
+        let confirmed = metadata.confirm_current().await;
+        confirmed.inspect_err(|_| session.send_elsewhere())?;
     }
+    Ok(())
 }
 
 /// Refuses the requests that a fence forbids.
