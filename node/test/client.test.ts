@@ -219,6 +219,26 @@ test('subscription continues after a position, or reports a gap', async () => {
   await assert.rejects(waiting, (reason) => reason === 'enough');
 });
 
+test('position beyond the end is an error', async () => {
+  await createTopic('shortened');
+  await client.publish('shortened', { json: 0 });
+  const [last] = await take(1, client.subscribe('shortened', { from: 'earliest' }));
+  const after = last?.position.replace(/:1(?=\D*$)/, ':2');
+  await assert.rejects(client.subscribe('shortened', { after }).next(), { code: 'QRT-0602', retryable: false });
+});
+
+test('calls and streams leave a gateway that is behind', async (t) => {
+  await createTopic('moved');
+  const problem = JSON.stringify({ status: 503, code: 'QRT-0205', detail: 'behind', retryable: true, outcome: 'not_applied' });
+  const { url } = await standIn(t, (request, response) => {
+    if (request.method === 'POST') return response.writeHead(503, { 'content-type': 'application/problem+json' }).end(problem);
+    return response.end(`id: 0:0\n\nevent: failed\ndata: ${problem}\n\n`);
+  });
+  const moving = (): Client => connect({ gateways: [url, ...gateways] });
+  await moving().publish('moved', { json: 7 });
+  assert.equal((await take(1, moving().subscribe('moved')))[0]?.json(), 7);
+});
+
 test('subscriber that does not read holds the gateway back', async (t) => {
   const event = `id: 0:1\ndata: ${JSON.stringify({ value: 'x'.repeat(1 << 16) })}\n\n`;
   let [sent, stream] = [0, undefined as ServerResponse | undefined];

@@ -10,6 +10,7 @@
 mod alarms;
 mod bad_input;
 mod balancer;
+mod behind;
 mod cluster_gone;
 mod compaction;
 mod conditions;

@@ -174,3 +174,69 @@ fn check_finds_gateway_problems_before_the_first_start() {
         );
     }
 }
+
+#[quorate_tests::test]
+async fn gateway_that_is_behind_sends_its_callers_elsewhere() {
+    let first = BrokerMachine::create("");
+    let home = &first.home;
+    home.json(&["topic", "create", "local", "--replicas", "1"]);
+    home.json(&["cluster", "balance", "pause"]);
+    let mut second = first.add("");
+    home.json(&["topic", "create", "orders", "--replicas", "2"]);
+    let token = home.json(&["gateway", "token", "web"]);
+    home.json(&["acl", "deny", "client/web", "publish", "orders"]);
+    let admin = first.caller_of(&first);
+    let web = first.caller_of(&first).with_header(&bearer(&token));
+    let stranger = first
+        .caller_of(&first)
+        .with_header("Authorization: Bearer unknown");
+    let (publish, body) = ("POST /v1/topics/orders/records", r#"{"value":"a"}"#);
+    let refusals = async || {
+        tokio::join!(
+            stranger.request("GET /v1/topics", ""),
+            web.request(publish, body),
+            admin.request("GET /v1/topics/wrong/records", ""),
+        )
+    };
+    let (unknown, denied, absent) = refusals().await;
+    assert_eq!([unknown.0, denied.0, absent.0], [401, 403, 404]);
+    let stalled = admin.follow("GET /v1/topics/orders/records").await;
+    let working = admin.follow("GET /v1/topics/local/records").await;
+    let jobs = admin
+        .follow("GET /v1/groups/billing/take?topics=orders")
+        .await;
+
+    second.broker.end(Signal::KILL);
+    let (unknown, denied, absent) = refusals().await;
+    for ((status, problem), reason) in [
+        (unknown, "this token is unknown"),
+        (denied, "client/web"),
+        (absent, "there is no topic wrong"),
+    ] {
+        assert_eq!(status, 503, "{problem}");
+        assert!(
+            problem.contains(reason) && problem.contains(r#""retryable":true"#),
+            "{problem}"
+        );
+    }
+    assert_eq!(admin.log_in("/login?token=unknown").await, Err(503));
+    let request = r#"{"type":"publish","topic":"orders","message":{"payload":1}}"#;
+    assert_eq!(web.socket(request).await["qrt"], "QRT-0205");
+    for events in [stalled.await, jobs.await] {
+        assert!(
+            events.contains("event: failed") && events.contains("QRT-0205"),
+            "{events}"
+        );
+    }
+    let (status, reasons) = admin.request("GET /readyz", "").await;
+    assert!(
+        status == 503 && reasons.contains("cannot confirm"),
+        "{reasons}"
+    );
+    assert_eq!(admin.request(publish, body).await.0, 503);
+    tokio::select! {
+        biased;
+        events = working => panic!("a stream that works has ended: {events}"),
+        (status, page) = admin.request("GET /v1/topics/local/records", "") => assert_eq!(status, 200, "{page}"),
+    }
+}

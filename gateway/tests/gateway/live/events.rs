@@ -365,3 +365,17 @@ async fn stream_follows_partitions_that_are_added() {
     let resumed = Reader::open(&server, "", Some(&last)).await;
     assert_eq!(resumed.unwrap().next().await.unwrap().name, "caught_up");
 }
+
+#[quorate_tests::test]
+async fn event_id_beyond_the_end_is_refused() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    admin.put("/v1/topics/orders", r#"{"partitions":2}"#).await;
+    publish(&mut admin, 0..4).await;
+    for query in ["", "?ordered_within_ms=50"] {
+        let at_end = Reader::open(&server, query, Some("0:2,1:2")).await;
+        assert_eq!(at_end.err(), None);
+        let beyond = Reader::open(&server, query, Some("0:2,1:3")).await;
+        assert_eq!(beyond.err(), Some(416));
+    }
+}
