@@ -1,6 +1,7 @@
 //! Walks all alarms. Brokers raise each one for its real cause, it names its subject, and it ends
 //! with the cause.
 
+mod behind;
 mod gateway;
 mod lab;
 mod machine;
@@ -136,6 +137,7 @@ async fn every_alarm_is_raised_named_documented_and_ended() {
         Box::pin(several_brokers::zones_and_moves(&walk)),
         Box::pin(several_brokers::new_broker(&walk)),
         Box::pin(gateway::watched_files(&walk)),
+        Box::pin(behind::lost_majority(&walk)),
     );
     assert_eq!(walk.0.into_inner(), codes);
 }
