@@ -1,4 +1,4 @@
-//! A machine whose clock, load, audit log and disk space a test controls.
+//! A machine whose clock, load, audit log and disk a test controls.
 
 use std::io;
 use std::path::Path;
@@ -11,6 +11,8 @@ use quorate_broker::audit::{AuditEvent, AuditLog};
 use quorate_broker::clock::Clock;
 use quorate_protocol::internal::micros;
 use quorate_storage::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
+
+use crate::alarms::faulty_disk::{FaultyDisk, Hanging};
 
 const PERCENT_BYTES: u64 = 10 << 30;
 
@@ -26,11 +28,13 @@ pub(super) struct Condition {
     pub(super) used_percent: u64,
     /// The disk is found to be nearly full when a replica is created.
     pub(super) fills_up: bool,
+    pub(super) disk: Arc<FaultyDisk>,
 }
 
 #[derive(Debug)]
 pub(super) struct Machine {
     condition: Arc<Mutex<Condition>>,
+    disk: Arc<FaultyDisk>,
     real: Environment,
 }
 
@@ -38,6 +42,7 @@ impl Machine {
     pub(super) fn install(condition: &Arc<Mutex<Condition>>, real: Environment) -> Environment {
         let machine = Arc::new(Self {
             condition: Arc::clone(condition),
+            disk: Arc::clone(&condition.lock().disk),
             real: real.clone(),
         });
         Environment {
@@ -79,6 +84,7 @@ impl AuditLog for Machine {
 
 impl Storage for Machine {
     fn space(&self, _: &Path) -> io::Result<Space> {
+        self.disk.wait(Hanging::All);
         Ok(Space {
             free: (100 - self.condition.lock().used_percent) * PERCENT_BYTES,
             total: 100 * PERCENT_BYTES,
@@ -96,18 +102,22 @@ impl Storage for Machine {
     }
 
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>> {
-        self.real.storage.open(path, access)
+        self.disk.wait(Hanging::All);
+        Ok(self.disk.wrap(path, self.real.storage.open(path, access)?))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.disk.wait(Hanging::All);
         self.real.storage.list(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk.note_renamed(from);
         self.real.storage.rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        self.disk.wait(Hanging::All);
         self.real.storage.remove(path)
     }
 
@@ -116,10 +126,12 @@ impl Storage for Machine {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.disk.wait(Hanging::Flushes);
         self.real.storage.sync_dir(path)
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.disk.wait(Hanging::All);
         self.real.storage.exists(path)
     }
 

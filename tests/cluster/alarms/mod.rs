@@ -2,6 +2,8 @@
 //! with the cause.
 
 mod behind;
+mod disk;
+mod faulty_disk;
 mod gateway;
 mod lab;
 mod machine;
@@ -137,6 +139,7 @@ async fn every_alarm_is_raised_named_documented_and_ended() {
         Box::pin(several_brokers::zones_and_moves(&walk)),
         Box::pin(several_brokers::new_broker(&walk)),
         Box::pin(gateway::watched_files(&walk)),
+        Box::pin(disk::only_disk_hangs(&walk)),
         Box::pin(behind::lost_majority(&walk)),
     );
     assert_eq!(walk.0.into_inner(), codes);

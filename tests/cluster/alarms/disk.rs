@@ -1,0 +1,320 @@
+//! A disk that hangs or has a bad sector: its broker raises an alarm, and clients continue at the
+//! other replicas.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use quorate::{
+    Admin, BrokerId, Client, ClusterStatus, ErrorKind, PartitionHealth, PartitionId, Start,
+};
+use quorate_tests::{LogDir, eventually_every, flip, kept_offsets, read_all};
+use rustix::io::Errno;
+
+use crate::alarms::faulty_disk::{FaultyDisk, Hanging, SECTOR_AT};
+use crate::alarms::lab::Lab;
+use crate::alarms::{POLL_INTERVAL, Walk, find};
+use crate::topic;
+
+/// Records that fill six segments.
+const RECORDS: usize = 30;
+const FILLER: usize = 200_000;
+/// Status requests that take longer than the return of a leadership.
+const POLLS: u32 = 12;
+
+fn disk(lab: &Lab, id: u16) -> Arc<FaultyDisk> {
+    Arc::clone(&lab.machine(id).disk)
+}
+
+/// The cluster and its only partition.
+#[derive(Debug)]
+struct View {
+    status: ClusterStatus,
+    partition: PartitionHealth,
+}
+
+impl View {
+    async fn of(admin: &Admin) -> Option<Self> {
+        Some(Self {
+            status: admin.cluster_status().await.ok()?,
+            partition: admin.cluster_partitions().await.ok()?.pop()?,
+        })
+    }
+
+    fn leader(&self) -> Option<u16> {
+        self.partition.leader.map(BrokerId::get)
+    }
+
+    fn is_in_sync(&self, replicas: usize) -> bool {
+        self.partition.in_sync.len() == replicas
+    }
+}
+
+async fn view_when(admin: &Admin, what: &str, mut is_wanted: impl FnMut(&View) -> bool) -> View {
+    eventually_every(POLL_INTERVAL, what, async || {
+        View::of(admin).await.filter(&mut is_wanted)
+    })
+    .await
+}
+
+/// Makes the first of these brokers the leader, and the preferred one.
+async fn prefer(admin: &Admin, ids: &[u16]) {
+    let brokers: Vec<_> = ids.iter().copied().map(BrokerId::new).collect();
+    eventually_every(POLL_INTERVAL, "the preferred leader", async || {
+        let view = View::of(admin).await?;
+        if view.partition.replicas != brokers {
+            let moving = admin.move_partition("orders", PartitionId::new(0), brokers.clone());
+            moving.force().await.ok()?;
+            return None;
+        }
+        (view.leader() == Some(ids[0]) && view.is_in_sync(ids.len())).then_some(())
+    })
+    .await;
+}
+
+/// Brokers with the topic `orders`, whose only partition broker 1 leads and prefers to lead.
+async fn cluster(ids: &[u16], settings: &[(&str, &str)]) -> (Lab, Client) {
+    let mut lab = Lab::of(u16::try_from(ids.len()).unwrap());
+    for id in ids {
+        lab.set(*id, "storage.segment_bytes", "1MiB");
+    }
+    lab.start(ids).await;
+    let client = lab.client().await;
+    let admin = &client.admin();
+    admin.set_balancing().paused(true).await.unwrap();
+    topic::create_with(&client, 1, settings).await;
+    prefer(admin, ids).await;
+    (lab, client)
+}
+
+async fn fill(client: &Client) {
+    for number in 0..RECORDS {
+        topic::publish(client, 0, number..number + 1, FILLER).await;
+    }
+}
+
+/// The closed segment of a broker with this record.
+async fn segment(lab: &Lab, id: u16, record: usize) -> PathBuf {
+    let groups = lab.files.data_dir(id).join("g");
+    let text = topic::text(record);
+    eventually_every(POLL_INTERVAL, "a closed segment", async || {
+        let mut dirs = fs::read_dir(&groups).unwrap();
+        let has_many = dirs.any(|dir| {
+            let files = fs::read_dir(dir.unwrap().path()).unwrap();
+            let files = files.map(|file| file.unwrap().path());
+            files
+                .filter(|file| file.extension() == Some("idx".as_ref()))
+                .count()
+                > 2
+        });
+        let log = has_many.then(|| LogDir::holding(&lab.files.data_dir(id), text.as_bytes()))?;
+        let (segment, _) = log.place_of(text.as_bytes())?;
+        (segment != log.newest()).then_some(segment)
+    })
+    .await
+}
+
+fn is_quarantined(lab: &Lab, id: u16) -> bool {
+    let mut dirs = fs::read_dir(lab.files.data_dir(id).join("g")).unwrap();
+    dirs.any(|dir| dir.unwrap().path().extension().is_some())
+}
+
+async fn await_rebuild(lab: &Lab, admin: &Admin, ids: &[u16]) {
+    view_when(admin, "rebuilt replicas", |view| {
+        ids.iter().all(|id| is_quarantined(lab, *id))
+            && view.is_in_sync(3)
+            && find(&view.status, "replica_damaged").is_none()
+    })
+    .await;
+}
+
+async fn assert_subscriber_gets(client: &Client, records: usize) {
+    let subscribe = client.subscribe("orders").from(Start::Earliest);
+    let mut subscription = subscribe.await.unwrap();
+    for offset in 0..records as u64 {
+        let record = subscription.next().await.unwrap().unwrap();
+        assert_eq!(record.offset.get(), offset);
+    }
+}
+
+/// Checks that the partition keeps its leader and its term.
+async fn assert_no_election(admin: &Admin) {
+    let (mut polls, mut first) = (0, None);
+    view_when(admin, "some rounds without an election", |view| {
+        assert!(view.leader().is_some(), "{view:?}");
+        let now = (view.leader(), view.partition.term);
+        assert_eq!(*first.get_or_insert(now), now);
+        polls += 1;
+        polls == POLLS
+    })
+    .await;
+}
+
+/// The only broker keeps leading, answers, and tells its readers why it cannot serve them.
+pub(super) async fn only_disk_hangs(walk: &Walk) {
+    let (lab, client) = cluster(&[1], &[]).await;
+    let admin = &client.admin();
+    topic::publish(&client, 0, 0..3, 0).await;
+    let hang = disk(&lab, 1).hang(Hanging::All);
+    let stalled = walk.raised(admin, "disk_stalled", "broker 1").await;
+    let error = read_all(&client, "orders", 0).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::DataUnavailable, "{error}");
+    drop(hang);
+    stalled.ended(admin).await;
+    assert_eq!(topic::records(&client).await, 3);
+}
+
+/// Hangs the disk of the metadata's leader, and gives it the partition first.
+async fn hang_idle_leader(hanging: Hanging) {
+    let (lab, client) = cluster(&[1, 2, 3], &[]).await;
+    let admin = &client.admin();
+    topic::publish(&client, 0, 0..3, 0).await;
+    let status = admin.cluster_status().await.unwrap();
+    let victim = status.metadata.leader.unwrap();
+    let mut order = [1, 2, 3];
+    order.sort_by_key(|id| *id != victim.get());
+    prefer(admin, &order).await;
+    let hang = disk(&lab, victim.get()).hang(hanging);
+    assert_subscriber_gets(&client, 3).await;
+    view_when(admin, "other leaders", |view| {
+        find(&view.status, "disk_stalled").is_some_and(|alarm| alarm.broker == Some(victim))
+            && view.leader().is_some_and(|id| id != victim.get())
+            && view.status.metadata.leader.is_some_and(|id| id != victim)
+    })
+    .await;
+    assert_no_election(admin).await;
+    drop(hang);
+    view_when(admin, "the leadership returns", |view| {
+        view.leader() == Some(victim.get())
+    })
+    .await;
+}
+
+#[quorate_tests::test]
+async fn idle_broker_gives_up_its_leaderships_when_reads_hang() {
+    hang_idle_leader(Hanging::Reads).await;
+}
+
+#[quorate_tests::test]
+async fn idle_broker_gives_up_its_leaderships_when_flushes_hang() {
+    hang_idle_leader(Hanging::Flushes).await;
+}
+
+#[quorate_tests::test]
+async fn leader_stays_when_the_others_cannot_elect_without_it() {
+    let (mut lab, client) = cluster(&[1, 2, 3], &[]).await;
+    let admin = &client.admin();
+    lab.kill(3).await;
+    let producer = client.producer("orders").await.unwrap();
+    for _ in 0..3 {
+        producer.send("flushed").await.unwrap().await.unwrap();
+    }
+    // A broker that cannot store a change of the metadata has another reason not to lead.
+    let mut seen = Vec::new();
+    view_when(admin, "metadata that does not change", |view| {
+        let metadata = &view.status.metadata;
+        seen.push(metadata.applied);
+        metadata.leader.is_some_and(|id| id.get() != 3) && seen.ends_with(&[metadata.applied; 5])
+    })
+    .await;
+    let _hang = disk(&lab, 1).hang(Hanging::Flushes);
+    let _unflushed = producer.send("never flushed").await.unwrap();
+    view_when(admin, "the alarm", |view| {
+        find(&view.status, "disk_stalled").is_some()
+    })
+    .await;
+    assert_no_election(admin).await;
+    assert_subscriber_gets(&client, 3).await;
+}
+
+#[quorate_tests::test]
+async fn every_kind_of_reader_leads_to_the_repair_of_a_bad_sector() {
+    let (mut lab, client) = cluster(&[1, 2, 3], &[]).await;
+    let admin = &client.admin();
+    fill(&client).await;
+    let break_sector = async |lab: &Lab, id| {
+        disk(lab, id).fail_reads(&segment(lab, id, 7).await, Errno::IO);
+    };
+
+    break_sector(&lab, 1).await;
+    assert_subscriber_gets(&client, RECORDS).await;
+    await_rebuild(&lab, admin, &[1]).await;
+
+    prefer(admin, &[2, 3, 1]).await;
+    break_sector(&lab, 2).await;
+    let joining = client.group("workers").topics(["orders"]);
+    let mut group = joining.set("group.order", "none").await.unwrap();
+    let mut offsets = BTreeSet::new();
+    while offsets.len() < RECORDS {
+        let record = group.next().await.unwrap().unwrap();
+        offsets.insert(record.offset);
+        record.ack();
+    }
+    group.close().await;
+    await_rebuild(&lab, admin, &[2]).await;
+
+    // Only the scrubber reads a follower. It begins after each start.
+    break_sector(&lab, 3).await;
+    lab.restart(3).await;
+    await_rebuild(&lab, admin, &[3]).await;
+}
+
+#[quorate_tests::test]
+async fn only_replica_reports_a_bad_sector_but_no_lack_of_files() {
+    let (lab, client) = cluster(&[1], &[]).await;
+    let admin = &client.admin();
+    fill(&client).await;
+    let file = segment(&lab, 1, 7).await;
+    let is_damaged = async || {
+        let error = read_all(&client, "orders", 0).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::DataUnavailable, "{error}");
+        find(&admin.cluster_status().await.unwrap(), "replica_damaged").is_some()
+    };
+    disk(&lab, 1).fail_reads(&file, Errno::MFILE);
+    // The client repeats its read for five seconds, which would suffice to find a bad sector.
+    assert!(!is_damaged().await);
+    disk(&lab, 1).fail_reads(&file, Errno::IO);
+    eventually_every(POLL_INTERVAL, "the alarm", async || {
+        is_damaged().await.then_some(())
+    })
+    .await;
+    let last = client.read("orders").partition(0).last(3).await.unwrap();
+    assert_eq!(last.records.len(), 3);
+    assert!(!is_quarantined(&lab, 1));
+}
+
+#[quorate_tests::test]
+async fn sender_of_a_snapshot_finds_its_own_damage() {
+    let (mut lab, client) = cluster(&[1, 2, 3], &[("topic.retention_bytes", "4MiB")]).await;
+    let admin = &client.admin();
+    lab.kill(3).await;
+    fill(&client).await;
+    eventually_every(POLL_INTERVAL, "removed records", async || {
+        (kept_offsets(&client, "orders").await.ok()?[&0].0 > 0).then_some(())
+    })
+    .await;
+    flip(&segment(&lab, 1, RECORDS - 8).await, SECTOR_AT);
+    lab.start(&[3]).await;
+    await_rebuild(&lab, admin, &[1]).await;
+}
+
+/// Each record has an intact copy, but only while both damaged replicas are kept.
+#[quorate_tests::test]
+async fn two_damaged_replicas_fill_the_third_without_flapping() {
+    let (mut lab, client) = cluster(&[1, 2, 3], &[]).await;
+    let admin = &client.admin();
+    lab.kill(3).await;
+    fill(&client).await;
+    flip(&segment(&lab, 1, 22).await, SECTOR_AT);
+    assert_subscriber_gets(&client, RECORDS).await;
+    view_when(admin, "broker 2 leads", |view| view.leader() == Some(2)).await;
+    assert_no_election(admin).await;
+
+    flip(&segment(&lab, 2, 7).await, SECTOR_AT);
+    let error = read_all(&client, "orders", 0).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::DataUnavailable, "{error}");
+    lab.start(&[3]).await;
+    assert_subscriber_gets(&client, RECORDS).await;
+    view_when(admin, "broker 3 has all records", |view| view.is_in_sync(3)).await;
+}
