@@ -1,6 +1,6 @@
 //! A broker whose metadata is behind sends its clients to the others, and gives no final answer.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use quorate::{
     BrokerId, BrokerState, Client, ClusterHealth, ClusterStatus, ErrorCode, Event, PartitionId,
@@ -62,7 +62,7 @@ async fn application(brokers: &Brokers) -> Client {
         ttl: None,
         csr: None,
         out: None,
-        now: SystemTime::now(),
+        now: quorate_tests::now(),
     });
     let [(_, servers), ..] = brokers.options();
     let (first, _) = servers.split_once(',').unwrap();
