@@ -42,6 +42,8 @@ pub(super) fn over_slow_link(stage: &mut Stage, world: &mut World) -> Result<(),
     let (setup, victim) = (stage.setup, stage.victim);
     let others: Vec<_> = (0..REPLICAS).filter(|at| *at != victim).collect();
     create(stage, world)?;
+    stage.sent_to(world, victim);
+    stage.from_applications = 0;
     match setup.kind {
         Kind::SlowMove => {
             let admin = stage.witness.admin();
@@ -61,6 +63,11 @@ pub(super) fn over_slow_link(stage: &mut Stage, world: &mut World) -> Result<(),
     let link = Link::new(setup.rate, setup.queue);
     world.network.limit_rate(brokers[victim], &brokers, link);
     let before = stage.sent_to(world, victim);
+    // A victim that was away has also missed what the applications have published.
+    let missed = match setup.kind {
+        Kind::SlowMove => missed,
+        _ => missed + stage.from_applications,
+    };
     world.reunite();
     world.start(victim);
     if setup.kind == Kind::SlowMove {

@@ -52,6 +52,8 @@ pub(super) struct Stage {
     received: BTreeMap<IpAddr, u64>,
     /// The bytes that clients have sent, up to the last call of [`Self::sent_to`].
     pub(super) from_clients: u64,
+    /// The part of them that is not from the probes.
+    pub(super) from_applications: u64,
 }
 
 impl Stage {
@@ -105,6 +107,7 @@ impl Stage {
             rounds: 0,
             received: BTreeMap::new(),
             from_clients: 0,
+            from_applications: 0,
         })
     }
 
@@ -164,6 +167,9 @@ impl Stage {
                 *self.received.entry(to).or_default() += volume.bytes;
             } else {
                 self.from_clients += volume.bytes;
+                if from != world.clients[PROBING].host.address {
+                    self.from_applications += volume.bytes;
+                }
             }
         }
         let received = self.received.get(&world.brokers[at].host.address);
