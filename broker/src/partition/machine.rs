@@ -375,6 +375,10 @@ impl StateMachine for PartitionMachine {
         self.progress.followers_have_readers.load(Ordering::Relaxed)
     }
 
+    fn is_damaged(&self) -> bool {
+        self.progress.damage().is_some()
+    }
+
     fn size(proposal: &Proposal) -> usize {
         match proposal {
             Proposal::Publish { draft, .. } => draft.len(),

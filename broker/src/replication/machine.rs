@@ -29,6 +29,12 @@ pub trait StateMachine: Send + 'static {
         false
     }
 
+    /// Whether stored records are known to be damaged, so that another replica should lead.
+    #[doc(hidden)]
+    fn is_damaged(&self) -> bool {
+        false
+    }
+
     /// Bytes of memory that a proposal holds until its outcome is known.
     fn size(proposal: &Self::Proposal) -> usize;
 

@@ -304,7 +304,9 @@ impl StatusReporter {
             disk_free_bytes: local_status.disk_free_bytes,
             cert_not_after_s: local_status.cert_not_after_s,
             // A broker that is unfit to lead gives up its leaderships like one that shuts down.
-            draining: local_status.draining || local_status.is_unfit_to_lead(),
+            draining: local_status.draining
+                || local_status.is_unfit_to_lead()
+                || self.own_state.has_alarm(AlarmKind::DiskStalled),
             catching_up: !self.current.load(Ordering::Relaxed),
             full: false,
             led: Bounded::clipped(led.iter().cloned()),

@@ -1,6 +1,7 @@
 //! Tests of individual rules that the design of replication depends on.
 
 use std::future::Future as _;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use quorate_protocol::{
@@ -245,6 +246,28 @@ fn leader_with_a_damaged_log_transfers_its_leadership_and_halts() {
     let other = 6 - old - next;
     damaged(&mut sim, other);
     assert!(sim.nodes[&other].view().is_none());
+}
+
+#[test]
+fn damaged_replica_is_elected_only_if_no_intact_one_can_be() {
+    for intact_is_behind in [false, true] {
+        let mut sim = Sim::new(1, &[1, 2, 3]);
+        let leader = sim.elect();
+        sim.converge();
+        // Without damage, the replica with the lower id has the earlier election window.
+        let others = Vec::from_iter((1..4).filter(|id| *id != leader));
+        let (damaged, intact) = (others[0], others[1]);
+        let machine = sim.nodes[&damaged].machine().unwrap();
+        machine.is_damaged.store(true, Ordering::Relaxed);
+        sim.silent = intact_is_behind.then_some(intact);
+        sim.propose(leader, 1, 20);
+        sim.round();
+        sim.silent = None;
+        sim.crash(leader);
+        sim.stay_down = Some(leader);
+        let expected = if intact_is_behind { damaged } else { intact };
+        assert_eq!(sim.elect(), expected);
+    }
 }
 
 #[test]

@@ -10,6 +10,7 @@ use quorate_protocol::{
 };
 use quorate_storage::{Entry, EntryKind};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::replication::machine::{
     Admission, Applied, EntrySlot, RaftRole, RestoreError, StateMachine,
@@ -58,6 +59,7 @@ pub(super) struct TestMachine {
     pub(super) losses: Vec<Offset>,
     /// Digests of the entries that were applied since the last restore.
     pub(super) digests: BTreeMap<u64, u64>,
+    pub(super) is_damaged: AtomicBool,
 }
 
 fn value(number: u64, len: usize) -> Vec<u8> {
@@ -122,6 +124,10 @@ impl StateMachine for TestMachine {
     type Reply = Receipt;
 
     const FOLLOWERS_APPLY_AT_ONCE: bool = false;
+
+    fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
+    }
 
     fn size(proposal: &TestProposal) -> usize {
         match proposal {
