@@ -4,7 +4,7 @@
 use quorate_protocol::{BrokerId, LogIndex, PeerBody, PeerMessage, ReplicaId, Term};
 use raft::{Progress, ProgressState};
 
-use crate::replication::shard::send_window::Arrival;
+use crate::replication::shard::send_window::Answered;
 use crate::replication::shard::unanswered::Unanswered;
 
 /// The order in which followers that wait for the window are served.
@@ -14,7 +14,7 @@ pub(super) enum Urgency {
     Small(usize),
     /// Entries of its group are not committed, so publishers may be waiting for it.
     Needed,
-    /// Nobody waits for it.
+    /// No publisher waits for it.
     Background,
 }
 
@@ -39,14 +39,14 @@ pub(super) enum Gate {
 
 /// One follower or learner. Times are in ticks of the shard.
 #[derive(Debug)]
-pub(super) struct Follower {
+pub(super) struct PacedFollower {
     pub(super) id: ReplicaId,
     /// The broker whose window it uses; none if there is no route to it.
     pub(super) broker: Option<BrokerId>,
     pub(super) gate: Gate,
     pub(super) unanswered: Unanswered,
     /// Answers that the window has not counted yet.
-    pub(super) arrivals: Vec<Arrival>,
+    pub(super) answers: Vec<Answered>,
     /// Messages to it were lost, which the window does not know yet.
     pub(super) has_lost: bool,
     /// When it last answered an append, or began to owe an answer.
@@ -57,14 +57,14 @@ pub(super) struct Follower {
     pub(super) read_bytes: usize,
 }
 
-impl Follower {
+impl PacedFollower {
     pub(super) fn new(id: ReplicaId, broker: Option<BrokerId>, read_bytes: usize) -> Self {
         Self {
             id,
             broker,
             gate: Gate::Open,
             unanswered: Unanswered::default(),
-            arrivals: Vec::new(),
+            answers: Vec::new(),
             has_lost: false,
             quiet_since: 0,
             has_replied: false,
@@ -98,15 +98,15 @@ impl Follower {
 #[derive(Debug, Default)]
 pub(super) struct Followers {
     pub(super) term: Term,
-    pub(super) all: Vec<Follower>,
+    pub(super) all: Vec<PacedFollower>,
 }
 
 impl Followers {
-    pub(super) fn get(&self, id: ReplicaId) -> Option<&Follower> {
+    pub(super) fn get(&self, id: ReplicaId) -> Option<&PacedFollower> {
         self.all.iter().find(|follower| follower.id == id)
     }
 
-    pub(super) fn get_mut(&mut self, id: ReplicaId) -> Option<&mut Follower> {
+    pub(super) fn get_mut(&mut self, id: ReplicaId) -> Option<&mut PacedFollower> {
         self.all.iter_mut().find(|follower| follower.id == id)
     }
 
@@ -116,12 +116,12 @@ impl Followers {
         let Some(follower) = self.get_mut(message.from).filter(|_| is_current) else {
             return;
         };
-        let arrival = match message.body {
+        let answered = match message.body {
             PeerBody::Appended { index, .. } => follower.unanswered.accept(index),
             PeerBody::Mismatch { index, .. } => follower.unanswered.reject(index),
             _ => None,
         };
-        follower.arrivals.extend(arrival);
+        follower.answers.extend(answered);
     }
 
     /// Whether the reply to a heartbeat must not make the engine send an append. The engine takes

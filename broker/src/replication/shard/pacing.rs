@@ -18,7 +18,7 @@ use raft::{Progress, ProgressState};
 use crate::replication::machine::StateMachine;
 use crate::replication::routes::Routes;
 use crate::replication::shard::action::Action;
-use crate::replication::shard::followers::{Follower, Gate, QueuePlace, Urgency};
+use crate::replication::shard::followers::{Gate, PacedFollower, QueuePlace, Urgency};
 use crate::replication::shard::limits::Limits;
 use crate::replication::shard::replica::Replica;
 use crate::replication::shard::send_window::{SendWindow, WindowBounds};
@@ -27,7 +27,7 @@ use crate::replication::shard::unanswered::SentAppend;
 /// Ticks without an answer after which a follower gets an empty append. A second, at the default
 /// tick.
 const ANSWER_TICKS: u64 = 20;
-/// One of so many large appends is for a follower that nobody waits for, if there is one.
+/// One of so many large appends is for a follower that no publisher waits for, if there is one.
 const BACKGROUND_SHARE: u64 = 4;
 
 /// The window for one broker, and the followers there that wait for it.
@@ -138,9 +138,9 @@ impl Pacing {
         None
     }
 
-    fn new_follower(&self, group: GroupId, id: ReplicaId) -> Follower {
+    fn new_follower(&self, group: GroupId, id: ReplicaId) -> PacedFollower {
         let broker = self.routes.broker_of(group, id);
-        Follower::new(id, broker, self.limits.small_append())
+        PacedFollower::new(id, broker, self.limits.small_append())
     }
 }
 
@@ -183,9 +183,9 @@ impl<M: StateMachine> Replica<M> {
         let (group, now) = (self.group(), pacing.now);
         let raft = &mut self.raw.raft;
         for follower in &mut self.followers.all {
-            for arrival in follower.arrivals.drain(..) {
+            for answered in follower.answers.drain(..) {
                 let window = &mut pacing.destination(follower.broker).window;
-                window.arrive(arrival, now);
+                window.arrive(answered, now);
                 follower.quiet_since = now;
             }
             if follower.has_lost {
@@ -270,13 +270,13 @@ impl<M: StateMachine> Replica<M> {
         index <= self.last_index() && self.raw.store().tail().entry(index).is_none()
     }
 
-    fn progress_of(&self, follower: &Follower) -> &Progress {
+    fn progress_of(&self, follower: &PacedFollower) -> &Progress {
         let progress = self.raw.raft.prs().get(follower.id.get());
         progress.expect("followers that were removed are forgotten first")
     }
 
     /// Gives a held follower the place in the queue that it should have now.
-    fn queue_if_held(&self, pacing: &mut Pacing, follower: &mut Follower) {
+    fn queue_if_held(&self, pacing: &mut Pacing, follower: &mut PacedFollower) {
         let Gate::Held(old) = follower.gate else {
             return;
         };
@@ -296,7 +296,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// None if the follower has to answer first.
-    fn urgency(&self, follower: &Follower, round_trip: Duration) -> Option<Urgency> {
+    fn urgency(&self, follower: &PacedFollower, round_trip: Duration) -> Option<Urgency> {
         let next = LogIndex::new(self.progress_of(follower).next_idx);
         let uncommitted = self.raw.raft.uncommitted_size();
         let has_enough = self.is_on_disk(next)
@@ -325,9 +325,14 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// The empty append for a follower that replies to heartbeats, and has owed an answer or been held
-    /// for long. A held one gets it because the window may be full of appends that others have dropped.
-    fn empty_append(&self, pacing: &mut Pacing, follower: &mut Follower) -> Option<PeerMessage> {
+    /// The empty append for a follower that replies to heartbeats, and has owed an answer or been
+    /// held for long. A held one gets it because the window may be full of appends that others have
+    /// dropped.
+    fn empty_append(
+        &self,
+        pacing: &mut Pacing,
+        follower: &mut PacedFollower,
+    ) -> Option<PeerMessage> {
         let progress = self.progress_of(follower);
         let now = pacing.now;
         let is_due = std::mem::take(&mut follower.has_replied)

@@ -77,8 +77,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Keeps the engine from answering a heartbeat reply with an append, by showing it the one state
-    /// in which it does not. Returns the follower's real state, and whether it was paused.
+    /// Keeps the engine from answering a heartbeat reply with an append, by showing it the one
+    /// state in which it does not. Returns the follower's real state, and whether it was paused.
     fn mute(&mut self, message: &PeerMessage) -> Option<(ProgressState, bool)> {
         let is_reply = matches!(message.body, PeerBody::HeartbeatReply { .. });
         if !is_reply || !self.is_leader() || message.term != self.term() {

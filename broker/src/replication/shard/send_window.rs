@@ -42,7 +42,7 @@ pub(super) struct LanePosition {
 
 /// Answers that a follower has given.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Arrival {
+pub(super) struct Answered {
     /// The newest append that was answered.
     pub(super) position: LanePosition,
     /// The bytes that the follower has stored. Only these were answered after a flush, so only they
@@ -130,8 +130,8 @@ impl SendWindow {
         }
     }
 
-    pub(super) fn arrive(&mut self, arrival: Arrival, now: u64) {
-        let (position, bytes) = (arrival.position, arrival.stored_bytes);
+    pub(super) fn arrive(&mut self, answered: Answered, now: u64) {
+        let (position, bytes) = (answered.position, answered.stored_bytes);
         assert!(position.end <= self.sent, "only what was sent arrives");
         self.arrived = self.arrived.max(position.end);
         if bytes == 0 {
@@ -197,7 +197,7 @@ mod tests {
         batch_bytes: usize,
         now_ms: u64,
         link_free_ms: u64,
-        answers: VecDeque<(u64, Arrival)>,
+        answers: VecDeque<(u64, Answered)>,
     }
 
     impl Transfer {
@@ -220,10 +220,11 @@ mod tests {
                 if self.now_ms.is_multiple_of(TICK_MS) {
                     self.window.tick(BOUNDS, tick);
                 }
-                while let Some((_, arrival)) = self.answers.pop_front_if(|due| due.0 <= self.now_ms)
+                while let Some((_, answered)) =
+                    self.answers.pop_front_if(|due| due.0 <= self.now_ms)
                 {
-                    stored += arrival.stored_bytes;
-                    self.window.arrive(arrival, tick);
+                    stored += answered.stored_bytes;
+                    self.window.arrive(answered, tick);
                 }
                 while self.window.admits_large() {
                     let stored_bytes = self
@@ -234,12 +235,12 @@ mod tests {
                     let on_link_ms = stored_bytes.div_ceil(kb_per_ms * KB) as u64;
                     self.link_free_ms = self.link_free_ms.max(self.now_ms) + on_link_ms;
                     longest = longest.max(self.link_free_ms - self.now_ms);
-                    let arrival = Arrival {
+                    let answered = Answered {
                         position,
                         stored_bytes,
                     };
                     self.answers
-                        .push_back((self.link_free_ms + delay_ms, arrival));
+                        .push_back((self.link_free_ms + delay_ms, answered));
                 }
             }
             let kb = |bytes: usize| f64::from(u32::try_from(bytes / KB).unwrap());

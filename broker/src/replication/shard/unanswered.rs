@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use quorate_protocol::LogIndex;
 
-use crate::replication::shard::send_window::{Arrival, LanePosition};
+use crate::replication::shard::send_window::{Answered, LanePosition};
 
 /// An append in flight. One without entries has 0 bytes, and `last` equal to `previous`.
 #[derive(Clone, Copy, Debug)]
@@ -36,8 +36,8 @@ impl Unanswered {
     }
 
     /// The follower has the leader's log up to `index`.
-    pub(super) fn accept(&mut self, index: LogIndex) -> Option<Arrival> {
-        // An empty append at `index` was sent after the one that ends there, and has its own answer.
+    pub(super) fn accept(&mut self, index: LogIndex) -> Option<Answered> {
+        // An empty append at `index` follows the one that ends there, and has its own answer.
         let is_stored =
             |sent: &&SentAppend| sent.last < index || (sent.last == index && sent.bytes > 0);
         match self.appends.iter().take_while(is_stored).count() {
@@ -47,24 +47,24 @@ impl Unanswered {
     }
 
     /// The follower has rejected the append that follows `previous`.
-    pub(super) fn reject(&mut self, previous: LogIndex) -> Option<Arrival> {
+    pub(super) fn reject(&mut self, previous: LogIndex) -> Option<Answered> {
         self.remove_through(|sent| sent.previous == previous)
     }
 
     /// Removes the first such append and those before it, none of which were stored.
-    fn remove_through(&mut self, is_answered: impl Fn(&SentAppend) -> bool) -> Option<Arrival> {
+    fn remove_through(&mut self, is_answered: impl Fn(&SentAppend) -> bool) -> Option<Answered> {
         let at = self.appends.iter().position(is_answered)?;
-        Some(Arrival {
+        Some(Answered {
             stored_bytes: 0,
             ..self.remove(at + 1)?
         })
     }
 
-    fn remove(&mut self, count: usize) -> Option<Arrival> {
+    fn remove(&mut self, count: usize) -> Option<Answered> {
         let position = self.appends.get(count - 1)?.position;
         let stored_bytes = self.appends.drain(..count).map(|sent| sent.bytes).sum();
         self.bytes -= stored_bytes;
-        Some(Arrival {
+        Some(Answered {
             position,
             stored_bytes,
         })
@@ -94,8 +94,8 @@ mod tests {
     }
 
     fn accept(unanswered: &mut Unanswered, index: u64) -> Option<(usize, usize)> {
-        let arrival = unanswered.accept(LogIndex::new(index))?;
-        Some((arrival.stored_bytes, unanswered.appends.len()))
+        let answered = unanswered.accept(LogIndex::new(index))?;
+        Some((answered.stored_bytes, unanswered.appends.len()))
     }
 
     #[test]
@@ -113,7 +113,7 @@ mod tests {
         let mut probe = sent(&[(10, 20), (10, 10)]);
         assert_eq!(accept(&mut probe, 10), Some((0, 0)));
         let mut pipeline = sent(&[(10, 20), (20, 30), (30, 30), (30, 40)]);
-        let arrival = pipeline.reject(LogIndex::new(30)).unwrap();
-        assert_eq!((arrival.stored_bytes, pipeline.bytes()), (0, 10));
+        let answered = pipeline.reject(LogIndex::new(30)).unwrap();
+        assert_eq!((answered.stored_bytes, pipeline.bytes()), (0, 10));
     }
 }
