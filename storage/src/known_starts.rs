@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use quorate_protocol::{BrokerId, StorageId};
@@ -36,9 +35,10 @@ pub struct KnownStart {
 pub struct KnownStarts {
     volume: Arc<dyn Storage>,
     path: PathBuf,
+    /// Never locked during I/O, because network threads read it.
     known: Mutex<BTreeMap<BrokerId, KnownStart>>,
-    /// The file lacks a change of `known`. Used only while that is locked.
-    unsaved: AtomicBool,
+    /// Whether the file lacks a change of `known`. Locked while the file is written.
+    unsaved: Mutex<bool>,
 }
 
 impl KnownStarts {
@@ -59,7 +59,7 @@ impl KnownStarts {
             volume: Arc::clone(volume),
             path,
             known: Mutex::new(known),
-            unsaved: AtomicBool::new(false),
+            unsaved: Mutex::new(false),
         }
     }
 
@@ -83,16 +83,19 @@ impl KnownStarts {
 
     /// Records a start. Blocks on disk I/O; the start is durable if this returns true.
     pub fn note(&self, broker: BrokerId, start: KnownStart) -> bool {
+        let mut unsaved = self.unsaved.lock();
         let mut known = self.known.lock();
-        if known.get(&broker) == Some(&start) && !self.unsaved.load(Ordering::Relaxed) {
+        if known.get(&broker) == Some(&start) && !*unsaved {
             return true;
         }
         known.insert(broker, start);
         if known.len() > BROKERS_MAX {
             known.pop_last();
         }
-        let saved = replace(&*self.volume, &self.path, &encode(&known));
-        self.unsaved.store(saved.is_err(), Ordering::Relaxed);
+        let bytes = encode(&known);
+        drop(known);
+        let saved = replace(&*self.volume, &self.path, &bytes);
+        *unsaved = saved.is_err();
         match saved {
             Ok(()) => true,
             Err(Fault::Temporary { path, source }) => {

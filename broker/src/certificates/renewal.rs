@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_pem::Replacement;
+use quorate_storage::Storage;
 use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
 
 use crate::auth::{AuthorityError, Certificate, CertificateAuthority};
+use crate::certificates::files::read_on;
 use crate::clock::Clock;
 use crate::config::{Config, FileError, TlsFiles};
 use crate::transport::BrokerTls;
@@ -171,8 +172,8 @@ pub(crate) struct CertificateRenewal {
 }
 
 impl CertificateRenewal {
-    /// Runs until the broker stops. Without CAs there is nothing to do.
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    /// Runs until it is dropped. Without CAs there is nothing to do.
+    pub(crate) async fn run(self, threads: Arc<dyn Storage>) {
         let Some(authority) = &self.authority else {
             return;
         };
@@ -181,10 +182,14 @@ impl CertificateRenewal {
             let now = Duration::from_micros(self.clock.now_micros());
             let left = due(&validity, self.random).saturating_sub(now);
             let pause = if left.is_zero() {
-                match renew(authority, &self.files, &[], now) {
-                    Ok(()) => self.reload.notify_one(),
-                    Err(error) => {
+                let (authority, files) = (Arc::clone(authority), self.files.clone());
+                match read_on(&*threads, move || renew(&authority, &files, &[], now)).await {
+                    Ok(Ok(())) => self.reload.notify_one(),
+                    Ok(Err(error)) => {
                         tracing::error!(%error, "cannot renew the certificate of this broker; will retry");
+                    }
+                    Err(_) => {
+                        tracing::error!("the renewal of the certificate panicked; will retry")
                     }
                 }
                 // The new certificate takes effect at the next reload of the files.
@@ -192,10 +197,7 @@ impl CertificateRenewal {
             } else {
                 left.min(CLOCK_CHECK)
             };
-            let pause = tokio::time::sleep(pause.max(Duration::from_secs(1)));
-            if stop.run_until_cancelled(pause).await.is_none() {
-                return;
-            }
+            tokio::time::sleep(pause.max(Duration::from_secs(1))).await;
         }
     }
 }

@@ -397,7 +397,7 @@ impl Startup {
         let status = Arc::clone(&self.local_status);
         let reload = Arc::clone(&self.reload);
         let renewal = files.renewal(self.clock(), &reload, self.environment.random_u64());
-        self.tracker.spawn(renewal.run(self.stop.clone()));
+        self.spawn_until_stopped(renewal.run(Arc::clone(&self.device)));
         self.spawn_until_stopped(watch_rules(
             Arc::clone(&self.tls),
             Arc::clone(&self.own_state),

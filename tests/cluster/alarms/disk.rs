@@ -14,7 +14,7 @@ use rustix::io::Errno;
 
 use crate::alarms::faulty_disk::{FaultyDisk, Hanging, SECTOR_AT};
 use crate::alarms::lab::Lab;
-use crate::alarms::{POLL_INTERVAL, Walk, find};
+use crate::alarms::{POLL_INTERVAL, Walk, find, status_when};
 use crate::topic;
 
 /// Records that fill six segments.
@@ -199,6 +199,20 @@ async fn idle_broker_gives_up_its_leaderships_when_reads_hang() {
 #[quorate_tests::test]
 async fn idle_broker_gives_up_its_leaderships_when_flushes_hang() {
     hang_idle_leader(Hanging::Flushes).await;
+}
+
+/// The broker records the start of each peer on its disk.
+#[quorate_tests::test]
+async fn broker_with_a_hung_disk_answers_after_a_peer_restarts() {
+    let (mut lab, client) = cluster(&[1, 2, 3], &[]).await;
+    let _hang = disk(&lab, 1).hang(Hanging::Flushes);
+    lab.restart(3).await;
+    let (admin, mut polls) = (client.admin(), 0);
+    status_when(&admin, "answers while broker 3 reconnects", |status| {
+        polls += u32::from(find(status, "disk_stalled").is_some());
+        polls == POLLS
+    })
+    .await;
 }
 
 #[quorate_tests::test]
