@@ -1,8 +1,12 @@
 //! Damaged log files: a torn tail is truncated; other damage is reported and never skipped.
 
+use std::process::Stdio;
+
 use quorate::{Client, ErrorKind};
 use quorate_tests::{Brokers, ClusterPlan, LogDir, cut, end_of_frames, flip, overwrite, read_all};
+use tokio::io::{AsyncBufReadExt, BufReader};
 
+use crate::operator::Operator;
 use crate::topic;
 
 /// Checks that a partition has all its records.
@@ -95,6 +99,16 @@ async fn damage_in_a_sealed_segment_is_reported_to_readers() {
         .await
         .unwrap();
     assert_eq!(ahead.records.len(), 10);
+
+    // A subscriber keeps waiting, and says why.
+    let operator = Operator::new();
+    operator.add_context("only", &broker).await;
+    let mut command = operator.command("sub orders --from earliest");
+    let command = command.stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut subscriber = command.spawn().unwrap();
+    let mut lines = BufReader::new(subscriber.stderr.take().unwrap()).lines();
+    let warning = lines.next_line().await.unwrap().unwrap();
+    assert!(warning.contains("orders/0"), "{warning}");
 }
 
 #[quorate_tests::test]

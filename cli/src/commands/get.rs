@@ -4,7 +4,7 @@ use crate::client::settings::{PrivateKey, Target};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
-use crate::output::quota_notes::noting_quotas;
+use crate::output::delay_notes::noting_delays;
 use crate::output::record_line;
 use crate::output::record_line::Details;
 use crate::process::runtime;
@@ -36,7 +36,7 @@ fn answer(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let getting = client.get(&topic, key.clone()).into_future();
-        let Some(record) = noting_quotas(client, output, getting).await? else {
+        let Some(record) = noting_delays(client, output, getting).await? else {
             output.note(format_args!("{topic} has no message with this key"));
             return Ok(Exit::Failed);
         };

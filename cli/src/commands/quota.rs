@@ -11,7 +11,7 @@ use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::output::quota_notes::{rate_text, size_text};
+use crate::output::delay_notes::{rate_text, size_text};
 use crate::process::runtime;
 
 /// The value that means no limit.

@@ -8,7 +8,7 @@ use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
-use crate::output::quota_notes::noting_quotas;
+use crate::output::delay_notes::noting_delays;
 use crate::output::record_line::Details;
 use crate::output::{Output, record_line};
 use crate::process::runtime;
@@ -56,7 +56,7 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 async fn read(topic: &str, settings: &Settings, output: &Output) -> Result<Exit, Failure> {
     let page = settings
         .with_client(async |client| {
-            Ok(noting_quotas(client, output, client.read(topic).into_future()).await?)
+            Ok(noting_delays(client, output, client.read(topic).into_future()).await?)
         })
         .await?;
     print(&page, output)?;

@@ -14,7 +14,7 @@ use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::copy_notes::noting_copies;
-use crate::output::quota_notes::noting_quotas;
+use crate::output::delay_notes::noting_delays;
 use crate::output::record_line::Details;
 use crate::output::{Output, encoding, record_line};
 use crate::process::clock::Instant;
@@ -152,14 +152,14 @@ async fn subscribe(
                     let printing = Box::pin(printer.print_group(&mut group));
                     let printing = noting_copies(&client, output, &arguments.topics, printing);
                     let result = tokio::select! {
-                        result = noting_quotas(&client, output, printing) => result.map(|()| false),
+                        result = noting_delays(&client, output, printing) => result.map(|()| false),
                         timed_out = &mut ending => Ok(timed_out),
                     };
                     group.close().await;
                     result
                 }
                 None => tokio::select! {
-                    result = noting_quotas(&client, output, printer.print_all(&client, arguments)) => {
+                    result = noting_delays(&client, output, printer.print_all(&client, arguments)) => {
                         result.map(|()| false)
                     }
                     timed_out = &mut ending => Ok(timed_out),

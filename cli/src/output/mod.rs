@@ -2,8 +2,8 @@
 
 pub(crate) mod check;
 pub(crate) mod copy_notes;
+pub(crate) mod delay_notes;
 pub(crate) mod encoding;
-pub(crate) mod quota_notes;
 pub(crate) mod record_line;
 pub(crate) mod spool_notes;
 

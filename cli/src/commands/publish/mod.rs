@@ -23,7 +23,7 @@ use crate::input::values::Rate;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
-use crate::output::quota_notes::noting_quotas;
+use crate::output::delay_notes::noting_delays;
 use crate::process::signals::Stop;
 use crate::process::{clock, runtime};
 
@@ -209,7 +209,7 @@ async fn publish(
     };
     note_created_topic(&mut events, &invocation.output).await;
     let publishing = pipeline.run(&producer, &invocation.output, &mut stop);
-    let outcomes = noting_quotas(&client, &invocation.output, publishing).await;
+    let outcomes = noting_delays(&client, &invocation.output, publishing).await;
     settings::disconnect(&client).await;
     let outcomes = outcomes?;
     Ok(report(&outcomes, invocation))

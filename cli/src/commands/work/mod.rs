@@ -24,7 +24,7 @@ use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
 use crate::output::copy_notes::noting_copies;
-use crate::output::quota_notes::noting_quotas;
+use crate::output::delay_notes::noting_delays;
 use crate::process::runtime;
 use crate::process::signals::Stop;
 
@@ -137,7 +137,7 @@ async fn work(
     let parallel = usize::from(arguments.parallel);
     let working = progress.follow(&mut group, parallel, &runner, &mut stop);
     let working = noting_copies(&client, output, &arguments.topics, Box::pin(working));
-    let exit = noting_quotas(&client, output, working).await;
+    let exit = noting_delays(&client, output, working).await;
     group.close().await;
     settings::disconnect(&client).await;
     progress.failure.map_or(exit, Err)

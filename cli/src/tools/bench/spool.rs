@@ -8,7 +8,7 @@ use crate::client::settings::Settings;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::output::quota_notes::size_text;
+use crate::output::delay_notes::size_text;
 use crate::process::runtime;
 use crate::tools::bench::cluster::BenchCluster;
 use crate::tools::bench::{Arguments, Workload};

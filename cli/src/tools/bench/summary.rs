@@ -6,7 +6,7 @@ use quorate_bench::{
 };
 
 use crate::failure::Failure;
-use crate::output::quota_notes::rate_text;
+use crate::output::delay_notes::rate_text;
 use crate::output::{Output, encoding};
 
 const MIB: f64 = 1024.0 * 1024.0;

@@ -1,13 +1,15 @@
-//! Notifies the user when a quota throttles a command.
+//! Tells the user why a command waits: for a quota, or for records that cannot be read.
 
 use std::collections::BTreeSet;
 
-use quorate::{Client, Event};
+use quorate::{Client, ErrorKind, Event};
 
+use crate::failure::Failure;
 use crate::output::Output;
 
-/// Runs `work`, and meanwhile prints one note for each quota that delays the client.
-pub(crate) async fn noting_quotas<T>(
+/// Runs `work`, and meanwhile prints one note for each quota that delays the client, and one
+/// warning for each partition whose records are unreadable.
+pub(crate) async fn noting_delays<T>(
     client: &Client,
     output: &Output,
     work: impl Future<Output = T>,
@@ -15,7 +17,18 @@ pub(crate) async fn noting_quotas<T>(
     let mut events = client.events();
     let noting = async {
         let mut noted = BTreeSet::new();
+        let mut unreadable = BTreeSet::new();
         while let Some(event) = events.next().await {
+            if let Event::Unavailable {
+                topic,
+                partition,
+                error,
+            } = &event
+                && error.kind() == ErrorKind::DataUnavailable
+                && unreadable.insert((topic.clone(), *partition))
+            {
+                output.warning(&Failure::from(error.clone()));
+            }
             if let Event::QuotaReached {
                 quota,
                 limit,
