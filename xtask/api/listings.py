@@ -1,7 +1,8 @@
 """Compares the API with the listings of the last release, or renews these listings.
 
 A listing has one fact in each line, and the API is compatible if every released line still holds.
-Facts that forbid an addition, such as all fields of an exhaustive struct, are lines too.
+Facts that forbid an addition, such as all fields of an exhaustive struct, are lines too. A renewal
+keeps all lines, and adds those of the items that the documentation shows.
 `cargo xtask lint api` and `cargo xtask generate api` run this program after rustdoc.
 """
 
@@ -49,6 +50,15 @@ def breaks(
         replacements = [f"\n+ {replacement}" for replacement in gained[_subject(line)]]
         messages.append(f"- {written}{''.join(replacements)}")
     return messages
+
+
+def renewed(
+    released: Iterable[str], offered: Iterable[str], normalized: Callable[[str], str] = str
+) -> list[str]:
+    """The released lines, and the offered ones that say something new."""
+    kept = list(released)
+    known = set(map(normalized, kept))
+    return kept + [line for line in offered if normalized(line) not in known]
 
 
 def _subject(line: str) -> str:
@@ -103,20 +113,23 @@ def main() -> int:
         "c": list(c_api.lines((arguments.root / "include/quorate.h").read_text())),
         "python": python_api.lines(arguments.root / "python/src"),
     }
+    released = {
+        language: list(from_text((RELEASED / f"{language}.txt").read_text())) for language in present
+    }
 
-    if arguments.action == "renew":
-        for language, lines in present.items():
-            (RELEASED / f"{language}.txt").write_text(to_text(lines))
-        return 0
     messages = []
     for language, lines in present.items():
-        released = from_text((RELEASED / f"{language}.txt").read_text())
-        messages += breaks(released, lines, api.normalized)
+        messages += breaks(released[language], lines, api.normalized)
     if messages:
         print("These released lines (-) do not hold; see CONTRIBUTING.md, 'The public API':")
         print("\n".join(messages))
         return 1
     print("The released Rust, C and Python API is intact.")
+    if arguments.action == "renew":
+        offered = {**present, "rust": [*api.lines(with_hidden=False), *features]}
+        for language, lines in offered.items():
+            listing = to_text(renewed(released[language], lines, api.normalized))
+            (RELEASED / f"{language}.txt").write_text(listing)
     return 0
 
 

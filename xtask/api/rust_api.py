@@ -57,21 +57,31 @@ class Api:
         }
         # The public paths of each item, each with the features that it needs.
         self._paths: dict[Key, dict[str, str]] = defaultdict(dict)
+        # The paths that the documentation does not show.
+        self._hidden: set[str] = set()
         for crate in crates:
-            self._visit(crate, crate.root, crate.name, "")
+            self._visit(crate, crate.root, crate.name, "", hidden=False)
         self._aliases = {
             path: self._name(key) for key, paths in self._paths.items() for path in paths
         }
 
-    def lines(self) -> Iterator[str]:
+    def lines(self, *, with_hidden: bool = True) -> Iterator[str]:
         for key, paths in self._paths.items():
             name = self._name(key)
+            if name in self._hidden and not with_hidden:
+                continue
             for path, features in paths.items():
-                yield f"{path} is {name}{features}"
+                if with_hidden or path not in self._hidden:
+                    yield f"{path} is {name}{features}"
             if key in self._definitions:
                 crate, item = self._definitions[key]
-                for line in self._describer(crate).item(name, item):
-                    yield line + paths[name]
+                for line in self._describer(crate, with_hidden).item(name, item):
+                    if with_hidden or not self._implements_for_hidden(line):
+                        yield line + paths[name]
+
+    def _implements_for_hidden(self, line: str) -> bool:
+        _, _, implementation = line.partition(" impl ")
+        return not self._hidden.isdisjoint(PATH.findall(implementation))
 
     def normalized(self, line: str) -> str:
         """The line with one path for each item, so that an item may gain further paths."""
@@ -85,30 +95,35 @@ class Api:
         parent, separator, member = path.rpartition("::")
         return self._normalized_path(parent) + separator + member if parent else path
 
-    def _describer(self, crate: Crate) -> Describer:
-        return Describer(crate, Printer(lambda id: self._name(crate.key(id))))
+    def _describer(self, crate: Crate, with_hidden: bool) -> Describer:
+        return Describer(crate, Printer(lambda id: self._name(crate.key(id))), with_hidden)
 
-    def _visit(self, crate: Crate, module: Json, prefix: str, inherited: str) -> None:
+    def _visit(self, crate: Crate, module: Json, prefix: str, inherited: str, hidden: bool) -> None:
         for id in module["inner"]["module"]["items"]:
             item = crate.item(id)
             kind, inner = tagged(item["inner"])
             features = inherited + needed_features(item)
+            hides = hidden or is_hidden(item)
             if kind != "use":
-                self._add(crate.key(id), f"{prefix}::{item['name']}", features)
+                self._add(crate.key(id), f"{prefix}::{item['name']}", features, hides)
             elif inner["is_glob"]:
-                self._visit(*self._definitions[crate.key(inner["id"])], prefix, features)
+                self._visit(*self._definitions[crate.key(inner["id"])], prefix, features, hides)
             else:
-                self._add(crate.key(inner["id"]), f"{prefix}::{inner['name']}", features)
+                self._add(crate.key(inner["id"]), f"{prefix}::{inner['name']}", features, hides)
 
-    def _add(self, key: Key, path: str, features: str) -> None:
+    def _add(self, key: Key, path: str, features: str, hidden: bool) -> None:
         self._paths[key][path] = features
-        if key[0] == "module" and key in self._definitions:
-            self._visit(*self._definitions[key], path, features)
+        definition = self._definitions.get(key)
+        if hidden or (definition and is_hidden(definition[1])):
+            self._hidden.add(path)
+        if key[0] == "module" and definition:
+            self._visit(*definition, path, features, path in self._hidden)
 
     def _name(self, key: Key) -> str:
         _, crate, *modules = key
         if key in self._definitions and key in self._paths:
-            return min(self._paths[key], key=lambda path: (path.count("::"), path))
+            paths = self._paths[key]
+            return min(paths, key=lambda path: (path in self._hidden, path.count("::"), path))
         # The private modules of the standard library change between versions of Rust.
         if crate in STANDARD_CRATES:
             name = modules[-1]
@@ -123,9 +138,14 @@ class Api:
 class Describer:
     """Says what programs can rely on about the items of one crate, one fact in each line."""
 
-    def __init__(self, crate: Crate, printer: Printer) -> None:
+    def __init__(self, crate: Crate, printer: Printer, with_hidden: bool) -> None:
         self._crate = crate
         self._printer = printer
+        self._with_hidden = with_hidden
+
+    def _listed(self, ids: Iterable[int]) -> list[Json]:
+        items = map(self._crate.item, ids)
+        return [item for item in items if self._with_hidden or not is_hidden(item)]
 
     def item(self, name: str, item: Json) -> Iterator[str]:
         kind, inner = tagged(item["inner"])
@@ -168,17 +188,18 @@ class Describer:
             ids, is_private = (
                 (inner["fields"], inner["has_stripped_fields"]) if inner else ([], False)
             )
-        fields = [self._crate.item(id) for id in ids if id is not None]
+        fields = self._listed(id for id in ids if id is not None)
         for field in fields:
             type_ = self._printer.type(field["inner"]["struct_field"])
             yield f"{name}.{field['name']} field: {type_}{needed_features(field)}"
-        if not is_private and "non_exhaustive" not in item["attrs"]:
+        if not is_private and len(fields) == len(ids) and "non_exhaustive" not in item["attrs"]:
             names = ", ".join(sorted(field["name"] for field in fields))
             literal = f"({names})" if shape == "tuple" else f"{{{names}}}" if inner else "unit"
             yield f"{name} exhaustive {literal}"
 
     def _variants(self, name: str, item: Json) -> Iterator[str]:
-        variants = [self._crate.item(id) for id in item["inner"]["enum"]["variants"]]
+        ids = item["inner"]["enum"]["variants"]
+        variants = self._listed(ids)
         for variant in variants:
             path = f"{name}::{variant['name']}"
             lines = list(self._fields(path, variant))
@@ -186,12 +207,12 @@ class Describer:
                 lines.append(f"{path} = {discriminant['value']}")
             for line in [f"{path} variant", *lines]:
                 yield line + needed_features(variant)
-        if "non_exhaustive" not in item["attrs"]:
+        if len(variants) == len(ids) and "non_exhaustive" not in item["attrs"]:
             yield f"{name} exhaustive {{{', '.join(sorted(each['name'] for each in variants))}}}"
 
     def _trait(self, name: str, trait: Json) -> Iterator[str]:
         members = [self._crate.item(id) for id in trait["items"]]
-        for member in members:
+        for member in self._listed(trait["items"]):
             yield from self._member(f"{name}::{member['name']}", member)
         required = sorted(member["name"] for member in members if is_required(member))
         yield f"{name} requires {{{', '.join(required)}}}"
@@ -203,8 +224,7 @@ class Describer:
 
     def _implementations(self, name: str, ids: list[int]) -> Iterator[str]:
         printer = self._printer
-        for id in ids:
-            item = self._crate.item(id)
+        for item in self._listed(ids):
             block = item["inner"]["impl"]
             if block["is_negative"] or block["blanket_impl"]:
                 continue
@@ -225,12 +245,16 @@ class Describer:
                 )
                 yield f"{name} impl {trait}{listed(' {', sorted(types), '}')}{scope}"
             else:
-                for member in members:
+                for member in self._listed(block["items"]):
                     for line in self._member(f"{name}::{member['name']}", member):
                         yield line + scope
 
     def _member(self, name: str, member: Json) -> Iterator[str]:
         return (line + needed_features(member) for line in self.item(name, member))
+
+
+def is_hidden(item: Json) -> bool:
+    return {"other": "#[doc(hidden)]"} in item["attrs"]
 
 
 def is_required(member: Json) -> bool:

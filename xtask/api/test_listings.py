@@ -12,7 +12,7 @@ from pathlib import Path
 import c_api
 import python_api
 import rust_api
-from listings import breaks, from_text, to_text
+from listings import breaks, from_text, renewed, to_text
 
 CRATE = """
 mod inner {
@@ -160,3 +160,23 @@ class Comparison(unittest.TestCase):
             with self.subTest(old=old, new=new):
                 messages = self.changed(language, old, new)
                 assert not messages, messages
+
+    def test_renewal_adds_only_what_is_offered(self) -> None:
+        added = """
+        pub fn shown() {}
+        #[doc(hidden)] pub fn unlisted_function() {}
+        #[doc(hidden)] pub mod unlisted_module { pub struct Unlisted; pub struct Exported; }
+        pub use unlisted_module::Exported;
+        #[doc(hidden)] pub use inner::Open as UnlistedAlias;
+        impl Open { #[doc(hidden)] pub fn unlisted_method() {} }
+        impl From<unlisted_module::Unlisted> for Open { fn from(_: unlisted_module::Unlisted) -> Self { todo!() } }
+        pub enum Mixed { Shown, #[doc(hidden)] UnlistedVariant }
+        pub struct Partly { pub shown: u8, #[doc(hidden)] pub unlisted_field: u8 }
+        """
+        api = documented(CRATE + added)
+        released = list(documented(CRATE).lines())
+        lines = renewed(released, api.lines(with_hidden=False), api.normalized)
+        expected = ["ours::shown fn()", "ours::Exported struct", "ours::Mixed::Shown variant"]
+        assert {*released, "ours::hidden fn()", *expected} <= set(lines)
+        assert not [line for line in lines if "unlisted" in line.lower()]
+        assert not breaks(lines, api.lines(), api.normalized)

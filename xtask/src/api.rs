@@ -15,7 +15,7 @@ pub(crate) fn check() -> Result {
     listings("check")
 }
 
-/// Replaces the released listings by the present API.
+/// Adds the present API to the released listings, except for new hidden items.
 pub(crate) fn renew() -> Result {
     listings("renew")
 }

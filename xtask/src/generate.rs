@@ -94,7 +94,7 @@ pub(crate) const DECISIONS: &[Task<fn() -> Result>] = &[
     },
     Task {
         name: "api",
-        about: "xtask/api/released, from the present API; only for a release",
+        about: "xtask/api/released, which gains the present API; only for a release",
         action: api::renew,
     },
 ];
