@@ -79,7 +79,7 @@ pub const QUORATE_LOG_TRACE: i32 = 5;
 /// The version of this header.
 pub const QUORATE_VERSION_MAJOR: u32 = 0;
 /// See `QUORATE_VERSION_MAJOR`.
-pub const QUORATE_VERSION_MINOR: u32 = 4;
+pub const QUORATE_VERSION_MINOR: u32 = 5;
 /// See `QUORATE_VERSION_MAJOR`.
 pub const QUORATE_VERSION_PATCH: u32 = 0;
 /// `major * 10000 + minor * 100 + patch`.
