@@ -1,11 +1,11 @@
 //! Removals and moves need disk space, pause without it, and can be cancelled.
 
 use std::fs::File;
-use std::io::{self, Read};
 use std::time::Duration;
 
 use quorate::{Admin, BrokerId, Client, PartitionId};
 use quorate_tests::{Brokers, ClusterPlan, SmallDisk, could_not_run, eventually, kept_offsets};
+use rustix::fs::{FallocateFlags, fallocate};
 
 const MIB: u64 = 1 << 20;
 const DISK_MIB: u32 = 128;
@@ -42,21 +42,19 @@ async fn start(plan: ClusterPlan, settings: &[(&str, &str)]) -> (Brokers, Client
 /// Resizes a file so that the disk has these free bytes.
 fn leave_free(disk: &SmallDisk, bytes: u64) {
     let ballast = disk.path().join("rest");
-    let mut file = File::options()
+    let file = File::options()
         .create(true)
         .append(true)
         .open(ballast)
         .unwrap();
     let space = rustix::fs::statvfs(disk.path()).unwrap();
     let free = space.f_bavail * space.f_frsize;
+    let length = file.metadata().unwrap().len();
     match free.checked_sub(bytes) {
-        Some(more) => assert_eq!(
-            io::copy(&mut io::repeat(1).take(more), &mut file).unwrap(),
-            more
-        ),
-        None => file
-            .set_len(file.metadata().unwrap().len().saturating_sub(bytes - free))
-            .unwrap(),
+        Some(0) => {}
+        // Writing would take seconds on a busy machine, in which a copy uses the space too.
+        Some(more) => fallocate(&file, FallocateFlags::empty(), length, more).unwrap(),
+        None => file.set_len(length.saturating_sub(bytes - free)).unwrap(),
     }
 }
 

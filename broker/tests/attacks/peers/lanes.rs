@@ -115,7 +115,7 @@ async fn peer_that_does_not_read_delays_no_other() {
     let three = cluster.start(3);
     one.wait_until_up(3).await;
     two.partitions.shut();
-    let sent = 40;
+    let sent = 48;
     for index in 0..sent {
         for to in [two.id, three.id] {
             let messages = vec![append(index, &[1_000_000])];
@@ -161,7 +161,7 @@ async fn peer_that_does_not_read_delays_no_other() {
         })
         .collect();
     assert!(indexes.is_sorted_by(|a, b| a < b), "{indexes:?}");
-    assert!((16..30).contains(&indexes.len()), "{}", indexes.len());
+    assert!((24..38).contains(&indexes.len()), "{}", indexes.len());
     // The others are reported as lost now that the queue can take them again.
     one.partitions.wait_for_loss().await;
     assert_eq!(
