@@ -328,7 +328,7 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     fn named(&self, principal: &str) -> Result<Caller, String>;
 
     /// The caller whose bearer token has this SHA-256, in hexadecimal digits. A host that stores no
-    /// tokens need not implement this, nor the next three methods.
+    /// tokens need not implement this, nor the next four methods.
     fn stored_token(&self, _hash: &str) -> Option<Caller> {
         None
     }
@@ -463,6 +463,12 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn confirm_current(&self) -> StoreFuture<'_, ()> {
         Box::pin(async { Ok(()) })
+    }
+
+    /// Why the host must serve no caller, if it may have missed revocations for too long.
+    #[doc(hidden)]
+    fn why_cut_off(&self) -> Option<String> {
+        None
     }
 
     /// A number that changes with the access rules.

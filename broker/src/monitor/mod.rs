@@ -135,6 +135,16 @@ impl Monitor {
         &self.0.quotas
     }
 
+    /// Whether the metadata has been unconfirmed for longer than `limits.metadata_silence_ms_max`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        let components = self.0.components.lock();
+        components
+            .as_ref()
+            .is_some_and(|components| components.service.is_cut_off())
+    }
+
     /// The cluster's metadata, which has the tokens of the gateway; `None` after the shutdown.
     #[must_use]
     pub fn metadata(&self) -> Option<Metadata> {

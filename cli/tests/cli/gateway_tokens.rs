@@ -3,6 +3,7 @@
 
 use std::net::TcpListener;
 
+use quorate_tests::eventually;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -173,6 +174,19 @@ fn check_finds_gateway_problems_before_the_first_start() {
             refused.stderr
         );
     }
+}
+
+#[quorate_tests::test]
+async fn gateway_serves_no_caller_beyond_the_limit_of_silence() {
+    let first = BrokerMachine::create("[limits]\nmetadata_silence_ms_max = 5000");
+    let mut second = first.add("");
+    let admin = first.caller_of(&first);
+    second.broker.end(Signal::KILL);
+    eventually("the refusal", async || {
+        let (status, problem) = admin.request("GET /v1/topics", "").await;
+        (status == 503 && problem.contains("metadata_silence_ms_max")).then_some(())
+    })
+    .await;
 }
 
 #[quorate_tests::test]

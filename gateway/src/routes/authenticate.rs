@@ -14,6 +14,9 @@ use crate::request::headers::list_items;
 
 /// The sender of a request, if its credentials are valid and it is within its rate of requests.
 pub(crate) async fn authenticate(parts: &Parts, app: &App) -> Result<Caller, Problem> {
+    if let Some(why) = app.host().why_cut_off() {
+        return Err(Problem::behind(why));
+    }
     let remote = parts.extensions.get::<ConnectionInfo>();
     let refused = |problem: Problem| {
         let address = remote.map(|remote| remote.address);

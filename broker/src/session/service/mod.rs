@@ -186,7 +186,7 @@ impl Service {
     }
 
     /// Whether clients are refused because this broker is cut off from the metadata.
-    pub(super) fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         *self.cut_off.borrow()
     }
 

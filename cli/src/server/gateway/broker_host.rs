@@ -316,6 +316,12 @@ impl Host for BrokerHost {
         })
     }
 
+    fn why_cut_off(&self) -> Option<String> {
+        let why = "this broker has not been able to confirm its metadata within \
+                   limits.metadata_silence_ms_max: use another one";
+        self.monitor.is_cut_off().then(|| why.to_owned())
+    }
+
     fn rules_version(&self) -> u64 {
         self.monitor.authorizer().rules().version
     }
@@ -330,6 +336,7 @@ impl Host for BrokerHost {
         metadata
             .why_behind()
             .filter(|_| metadata.should_move(topics))
+            .or_else(|| self.why_cut_off())
     }
 
     fn revocation_lists(&self) -> RevocationLists {
