@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, SystemTime};
 
 use quorate_broker::audit::AuditLog;
 use quorate_broker::config::{Config, ConfigSource};
 use quorate_broker::{Broker, InitMode};
 use serde::Serialize;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use crate::failure::{Exit, Failure};
 use crate::input::values;
@@ -195,14 +196,25 @@ impl ConfigSource for ServedConfig {
     }
 
     fn check_start(&self) -> std::pin::Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
-        // After an upgrade, the file may have settings that only the new program knows.
-        let next = read_config(self.file.as_deref(), &self.flags).ok();
-        let compared = next.map_or(Ok(()), |next| {
-            start_check::compare(&self.at_start, &next)?;
-            start_check::check_member(&self.at_start, &next)
-        });
+        let (file, flags) = (self.file.clone(), self.flags.clone());
+        let (at_start, (sender, compared)) = (self.at_start.clone(), oneshot::channel());
+        let compare = move || {
+            // After an upgrade, the file may have settings that only the new program knows.
+            let next = read_config(file.as_deref(), &flags).ok();
+            drop(sender.send(next.map_or(Ok(()), |next| {
+                start_check::compare(&at_start, &next)?;
+                start_check::check_member(&at_start, &next)
+            })));
+        };
+        // On a thread of its own, because it reads the data directory, whose disk may hang.
+        let started = thread::Builder::new().name("check".into()).spawn(compare);
         let checked = start_check::run(self.file.as_deref(), &self.flags);
-        Box::pin(async { checked.await.and(compared) })
+        Box::pin(async {
+            started.map_err(|error| format!("cannot start a thread for the check: {error}"))?;
+            checked.await?;
+            let panicked = |_| "the check of the data directory has panicked".to_owned();
+            compared.await.map_err(panicked)?
+        })
     }
 }
 
