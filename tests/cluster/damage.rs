@@ -108,7 +108,10 @@ async fn damage_in_a_sealed_segment_is_reported_to_readers() {
     let mut subscriber = command.spawn().unwrap();
     let mut lines = BufReader::new(subscriber.stderr.take().unwrap()).lines();
     let warning = lines.next_line().await.unwrap().unwrap();
-    assert!(warning.contains("orders/0"), "{warning}");
+    assert!(
+        warning.contains(&segment.display().to_string()),
+        "{warning}"
+    );
 }
 
 #[quorate_tests::test]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::GroupId;
-use quorate_storage::{Access, IoPool, Storage};
+use quorate_storage::{Access, File, IoPool, Storage};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -27,6 +27,8 @@ const TICK: Duration = Duration::from_secs(1);
 const PROBED_FILE: &str = "storage.json";
 /// At least one page on every machine: only whole pages leave the cache.
 const RELEASED_BYTES: u64 = 64 << 10;
+/// The buffer for a file that is read again.
+const READ_BYTES: usize = 1 << 20;
 const STALLED_TEXT: &str = "its disk does not respond, so other brokers take over its leaderships if they can: check the \
                             disk and the kernel's log";
 
@@ -56,6 +58,8 @@ impl DiskFaults {
             for (path, why) in damaged {
                 self.pass_on(&path, why);
             }
+            let suspects = self.health.unreadable.lock().due_suspects();
+            suspects.into_iter().for_each(|path| self.read_again(path));
             for (direction, probe) in &mut probes {
                 match probe.as_mut().map(Probe::try_recv) {
                     Some(Err(TryRecvError::Empty)) => continue,
@@ -105,6 +109,20 @@ impl DiskFaults {
         }
     }
 
+    /// Reads a file that has failed once. Its reader may have gone to another replica for good.
+    fn read_again(&self, path: PathBuf) {
+        let (device, health) = (Arc::clone(&self.device), Arc::clone(&self.health));
+        let work = move || {
+            // Retention may have removed it, which is no damage.
+            if let Ok(file) = device.open(&path, Access::Read)
+                && let Err(error) = read_whole(&*file)
+            {
+                health.unreadable.lock().note(&path, &error);
+            }
+        };
+        self.device.submit(IoPool::Background, Box::new(work));
+    }
+
     /// A probe waits for the same threads as the broker's own work, so it notices if all are stuck.
     fn probe(&self, direction: Direction) -> Probe {
         let (sender, probe) = oneshot::channel();
@@ -136,6 +154,14 @@ impl DiskFaults {
         self.device.submit(pool, Box::new(work));
         probe
     }
+}
+
+fn read_whole(file: &dyn File) -> io::Result<()> {
+    let (mut buffer, mut position) = (vec![0; READ_BYTES], 0);
+    while let count @ 1.. = file.read_at(&mut buffer, position)? {
+        position += count as u64;
+    }
+    Ok(())
 }
 
 /// Makes the device read or flush. The inner result is that of the flush.

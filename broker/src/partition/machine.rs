@@ -27,7 +27,9 @@ use crate::partition::receipt::{Receipt, Refusal};
 use crate::partition::recent_keys::RecentKeys;
 use crate::partition::rules::Rules;
 use crate::quotas::StorageGate;
-use crate::replication::{Admission, Applied, EntrySlot, RaftRole, RestoreError, StateMachine};
+use crate::replication::{
+    Admission, Applied, EntrySlot, Halt, RaftRole, RestoreError, StateMachine,
+};
 
 /// A request to the leader of a partition.
 #[derive(Debug)]
@@ -377,6 +379,14 @@ impl StateMachine for PartitionMachine {
 
     fn is_damaged(&self) -> bool {
         self.progress.damage().is_some()
+    }
+
+    fn note_unreadable(&self, error: &Halt) -> bool {
+        // The volume knows of an error of the system, and reads the file again.
+        if let Halt::Broken(why) = error {
+            self.progress.note_damage(why.clone());
+        }
+        true
     }
 
     fn size(proposal: &Proposal) -> usize {

@@ -1,6 +1,7 @@
 //! Receives the start history of a peer's data directory and persists its newest start.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_protocol::{BrokerId, Message, PeerStarts};
 use quorate_storage::{IoPool, KnownStart, KnownStarts};
@@ -9,6 +10,10 @@ use tokio::sync::oneshot;
 use crate::peers::fault::Fault;
 use crate::peers::greeting;
 use crate::transport::FrameReceiver;
+
+/// How long a greeting waits for the disk. A broker whose disk hangs must still hear its peers, or
+/// it would tell clients that the cluster is down. It is less than a greeting may take.
+const PERSIST_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The `PeerStarts` frame after a greeting, if these features announce one.
 pub(crate) async fn receive(
@@ -24,9 +29,8 @@ pub(crate) async fn receive(
     Ok(Some(PeerStarts::decode_frame(&frame.header, &frame.body)?))
 }
 
-/// Persists the newest known start of a broker's data directory. Must complete before the two
-/// brokers exchange messages: this broker then refuses an older copy of that directory even after a
-/// restart.
+/// Persists the newest known start of a broker's data directory, before the two brokers exchange
+/// messages: this broker then refuses an older copy of that directory even after a restart.
 pub(crate) async fn remember(known: &Arc<KnownStarts>, broker: BrokerId, start: KnownStart) {
     let (sender, receiver) = oneshot::channel();
     let volume = Arc::clone(known.volume());
@@ -37,5 +41,5 @@ pub(crate) async fn remember(known: &Arc<KnownStarts>, broker: BrokerId, start: 
     };
     volume.submit(IoPool::Flush, Box::new(note));
     // `note` logs a failure, and remembers the start until this broker exits.
-    let _persisted = receiver.await.unwrap_or(false);
+    let _persisted = tokio::time::timeout(PERSIST_TIME_MAX, receiver).await;
 }

@@ -8,6 +8,8 @@ use quorate_protocol::{
 };
 use quorate_storage::{Entry, LogReader, OpenError};
 
+use crate::replication::shard::halt::Halt;
+
 /// The state machine of one Raft group. One task makes all calls, never two at a time.
 ///
 /// On a leader, `admit` is called in log order. On every replica, `apply` is called once for each
@@ -32,6 +34,13 @@ pub trait StateMachine: Send + 'static {
     /// Whether stored records are known to be damaged, so that another replica should lead.
     #[doc(hidden)]
     fn is_damaged(&self) -> bool {
+        false
+    }
+
+    /// Takes the error of a read for another replica. Returns whether the machine sees to the
+    /// repair, so that the replica need not halt.
+    #[doc(hidden)]
+    fn note_unreadable(&self, _error: &Halt) -> bool {
         false
     }
 

@@ -82,6 +82,13 @@ impl UnreadableFiles {
         self.damaged.retain(|path, _| !path.starts_with(gone));
     }
 
+    /// The files that have failed once, and whose next failure counts from this second on.
+    pub(crate) fn due_suspects(&self) -> Vec<PathBuf> {
+        let suspects = self.suspects.iter();
+        let due = suspects.filter(|(_, seconds)| **seconds == REPEAT_SECONDS_MIN);
+        due.map(|(path, _)| path.clone()).collect()
+    }
+
     /// Counts a second. Returns the files that were found to be damaged in it, and why.
     pub(crate) fn tick(&mut self) -> Vec<(PathBuf, String)> {
         self.suspects.retain(|_, seconds| {
@@ -114,6 +121,17 @@ mod tests {
         assert_eq!(damaged, [false, false, true, true, false]);
         assert!(is_damage(Errno::NOENT, FILE, 2));
         assert!(!is_damage(Errno::NOENT, "g/7-0/9.seg", 2));
+    }
+
+    #[test]
+    fn suspect_is_read_again_once_its_failure_would_count() {
+        let mut files = UnreadableFiles::default();
+        files.note(Path::new(FILE), &Errno::IO.into());
+        let due = [(); 3].map(|()| {
+            files.tick();
+            files.due_suspects().len()
+        });
+        assert_eq!(due, [0, 1, 0]);
     }
 
     #[test]

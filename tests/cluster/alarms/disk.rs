@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate::{
-    Admin, BrokerId, Client, ClusterStatus, ErrorKind, PartitionHealth, PartitionId, Start,
+    Admin, BrokerId, BrokerState, Client, ClusterHealth, ClusterStatus, ErrorKind, PartitionHealth,
+    PartitionId, Start,
 };
 use quorate_tests::{LogDir, eventually_every, flip, kept_offsets, read_all};
 use rustix::io::Errno;
@@ -209,10 +210,26 @@ async fn broker_with_a_hung_disk_answers_after_a_peer_restarts() {
     lab.restart(3).await;
     let (admin, mut polls) = (client.admin(), 0);
     status_when(&admin, "answers while broker 3 reconnects", |status| {
-        polls += u32::from(find(status, "disk_stalled").is_some());
+        let is_serving =
+            status.health == ClusterHealth::Degraded && status.brokers[2].state == BrokerState::Up;
+        polls += u32::from(is_serving && find(status, "disk_stalled").is_some());
         polls == POLLS
     })
     .await;
+    // Broker 3 can reach it too.
+    let at_third = async || admin.cluster_status_at(BrokerId::new(3)).await.ok();
+    eventually_every(POLL_INTERVAL, "the alarm at broker 3", async || {
+        find(&at_third().await?, "disk_stalled").map(drop)
+    })
+    .await;
+    let create = admin.create_topic("new").partitions(6).replicas(2);
+    create.await.unwrap();
+    for partition in admin.topic("new").await.unwrap().partitions {
+        assert!(
+            !partition.replicas.contains(&BrokerId::new(1)),
+            "{partition:?}"
+        );
+    }
 }
 
 #[quorate_tests::test]
@@ -272,6 +289,20 @@ async fn every_kind_of_reader_leads_to_the_repair_of_a_bad_sector() {
     break_sector(&lab, 3).await;
     lab.restart(3).await;
     await_rebuild(&lab, admin, &[3]).await;
+}
+
+/// The leader finds its own bad sector when it fills the new replica of broker 2.
+#[quorate_tests::test]
+async fn leader_that_fails_to_fill_a_rebuilt_replica_keeps_voting() {
+    let (lab, client) = cluster(&[1, 2, 3], &[]).await;
+    let admin = &client.admin();
+    fill(&client).await;
+    prefer(admin, &[2, 1, 3]).await;
+    disk(&lab, 1).fail_reads(&segment(&lab, 1, 17).await, Errno::IO);
+    disk(&lab, 2).fail_reads(&segment(&lab, 2, 7).await, Errno::IO);
+    assert_subscriber_gets(&client, 8).await;
+    await_rebuild(&lab, admin, &[1, 2]).await;
+    assert_subscriber_gets(&client, RECORDS).await;
 }
 
 #[quorate_tests::test]

@@ -9,7 +9,7 @@ use crate::partition::codec::{CodecError, Reader, Writer};
 /// differently.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct BrokerConditions {
-    /// Not connected.
+    /// Not connected, or with a disk that hangs.
     pub(crate) down: Vec<BrokerId>,
     /// Free space is below `storage.disk_warn_percent`.
     pub(crate) low_disk: Vec<BrokerId>,

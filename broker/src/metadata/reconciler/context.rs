@@ -67,15 +67,15 @@ impl ReconcilerContext {
         let topology = self.topology();
         let members = || topology.brokers.keys().copied();
         let reports = self.liveness.leaders.broker_reports();
-        let stalled = self.liveness.stalled();
-        let unfit = |id: &BrokerId| {
-            stalled.contains(id) || reports.get(id).is_some_and(|report| report.draining)
-        };
+        let unfit = |id: &BrokerId| reports.get(id).is_some_and(|report| report.draining);
+        // A broker whose disk hangs cannot create a replica.
+        let mut down = self.liveness.stalled();
+        down.extend(self.brokers_down());
         // Like a broker with a low disk, a cordoned one gets only the replicas that no other can
         // take.
         let cordoned = &topology.balancing.cordoned;
         let conditions = BrokerConditions {
-            down: self.brokers_down(),
+            down: members().filter(|id| down.contains(id)).collect(),
             low_disk: members()
                 .filter(|id| self.registry.space().is_low_on(*id) || cordoned.contains(id))
                 .collect(),

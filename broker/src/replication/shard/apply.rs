@@ -126,7 +126,11 @@ impl<M: StateMachine> Replica<M> {
     ) -> Result<(), Halt> {
         let entries = match entries {
             Ok(entries) => entries,
-            Err(halt) => return self.schedule_halt(halt),
+            Err(halt) if self.applying.is_fetching(from) => return self.schedule_halt(halt),
+            Err(halt) => {
+                self.raw.mut_store().fetched(from, Vec::new());
+                return self.step_down_if_unreadable(halt);
+            }
         };
         if self.applying.end_fetch(from) {
             let known =

@@ -64,6 +64,10 @@ impl<R> Applying<R> {
         idle
     }
 
+    pub(super) fn is_fetching(&self, from: LogIndex) -> bool {
+        self.fetching == Some(from)
+    }
+
     /// Whether the read that ended was the one for applying.
     pub(super) fn end_fetch(&mut self, from: LogIndex) -> bool {
         self.fetching.take_if(|wanted| *wanted == from).is_some()

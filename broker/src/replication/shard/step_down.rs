@@ -1,4 +1,4 @@
-//! Makes a leader step down when it cannot serve its group: if its log is damaged (it halts
+//! Makes a leader step down when it cannot serve its group: if its log is damaged (it may halt
 //! afterwards), or if its disk has stalled.
 
 use quorate_protocol::ReplicaId;
@@ -33,6 +33,16 @@ impl<M: StateMachine> Replica<M> {
         let voters = &self.membership.voters;
         let others = voters.iter().filter(|id| **id != self.identity.replica);
         others.filter(|id| self.is_active(**id)).count() > voters.len() / 2
+    }
+
+    /// Entries for another replica cannot be read. With a successor this replica keeps voting: the
+    /// one that it fills may be replacing the third, whose place it can only take with this vote.
+    pub(super) fn step_down_if_unreadable(&mut self, halt: Halt) -> Result<(), Halt> {
+        let successor = self.best_successor();
+        if (self.is_leader() && successor.is_none()) || !self.machine.note_unreadable(&halt) {
+            return self.schedule_halt(halt);
+        }
+        successor.map_or(Ok(()), |successor| self.transfer(successor))
     }
 
     /// Halts the replica at once, or, if it leads and has a successor, after one election timeout
