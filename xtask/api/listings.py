@@ -114,7 +114,8 @@ def main() -> int:
         "python": python_api.lines(arguments.root / "python/src"),
     }
     released = {
-        language: list(from_text((RELEASED / f"{language}.txt").read_text())) for language in present
+        language: list(from_text((RELEASED / f"{language}.txt").read_text()))
+        for language in present
     }
 
     messages = []

@@ -169,7 +169,8 @@ class Comparison(unittest.TestCase):
         pub use unlisted_module::Exported;
         #[doc(hidden)] pub use inner::Open as UnlistedAlias;
         impl Open { #[doc(hidden)] pub fn unlisted_method() {} }
-        impl From<unlisted_module::Unlisted> for Open { fn from(_: unlisted_module::Unlisted) -> Self { todo!() } }
+        use unlisted_module::Unlisted;
+        impl From<Unlisted> for Open { fn from(_: Unlisted) -> Self { todo!() } }
         pub enum Mixed { Shown, #[doc(hidden)] UnlistedVariant }
         pub struct Partly { pub shown: u8, #[doc(hidden)] pub unlisted_field: u8 }
         """
