@@ -71,6 +71,7 @@ impl BrokerDirectory {
                 brokers.map(|(id, broker)| (*id, broker.replica)).collect()
             }
         };
+        replicas.extend(joined_later(&self.origin, &state));
         let received = self.received.read();
         let newer = received.unknown_to(&state);
         replicas.extend(newer.map(|member| (member.id, member.replica)));
@@ -106,6 +107,10 @@ impl BrokerDirectory {
             .into_iter()
             .map(|member| (member.id, member))
             .collect();
+        for (id, _) in joined_later(&self.origin, &state) {
+            let seeds = members_from_seeds(&self.origin.seeds).into_iter();
+            members.extend(seeds.filter(|seed| seed.id == id).map(|seed| (id, seed)));
+        }
         let received = self.received.read();
         let newer = received.unknown_to(&state).map(received_member);
         members.extend(newer.map(|member| (member.id, member)));
@@ -170,6 +175,17 @@ impl BrokerDirectory {
         };
         broker == self.own_id || self.peers.as_ref().is_some_and(up)
     }
+}
+
+/// The members at this broker's join that its metadata does not have yet. It applies the log piece
+/// by piece, and an early piece names data directories that were replaced since. If it went by
+/// those, it would refuse the brokers that have the rest of the log.
+fn joined_later(
+    origin: &ClusterOrigin,
+    state: &State,
+) -> impl Iterator<Item = (BrokerId, ReplicaId)> {
+    let replicas = origin.replicas();
+    replicas.filter(|(_, replica)| replica.get() >= state.next_replica)
 }
 
 fn member_of_record((id, broker): (&BrokerId, &BrokerRecord)) -> Member {
