@@ -124,6 +124,8 @@ const HOMES: [(&[&str], &[&str]); 19] = [
             "cli/src/logging/mod.rs",
             "cli/src/process/platform.rs",
             "cli/src/server/audit_log/",
+            // The check before a restart reads the data directory, whose disk may hang.
+            "cli/src/server/serve.rs",
             "bench/src/skeleton/journal.rs",
             "sdk/testing/src/",
         ],
