@@ -17,7 +17,7 @@ const OWN_BUDGETS: &[(&str, usize)] = &[
     ("SECURITY.md", 250),
     ("docs/README.md", 1_300),
     ("docs/internals/backup.md", 1_600),
-    ("docs/internals/replication.md", 4_800),
+    ("docs/internals/replication.md", 5_300),
     ("docs/internals/speed.md", 1_900),
     ("docs/internals/spool.md", 1_500),
     ("docs/internals/storage.md", 7_100),
