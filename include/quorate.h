@@ -122,7 +122,7 @@
 #define QUORATE_VERSION_PATCH 0
 
 /** `major * 10000 + minor * 100 + patch`. */
-#define QUORATE_VERSION_NUMBER 400
+#define QUORATE_VERSION_NUMBER 500
 
 /** The ABI version a program was compiled for. Compare it with `quorate_abi_version()`. */
 #define QUORATE_ABI_VERSION 0

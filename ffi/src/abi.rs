@@ -83,7 +83,7 @@ pub const QUORATE_VERSION_MINOR: u32 = 5;
 /// See `QUORATE_VERSION_MAJOR`.
 pub const QUORATE_VERSION_PATCH: u32 = 0;
 /// `major * 10000 + minor * 100 + patch`.
-pub const QUORATE_VERSION_NUMBER: u32 = 400;
+pub const QUORATE_VERSION_NUMBER: u32 = 500;
 /// The ABI version a program was compiled for. Compare it with `quorate_abi_version()`.
 pub const QUORATE_ABI_VERSION: u32 = 0;
 
