@@ -25,15 +25,21 @@ if grep -m1 '"resolved"' package-lock.json; then
   exit 1
 fi
 ./build.sh
+modules=$PWD/node_modules
 npm pack --silent --ignore-scripts --pack-destination "$work" >/dev/null
 cp build/{cluster,client.test}.js ../docs/guides/javascript.md "$work"
 cd "$work"
 echo '{"type":"module"}' >package.json
 npm install --silent --offline ./quorate-*.tgz
 
+# TypeScript finds the types from a CommonJS file, with the settings of a Node without require(esm).
+echo "import { Client } from 'quorate'; export const ping: Promise<void> = new Client().ping();" >typed.cts
+"$modules/.bin/tsc" --noEmit --strict --skipLibCheck --module node16 --typeRoots "$modules/@types" --types node typed.cts
+
 for node in "${@:-node}"; do
   "$node" --version
   "$node" --input-type=commonjs -e 'require("quorate").Client.name'
+  "$node" --no-experimental-require-module --input-type=commonjs -e 'require("quorate").Client.name'
   set -m
   timeout --foreground 600 "$node" --test-reporter=spec client.test.js &
   tests=$!

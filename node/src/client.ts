@@ -1,34 +1,40 @@
 import { type ClientOptions, Gateways } from './gateways.js';
 import { type Handler, run, type RunOptions } from './group.js';
-import { type Message, publish, type PublishOptions, type Receipt } from './publish.js';
+import type { Message } from './message.js';
+import { Publisher, type PublishOptions } from './publish.js';
+import type { Bytes, StoredRecord } from './records.js';
 import { subscribe, type SubscribedRecord, type SubscribeOptions } from './subscribe.js';
+import type { Receipt } from './topic-queue.js';
+import { type CallOptions, type CreatedTopic, createTopic, describeTopic, get, ping, type TopicDescription, type TopicSettings } from './topics.js';
 
 /** A client of a cluster's gateways. It connects when it is used, and needs no closing. */
 export class Client {
   readonly #gateways: Gateways;
+  readonly #publisher: Publisher;
 
-  constructor(options: ClientOptions = {}) {
+  constructor(options?: ClientOptions) {
     this.#gateways = new Gateways(options);
+    this.#publisher = new Publisher(this.#gateways);
   }
 
   /**
-   * Publishes a message, or several in order. Repeats the request with the same ids, at the next
-   * gateway, until `timeoutMs` is over. After an abort, the messages may or may not be stored.
+   * Publishes a message, or several in order. Calls for one topic share requests and keep their
+   * order. Repeats a request with the same ids, at the next gateway, until `timeoutMs` is over.
+   * After an abort, the messages may or may not be stored.
    *
    * @throws {PublishError} A message has no receipt.
    */
   publish(topic: string, message: Message, options?: PublishOptions): Promise<Receipt>;
   publish(topic: string, messages: Message[], options?: PublishOptions): Promise<Receipt[]>;
-  async publish(topic: string, given: Message | Message[], options: PublishOptions = {}): Promise<unknown> {
-    const receipts = await publish(this.#gateways, topic, [given].flat(), options);
-    return Array.isArray(given) ? receipts : receipts[0];
+  publish(topic: string, given: Message | Message[], options?: PublishOptions): Promise<unknown> {
+    return this.#publisher.publish(topic, given, options);
   }
 
   /**
    * The records of a topic. Connects when the iteration begins, and resumes after a lost connection
    * without missing or repeating a record. An abort throws the reason of the signal.
    */
-  subscribe(topic: string, options: SubscribeOptions = {}): AsyncGenerator<SubscribedRecord, void> {
+  subscribe(topic: string, options?: SubscribeOptions): AsyncGenerator<SubscribedRecord, void> {
     return subscribe(this.#gateways, topic, options);
   }
 
@@ -37,7 +43,31 @@ export class Client {
    * acknowledges its record, and one that throws fails the attempt. Resolves after an abort, once
    * the running handlers have ended and their answers are confirmed.
    */
-  run(group: string, topics: string[], handler: Handler, options: RunOptions = {}): Promise<void> {
+  run(group: string, topics: string[], handler: Handler, options?: RunOptions): Promise<void> {
     return run(this.#gateways, { group, topics, handler }, options);
+  }
+
+  /** The newest message of a key in a compacted topic. Null if it has none, or is deleted. */
+  async get(topic: string, key: Bytes, options?: CallOptions): Promise<StoredRecord | null> {
+    return get(this.#gateways, topic, key, this.#signalOf(options));
+  }
+
+  /** Creates a topic. Also succeeds if it exists with the same settings. */
+  async createTopic(topic: string, settings: TopicSettings = {}, options?: CallOptions): Promise<CreatedTopic> {
+    return createTopic(this.#gateways, topic, settings, this.#signalOf(options));
+  }
+
+  /** The settings and partitions of a topic. */
+  async describeTopic(topic: string, options?: CallOptions): Promise<TopicDescription> {
+    return describeTopic(this.#gateways, topic, this.#signalOf(options));
+  }
+
+  /** Throws unless a gateway accepts the credentials and a broker answers. Needs no permission. */
+  async ping(options?: CallOptions): Promise<void> {
+    return ping(this.#gateways, this.#signalOf(options));
+  }
+
+  #signalOf(options: CallOptions | undefined): AbortSignal | undefined {
+    return this.#gateways.options('this call', options).signal;
   }
 }

@@ -1,3 +1,6 @@
+import { inspect } from 'node:util';
+import { typeOf } from './options.js';
+
 /** Whether a request that failed has taken effect. */
 export type Outcome = 'not_applied' | 'applied' | 'unknown';
 
@@ -29,6 +32,58 @@ export class QuorateError extends Error {
 /** Repeating the request at this gateway does not help, but another gateway may serve it. */
 export class UnusableGateway extends QuorateError {}
 
+/** A gateway has answered with an error, or a proxy has refused the size of a request. */
+export class Refusal extends QuorateError {
+  constructor(
+    message: string,
+    details: Details,
+    readonly status: number,
+  ) {
+    super(message, details);
+  }
+}
+
+/** The failed attempts of one call: the last one at each gateway. */
+export class Failures {
+  readonly #byGateway = new Map<string, QuorateError>();
+  #last: QuorateError | undefined;
+  #mayBeApplied = false;
+
+  /** `what` is the beginning of the error's message. */
+  constructor(readonly what: string) {}
+
+  of(gateway: string): QuorateError | undefined {
+    return this.#byGateway.get(gateway);
+  }
+
+  /** An attempt that the deadline has cut short says less than the one before it. */
+  add(gateway: string, error: QuorateError, isCutShort: boolean): void {
+    this.#mayBeApplied ||= error.outcome === 'unknown';
+    this.#last = (isCutShort ? this.of(gateway) : undefined) ?? error;
+    this.#byGateway.set(gateway, this.#last);
+  }
+
+  final(): QuorateError {
+    return this.#error('failed', false);
+  }
+
+  timeout(ms: number): QuorateError {
+    return this.#error(`failed for ${ms} ms`, true);
+  }
+
+  #error(how: string, retryable: boolean): QuorateError {
+    const causes = [...this.#byGateway].map(([gateway, { message }]) => `${gateway}: ${message}`).join('; ');
+    const cause = this.#last;
+    return new QuorateError(`${this.what} ${how}: ${causes || 'it has waited for earlier calls; make fewer at a time, or raise timeoutMs'}`, {
+      code: cause?.code ?? 'ETIMEDOUT',
+      retryable,
+      retryAfterMs: cause?.retryAfterMs,
+      outcome: this.#mayBeApplied ? 'unknown' : cause?.outcome,
+      cause,
+    });
+  }
+}
+
 /** An error as the gateway writes it. */
 export interface Problem {
   status: number;
@@ -40,22 +95,27 @@ export interface Problem {
 }
 
 export function fromProblem({ status, code, detail, retryable, outcome, retry_after_ms }: Problem): QuorateError {
-  return new QuorateError(`${detail} (${code})`, {
-    code,
-    outcome,
-    retryAfterMs: retry_after_ms ?? 0,
-    // These also stand for the end of one gateway, which the others survive.
-    retryable: retryable || status === 503 || status === 504,
-  });
+  // These also stand for the end of one gateway, which the others survive.
+  retryable ||= status === 503 || status === 504;
+  return new Refusal(`${detail} (${code})`, { code, outcome, retryable, retryAfterMs: retry_after_ms ?? 0 }, status);
+}
+
+/** Under Jest, the errors of Node are not `instanceof Error`. */
+export function isError(thrown: unknown): thrown is Error {
+  return thrown instanceof Error || ['Error', 'DOMException'].includes(typeOf(thrown));
+}
+
+export function textOf(thrown: unknown): string {
+  return isError(thrown) ? String(thrown) : inspect(thrown);
 }
 
 /** The error for a connection that has failed. Rethrows a mistake in the arguments of a request. */
 export function fromConnection(cause: unknown, outcome: Outcome): QuorateError {
   if (cause instanceof QuorateError) return cause;
-  if (!(cause instanceof Error) || cause instanceof TypeError) throw cause;
+  if (!isError(cause) || cause.name === 'TypeError') throw cause;
   const { code = 'EPROTO' } = cause as NodeJS.ErrnoException;
   // A host with several addresses has an error for each, and no message.
-  const message = (cause instanceof AggregateError ? cause.errors.join(', ') : cause.message).trim();
+  const message = (cause.name === 'AggregateError' ? (cause as AggregateError).errors.join(', ') : cause.message).trim();
   if (/CERT|^UNABLE_TO_/.test(code)) {
     const help = "pass the cluster's CA as `ca`, and use a host name of the gateway's certificate";
     return new UnusableGateway(`TLS: ${message}; ${help}`, { code, outcome, cause });

@@ -1,39 +1,28 @@
 import { setMaxListeners } from 'node:events';
-import { readFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import { Agent } from 'node:https';
+import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { createSecureContext } from 'node:tls';
-import { fromConnection, QuorateError, UnusableGateway } from './errors.js';
+import { onAbort, untilAbort } from './aborts.js';
+import { type CredentialOptions, Credentials, expiryOf } from './credentials.js';
+import { Failures, fromConnection, QuorateError, Refusal, textOf, UnusableGateway } from './errors.js';
 import { type Request, send } from './http.js';
+import { checkOptions, type Place } from './options.js';
 import { Turns } from './turns.js';
 
-export interface ClientOptions {
+export interface ClientOptions extends CredentialOptions {
   /**
-   * Such as `https://host1:4750`, in the order in which they are tried. Default:
-   * `QUORATE_GATEWAY_URL`, split at commas.
+   * Such as `https://host1:4750` or `https://example.org/quorate`, in the order in which they are
+   * tried. Default: `QUORATE_GATEWAY_URL`, split at commas.
    */
   gateways?: string[];
   /**
-   * From `quorate gateway token`. Default without `cert`: the file that
-   * `QUORATE_GATEWAY_TOKEN_FILE` names.
-   */
-  token?: string;
-  /**
-   * The cluster's CA as PEM. Default: the file that `QUORATE_CLIENT__CA_FILE` names, or else the
-   * CAs of Node.
-   */
-  ca?: string | Buffer;
-  /** A client certificate and its key as PEM, instead of a token. */
-  cert?: string | Buffer;
-  key?: string | Buffer;
-  /**
-   * For a publish or a first connection, with its retries. One attempt gets a third of it. Default:
+   * For a call or a first connection, with its retries. One attempt gets a third of it. Default:
    * 30,000.
    */
   timeoutMs?: number;
   /**
-   * Gets the failures after which a subscription or member continues. Default:
+   * Gets the failures after which a subscription or member continues, and unknown options. Default:
    * `process.emitWarning`.
    */
   onWarning?: (warning: Error) => void;
@@ -45,17 +34,15 @@ export interface Call {
   signal: AbortSignal | undefined;
   /** No timeout: a subscription or member that has connected once outlasts an outage. */
   endless?: boolean;
-  /** Each attempt waits for one of the connections for requests before its time begins. */
-  takesTurns?: boolean;
+  /** No timeout either: the caller has its own, and explains it with what is collected here. */
+  failures?: Failures;
+  /** Each attempt waits for one of these before its time begins. */
+  turns?: Turns;
 }
 
-export type Attempt<T> = (send: (request: Request) => Promise<IncomingMessage>, gateway: string) => Promise<T>;
+export type Send = (request: Request) => Promise<IncomingMessage>;
+type Attempt<T> = (send: Send, gateway: string, token: string | undefined) => Promise<T>;
 
-/**
- * Connections to one gateway for requests. Further requests wait; a stream has a connection of its
- * own.
- */
-const CONNECTIONS_MAX = 64;
 /** Less than the 30 s after which the gateway closes an idle connection. */
 const IDLE_MS = 20_000;
 const PAUSE_MIN_MS = 50;
@@ -66,86 +53,87 @@ const TIMEOUT_MAX_MS = 2 ** 31 - 1;
 /** Sends requests to one gateway, and moves to the next one when that fails. */
 export class Gateways {
   readonly timeoutMs: number;
-  readonly #onWarning: (warning: Error) => void;
+  readonly credentials: Credentials;
+  readonly #onWarning: (warning: Error) => unknown;
+  readonly #warnedOptions = new Set<string>();
   /** The first one is in use. */
   readonly #urls: [string, ...string[]];
-  readonly #headers: Record<string, string> = {};
   readonly #requests: Agent;
   readonly #streams: Agent;
-  readonly #turns = new Turns(CONNECTIONS_MAX);
+  readonly #turns = new Turns();
 
-  constructor(options: ClientOptions) {
+  constructor(given: ClientOptions | undefined) {
+    const unknown: string[] = [];
+    const options = checkOptions('new Client', given, (warning) => unknown.push(warning));
     const [first, ...others] = options.gateways ?? process.env.QUORATE_GATEWAY_URL?.split(',') ?? [];
     if (first === undefined) throw new TypeError('no gateway: pass `gateways`, or set QUORATE_GATEWAY_URL');
-    this.#urls = [origin(first), ...others.map(origin)];
-    const { cert, key, timeoutMs = 30_000, ca = fileOf('QUORATE_CLIENT__CA_FILE') } = options;
-    const token = (options.token ?? (cert ? undefined : fileOf('QUORATE_GATEWAY_TOKEN_FILE')))?.trim();
-    if (token !== undefined) {
-      if (!/^[!-~]+$/.test(token)) throw new TypeError('the token must be one word, as `quorate gateway token` prints it');
-      this.#headers.authorization = `Bearer ${token}`;
-    } else if (!cert || !key) {
-      throw new TypeError('no credentials: pass `token`, or `cert` and `key`, or set QUORATE_GATEWAY_TOKEN_FILE');
-    }
-    if (ca !== undefined && !ca.includes('-----BEGIN')) {
-      throw new TypeError('`ca` must be the content of a PEM file, not its path');
-    }
+    this.#urls = [baseOf(first), ...others.map(baseOf)];
+    const { timeoutMs = 30_000, onWarning = emitWarning } = options;
     if (!(timeoutMs >= 1 && timeoutMs <= TIMEOUT_MAX_MS)) {
       throw new RangeError(`timeoutMs is ${timeoutMs}; it must be from 1 to ${TIMEOUT_MAX_MS}`);
     }
     this.timeoutMs = timeoutMs;
-    this.#onWarning = options.onWarning ?? ((warning) => process.emitWarning(warning.message, 'QuorateWarning'));
-    const secureContext = createSecureContext({ ca, cert, key });
-    this.#requests = new Agent({ secureContext, keepAlive: true, maxSockets: CONNECTIONS_MAX, timeout: IDLE_MS });
+    this.#onWarning = onWarning;
+    this.credentials = new Credentials(options, Math.ceil(timeoutMs / 3), (message, cause) => this.warn(message, cause));
+    const { secureContext } = this.credentials;
+    this.#requests = new Agent({ secureContext, keepAlive: true, timeout: IDLE_MS });
     this.#streams = new Agent({ secureContext });
+    for (const warning of unknown) this.warn(warning);
   }
 
+  /** A failure of `onWarning` must not end what the warning is about. */
   warn(message: string, cause?: unknown): void {
-    this.#onWarning(new Error(message, { cause }));
+    new Promise((resolve) => resolve(this.#onWarning(new Error(message, { cause })))).catch((error: unknown) =>
+      emitWarning(new Error(`${message} (onWarning has failed: ${textOf(error)})`)),
+    );
+  }
+
+  /** Checks the options of a call. Warns once about each unknown one. */
+  options<Options extends object>(place: Place, given: Options | undefined): Options {
+    return checkOptions(place, given, (warning) => {
+      if (!this.#warnedOptions.has(warning)) this.warn(warning);
+      this.#warnedOptions.add(warning);
+    });
+  }
+
+  /** The JSON response to a request that is safe to repeat. */
+  ask(what: string, request: Request, signal: AbortSignal | undefined): Promise<unknown> {
+    return this.retry({ what, signal, turns: this.#turns }, async (send) => json(await send(request)));
   }
 
   /** Repeats `attempt` until it succeeds, fails for good, or the time is over. */
   async retry<T>(call: Call, attempt: Attempt<T>): Promise<T> {
-    const { what, signal, endless, takesTurns } = call;
-    const deadline = endless ? Infinity : performance.now() + this.timeoutMs;
-    const failures = new Map<string, QuorateError>();
-    let mayBeApplied = false;
+    const { what, signal, endless, turns, failures = new Failures(what) } = call;
+    const deadline = endless || call.failures ? Infinity : performance.now() + this.timeoutMs;
+    let hasRenewed = false;
     // Any number of calls may share a signal.
     if (signal) setMaxListeners(0, signal);
     for (let attempts = 1; ; attempts++) {
       signal?.throwIfAborted();
-      if (takesTurns && !this.#turns.take() && !(await this.#waitForTurn(deadline, signal))) {
-        const causes = [...failures].map(([each, { message }]) => `${each}: ${message}; `).join('');
-        const busy = `all ${CONNECTIONS_MAX} connections were busy; pass many messages to one call, or raise timeoutMs`;
-        throw new QuorateError(`${what} failed for ${this.timeoutMs} ms: ${causes}${busy}`, {
-          code: 'ETIMEDOUT',
-          retryable: true,
-          outcome: mayBeApplied ? 'unknown' : 'not_applied',
-        });
+      const release = await turns?.take(deadline - performance.now(), signal);
+      if (turns && !release) {
+        signal?.throwIfAborted();
+        throw failures.timeout(this.timeoutMs);
       }
       const [url] = this.#urls;
-      const limitMs = Math.ceil(Math.min(this.timeoutMs / 3, deadline - performance.now()));
-      const error = await this.#try(url, attempt, limitMs, signal).finally(() => takesTurns && this.#turns.release());
-      if (!(error instanceof QuorateError)) return error.result;
-      mayBeApplied ||= error.outcome === 'unknown';
-      const isFinal = !error.retryable && !(error instanceof UnusableGateway);
-      if (endless && !isFinal && !failures.has(url)) this.warn(`${what}: ${url}: ${error.message}; will retry`, error);
-      // An attempt that the deadline has cut short says less than the one before it.
-      if (isFinal || performance.now() < deadline || !failures.has(url)) failures.set(url, error);
-      if (!isFinal) this.#avoid(url);
-      const rounds = Math.floor(attempts / this.#urls.length);
-      const pauseMs = Math.max(error.retryAfterMs, backoffMs(rounds));
-      const isHopeless = isFinal || this.#urls.every((each) => failures.get(each) instanceof UnusableGateway);
-      if (isHopeless || performance.now() + pauseMs >= deadline) {
-        const causes = [...failures].map(([each, { message }]) => `${each}: ${message}`).join('; ');
-        const cause = failures.get(url) ?? error;
-        throw new QuorateError(`${what} failed${isHopeless ? '' : ` for ${this.timeoutMs} ms`}: ${causes}`, {
-          code: cause.code,
-          retryable: !isHopeless,
-          retryAfterMs: error.retryAfterMs,
-          outcome: mayBeApplied ? 'unknown' : error.outcome,
-          cause,
-        });
+      const limitMs = Math.max(1, Math.ceil(Math.min(this.timeoutMs / 3, deadline - performance.now())));
+      const tried = await this.#try(url, attempt, limitMs, signal).finally(release);
+      if ('result' in tried) return tried.result;
+      const { error, token } = tried;
+      let isFinal = !error.retryable && !(error instanceof UnusableGateway);
+      if (this.#mayRenew(error)) {
+        this.credentials.refuse(token);
+        // The source of an expired token may be late with the next one.
+        isFinal = hasRenewed && expiryOf(token) > Date.now();
+        hasRenewed = true;
       }
+      if (endless && !isFinal && !failures.of(url)) this.warn(`${what}: ${url}: ${error.message}; will retry`, error);
+      failures.add(url, error, !isFinal && performance.now() >= deadline);
+      if (!isFinal) this.#avoid(url);
+      // What has served a stream once is a gateway, even if a proxy says otherwise for a while.
+      if (isFinal || (!endless && this.#urls.every((each) => failures.of(each) instanceof UnusableGateway))) throw failures.final();
+      const pauseMs = Math.max(error.retryAfterMs, backoffMs(Math.floor(attempts / this.#urls.length)));
+      if (performance.now() + pauseMs >= deadline) throw failures.timeout(this.timeoutMs);
       await pause(pauseMs, signal);
     }
   }
@@ -154,40 +142,49 @@ export class Gateways {
   async recover({ what, signal }: Call, url: string, cause: unknown): Promise<undefined> {
     signal?.throwIfAborted();
     const error = fromConnection(cause, 'not_applied');
-    const message = `${what}: ${url}: ${error.message}`;
-    if (!error.retryable) throw new QuorateError(message, { code: error.code, cause: error });
-    this.warn(`${message}; will connect again`, error);
-    this.#avoid(url);
+    // The end of a token is routine. The next connection shows whether there is another one.
+    if (!this.#mayRenew(error)) {
+      const message = `${what}: ${url}: ${error.message}`;
+      if (!error.retryable) throw new QuorateError(message, { code: error.code, cause: error });
+      this.warn(`${message}; will connect again`, error);
+      this.#avoid(url);
+    }
     // A stream that fails as soon as it is open must not be opened in a tight loop.
     await pause(backoffMs(3), signal);
   }
 
-  /** False if the deadline has passed. The caller then has no turn. */
-  async #waitForTurn(deadline: number, signal?: AbortSignal): Promise<boolean> {
-    const hasTurn = await this.#turns.wait(deadline - performance.now(), signal);
-    if (hasTurn && !signal?.aborted && performance.now() < deadline) return true;
-    if (hasTurn) this.#turns.release();
-    signal?.throwIfAborted();
-    return false;
+  #mayRenew(error: QuorateError): boolean {
+    return error instanceof Refusal && error.status === 401 && this.credentials.isRenewable;
   }
 
-  async #try<T>(url: string, attempt: Attempt<T>, ms: number, signal?: AbortSignal): Promise<{ result: T } | QuorateError> {
+  async #try<T>(
+    url: string,
+    attempt: Attempt<T>,
+    ms: number,
+    signal?: AbortSignal,
+  ): Promise<{ result: T } | { error: QuorateError; token: string | undefined }> {
+    signal?.throwIfAborted();
     const limit = new AbortController();
-    const end = (): void => limit.abort(Object.assign(new Error(`no answer within ${ms} ms`), { code: 'ETIMEDOUT' }));
+    let [token, awaited]: [string | undefined, string] = [undefined, 'token'];
+    const end = (): void => limit.abort(Object.assign(new Error(`no ${awaited} within ${ms} ms`), { code: 'ETIMEDOUT' }));
     const timer = setTimeout(end, ms);
-    signal?.addEventListener('abort', end);
+    const unwatch = signal && onAbort(signal, end);
     try {
+      token = await untilAbort(this.credentials.token(), limit.signal);
+      awaited = 'answer';
+      const authorization = token === undefined ? undefined : { authorization: `Bearer ${token}` };
       const result = await attempt((request) => {
-        const agent = request.body === undefined ? this.#streams : this.#requests;
-        return send(url, { ...request, headers: { ...request.headers, ...this.#headers } }, agent, limit.signal);
-      }, url);
+        const agent = request.isStream ? this.#streams : this.#requests;
+        return send(url, { ...request, headers: { ...request.headers, ...authorization } }, agent, limit.signal);
+      }, url, token);
       return { result };
     } catch (cause) {
       signal?.throwIfAborted();
-      return fromConnection(limit.signal.aborted && !(cause instanceof QuorateError) ? limit.signal.reason : cause, 'unknown');
+      const reason: unknown = limit.signal.aborted && !(cause instanceof QuorateError) ? limit.signal.reason : cause;
+      return { error: fromConnection(reason, awaited === 'token' ? 'not_applied' : 'unknown'), token };
     } finally {
       clearTimeout(timer);
-      signal?.removeEventListener('abort', end);
+      unwatch?.();
     }
   }
 
@@ -197,31 +194,25 @@ export class Gateways {
   }
 }
 
-function origin(text: string): string {
-  const url = URL.canParse(text) ? new URL(text) : undefined;
-  // The text is left out of the error, because it may have a secret.
-  if (url?.protocol !== 'https:' || url.href !== `${url.origin}/`) {
-    throw new TypeError('a gateway must have the form https://HOST:PORT, without a user, path or query');
-  }
-  return url.origin;
+function emitWarning({ message }: Error): void {
+  process.emitWarning(message, 'QuorateWarning');
 }
 
-function fileOf(variable: string): string | undefined {
-  const path = process.env[variable];
-  try {
-    return path ? readFileSync(path, 'utf8') : undefined;
-  } catch (error) {
-    const { code = 'EIO' } = error as NodeJS.ErrnoException;
-    // Node's error has the value of the variable, which may be the secret itself instead of a path.
-    throw new QuorateError(`cannot read the file that ${variable} names: ${code}`, { code });
+/** The address of a gateway, without a slash at its end. */
+function baseOf(text: string): string {
+  const url = URL.canParse(text) ? new URL(text) : undefined;
+  // The text is left out of the error, because it may have a secret.
+  if (url?.protocol !== 'https:' || url.href !== url.origin + url.pathname) {
+    throw new TypeError('a gateway must have the form https://HOST:PORT or https://HOST:PORT/PATH, without a user or query');
   }
+  return url.href.replace(/\/+$/, '');
 }
 
 function backoffMs(rounds: number): number {
   return Math.min(PAUSE_MIN_MS * 2 ** rounds, PAUSE_MAX_MS) * (1 - Math.random() / 2);
 }
 
-async function pause(ms: number, signal?: AbortSignal): Promise<void> {
+export async function pause(ms: number, signal?: AbortSignal): Promise<void> {
   // The timer fails only by an abort, and hides the reason of the signal in an error of its own.
   await sleep(ms, undefined, { signal }).catch(() => signal?.throwIfAborted());
 }

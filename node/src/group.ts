@@ -1,8 +1,9 @@
 import { text } from 'node:stream/consumers';
-import { inspect } from 'node:util';
-import { fromProblem, type Outcome, QuorateError, UnusableGateway } from './errors.js';
+import { types } from 'node:util';
+import { onAbort } from './aborts.js';
+import { fromProblem, isError, type Outcome, QuorateError, textOf, UnusableGateway } from './errors.js';
 import type { Call, Gateways } from './gateways.js';
-import { wholeMs } from './publish.js';
+import { check, pathOf, STRINGS, wholeMs } from './options.js';
 import { StoredRecord, type WireRecord } from './records.js';
 import { WebSocket } from './websocket.js';
 
@@ -30,7 +31,7 @@ export interface RunOptions {
   settings?: GroupSettings;
   /** Called each time the group has accepted this member. */
   onConnect?: (gateway: string) => void;
-  /** Stops the member. A handler that ends by throwing this abort is charged no attempt. */
+  /** Stops the member. A handler that throws after the abort is charged no attempt. */
   signal?: AbortSignal;
 }
 
@@ -63,7 +64,7 @@ export class Retry extends Error {
 
   constructor(message?: string, delayMs?: number) {
     super(message);
-    this.delayMs = delayMs === undefined ? undefined : wholeMs('delayMs', delayMs);
+    this.delayMs = delayMs === undefined || (delayMs as unknown) === null ? undefined : wholeMs('delayMs', delayMs);
   }
 }
 
@@ -93,25 +94,30 @@ const PARALLEL_MAX = 1_000;
 const REASON_BYTES_MAX = 1_000;
 /** The wait before an answer is repeated that the gateway's limit of requests has refused. */
 const THROTTLED_PAUSE_MS = 200;
+/** How often a member looks for a new token. */
+const TOKEN_CHECK_MS = 500;
 const UNKNOWN_GROUP = 'QRT-0410';
+const GENERATOR = 'the handler is a generator, so its body would not run; remove `*` and `yield`';
 
-export async function run(gateways: Gateways, work: Work, options: RunOptions): Promise<void> {
-  const { parallel = 1, settings, onConnect, signal } = options;
+export async function run(gateways: Gateways, work: Work, options?: RunOptions): Promise<void> {
+  const { parallel = 1, settings, onConnect, signal } = gateways.options('run', options);
   const { group, topics } = work;
+  const path = pathOf('group', group);
+  check('the topics', topics, STRINGS);
   if (!Number.isInteger(parallel) || parallel < 1 || parallel > PARALLEL_MAX) {
     throw new RangeError(`parallel is ${parallel}; it must be a whole number from 1 to ${PARALLEL_MAX}`);
   }
   // Otherwise each job would fail an attempt.
   if (typeof work.handler !== 'function') throw new TypeError('the handler must be a function');
+  if (types.isGeneratorFunction(work.handler)) throw new TypeError(GENERATOR);
   const call: Call = { what: `consuming as group ${group}`, signal };
-  const path = `/v1/groups/${encodeURIComponent(group)}`;
   try {
     if (settings) {
       const request = { method: 'PUT', path, body: JSON.stringify(settings) };
       await gateways.retry(call, async (send) => text(await send(request)));
     }
     for (;;) {
-      const { socket, messages, reply, gateway } = await gateways.retry(call, async (send, gateway) => {
+      const { socket, messages, reply, gateway, token } = await gateways.retry(call, async (send, gateway, token) => {
         if (call.endless) {
           // A join would create a group that was deleted meanwhile, and start over. It reports all
           // other errors itself.
@@ -122,7 +128,7 @@ export async function run(gateways: Gateways, work: Work, options: RunOptions): 
         socket.send({ type: 'join', group, topics, max: parallel, one_per_partition: true, raw: true });
         const messages = socket.messages<SocketMessage>();
         const { value: reply } = await messages.next();
-        if (reply?.type === 'ack') return { socket, messages, reply, gateway };
+        if (reply?.type === 'ack') return { socket, messages, reply, gateway, token };
         await messages.return();
         throw reply?.type === 'error' ? fromRefusal(reply) : new Error('the gateway has not confirmed the join');
       });
@@ -136,7 +142,10 @@ export async function run(gateways: Gateways, work: Work, options: RunOptions): 
       }
       call.endless = true;
       const member = new Member(gateways, socket, work, parallel, signal);
-      await member.serve(messages).catch((cause: unknown) => gateways.recover(call, gateway, cause));
+      await member.serve(messages, token).catch((cause: unknown) => {
+        if (member.mistake) throw member.mistake;
+        return gateways.recover(call, gateway, cause);
+      });
     }
   } catch (error) {
     if (!signal?.aborted || error !== signal.reason) throw error;
@@ -145,12 +154,17 @@ export async function run(gateways: Gateways, work: Work, options: RunOptions): 
 
 /** The handlers and answers of one connection. */
 class Member {
+  /** Set if the handler cannot work. The member stops as after an abort. */
+  mistake: TypeError | undefined;
   /** The gateway sends more than `parallel` jobs only if it has withdrawn some, as in a reset. */
   readonly #waiting: Delivery[] = [];
   readonly #running = new Map<Promise<void>, AbortController>();
-  /** Answers by their receipts, which are also the ids of their requests. */
-  readonly #unconfirmed = new Map<string, object>();
+  /** Requests without a reply, by their ids. */
+  readonly #requests = new Map<string, { type: string }>();
+  /** Those that answer a job. Their id is its receipt. */
+  readonly #unconfirmed = new Set<string>();
   #stopTimer: NodeJS.Timeout | undefined;
+  #hasSentStop = false;
   #hasEnded = false;
 
   constructor(
@@ -163,10 +177,11 @@ class Member {
 
   /**
    * Throws why the connection has ended. Waits for the handlers first, so that no job runs beside
-   * its own repetition.
+   * its own repetition. `token` has opened the connection.
    */
-  async serve(messages: AsyncIterable<SocketMessage>): Promise<void> {
-    this.stop?.addEventListener('abort', this.#advance);
+  async serve(messages: AsyncIterable<SocketMessage>, token: string | undefined): Promise<void> {
+    const unwatch = this.stop && onAbort(this.stop, this.#advance);
+    const renewing = this.gateways.credentials.isRenewable ? this.#keepRenewing(token) : undefined;
     try {
       this.#advance();
       for await (const message of messages) {
@@ -175,7 +190,8 @@ class Member {
       }
     } finally {
       this.#hasEnded = true;
-      this.stop?.removeEventListener('abort', this.#advance);
+      unwatch?.();
+      clearInterval(renewing);
       clearTimeout(this.#stopTimer);
       for (const job of this.#running.values()) job.abort();
       await Promise.all(this.#running.keys());
@@ -184,27 +200,47 @@ class Member {
     }
   }
 
+  /** A connection ends with its token, which would interrupt the running jobs. */
+  #keepRenewing(sent: string | undefined): NodeJS.Timeout {
+    const renew = (token: string | undefined): void => {
+      if (token !== sent) this.#request('renew', { type: 'renew', token: (sent = token) });
+    };
+    const look = (): void => {
+      this.gateways.credentials.token().then(renew, (error: unknown) => this.#warn(textOf(error), error));
+    };
+    return setInterval(look, TOKEN_CHECK_MS).unref();
+  }
+
   #receive(message: SocketMessage): void {
-    const { request_id: receipt } = message;
+    const { request_id: id } = message;
     if (message.type === 'event') {
       this.#waiting.push(message);
     } else if (message.type === 'info') {
       const { msg, topic, partition, from, to, reason } = message;
       if (msg === 'gap') this.#warn(`${topic}/${partition} lacks the offsets ${from} to ${to - 1}: ${reason}`);
-    } else if (receipt === undefined) {
+    } else if (id === undefined) {
       if (message.type === 'error') throw fromRefusal(message);
     } else if (message.type === 'error' && message.error.code === 'THROTTLED') {
-      setTimeout(() => this.#send(receipt), THROTTLED_PAUSE_MS).unref();
+      setTimeout(() => this.#send(id), THROTTLED_PAUSE_MS).unref();
     } else {
-      this.#unconfirmed.delete(receipt);
-      if (message.type === 'error') this.#warn(`an answer was not stored: ${message.error.message}`, fromRefusal(message));
+      const type = this.#requests.get(id)?.type ?? 'settle';
+      this.#requests.delete(id);
+      this.#unconfirmed.delete(id);
+      // A gateway of version 0.4 knows no `stop`, and gives the jobs back when the member leaves.
+      if (message.type !== 'error' || (type === 'stop' && message.error.code === 'BAD_REQUEST')) return;
+      const what = type === 'settle' ? 'an answer was not stored' : `the gateway has refused \`${type}\``;
+      this.#warn(`${what}: ${message.error.message}`, fromRefusal(message));
     }
+  }
+
+  get #isStopping(): boolean {
+    return Boolean(this.mistake ?? this.stop?.aborted);
   }
 
   /** Starts the jobs that may run, or leaves the group once nothing is left to wait for. */
   readonly #advance = (): void => {
     if (this.#hasEnded) return;
-    while (!this.stop?.aborted && this.#running.size < this.parallel) {
+    while (!this.#isStopping && this.#running.size < this.parallel) {
       const delivery = this.#waiting.shift();
       if (!delivery) return;
       const lost = new AbortController();
@@ -216,7 +252,14 @@ class Member {
       });
       this.#running.set(handled, lost);
     }
-    if (!this.stop?.aborted || this.#running.size > 0) return;
+    if (!this.#isStopping) return;
+    if (this.#running.size > 0) {
+      // Otherwise each answer would bring another job.
+      if (!this.#hasSentStop) this.#request('stop', { type: 'stop', group: this.work.group });
+      this.#hasSentStop = true;
+      for (const { receipt } of this.#waiting.splice(0)) this.#requeue(receipt);
+      return;
+    }
     this.#stopTimer ??= setTimeout(() => this.socket.abort(), this.gateways.timeoutMs);
     if (this.#unconfirmed.size === 0) this.socket.close();
   };
@@ -227,24 +270,44 @@ class Member {
     const { handler } = this.work;
     let answer: object = { ack: [receipt] };
     try {
-      await handler(Object.assign(new StoredRecord(wire), { attempt, derivedId, signal }));
+      const result = await handler(Object.assign(new StoredRecord(wire), { attempt, derivedId, signal }));
+      if (types.isGeneratorObject(result)) {
+        this.mistake = new TypeError(GENERATOR);
+        this.#requeue(receipt);
+        return;
+      }
     } catch (error) {
-      if (isAbortOf(this.stop, error) || isAbortOf(signal, error)) return;
+      const place = `${wire.topic}/${wire.partition}@${wire.offset}`;
+      // Each library has its own error for a cancellation, and programs wrap them in others.
+      if (signal.aborted || (this.stop?.aborted && !(error instanceof Reject))) {
+        if (!isCancellation(error, [signal, this.stop])) this.#warn(`${place} has failed after an abort: ${textOf(error)}`, error);
+        this.#requeue(receipt);
+        return;
+      }
       const isAnswer = error instanceof Reject || error instanceof Retry;
-      const reason = isAnswer ? error.message : error instanceof Error ? String(error) : inspect(error);
       // Buffer also replaces unpaired surrogates, which the gateway would refuse.
-      const why = Buffer.from(reason).toString('utf8', 0, REASON_BYTES_MAX) || undefined;
+      const why = Buffer.from(isAnswer ? error.message : textOf(error)).toString('utf8', 0, REASON_BYTES_MAX) || undefined;
       const delay_ms = error instanceof Retry ? error.delayMs : undefined;
       answer = { [error instanceof Reject ? 'reject' : 'nack']: [{ receipt, why, delay_ms }] };
-      const place = `${wire.topic}/${wire.partition}@${wire.offset}`;
       if (!isAnswer) this.#warn(`attempt ${attempt} of ${place} has failed: ${why ?? ''}`, error);
     }
-    this.#unconfirmed.set(receipt, answer);
-    this.#send(receipt);
+    this.#unconfirmed.add(receipt);
+    this.#request(receipt, { type: 'settle', ...answer });
   }
 
-  #send(receipt: string): void {
-    this.socket.send({ type: 'settle', request_id: receipt, ...this.#unconfirmed.get(receipt) });
+  /** Gives a job back without an attempt. The end of the connection does that too. */
+  #requeue(receipt: string): void {
+    this.#request(receipt, { type: 'stop', group: this.work.group, requeue: [receipt] });
+  }
+
+  #request(id: string, request: { type: string } & Record<string, unknown>): void {
+    this.#requests.set(id, request);
+    this.#send(id);
+  }
+
+  #send(id: string): void {
+    const request = this.#requests.get(id);
+    if (request) this.socket.send({ ...request, request_id: id });
   }
 
   #warn(message: string, cause?: unknown): void {
@@ -252,13 +315,10 @@ class Member {
   }
 }
 
-/**
- * `fetch` throws the reason of a signal, and other functions of Node an error that has it as its
- * cause.
- */
-function isAbortOf(signal: AbortSignal | undefined, error: unknown): boolean {
-  if (!signal?.aborted) return false;
-  return error === signal.reason || (error instanceof Error && (error.cause === signal.reason || error.name === 'AbortError'));
+/** Whether an error after an abort says nothing new, so that it needs no warning. */
+function isCancellation(error: unknown, signals: (AbortSignal | undefined)[]): boolean {
+  if (error instanceof Retry || (isError(error) && /Abort|Cancel/.test(error.name))) return true;
+  return signals.some((signal) => signal?.aborted && [error, isError(error) && error.cause].includes(signal.reason));
 }
 
 function warningsOf({ warnings = [], inherited = [] }: Confirmation, asked: GroupSettings = {}): string[] {

@@ -2,14 +2,18 @@ import type { IncomingMessage } from 'node:http';
 import { type Agent, request } from 'node:https';
 import { addAbortSignal, type Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
-import { fromConnection, fromProblem, type Problem, QuorateError, UnusableGateway } from './errors.js';
+import { fromConnection, fromProblem, type Problem, QuorateError, Refusal, UnusableGateway } from './errors.js';
 
 export interface Request {
   method: string;
   path: string;
   headers?: Record<string, string>;
-  /** JSON. A request without a body opens a stream. */
+  /** JSON. */
   body?: string;
+  /** A stream has a connection of its own. */
+  isStream?: boolean;
+  /** Called from when the request may have an effect. */
+  onConnect?: () => void;
 }
 
 /** The gateway pings an event stream every 15 s, and a WebSocket every 30 s. */
@@ -20,24 +24,26 @@ const SILENCE_MAX_MS = 45_000;
  * body.
  */
 export async function send(url: string, given: Request, agent: Agent, signal: AbortSignal): Promise<IncomingMessage> {
-  const { method, path, body } = given;
+  const { method, body, onConnect } = given;
+  const address = new URL(url);
+  const path = address.pathname.replace(/\/$/, '') + given.path;
   const headers = body === undefined ? given.headers : { ...given.headers, 'content-type': 'application/json' };
+  let hasConnected = false as boolean;
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    const sending = request(url, { method, path, headers, agent, signal }, resolve);
-    let hasConnected = false;
-    const fail = (cause: unknown): void => reject(fromConnection(cause, hasConnected ? 'unknown' : 'not_applied'));
-    // A request that waits for a free connection reports no error before it gets one.
-    signal.addEventListener('abort', () => fail(signal.reason));
-    sending.on('error', fail);
-    sending.on('socket', (socket) => {
-      if (socket.connecting) socket.once('secureConnect', () => (hasConnected = true));
-      else hasConnected = true;
-    });
+    const sending = request(address, { method, path, headers, agent, signal }, resolve);
+    const connected = (): void => {
+      hasConnected = true;
+      onConnect?.();
+    };
+    sending.on('error', reject);
+    sending.on('socket', (socket) => (socket.connecting ? socket.once('secureConnect', connected) : connected()));
     sending.on('upgrade', (upgraded, socket, head) => {
       addAbortSignal(signal, socket).unshift(head);
       resolve(upgraded);
     });
     sending.end(body);
+  }).catch((cause: unknown) => {
+    throw fromConnection(signal.aborted ? signal.reason : cause, hasConnected ? 'unknown' : 'not_applied');
   });
   const { statusCode = 0, statusMessage = '' } = response;
   if (statusCode < 300) return response;
@@ -47,6 +53,7 @@ export async function send(url: string, given: Request, agent: Agent, signal: Ab
   // The body of a proxy's error may repeat the request with its token.
   response.destroy();
   const message = `status ${statusCode} ${statusMessage} from a proxy or another server`;
+  if (statusCode === 413) throw new Refusal(message, { code: 'EPROTO' }, statusCode);
   if (statusCode < 500 && statusCode !== 429) throw new UnusableGateway(message, { code: 'EPROTO' });
   throw new QuorateError(message, { code: 'EPROTO', retryable: true, outcome: 'unknown' });
 }

@@ -38,11 +38,11 @@ export class StoredRecord {
     this.topic = wire.topic;
     this.partition = wire.partition;
     this.offset = wire.offset;
-    this.timestamp = new Date(wire.timestamp);
+    this.timestamp = toDate(wire.timestamp);
     this.id = wire.id;
     this.key = decode(wire.key, wire.key_base64);
     this.value = decode(wire.value, wire.value_base64);
-    this.headers = mapHeaders(wire.headers ?? {}, (value) => Buffer.from(value.base64, 'base64'));
+    this.headers = decodeHeaders(wire.headers ?? {});
   }
 
   /** The value as UTF-8. Empty for a tombstone. */
@@ -61,13 +61,22 @@ function decode(text: string | null | undefined, base64: string | undefined): Bu
   return typeof text === 'string' ? Buffer.from(text) : null;
 }
 
-/** Converts the values that are not text. */
-export function mapHeaders<From extends object, To>(
-  headers: RecordHeaders<string | From>,
-  convert: (value: From) => To,
-): RecordHeaders<string | To> {
-  const one = (value: string | From | null): string | To | null =>
-    value === null || typeof value === 'string' ? value : convert(value);
-  const entries = Object.entries(headers);
-  return Object.fromEntries(entries.map(([name, value]) => [name, Array.isArray(value) ? value.map(one) : one(value)]));
+function decodeHeaders(wire: WireHeaders): RecordHeaders<string | Buffer> {
+  const one = (value: string | { base64: string } | null): string | Buffer | null =>
+    value === null || typeof value === 'string' ? value : Buffer.from(value.base64, 'base64');
+  // The object comes from `JSON.parse`, so nothing else has it.
+  const headers: Record<string, unknown> = wire;
+  for (const name in wire) {
+    const value = wire[name] ?? null;
+    if (typeof value !== 'string') headers[name] = Array.isArray(value) ? value.map(one) : one(value);
+  }
+  return headers as RecordHeaders<string | Buffer>;
+}
+
+let last = { text: '', ms: NaN };
+
+/** Parses a time once for all records of its batch. */
+export function toDate(text: string): Date {
+  if (text !== last.text) last = { text, ms: Date.parse(text) };
+  return new Date(last.ms);
 }

@@ -1,7 +1,9 @@
 import { addAbortSignal, type Readable } from 'node:stream';
+import { onAbort } from './aborts.js';
 import { fromProblem, type Problem, QuorateError } from './errors.js';
 import type { Call, Gateways } from './gateways.js';
 import { chunks } from './http.js';
+import { pathOf } from './options.js';
 import { StoredRecord, type WireRecord } from './records.js';
 
 export interface SubscribeOptions {
@@ -50,64 +52,127 @@ export class GapError extends QuorateError {
   }
 }
 
-type ServerEvent = Partial<Record<'event' | 'data', string>> & { id: string };
+interface ServerEvent {
+  id: string;
+  event: string | undefined;
+  data: string | undefined;
+}
 
-export async function* subscribe(
-  gateways: Gateways,
-  topic: string,
-  { from = 'latest', after, partition, onGap, onConnect, signal }: SubscribeOptions,
-): AsyncGenerator<SubscribedRecord, void> {
-  // A resumed stream needs `from` too, to get the partitions that were added meanwhile.
-  const query = new URLSearchParams({ from: from instanceof Date ? `time:${from.toISOString()}` : from });
-  if (partition !== undefined) query.set('partition', String(partition));
-  const path = `/v1/topics/${encodeURIComponent(topic)}/records?${query.toString()}`;
-  const call: Call = { what: `subscribing to ${topic}`, signal };
-  let position = after;
-  for (;;) {
-    const headers = { accept: 'text/event-stream', ...(position ? { 'last-event-id': position } : {}) };
-    // The gateway reports an outage with status 200 and an event, so an attempt includes the first
-    // event.
-    const { response, events, first, gateway } = await gateways.retry(call, async (send, gateway) => {
-      const response = await send({ method: 'GET', path, headers });
-      const events = parse(response);
-      return { response, events, first: await events.next(), gateway };
-    });
-    call.endless = true;
-    const recover = (cause: unknown): Promise<undefined> => gateways.recover(call, gateway, cause);
-    try {
-      if (signal) addAbortSignal(signal, response);
-      onConnect?.(gateway);
-      for (let next: typeof first | undefined = first; next && !next.done; next = await events.next().catch(recover)) {
-        signal?.throwIfAborted();
-        const { event, id, data } = next.value;
-        position = id;
-        if (data === undefined) continue;
-        if (event === undefined) yield Object.assign(new StoredRecord(JSON.parse(data) as WireRecord), { position });
-        if (event !== 'gap') continue;
-        const gap = new GapError(JSON.parse(data) as Gap, position);
-        if (!onGap) throw gap;
-        onGap(gap);
-      }
-    } finally {
-      await events.return();
-    }
+const [LINE_FEED, DATA, EVENT, ID] = [...Buffer.from('\ndei')] as [number, number, number, number];
+
+class PositionedRecord extends StoredRecord implements SubscribedRecord {
+  constructor(
+    wire: WireRecord,
+    readonly position: string,
+  ) {
+    super(wire);
   }
 }
 
-/** The server-sent events that have an id. Throws when the stream fails or ends. */
-async function* parse(response: Readable): AsyncGenerator<ServerEvent, void> {
-  let rest = '';
-  for await (const chunk of chunks<string>(response.setEncoding('utf8'))) {
-    rest += chunk;
-    // A large record is searched once, and not once for each of its chunks.
-    if (!chunk.includes('\n')) continue;
-    const blocks = rest.split('\n\n');
-    rest = blocks.pop() ?? '';
-    for (const block of blocks) {
-      const fields = block.split('\n').map((line) => [line.split(':', 1)[0], line.slice(line.indexOf(':') + 2)]);
-      const { event, id, data } = Object.fromEntries(fields) as Partial<ServerEvent>;
-      if (event === 'failed' && data) throw fromProblem(JSON.parse(data) as Problem);
-      if (id !== undefined) yield { event, id, data };
+export function subscribe(gateways: Gateways, topic: string, given?: SubscribeOptions): AsyncGenerator<SubscribedRecord, void> {
+  const options = gateways.options('subscribe', given);
+  const stop = new AbortController();
+  const records = read(gateways, topic, pathWithQuery(topic, options), options, stop);
+  // A generator takes these calls only after the record that it waits for.
+  const [finish, fail] = [records.return.bind(records), records.throw.bind(records)];
+  records.return = (value) => (stop.abort(), finish(value));
+  records.throw = (error: unknown) => (stop.abort(), fail(error));
+  return records;
+}
+
+function pathWithQuery(topic: string, { from = 'latest', after, partition }: SubscribeOptions): string {
+  // A resumed stream needs `from` too, to get the partitions that were added meanwhile.
+  const query = new URLSearchParams({ from: typeof from === 'string' ? from : `time:${from.toISOString()}` });
+  const resumed = [...new Set(after?.match(/\d+(?=:)/g)?.map(Number))];
+  if (partition !== undefined && resumed.some((each) => each !== partition)) {
+    throw new TypeError(`\`after\` is a position in other partitions than ${partition}; leave out \`partition\` or \`after\``);
+  }
+  // Only a subscription to one partition has a position without the first one.
+  partition ??= resumed.includes(0) ? undefined : resumed[0];
+  if (partition !== undefined) query.set('partition', String(partition));
+  return `${pathOf('topic', topic)}/records?${query.toString()}`;
+}
+
+async function* read(
+  gateways: Gateways,
+  topic: string,
+  path: string,
+  { after, onGap, onConnect, signal: given }: SubscribeOptions,
+  stop: AbortController,
+): AsyncGenerator<SubscribedRecord, void> {
+  given?.throwIfAborted();
+  const { signal } = stop;
+  const unwatch = given && onAbort(given, () => stop.abort(given.reason));
+  const call: Call = { what: `subscribing to ${topic}`, signal };
+  let position = after;
+  try {
+    for (;;) {
+      const headers = { accept: 'text/event-stream', ...(position ? { 'last-event-id': position } : {}) };
+      // The gateway reports an outage with status 200 and an event, so an attempt includes the
+      // first event.
+      const { response, events, first, gateway } = await gateways.retry(call, async (send, gateway) => {
+        const response = await send({ method: 'GET', path, headers, isStream: true });
+        const events = parse(response);
+        return { response, events, first: await events.next(), gateway };
+      });
+      call.endless = true;
+      const recover = (cause: unknown): Promise<undefined> => gateways.recover(call, gateway, cause);
+      try {
+        addAbortSignal(signal, response);
+        onConnect?.(gateway);
+        for (let next: typeof first | undefined = first; next && !next.done; next = await events.next().catch(recover)) {
+          for (const { event, id, data } of next.value) {
+            signal.throwIfAborted();
+            position = id;
+            if (data === undefined) continue;
+            if (event === undefined) yield new PositionedRecord(JSON.parse(data) as WireRecord, id);
+            if (event !== 'gap') continue;
+            const gap = new GapError(JSON.parse(data) as Gap, id);
+            if (!onGap) throw gap;
+            onGap(gap);
+          }
+        }
+      } finally {
+        await events.return();
+      }
     }
+  } catch (error) {
+    const hasReturned = signal.aborted && error === signal.reason && error !== given?.reason;
+    if (!hasReturned) throw error;
+  } finally {
+    unwatch?.();
+  }
+}
+
+/**
+ * The server-sent events that have an id, as they arrive together. Throws when the stream fails or
+ * ends. Each field is decoded by itself: a slice of a string would keep all of it in memory.
+ */
+async function* parse(response: Readable): AsyncGenerator<ServerEvent[], void> {
+  let parts: Buffer[] = [];
+  let id: string | undefined, event: string | undefined, data: string | undefined;
+  for await (const chunk of chunks<Buffer>(response)) {
+    parts.push(chunk);
+    // A large record is copied once, and not once for each of its chunks.
+    if (!chunk.includes(LINE_FEED)) continue;
+    const bytes = Buffer.concat(parts);
+    const events: ServerEvent[] = [];
+    let failure: QuorateError | undefined;
+    let start = 0;
+    for (let end; !failure && (end = bytes.indexOf(LINE_FEED, start)) >= 0; start = end + 1) {
+      // The first letters of the gateway's fields differ.
+      const letter = bytes[start];
+      if (letter === DATA) data = bytes.toString('utf8', start + 'data: '.length, end);
+      else if (letter === ID) id = bytes.toString('latin1', start + 'id: '.length, end);
+      else if (letter === EVENT) event = bytes.toString('latin1', start + 'event: '.length, end);
+      else if (letter === LINE_FEED) {
+        if (event === 'failed' && data) failure = fromProblem(JSON.parse(data) as Problem);
+        else if (id !== undefined) events.push({ id, event, data });
+        id = event = data = undefined;
+      }
+    }
+    parts = [bytes.subarray(start)];
+    if (events.length > 0) yield events;
+    if (failure) throw failure;
   }
 }

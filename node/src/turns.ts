@@ -1,65 +1,51 @@
-/** Ends a wait, with a turn or without one. */
-type Waiter = (hasTurn: boolean) => void;
+import { onAbort } from './aborts.js';
 
-/** Limits how many calls work at a time. The others wait in the order of their arrival. */
+/** Requests that begin at a time, and so connections that a burst of calls opens. */
+const TURNS = 64;
+/** A request that takes longer waits for something else than the gateway, and delays no other. */
+const TURN_MS = 250;
+
+/** Ends a turn. Does nothing if it has ended. */
+type Release = () => void;
+
+/** Limits how many requests work at a time. The others wait in the order of their arrival. */
 export class Turns {
-  #free: number;
-  readonly #waiters = new Set<Waiter>();
+  #free = TURNS;
+  readonly #waiters = new Set<() => void>();
   /**
    * Also yields the waiters that are added later. A new iterator would have to skip the deleted
    * ones.
    */
   readonly #next = this.#waiters.values();
-  /** A signal gets one listener, because adding one takes longer with each that it has. */
-  readonly #bySignal = new Map<AbortSignal, { waiters: Set<Waiter>; abort: () => void }>();
 
-  constructor(count: number) {
-    this.#free = count;
-  }
-
-  /** Takes a turn if one is free. */
-  take(): boolean {
-    if (this.#free === 0) return false;
-    this.#free--;
-    return true;
-  }
-
-  /**
-   * For a call that `take` has refused. False if `ms` have passed or the signal has aborted first.
-   */
-  wait(ms: number, signal?: AbortSignal): Promise<boolean> {
+  /** Undefined if `ms` have passed or the signal has aborted first. */
+  take(ms: number, signal?: AbortSignal): Promise<Release | undefined> {
+    if (this.#free > 0) return Promise.resolve(this.#begin());
     return new Promise((resolve) => {
-      const waiter: Waiter = (hasTurn) => {
+      const end = (release?: Release): void => {
         clearTimeout(timer);
         unwatch?.();
         this.#waiters.delete(waiter);
-        resolve(hasTurn);
+        resolve(release);
       };
-      const timer = setTimeout(waiter, Math.max(1, Math.ceil(ms)), false);
-      const unwatch = signal && this.#watch(signal, waiter);
+      const waiter = (): void => end(this.#begin());
+      const timer = ms < Infinity ? setTimeout(end, Math.max(1, Math.ceil(ms))) : undefined;
+      const unwatch = signal && onAbort(signal, end);
       this.#waiters.add(waiter);
     });
   }
 
-  release(): void {
-    if (this.#waiters.size === 0) this.#free++;
-    else this.#next.next().value?.(true);
-  }
-
-  #watch(signal: AbortSignal, waiter: Waiter): () => void {
-    const known = this.#bySignal.get(signal);
-    const waiters = known?.waiters ?? new Set<Waiter>();
-    const abort = known?.abort ?? ((): void => waiters.forEach((each) => each(false)));
-    if (!known) {
-      this.#bySignal.set(signal, { waiters, abort });
-      signal.addEventListener('abort', abort);
-    }
-    waiters.add(waiter);
-    return () => {
-      waiters.delete(waiter);
-      if (waiters.size > 0) return;
-      this.#bySignal.delete(signal);
-      signal.removeEventListener('abort', abort);
+  #begin(): Release {
+    let hasEnded = false;
+    const release = (): void => {
+      if (hasEnded) return;
+      hasEnded = true;
+      clearTimeout(timer);
+      this.#free++;
+      if (this.#waiters.size > 0) this.#next.next().value?.();
     };
+    const timer = setTimeout(release, TURN_MS);
+    this.#free--;
+    return release;
   }
 }

@@ -21,7 +21,7 @@ export class WebSocket {
   static async open(send: (request: Request) => Promise<IncomingMessage>): Promise<WebSocket> {
     const key = randomBytes(16).toString('base64');
     const headers = { connection: 'upgrade', upgrade: 'websocket', 'sec-websocket-version': '13', 'sec-websocket-key': key };
-    const response = await send({ method: 'GET', path: '/v1/ws', headers });
+    const response = await send({ method: 'GET', path: '/v1/ws', headers, isStream: true });
     if (response.statusCode === 101) return new WebSocket(response.socket);
     response.destroy();
     throw new UnusableGateway('the server has not accepted a WebSocket', { code: 'EPROTO' });

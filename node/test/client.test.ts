@@ -6,16 +6,21 @@ import { execFile } from 'node:child_process';
 import { EventEmitter, getEventListeners, once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import type { ServerResponse } from 'node:http';
+import { request as forward } from 'node:https';
+import { createRequire } from 'node:module';
+import { type AddressInfo, createServer } from 'node:net';
 import { type Duplex, PassThrough, Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import { inspect, promisify } from 'node:util';
-import { Client, GapError, type Job, type Message, messageId, PublishError, type StoredRecord, Reject, Retry } from 'quorate';
-import { ca, call, connect, createTopic, environment, gateways, killBroker, quorate, ready, standIn, token, tokenFile } from './cluster.js';
+import { createContext, runInContext } from 'node:vm';
+import { Client, GapError, type Job, type Message, messageId, PublishError, type Receipt, type StoredRecord, Reject, Retry } from 'quorate';
+import { ca, call, connect, createTopic, environment, expiringToken, gateways, killBroker, quorate, ready, standIn, token, tokenFile } from './cluster.js';
 
 const packageFile = (path: string): URL => new URL(path, import.meta.resolve('quorate'));
 const { chunks } = (await import(packageFile('http.js').href)) as typeof import('../dist/http.js');
+const { encode, partitionOf } = (await import(packageFile('message.js').href)) as typeof import('../dist/message.js');
 const { frames } = (await import(packageFile('websocket.js').href)) as typeof import('../dist/websocket.js');
 
 const client = connect();
@@ -99,6 +104,7 @@ test('message with a lost response is stored once', async (t) => {
   assert.deepEqual([receipt.duplicate, receipt.offset], [true, 0]);
   // Python's uuid.uuid5(uuid.NAMESPACE_OID, 'order-1').
   assert.equal(messageId('order-1'), '430afe98-a0f2-5625-9189-88a1127b427f');
+  assert.equal(messageId(receipt.id.toUpperCase()), receipt.id);
 });
 
 test('only failed messages are repeated, and the rest reported', async (t) => {
@@ -118,48 +124,189 @@ test('only failed messages are repeated, and the rest reported', async (t) => {
   assert.deepEqual([error.receipts.map(Boolean), error.outcome], [[true, true, false], 'unknown']);
 });
 
-test('silent gateway is given up, also by waiting requests', async (t) => {
+test('silent gateway is given up, also by waiting calls', async (t) => {
   const arrived = new EventEmitter();
-  let connections = 0;
-  const silent = await standIn(t, () => ++connections === 64 && arrived.emit('full'));
+  const silent = await standIn(t, (_, response) => arrived.emit('request', response));
   const working = await standIn(t, (_, response) => response.end(JSON.stringify({ results: [RECEIPT] })));
   const [stop, shared] = [new AbortController(), connect({ gateways: [silent.url] })];
-  const all = Promise.allSettled(numbers(65).map((json) => shared.publish('t', { json }, { signal: stop.signal })));
-  await once(arrived, 'full');
+  const publish = (json: number): Promise<unknown> => shared.publish('t', { json }, { signal: stop.signal });
+  const sent = numbers(64).map(publish);
+  const [response] = (await once(arrived, 'request')) as [ServerResponse];
+  const all = Promise.allSettled([...sent, publish(64)]);
   stop.abort('enough');
   assert.deepEqual(await all, Array(65).fill({ status: 'rejected', reason: 'enough' }));
-  assert.deepEqual([connections, getEventListeners(stop.signal, 'abort')], [64, []]);
+  assert.deepEqual(getEventListeners(stop.signal, 'abort'), []);
+  await once(response, 'close');
 
-  const late = connect({ gateways: [silent.url], timeoutMs: 60 }).publish('t', { value: '' });
-  await assert.rejects(late, { code: 'ETIMEDOUT', retryable: true, message: /failed for 60 ms: .* no answer/ });
-  t.mock.timers.enable({ apis: ['setTimeout'] });
-  const publishing = connect({ gateways: [silent.url, working.url] }).publish('t', { value: '' });
-  t.mock.timers.tick(40_000);
-  t.mock.timers.reset();
+  const late = connect({ gateways: [silent.url], timeoutMs: 1_500 }).publish('t', { value: '' });
+  await assert.rejects(late, { code: 'ETIMEDOUT', retryable: true, message: /failed for 1500 ms: .* no answer/ });
+  const publishing = connect({ gateways: [silent.url, working.url], timeoutMs: 6_000 }).publish('t', { value: '' });
   assert.equal((await publishing).offset, 0);
 });
 
-test('wait for a connection is not part of an attempt', async (t) => {
-  const [arrived, held] = [new EventEmitter(), [] as ServerResponse[]];
-  const { url } = await standIn(t, (_, response) => held.push(response) === 64 && arrived.emit('full'));
-  const shared = connect({ gateways: [url] });
-  t.mock.timers.enable({ apis: ['setTimeout'] });
-  const calls = numbers(500).map((json) => shared.publish('t', { json }).catch((error: unknown) => error));
-  // An attempt has 40 s, and a call 120 s.
-  for (let round = 0; round < 3; round++) {
-    await once(arrived, 'full');
-    t.mock.timers.tick(39_000);
-    for (const response of held.splice(0)) response.end(JSON.stringify({ results: [RECEIPT] }));
+test('single calls share requests, and keep their order through lost responses', async (t) => {
+  await client.createTopic('shared');
+  let requests = 0;
+  const { url } = await standIn(t, async (request, response) => {
+    const answer = await call(request.method ?? '', request.url ?? '', await text(request));
+    if (++requests % 2 === 0) response.destroy();
+    else response.end(answer);
+  });
+  const [shared, calls] = [connect({ gateways: [url] }), [] as Promise<Receipt>[]];
+  for (const json of numbers(300)) {
+    calls.push(shared.publish('shared', { json, id: json % 2 ? null : messageId(`order-${json}`) }));
+    if (json % 50 === 0) await calls.at(-40);
   }
-  await once(arrived, 'full');
-  t.mock.timers.tick(3_001);
-  for (const response of held) response.end(JSON.stringify({ results: [RECEIPT] }));
-  const results = await Promise.all(calls);
-  t.mock.timers.reset();
-  assert.equal(results.findIndex((result) => result instanceof Error), 4 * 64);
-  for (const error of results.slice(4 * 64)) {
-    assert(error instanceof PublishError && error.outcome === 'not_applied' && error.message.includes('connections were busy'));
-  }
+  const receipts = await Promise.all(calls);
+  const records = await take(300, client.subscribe('shared', { from: 'earliest' }));
+  assert.deepEqual(records.map((record) => [record.json(), record.offset, record.id]), receipts.map(({ id }, at) => [at, at, id]));
+  assert(requests < 30, `${requests} requests`);
+});
+
+test('message at fault fails no other call', async () => {
+  await client.createTopic('faults', { record_bytes_max: '64KiB' });
+  const faults: Record<number, Message> = {
+    1: { value: '', id: '7' },
+    4: { value: 'x'.repeat(300_000) },
+    5: { value: '', partition: 9 },
+    8: { value: '', headers: { 'quorate-expires': 'soon' } },
+  };
+  const results = await Promise.allSettled(numbers(10).map((json) => client.publish('faults', faults[json] ?? { json })));
+  const outcomes = results.map((result) => (result.status === 'fulfilled' ? result.value.offset : (result.reason as PublishError).outcome));
+  assert.deepEqual(outcomes, [0, 'not_applied', 1, 2, 'not_applied', 'not_applied', 3, 4, 'not_applied', 5]);
+});
+
+test('large arrays are split, also for a proxy with a lower limit', async (t) => {
+  const sizes: number[] = [];
+  let bytesMax = Infinity;
+  const { url } = await standIn(t, async (request, response) => {
+    const body = await text(request);
+    if (body.length > bytesMax) return response.writeHead(413).end();
+    const { records } = JSON.parse(body) as { records: { value: string }[] };
+    sizes.push(records.length);
+    return response.end(JSON.stringify({ results: records.map(({ value }) => ({ ...RECEIPT, offset: parseInt(value) })) }));
+  });
+  const sizesOf = async (count: number, length: number): Promise<number[]> => {
+    const receipts = await connect({ gateways: [url] }).publish('t', numbers(count).map((at) => ({ value: String(at).padEnd(length) })));
+    assert.deepEqual(receipts.map(({ offset }) => offset), numbers(count));
+    return sizes.splice(0);
+  };
+  assert.deepEqual(await sizesOf(10_001, 0), [10_000, 1]);
+  assert.deepEqual(await sizesOf(3, 499_900), [2, 1]);
+  assert.deepEqual(await sizesOf(2, 500_000), [1, 1]);
+  bytesMax = 2_500;
+  assert.deepEqual(await sizesOf(4, 1_000), [2, 2]);
+});
+
+test('more unavailable topics than turns delay no other', async (t) => {
+  const { url } = await standIn(t, (request, response) => request.url?.includes('healthy') && response.end(JSON.stringify({ results: [RECEIPT] })));
+  const [stop, shared] = [new AbortController(), connect({ gateways: [url], timeoutMs: 2 ** 30 })];
+  const waiting = Promise.allSettled(numbers(65).map((at) => shared.publish(`dead-${at}`, { value: '' }, { signal: stop.signal })));
+  await shared.publish('healthy', { value: '' });
+  stop.abort();
+  await waiting;
+});
+
+test('partition of a message is the one that the gateway chooses', async () => {
+  await client.createTopic('spread', { partitions: 5 });
+  const messages = numbers(30).map((at): Message => ({ value: '', id: messageId(`${at}`), key: [null, `é${at}`, Buffer.from([255, at])][at % 3] }));
+  const receipts = await client.publish('spread', messages);
+  assert.deepEqual(messages.map((message) => partitionOf(encode(message), 5)), receipts.map(({ partition }) => partition));
+});
+
+test('topics are created and described, and keys read, below a path', async (t) => {
+  const { url } = await standIn(t, (request, response) => {
+    const { method, headers } = request;
+    const path = request.url?.replace(/^\/below\//, '/') ?? '';
+    assert.notEqual(path, request.url);
+    request.pipe(forward(`${gateways[0] ?? ''}${path}`, { method, headers, ca }, (answer) => answer.pipe(response.writeHead(answer.statusCode ?? 0, answer.headers))));
+  });
+  const below = connect({ gateways: [`${url}/below/`] });
+  await below.ping();
+  const create = async (): Promise<boolean> => (await below.createTopic('prices', { partitions: 2, storage: 'compacted' })).created;
+  assert.deepEqual([await create(), await create()], [true, false]);
+  assert.equal((await below.describeTopic('prices')).partition_list.length, 2);
+  await below.publish('prices', [{ key: '../ä b', json: 3 }, { key: 'gone', value: null }]);
+  assert.deepEqual([(await below.get('prices', '../ä b'))?.json(), await below.get('prices', 'gone')], [3, null]);
+  await assert.rejects(below.get('missing', 'a'), { code: 'QRT-040A' });
+});
+
+test('token is read again, and its end interrupts no job', async () => {
+  await client.createTopic('renewed');
+  await client.publish('renewed', { json: 0 });
+  const [second] = await expiringToken(3_600);
+  const [first, expiry] = await expiringToken(10);
+  const file = `${tokenFile}-renewed`;
+  writeFileSync(file, first);
+  const renewing = connect({ token: undefined, tokenFile: file });
+  const [stop, connected] = [new AbortController(), new EventEmitter()];
+  const reading = take(2, renewing.subscribe('renewed', { from: 'earliest', onConnect: () => connected.emit('subscriber') }));
+  await once(connected, 'subscriber');
+  const handler = async ({ signal }: Job): Promise<void> => {
+    writeFileSync(file, second);
+    // The gateway has ended the subscription, and so would have ended this connection.
+    await once(connected, 'subscriber');
+    assert(Date.now() >= expiry);
+    await renewing.publish('renewed', { json: 1 });
+    stop.abort(signal.aborted);
+  };
+  await renewing.run('renewed', ['renewed'], handler, { signal: stop.signal });
+  assert.deepEqual([stop.signal.reason, (await reading).map((record) => record.json())], [false, [0, 1]]);
+});
+
+test('token function is asked after a refusal or its failure, and not for each call', async () => {
+  const answers = [new Error('the provider is away'), 'withdrawn', token];
+  const asking = connect({ token: () => (answers[0] instanceof Error ? Promise.reject(answers.shift() as Error) : (answers.shift() as string)) });
+  await Promise.all([asking.ping(), asking.ping()]);
+  await asking.ping();
+  assert.deepEqual(answers, []);
+  let asked = 0;
+  await assert.rejects(connect({ token: () => `wrong-${++asked}` }).ping(), { retryable: false, message: /token is unknown/ });
+  assert.equal(asked, 2);
+});
+
+test('headers may be pairs, and forwarded ones replace none of the client', async () => {
+  await client.createTopic('paired');
+  const forwarded = { 'quorate-expires': '1', 'quorate-deliver-at': '1' };
+  const given: Message['headers'][] = [new Map([['a', 'b']]), new Headers({ a: 'b' }), [['a', 'b'], ['a', null]]];
+  await client.publish('paired', [...given.map((headers) => ({ value: '', headers })), { value: '', headers: forwarded, ttlMs: 1e6, delayMs: 1e6 }]);
+  const headers = (await take(4, client.subscribe('paired', { from: 'earliest' }))).map(({ headers }) => headers);
+  assert.deepEqual(Object.values(headers.pop() ?? {}).map((time) => Number(time) > Date.now() * 1000), [true, true]);
+  assert.deepEqual(headers, [{ a: 'b' }, { a: 'b' }, { a: ['b', null] }]);
+});
+
+test('unknown option gives one warning, and a failing onWarning ends nothing', async () => {
+  await client.createTopic('warned');
+  const warnings: string[] = [];
+  const onWarning = ({ message }: Error): never => {
+    warnings.push(message);
+    throw new Error('no logger');
+  };
+  const [warned, fallback] = [connect({ onWarning }), once(process, 'warning')];
+  for (const json of numbers(2)) await warned.publish('warned', { json }, { colour: 'red', ack: null } as never);
+  assert.deepEqual(warnings, ['`colour` is no option of publish, and is ignored; the options are ack, signal']);
+  assert.match(String(await fallback), /colour.*no logger/);
+});
+
+test('CommonJS build fails over in another context, as under Jest', async () => {
+  const context = createContext({ process, Buffer, URL, URLSearchParams, AbortController, performance, setTimeout, clearTimeout });
+  const [require, modules] = [createRequire(import.meta.url), new Map<string, object>()];
+  const load = (name: string): unknown => {
+    if (name.startsWith('node:')) return require(name);
+    const exports = modules.get(name) ?? {};
+    if (modules.has(name)) return exports;
+    modules.set(name, exports);
+    const source = readFileSync(packageFile(`commonjs/${name}`), 'utf8');
+    (runInContext(`(exports, require) => {${source}\n}`, context) as (...given: unknown[]) => void)(exports, load);
+    return exports;
+  };
+  const closed = createServer().listen(0, '127.0.0.1');
+  await once(closed, 'listening');
+  const down = `https://127.0.0.1:${(closed.address() as AddressInfo).port}`;
+  await once(closed.close(), 'close');
+  const foreign = load('./index.js') as typeof import('quorate');
+  await new foreign.Client({ gateways: [down, ...gateways], token, ca: [ca] }).ping();
+  assert.equal((require('quorate') as typeof import('quorate')).Reject, Reject);
 });
 
 test('errors name the cause and never the token', async (t) => {
@@ -176,6 +323,27 @@ test('errors name the cause and never the token', async (t) => {
     [() => client.publish('errors', { value: {} } as never), /must be a string, a Uint8Array/],
     [() => client.publish('errors', { value: '', ttl: 5 } as never), /no other fields/],
     [() => client.publish('errors', { value: '', ttlMs: NaN }), /ttlMs is NaN/],
+    [() => client.publish('errors', message, { id: messageId('1') } as never), /use `id` in the message/],
+    [() => client.publish('errors', message, { jobId: '1' } as never), /use `id` in the message/],
+    [() => client.publish('errors', message, { expect_end: 1 } as never), /has no such option/],
+    [() => client.publish('errors', message, { signal: new AbortController() } as never), /must be an AbortSignal/],
+    [() => client.publish('errors', 'x' as never), /must be a plain object/],
+    [() => client.publish(undefined as never, message), /name of a topic must be a string/],
+    [() => client.publish('errors', { value: '', partition: NaN }), /whole number from 0, not NaN/],
+    [() => client.publish('errors', { value: '', delayMs: new Date() } as never), /must be a number, not Date/],
+    [() => client.publish('errors', { value: '', headers: ['ab'] } as never), /pairs of a name and a value/],
+    [() => client.publish('errors', { value: '🍏'.slice(0, 1) }), /value has half of a surrogate pair/],
+    [() => client.publish('errors', { json: Promise.resolve(1) }), /is a Promise/],
+    [() => client.subscribe('errors', { start: 'earliest' } as never), /use `from` in .*the options of subscribe/],
+    [() => client.subscribe('errors', (() => 0) as never), /must be a plain object, not Function/],
+    [() => client.subscribe('errors', { after: '0:7,0:1,1:1', partition: 1 }), /other partitions than 1/],
+    [() => client.run('g', ['errors'], () => 0, { order: 'none' } as never), /use `order` in the `settings` of run/],
+    [() => client.run('g', ['errors'], () => 0, { concurrency: 2 } as never), /use `parallel`/],
+    [() => client.run('g', 'errors' as never, () => 0), /an array of strings/],
+    [() => client.run('g', ['errors'], function* () { yield; }), /is a generator/],
+    [() => connect({ servers: gateways } as never), /use `gateways`/],
+    [() => connect({ token: [token] } as never), /must be a string or a function, not Array/],
+    [() => connect({ token: undefined, tokenFile: token }), /cannot read the file that `tokenFile` names/],
     [() => new Retry('', 100 * 365 * 86_400_000 + 1), /delayMs is/],
     [() => client.run('g', ['errors'], () => 0, { parallel: 1001 }), /from 1 to 1000/],
     [() => client.run('g', ['errors'], {} as never), /must be a function/],
@@ -217,6 +385,24 @@ test('subscription continues after a position, or reports a gap', async () => {
   const waiting = records.next();
   stop.abort('enough');
   await assert.rejects(waiting, (reason) => reason === 'enough');
+});
+
+test('return and throw end a subscription that waits', async (t) => {
+  const streams = new EventEmitter();
+  const { url } = await standIn(t, (_, response) => response.write('id: 0:0\n\n', () => streams.emit('open', response)));
+  for (const throws of [false, true]) {
+    const records = connect({ gateways: [url] }).subscribe('t');
+    const waiting = records.next();
+    const [stream] = (await once(streams, 'open')) as [ServerResponse];
+    await Promise.all([once(stream, 'close'), throws ? assert.rejects(records.throw(new Error('left')), /left/) : records.return()]);
+    assert.deepEqual(await waiting, { done: true, value: undefined });
+  }
+});
+
+test('subscription outlasts a proxy that answers 404', async (t) => {
+  const answers = ['id: 0:0\n\n', undefined, undefined, 'id: 0:1\ndata: {"value":"7"}\n\n'];
+  const { url } = await standIn(t, (_, response) => response.writeHead(answers[0] ? 200 : 404).end(answers.shift()));
+  assert.equal((await take(1, connect({ gateways: [url] }).subscribe('t')))[0]?.json(), 7);
 });
 
 test('position beyond the end is an error', async () => {
@@ -314,6 +500,14 @@ test('abort charges no attempt, and typos get a warning', async () => {
   assert.equal((await consume('stopped', 1))[0]?.attempt, 1);
 });
 
+test('handler that returns a generator ends the run, and its job stays', async () => {
+  await createTopic('generated');
+  await client.publish('generated', { value: 'job' });
+  const running = client.run('generated', ['generated'], () => (function* () { yield; })(), { settings: { retry_attempts_max: 1 } });
+  await assert.rejects(running, /is a generator/);
+  assert.equal((await consume('generated', 1))[0]?.attempt, 1);
+});
+
 test('old gateway is named, and a throttled answer is repeated', async (t) => {
   const refusal = (code: string, message: string): object => ({ type: 'error', error: { code, message } });
   const [old, limited] = [await standIn(t, () => 0), await standIn(t, () => 0)];
@@ -346,14 +540,15 @@ test('first example of the guide runs and exits', async () => {
   const file = new URL('orders.mjs', import.meta.url);
   writeFileSync(file, example);
   await createTopic('orders');
-  const variables = { QUORATE_GATEWAY_URL: gateways.join(), QUORATE_GATEWAY_TOKEN_FILE: tokenFile, QUORATE_CLIENT__CA_FILE: ready.ca_file };
+  const variables = { QUORATE_GATEWAY_URL: gateways.join(), QUORATE_GATEWAY_TOKEN_FILE: tokenFile, QUORATE_CLIENT__CA_PEM: ca.toString() };
   const ran = await promisify(execFile)(process.execPath, [file.pathname], { env: { ...environment, ...variables } });
   assert.deepEqual(ran, { stdout: output, stderr: '' });
 });
 
-// The last test, because the broker stays down.
+// The last tests, because the broker stays down.
 test('nothing is lost or reordered when the gateway is killed', async () => {
   await createTopic('killed', { partitions: 2 });
+  await createTopic('single', { partitions: 3, replicas: 1 });
   const [count, stop, events] = [40, new AbortController(), new EventEmitter()];
   const connected = { subscriber: [] as string[], member: [] as string[] };
   const onConnect = (name: keyof typeof connected) => (gateway: string) => events.emit(name, connected[name].push(gateway));
@@ -388,4 +583,15 @@ test('nothing is lost or reordered when the gateway is killed', async () => {
   for (const used of Object.values(connected)) assert.deepEqual([used[0], used.length > 1], [connected.member[0], true]);
   const refused = connect({ gateways: connected.member.slice(0, 1), timeoutMs: 100 }).publish('killed', { value: '' });
   await assert.rejects(refused, { retryable: true, outcome: 'not_applied' });
+});
+
+test('partition of the killed broker delays no other', async () => {
+  const [stop, patient] = [new AbortController(), connect({ timeoutMs: 2 ** 30 })];
+  const { partition_list } = await client.describeTopic('single');
+  const calls = partition_list.map(({ partition }) => patient.publish('single', { value: '', partition }, { signal: stop.signal }));
+  const all = Promise.allSettled(calls);
+  const { partition } = await Promise.any(calls);
+  assert.equal((await patient.publish('single', { value: '', partition })).offset, 1);
+  stop.abort();
+  assert((await all).some(({ status }) => status === 'rejected'));
 });

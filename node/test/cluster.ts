@@ -2,8 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
+import { createHash } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { appendFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { createServer, request, type Server } from 'node:https';
 import type { AddressInfo } from 'node:net';
@@ -12,6 +13,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { after, type TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { Client, type ClientOptions } from 'quorate';
 
@@ -51,6 +53,16 @@ export const ca = readFileSync(ready.ca_file);
 
 export function connect(options: ClientOptions = {}): Client {
   return new Client({ gateways, token, ca, timeoutMs: 120_000, onWarning: () => undefined, ...options });
+}
+
+/** A token in the form of a JWT that the first gateway accepts, and when it expires. */
+export async function expiringToken(seconds: number): Promise<[string, number]> {
+  const exp = Math.ceil(Date.now() / 1000) + seconds;
+  const made = `head.${Buffer.from(JSON.stringify({ exp })).toString('base64url')}.signature`;
+  appendFileSync(join(directory, 'gateway/tokens'), `${createHash('sha256').update(made).digest('hex')} admin/renewed ${exp}\n`);
+  // The gateway checks the file once a second.
+  while (!(await connect({ token: made }).ping().then(() => true, () => false))) await sleep(50);
+  return [made, exp * 1000];
 }
 
 export function killBroker(gateway: string | undefined): void {

@@ -46,6 +46,10 @@ async function execute([command = '', argument = '', delay, reason]: string[]): 
     await cancel();
     return record;
   }
+  if (command === 'stop') {
+    stop.abort();
+    return 'ok';
+  }
   const answer = answers.get(argument);
   if (!answer) return 'lost';
   if (command === 'ack') answer();
@@ -66,10 +70,10 @@ async function obey(): Promise<void> {
   await cancel();
 }
 
-/** The handlers end as a `fetch` with the same signal would. */
+/** The handlers end with an error of their own, as those of many libraries do. */
 async function cancel(): Promise<void> {
   stop.abort();
-  for (const answer of answers.values()) answer(stop.signal.reason as Error);
+  for (const answer of answers.values()) answer(new Error('the request was given up'));
   await running;
 }
 

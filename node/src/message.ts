@@ -1,0 +1,141 @@
+import { createHash, randomUUID } from 'node:crypto';
+import { adviceFor, BYTES, check, MESSAGE_FIELDS, OBJECT, PARTITION, STRING, typeOf, wholeMs } from './options.js';
+import type { Bytes, RecordHeaders } from './records.js';
+
+/**
+ * Has a `value`, which is null for a tombstone, or `json`, which also sets the header
+ * `content-type`.
+ */
+export type Message = ({ value: Bytes | null; json?: never } | { json: unknown; value?: never }) & {
+  key?: Bytes | null;
+  /** An object, or pairs of a name and a value, as in a `Map` or `Headers`. */
+  headers?: RecordHeaders | Iterable<readonly [string, Bytes | null]>;
+  /**
+   * A UUID. A partition stores a message once within its deduplication window. Default, also for
+   * null: a random one.
+   */
+  id?: string | null;
+  partition?: number;
+  /** The message expires after this time. */
+  ttlMs?: number;
+  /** Work queues deliver the message after this time. */
+  delayMs?: number;
+};
+
+/** A message as the gateway takes it. The caller can no longer change it. */
+export interface Encoded {
+  id: string;
+  json: string;
+}
+
+interface WireMessage {
+  id: string;
+  value?: string | null;
+  value_base64?: string;
+  key?: string;
+  key_base64?: string;
+  headers?: Record<string, WireHeader[]>;
+  partition?: number;
+  ttl_ms?: number;
+}
+type WireHeader = string | { base64: string } | null;
+
+/** The namespace of RFC 9562 for object identifiers. */
+const ID_NAMESPACE = Buffer.from('6ba7b8129dad11d180b400c04fd430c8', 'hex');
+const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
+
+/**
+ * The id of a name, such as an order number. It is a UUIDv5, and the same in every Quorate client.
+ * The text of a UUID stays that UUID.
+ */
+export function messageId(name: Bytes): string {
+  check('the name of an id', name, BYTES);
+  const bytes = toBuffer(name);
+  if (UUID.test(bytes.toString('latin1'))) return bytes.toString('latin1').toLowerCase();
+  const hash = createHash('sha1').update(ID_NAMESPACE).update(bytes).digest();
+  hash.writeUInt8((hash.readUInt8(6) & 0x0f) | 0x50, 6);
+  hash.writeUInt8((hash.readUInt8(8) & 0x3f) | 0x80, 8);
+  return hash.toString('hex', 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
+}
+
+export function encode(message: Message): Encoded {
+  check('a message', message, OBJECT);
+  for (const name of Object.keys(message)) {
+    if (MESSAGE_FIELDS.has(name)) continue;
+    const advice = adviceFor(name) ?? `remove \`${name}\``;
+    throw new TypeError(`a message must have no other fields than ${[...MESSAGE_FIELDS].join(', ')}; ${advice}`);
+  }
+  const { key, headers, partition, ttlMs, delayMs } = message as { [Name in keyof Message]: Message[Name] | null };
+  const wire: WireMessage = { id: message.id ?? randomUUID() };
+  check('`id`', wire.id, STRING);
+  const text = message.json === undefined ? undefined : toJson(message.json);
+  if ((message.value === undefined) === (text === undefined)) {
+    throw new TypeError('a message needs either `value` or `json`; `value: null` is a tombstone');
+  }
+  const value = text ?? toWire('value', message.value);
+  if (typeof value === 'string' || value === null) wire.value = value;
+  else wire.value_base64 = value.base64;
+  const wireKey = toWire('key', key ?? null);
+  if (typeof wireKey === 'string') wire.key = wireKey;
+  else if (wireKey) wire.key_base64 = wireKey.base64;
+  if (headers !== undefined && headers !== null) wire.headers = toWireHeaders(headers);
+  if (text !== undefined && !Object.keys(wire.headers ?? {}).some((name) => name.toLowerCase() === 'content-type')) {
+    (wire.headers ??= {})['content-type'] = ['application/json'];
+  }
+  if (delayMs !== undefined && delayMs !== null) {
+    (wire.headers ??= {})['quorate-deliver-at'] = [String((Date.now() + wholeMs('delayMs', delayMs)) * 1000)];
+  }
+  if (ttlMs !== undefined && ttlMs !== null) wire.ttl_ms = wholeMs('ttlMs', ttlMs);
+  if (partition !== undefined && partition !== null) check('`partition`', (wire.partition = partition), PARTITION);
+  return { id: wire.id, json: JSON.stringify(wire) };
+}
+
+/** The partition that the gateway gives a message, in a topic with so many. */
+export function partitionOf({ json }: Encoded, partitions: number): number {
+  const { id, key, key_base64, partition } = JSON.parse(json) as WireMessage;
+  if (partition !== undefined) return partition;
+  const bytes = key_base64 === undefined ? key : Buffer.from(key_base64, 'base64');
+  // CRC-32C, and then the finalizer of MurmurHash3.
+  let hash = -1;
+  for (const byte of toBuffer(bytes ?? Buffer.from(id.replaceAll('-', ''), 'hex'))) {
+    hash ^= byte;
+    for (let bit = 0; bit < 8; bit++) hash = (hash >>> 1) ^ (hash & 1 ? 0x82f63b78 : 0);
+  }
+  hash = ~hash;
+  hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
+  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
+  return ((hash ^ (hash >>> 16)) >>> 0) % partitions;
+}
+
+export function toBuffer(bytes: Bytes): Buffer {
+  return typeof bytes === 'string' ? Buffer.from(bytes) : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+}
+
+function toJson(value: unknown): string | undefined {
+  const text = JSON.stringify(value) as string | undefined;
+  if (text !== '{}' || OBJECT.has(value)) return text;
+  throw new TypeError(`\`json\` is a ${typeOf(value)}, which would be stored as {}; pass a plain object or an array`);
+}
+
+function toWire(name: string, bytes: unknown): WireHeader {
+  if (bytes === null) return null;
+  if (ArrayBuffer.isView(bytes)) return { base64: toBuffer(bytes as Uint8Array).toString('base64') };
+  if (typeof bytes !== 'string') throw new TypeError(`${name} must be a string, a Uint8Array or null, not ${typeOf(bytes)}`);
+  if (bytes.isWellFormed()) return bytes;
+  throw new TypeError(`${name} has half of a surrogate pair, as after a cut inside an emoji; repair it with toWellFormed()`);
+}
+
+function toWireHeaders(headers: object): Record<string, WireHeader[]> {
+  const isIterable = typeof headers === 'object' && Symbol.iterator in headers;
+  if (!isIterable) check('`headers`', headers, OBJECT);
+  // Without a prototype, any name is an ordinary one.
+  const wire = Object.create(null) as Record<string, WireHeader[]>;
+  for (const pair of isIterable ? (headers as Iterable<unknown>) : Object.entries(headers)) {
+    if (!Array.isArray(pair) || pair.length !== 2) throw new TypeError('`headers` must be an object, or pairs of a name and a value');
+    const [name, values] = pair as [string, unknown];
+    check('the name of a header', name, STRING);
+    toWire('the name of a header', name);
+    for (const value of [values].flat()) (wire[name] ??= []).push(toWire(`the header ${name}`, value));
+  }
+  return wire;
+}

@@ -1,0 +1,270 @@
+// Sends the messages of one topic in order. Requests may overtake each other, so only one is in
+// flight, and it has the messages of all calls that have arrived since the last one.
+
+import { text } from 'node:stream/consumers';
+import { setImmediate } from 'node:timers/promises';
+import { Failures, fromProblem, type Problem, QuorateError, Refusal } from './errors.js';
+import { type Gateways, pause, type Send } from './gateways.js';
+import { type Encoded, partitionOf } from './message.js';
+import { toDate } from './records.js';
+import { describeTopic } from './topics.js';
+import type { Turns } from './turns.js';
+
+/** Where a message is stored. What the broker does not know, as with the level `none`, is null. */
+export interface Receipt {
+  id: string;
+  topic: string;
+  partition: number;
+  offset: number | null;
+  term: number | null;
+  timestamp: Date | null;
+  level: 'quorum' | 'quorum-memory' | 'leader' | 'none';
+  /** The partition had the id already, from an earlier call or an earlier attempt of this one. */
+  duplicate: boolean;
+}
+
+/** The call that waits for a message. */
+export interface Sender {
+  readonly hasEnded: boolean;
+  /** One more of its messages has a receipt. */
+  stored(): void;
+  fail(error: unknown): void;
+}
+
+export interface Entry extends Encoded {
+  sender: Sender;
+  receipt: Receipt | undefined;
+  isInFlight: boolean;
+  /** An earlier attempt has the outcome `unknown`. */
+  mayBeStored: boolean;
+}
+
+interface Destination {
+  gateways: Gateways;
+  turns: Turns;
+  topic: string;
+  path: string;
+}
+
+type Result = (Omit<Receipt, 'id' | 'timestamp'> & { timestamp: string | null }) | { error: Problem };
+
+/** The gateway's limit for a request. */
+const MESSAGES_MAX = 10_000;
+/**
+ * Characters of JSON in a request, unless one message has more. As UTF-8 they stay within the
+ * gateway's 4 MiB, and as ASCII within the 1 MiB that proxies often allow.
+ */
+const CHARACTERS_MAX = 1_000_000;
+/** After this time without an answer, the queue looks for a partition without a leader. */
+const STALL_MS = 1_000;
+const UNKNOWN_TOPIC = 'QRT-040A';
+
+const isOpen = (entry: Entry): boolean => !entry.receipt && !entry.sender.hasEnded;
+
+/**
+ * Has one lane. If a partition without a leader holds that up, each partition gets its own, until
+ * all messages have ended.
+ */
+export class TopicQueue {
+  readonly #lanes = new Map<number, Lane>();
+  #partitions = 1;
+
+  constructor(
+    private readonly to: Destination,
+    private readonly onEmpty: () => void,
+  ) {}
+
+  add(entry: Entry): void {
+    const number = this.#laneOf(entry);
+    const known = this.#lanes.get(number);
+    const lane = known ?? new Lane(this.to, this.#partitions === 1 ? (signal) => this.#watch(signal) : undefined);
+    lane.add(entry);
+    if (known) return;
+    this.#lanes.set(number, lane);
+    void lane.drain(() => {
+      if (this.#lanes.get(number) === lane && this.#lanes.delete(number) && this.#lanes.size === 0) this.onEmpty();
+    });
+  }
+
+  /** Why these messages of a call have not been stored in time. */
+  timeoutOf(entries: Entry[]): QuorateError {
+    const entry = entries.find(isOpen);
+    const lane = entry && this.#lanes.get(this.#laneOf(entry));
+    if (!lane) throw new Error('a call that has not ended has a message in a lane');
+    return lane.failures.timeout(this.to.gateways.timeoutMs);
+  }
+
+  /** Ends the requests for which no call waits. */
+  dropEnded(): void {
+    for (const lane of this.#lanes.values()) lane.dropEnded();
+  }
+
+  #laneOf(entry: Entry): number {
+    return this.#partitions === 1 ? 0 : partitionOf(entry, this.#partitions);
+  }
+
+  /** `signal` is aborted when the request that is late has ended. */
+  async #watch(signal: AbortSignal): Promise<void> {
+    for (;;) {
+      const { partitions, partition_list, dedup_window_ms } = await describeTopic(this.to.gateways, this.to.topic, signal);
+      signal.throwIfAborted();
+      // Without deduplication, the messages in flight would be stored twice.
+      if (partitions === 1 || dedup_window_ms === 0) return;
+      if (partition_list.some(({ leader }) => leader === null)) {
+        this.#divide(partitions);
+        return;
+      }
+      await pause(STALL_MS, signal);
+    }
+  }
+
+  #divide(partitions: number): void {
+    const entries = this.#lanes.get(0)?.takeAll() ?? [];
+    if (entries.length === 0) return;
+    this.#lanes.clear();
+    this.#partitions = partitions;
+    for (const entry of entries) this.add(entry);
+  }
+}
+
+/** Messages that keep their order. */
+class Lane {
+  failures: Failures;
+  #waiting: Entry[] = [];
+  #batch: Entry[] = [];
+  #request = new AbortController();
+  /** Halved when the gateway refuses a whole request, until the message at fault is alone. */
+  #messagesMax = MESSAGES_MAX;
+
+  constructor(
+    private readonly to: Destination,
+    private readonly onStall: ((signal: AbortSignal) => Promise<void>) | undefined,
+  ) {
+    this.failures = new Failures(`publishing to ${to.topic}`);
+  }
+
+  add(entry: Entry): void {
+    this.#waiting.push(entry);
+  }
+
+  async drain(onEmpty: () => void): Promise<void> {
+    for (;;) {
+      // Lets the program make its next calls, also those that follow from the last receipts.
+      await setImmediate();
+      this.#batch = this.#takeBatch();
+      if (this.#batch.length === 0) {
+        onEmpty();
+        return;
+      }
+      await this.#send();
+    }
+  }
+
+  dropEnded(): void {
+    // Calls time out in their order, so the search ends soonest from the back.
+    if (!this.#batch.findLast(isOpen)) this.#request.abort();
+  }
+
+  /** Ends the request, and gives up all messages. */
+  takeAll(): Entry[] {
+    const entries = [...this.#batch, ...this.#waiting].filter(isOpen);
+    for (const entry of entries) entry.mayBeStored ||= entry.isInFlight;
+    [this.#batch, this.#waiting] = [[], []];
+    this.#request.abort();
+    return entries;
+  }
+
+  #takeBatch(): Entry[] {
+    const batch: Entry[] = [];
+    let [taken, characters] = [0, 0];
+    for (const entry of this.#waiting) {
+      if (isOpen(entry)) {
+        characters += entry.json.length + 1;
+        if (batch.length >= this.#messagesMax || (batch.length > 0 && characters > CHARACTERS_MAX)) break;
+        batch.push(entry);
+      }
+      taken++;
+    }
+    this.#waiting.splice(0, taken);
+    return batch;
+  }
+
+  async #send(): Promise<void> {
+    const { gateways, turns, topic } = this.to;
+    const { signal } = (this.#request = new AbortController());
+    const { failures, onStall } = this;
+    let look: AbortController | undefined;
+    const watch = (): void => {
+      const ended = (look = new AbortController()).signal;
+      onStall?.(ended).catch((error: unknown) => {
+        // If the whole cluster is away, the messages report that themselves.
+        if (ended.aborted || (error instanceof QuorateError && error.retryable)) return;
+        gateways.warn(`publishing to ${topic} is slow, and its partitions wait for each other: ${String(error)}`, error);
+      });
+    };
+    const timer = onStall && setTimeout(watch, STALL_MS);
+    try {
+      await gateways.retry({ what: failures.what, signal, failures, turns }, (send) => this.#attempt(send));
+      this.#messagesMax = Math.min(this.#messagesMax * 2, MESSAGES_MAX);
+    } catch (error) {
+      // The next messages have waited for the same failures.
+      if (signal.aborted) return;
+      this.#refuse(error);
+    } finally {
+      clearTimeout(timer);
+      look?.abort();
+    }
+    this.failures = new Failures(failures.what);
+  }
+
+  #refuse(error: unknown): void {
+    const open = this.#batch.filter(isOpen);
+    const cause = error instanceof QuorateError ? error.cause : undefined;
+    const isAboutAll = !(cause instanceof Refusal) || [401, 403].includes(cause.status) || cause.code === UNKNOWN_TOPIC;
+    const isOneCall = open.every(({ sender }) => sender === open[0]?.sender);
+    if (isAboutAll || open.length <= 1 || (isOneCall && cause.status !== 413)) {
+      for (const { sender } of open) sender.fail(error);
+      return;
+    }
+    this.#messagesMax = Math.ceil(open.length / 2);
+    [this.#batch, this.#waiting] = [[], open.concat(this.#waiting)];
+  }
+
+  async #attempt(send: Send): Promise<void> {
+    const open = this.#batch.filter(isOpen);
+    if (open.length === 0) return;
+    const body = `{"records":[${open.map(({ json }) => json).join()}]}`;
+    const onConnect = (): void => open.forEach((entry) => (entry.isInFlight = true));
+    let results: Result[] | undefined;
+    try {
+      ({ results } = JSON.parse(await text(await send({ method: 'POST', path: this.to.path, body, onConnect }))) as { results?: Result[] });
+      if (results?.length !== open.length) throw new Error('the response has no receipt; is this a Quorate gateway?');
+    } catch (error) {
+      const isUnknown = !(error instanceof QuorateError) || error.outcome !== 'not_applied';
+      for (const entry of open) [entry.mayBeStored, entry.isInFlight] = [entry.mayBeStored || isUnknown, false];
+      throw error;
+    }
+    const failed: [Entry, QuorateError][] = [];
+    results.forEach((result, at) => {
+      const entry = open[at] as Entry;
+      entry.isInFlight = false;
+      // A request that was aborted for another lane may have been answered all the same.
+      if (entry.receipt) return;
+      if ('error' in result) {
+        entry.mayBeStored ||= result.error.outcome !== 'not_applied';
+        failed.push([entry, fromProblem(result.error)]);
+        return;
+      }
+      const { topic, partition, offset, term, timestamp, level, duplicate } = result;
+      entry.receipt = { id: entry.id, topic, partition, offset, term, timestamp: timestamp ? toDate(timestamp) : null, level, duplicate };
+      entry.sender.stored();
+    });
+    // Only now, so that an error has all receipts of its call.
+    for (const [{ sender }, error] of failed) {
+      if (error.retryable || sender.hasEnded) continue;
+      sender.fail(new QuorateError(`${this.failures.what} failed: ${error.message}`, { code: error.code, cause: error }));
+    }
+    const repeated = failed.find(([entry]) => isOpen(entry));
+    if (repeated) throw repeated[1];
+  }
+}

@@ -1,0 +1,86 @@
+// The calls that are one request and its response.
+
+import { QuorateError, Refusal } from './errors.js';
+import type { Gateways } from './gateways.js';
+import { toBuffer } from './message.js';
+import { BYTES, check, OBJECT, pathOf } from './options.js';
+import { type Bytes, StoredRecord, type WireRecord } from './records.js';
+
+export interface CallOptions {
+  signal?: AbortSignal;
+}
+
+/** The settings of a topic. A size or duration may have a unit, such as `7d`. */
+export interface TopicSettings {
+  partitions?: number;
+  replicas?: number;
+  ack?: 'quorum' | 'leader' | 'none';
+  storage?: string;
+  flush?: string;
+  retention_time_ms?: number | string;
+  retention_bytes?: number | string;
+  record_bytes_max?: number | string;
+  segment_age_ms?: number | string;
+  dedup_window_ms?: number | string;
+  dedup_ids_max?: number;
+}
+
+export interface CreatedTopic {
+  topic: string;
+  id: string;
+  partitions: number;
+  replicas: number;
+  /** False if the topic existed with these settings. */
+  created: boolean;
+}
+
+/** What `quorate topic describe --json` prints. A number that is not known is null. */
+export interface TopicDescription {
+  name: string;
+  id: string;
+  partitions: number;
+  replicas: number;
+  dedup_window_ms: number;
+  partition_list: {
+    partition: number;
+    leader: number | null;
+    replicas: number[];
+    in_sync: number[];
+    start_offset: number | null;
+    high_watermark: number | null;
+    [field: string]: unknown;
+  }[];
+  [field: string]: unknown;
+}
+
+const UNKNOWN_KEY = 'QRT-0408';
+
+export async function ping(gateways: Gateways, signal?: AbortSignal): Promise<void> {
+  // Unlike the health checks this needs valid credentials and a broker, but no permission.
+  await gateways.ask('ping', { method: 'GET', path: '/v1/topics' }, signal);
+}
+
+export async function createTopic(gateways: Gateways, topic: string, settings: TopicSettings, signal?: AbortSignal): Promise<CreatedTopic> {
+  check('the settings of a topic', settings, OBJECT);
+  const request = { method: 'PUT', path: pathOf('topic', topic), body: JSON.stringify(settings) };
+  return (await gateways.ask(`creating ${topic}`, request, signal)) as CreatedTopic;
+}
+
+export async function describeTopic(gateways: Gateways, topic: string, signal?: AbortSignal): Promise<TopicDescription> {
+  const request = { method: 'GET', path: pathOf('topic', topic) };
+  return (await gateways.ask(`describing ${topic}`, request, signal)) as TopicDescription;
+}
+
+export async function get(gateways: Gateways, topic: string, key: Bytes, signal?: AbortSignal): Promise<StoredRecord | null> {
+  check('the key', key, BYTES);
+  const hex = toBuffer(key).toString('hex');
+  if (hex === '') throw new TypeError('the key is empty');
+  const request = { method: 'GET', path: `${pathOf('topic', topic)}/keys/${hex.replace(/../g, '%$&')}` };
+  try {
+    return new StoredRecord((await gateways.ask(`getting a key of ${topic}`, request, signal)) as WireRecord);
+  } catch (error) {
+    const cause = error instanceof QuorateError ? error.cause : undefined;
+    if (cause instanceof Refusal && cause.status === 404 && cause.code === UNKNOWN_KEY) return null;
+    throw error;
+  }
+}
