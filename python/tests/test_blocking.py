@@ -173,3 +173,30 @@ with blocking.Client() as client:
         process.send_signal(signal.SIGINT)
         assert process.communicate(timeout=20)[0] == "interrupted 0\n"
         assert process.returncode == 0
+
+
+def test_producer_outlives_the_variable_of_its_client(topic: str) -> None:
+    with blocking.Client() as client:
+        client.admin.create_topic(topic, partitions=1)
+    program = (
+        f"import quorate; print(quorate.blocking.Client().producer({topic!r}).send('a').offset)"
+    )
+    assert subprocess.check_output([sys.executable, "-c", program], timeout=50) == b"0\n"
+
+
+_UNDER_GEVENT = """
+from gevent import monkey; monkey.patch_all()
+import asyncio, sys, gevent
+from quorate import blocking
+
+with blocking.Client() as one, blocking.Client() as other:
+    one.admin.create_topic(sys.argv[1], partitions=1)
+    reading = gevent.spawn(next, other.subscribe(sys.argv[1]))
+    one.publish(sys.argv[1], "apples")
+    print(reading.get().text(), asyncio._get_running_loop())
+"""
+
+
+def test_greenlets_of_gevent_see_no_event_loop(topic: str) -> None:
+    output = subprocess.check_output([sys.executable, "-c", _UNDER_GEVENT, topic], timeout=50)
+    assert output == b"apples None\n"

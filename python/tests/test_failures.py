@@ -67,6 +67,27 @@ def test_messages_without_an_answer_have_an_unknown_outcome() -> None:
     asyncio.run(main())
 
 
+def test_error_has_its_cause_while_events_are_read() -> None:
+    async def main() -> None:
+        async with Cluster() as cluster:
+            client = await cluster.client()
+            producer = await client.producer("orders", delivery_timeout_ms=300)
+            await cluster.kill(1)
+
+            async def cause() -> str:
+                async for event in client.events():
+                    if event["event"] == "delivery_failed":
+                        return str(event["error"]["message"])
+                raise AssertionError("the events have ended")
+
+            reading = asyncio.ensure_future(cause())
+            with pytest.raises(quorate.TimeoutError) as failed:
+                await producer.send("lost")
+            assert await reading in str(failed.value)
+
+    asyncio.run(main())
+
+
 async def _publish_and_wait(producer: quorate.Producer) -> None:
     async with producer:
         await producer.send("abandoned")

@@ -7,8 +7,10 @@ import json
 import os
 import re
 import socket
+import sqlite3
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -26,6 +28,7 @@ def _block(start: str) -> str:
 
 @contextmanager
 def _shop(cluster: Cluster, directory: Path) -> Iterator[http.client.HTTPConnection]:
+    """One worker."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         number = listener.fileno()
         command = [sys.executable, "-m", "uvicorn", "--fd", str(number), "shop:app"]
@@ -62,6 +65,41 @@ def test_outbox_survives_an_outage_and_a_crash(tmp_path: Path) -> None:
                 records = [next(orders) for _ in ids]
     assert [str(record.id) for record in records] == ids
     assert [json.loads(record.text())["apples"] for record in records] == [1, 2, 3]
+
+
+def test_outbox_of_two_workers_survives_a_late_receipt(tmp_path: Path) -> None:
+    # One worker gets each receipt only when the file `go` exists.
+    late = """
+publish = quorate.Client.publish
+async def late(*arguments, **options):
+    receipt = await publish(*arguments, **options)
+    while not os.path.exists("go"):
+        await asyncio.sleep(0.01)
+    return receipt
+if not os.path.exists("first"):
+    open("first", "w").close()
+    quorate.Client.publish = late
+"""
+    (tmp_path / "shop.py").write_text(f"import os\n{_block('# shop.py')}{late}")
+    with Cluster() as cluster, blocking.Client(**cluster.connection) as client:
+        client.admin.create_topic("orders", partitions=1)
+        orders = client.subscribe("orders")
+        with _shop(cluster, tmp_path) as slow:
+            ids = [_order(slow, 1)]
+            records = [next(orders)]
+            with _shop(cluster, tmp_path) as other:
+                ids.append(_order(other, 2))
+                records.append(next(orders))
+                with closing(sqlite3.connect(tmp_path / "shop.db")) as database:
+                    while database.execute("SELECT count(*) FROM outbox").fetchone() != (0,):
+                        time.sleep(0.01)
+                # This worker ends with an order that has the number of the first one.
+                cluster.kill()
+                ids.append(_order(other, 3))
+            (tmp_path / "go").touch()
+            cluster.restart()
+            records.append(next(orders))
+    assert [str(record.id) for record in records] == ids
 
 
 def test_handler_continues_the_trace_of_the_producer(cluster: Cluster) -> None:

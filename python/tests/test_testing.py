@@ -158,3 +158,12 @@ def test_wrong_use_is_refused(cluster: blocking.Cluster) -> None:
     with pytest.raises(RuntimeError, match="not running"):
         asyncio.run(Cluster().client())
     assert "ready" in cluster.log(1)
+
+
+def test_cluster_closes_the_client_of_an_ended_loop() -> None:
+    cluster = asyncio.run(Cluster().__aenter__())
+    try:
+        client = asyncio.run(cluster.client())
+    finally:
+        asyncio.run(cluster.__aexit__(None, None, None))
+    assert client.state == "closed"

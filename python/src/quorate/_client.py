@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal
 
-from quorate import _abi, _arguments, _errors, _options
+from quorate import _abi, _arguments, _options
 from quorate._admin import Admin, Json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient
@@ -31,6 +31,9 @@ from quorate._table import Table
 
 # The default of `expect_newest`, which distinguishes an explicit None from no argument.
 _NO_CONDITION: Any = ...
+
+# How late `events` may return an event.
+_EVENTS_POLL_SECONDS = 0.1
 
 _State = Literal["connected", "reconnecting", "refused", "closed"]
 _STATES: dict[int, _State] = {
@@ -74,6 +77,7 @@ class Client(BaseClient):
     ) -> None:
         super().__init__()
         self._context = context
+        self._event_pauses: set[asyncio.Future[None]] = set()
         named = dict(zip(_options.IDENTITY, (servers, ca_file, cert_file, key_file)))
         self._options = {**_options.of_section("client", {**named, **options}), **(settings or {})}
 
@@ -280,23 +284,33 @@ class Client(BaseClient):
         {..}}`. The client keeps the latest 256 since it has connected. The iteration ends when the
         client is closed. Each event goes to only one iterator.
         """
-        client: int | None = None
+        has_begun = False
 
         async def step() -> Json | None:
-            nonlocal client
-            if client is None:
+            nonlocal has_begun
+            if not has_begun:
                 await self._ensure_open()
-                client = self._check()
+                has_begun = True
+            # A call that waits for an event would hide it from `_delivery_error`.
             while not self._events:
-                event = ctypes.c_void_p()
-                try:
-                    await Call(quick.quorate_next_event, client, -1, ctypes.byref(event))
-                except _errors.ClosedError:
+                if self._closed:
                     return None
-                self._add_event(event)
+                self._check()
+                self._read_events()
+                if not self._events:
+                    await self._pause_events()
             return self._events.popleft()
 
         return AsyncSteps(step)
+
+    async def _pause_events(self) -> None:
+        """Waits until it is time to look for events again, or the client is closed."""
+        pause = asyncio.get_running_loop().create_future()
+        self._event_pauses.add(pause)
+        try:
+            await asyncio.wait([pause], timeout=_EVENTS_POLL_SECONDS)
+        finally:
+            self._event_pauses.discard(pause)
 
     def _record_failure(self, error: BaseException) -> None:
         for child in list(self._children):
@@ -344,6 +358,8 @@ class Client(BaseClient):
         """Closes everything but the connections, without waiting. Returns the client's handle."""
         for child in list(self._children):
             child._release()
+        while self._event_pauses:
+            self._event_pauses.pop().set_result(None)
         return self._take_handle()
 
     def _release(self) -> None:

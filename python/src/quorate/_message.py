@@ -19,7 +19,8 @@ from quorate._arguments import Duration
 from quorate._library import address
 
 Data = Union[bytes, bytearray, memoryview, str]
-Headers = Union[Mapping[str, Data], Iterable["tuple[str, Data]"]]
+# None, which a record may have, is published as an empty value.
+Headers = Union[Mapping[str, Optional[Data]], Iterable["tuple[str, Data | None]"]]
 Id = Union[uuid.UUID, bytes, str, int]
 
 _UUID = re.compile(rb"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
@@ -148,11 +149,13 @@ def encode_common(
         return value, key, (), details
     parts: list[bytes] = []
     # The test for a mapping is slow.
-    for name, given in headers.items() if type(headers) is dict else _pairs(headers):
+    for name, given in headers.items() if type(headers) is dict else pairs(headers):
         if not isinstance(name, str):
             raise _arguments.wrong_type("the name of a header", "str", name)
         if type(given) is str:
             part = given.encode()
+        elif given is None:
+            part = b""
         else:
             part = given if type(given) is bytes else as_bytes(given, f"header {name}")
         if name in _TIME_HEADERS and not (part.isdigit() and int(part) < 2**64):
@@ -164,7 +167,8 @@ def encode_common(
     return value, key, tuple(parts), details
 
 
-def _pairs(headers: Headers) -> Iterator[tuple[str, Data]]:
+def pairs(headers: Headers) -> Iterator[tuple[str, Data | None]]:
+    """The names and values of headers in any form."""
     for pair in headers.items() if isinstance(headers, Mapping) else headers:
         # A string of two characters would unpack as a name and a value.
         if isinstance(pair, (str, bytes)):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import os
+import selectors
+import sys
 import threading
 from collections.abc import Coroutine
 from concurrent.futures import CancelledError, Future
@@ -20,7 +22,7 @@ class Portal:
 
     def __init__(self) -> None:
         self._process = os.getpid()
-        self.loop = asyncio.new_event_loop()
+        self.loop = _greenlet_loop() if "greenlet" in sys.modules else asyncio.new_event_loop()
         # A daemon: the interpreter does not wait for a loop that was never stopped.
         self._thread = threading.Thread(
             target=_run, args=(self.loop,), name="quorate-loop", daemon=True
@@ -61,6 +63,11 @@ class Portal:
         """Waits for the end of the loop."""
         self._thread.join()
 
+    def __del__(self) -> None:
+        # Everything that was opened on a client keeps the portal, and so works without the client.
+        if hasattr(self, "loop"):
+            self.stop()
+
 
 def result(running: Future[T]) -> T:
     """Waits for a coroutine that was started."""
@@ -68,6 +75,28 @@ def result(running: Future[T]) -> T:
         return running.result()
     except CancelledError:
         raise _errors.closed("client") from None
+
+
+def _greenlet_loop() -> asyncio.AbstractEventLoop:
+    """A loop that counts as running only while it does not wait.
+
+    With the patches of gevent, its thread is a greenlet in the program's own thread. The others
+    run while it waits, and would take it for their own loop.
+    """
+    # The patches replace this class, so it is looked up late.
+    selector = selectors.DefaultSelector()
+    select = selector.select
+
+    def select_outside_loop(timeout: float | None = None) -> Any:
+        running = asyncio.get_running_loop()
+        asyncio._set_running_loop(None)
+        try:
+            return select(timeout)
+        finally:
+            asyncio._set_running_loop(running)
+
+    selector.select = select_outside_loop  # type: ignore[method-assign]
+    return asyncio.SelectorEventLoop(selector)
 
 
 def _run(loop: asyncio.AbstractEventLoop) -> None:

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import ctypes
-from collections.abc import Mapping
 
 from quorate import _abi, _arguments, _errors
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
 from quorate._calls import Call
 from quorate._library import quick
-from quorate._message import Columns, Data, Headers, Id, Message, Packed, encode
+from quorate._message import Columns, Data, Headers, Id, Message, Packed, encode, pairs
 from quorate._records import Record, take_records
 
 _REPLY_TO = "quorate-reply-to"
 _REQUEST = "quorate-request"
+_EXPIRES = "quorate-expires"
 
 
 class Requester(ClientResource):
@@ -76,7 +76,7 @@ class Requester(ClientResource):
             quick.quorate_requester_close(handle)
 
 
-def address_reply(request: Record, headers: Headers | None) -> tuple[str, list[tuple[str, Data]]]:
+def address_reply(request: Record, headers: Headers | None) -> tuple[str, Headers]:
     """The topic for the reply to a request, and its headers."""
     # As in the Rust client, the first header of a name counts.
     named = dict(reversed(request.headers))
@@ -87,5 +87,12 @@ def address_reply(request: Record, headers: Headers | None) -> tuple[str, list[t
             f"{request.topic}/{request.partition}@{request.offset} is not a request: "
             f"it lacks the headers {_REPLY_TO} and {_REQUEST}",
         )
-    own = headers.items() if isinstance(headers, Mapping) else headers or ()
+    given = list(pairs(headers or ()))
+    # As there too, a request's forwarded headers are left out. Its expiry precedes its id.
+    end = next((at for at, (name, _) in enumerate(given) if name == _REQUEST), 0)
+    own = [
+        (name, value)
+        for at, (name, value) in enumerate(given)
+        if name not in (_REPLY_TO, _REQUEST) and not (name == _EXPIRES and at < end)
+    ]
     return topic.decode(errors="replace"), [*own, (_REQUEST, number)]

@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-import weakref
 from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
@@ -173,10 +172,6 @@ class Client(_Resource):
         self._call(closing)
         self._portal.stop()
         self._portal.join()
-
-    def __del__(self) -> None:
-        if hasattr(self, "_portal"):
-            self._portal.stop()
 
 
 class Producer(_Resource):
@@ -389,10 +384,7 @@ class Spool(_Resource):
             settings=settings,
             **options,
         )
-        portal = Portal()
-        # Ends the loop of a spool that failed to open, or was never closed.
-        self._stop = weakref.finalize(self, portal.stop)
-        super().__init__(portal, spool)
+        super().__init__(Portal(), spool)
 
     send = _waiting(_spool.Spool.send)
     send_many = _waiting(_spool.Spool.send_many)
@@ -408,7 +400,7 @@ class Spool(_Resource):
         try:
             self._call(closing)
         finally:
-            self._stop()
+            self._portal.stop()
 
 
 class GroupRecord(_group_record.GroupRecord):

@@ -56,7 +56,7 @@ class Cluster(BaseCluster):
         brokers, self._brokers = self._running(), None
         clients, self._clients = self._clients, []
         try:
-            await asyncio.gather(*(client.close(INTERRUPTED_SECONDS) for client in clients))
+            await asyncio.gather(*map(_close, clients))
         finally:
             await _in_thread(brokers.close)
 
@@ -83,6 +83,14 @@ class Cluster(BaseCluster):
         """
         brokers = self._running()
         await _in_thread(lambda: brokers.start(ids or brokers.ids))
+
+
+async def _close(client: quorate.Client) -> None:
+    if client._loop is asyncio.get_running_loop():
+        await client.close(INTERRUPTED_SECONDS)
+    else:
+        # Under pytest-asyncio, each test has a loop of its own, which has ended by now.
+        client._release()
 
 
 async def _in_thread(work: Callable[[], _T], dispose: Callable[[_T], object] | None = None) -> _T:
