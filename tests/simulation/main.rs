@@ -47,6 +47,8 @@ mod disk;
 #[cfg(simulator)]
 mod fault;
 #[cfg(simulator)]
+mod fence;
+#[cfg(simulator)]
 mod handled;
 #[cfg(simulator)]
 mod host;

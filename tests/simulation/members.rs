@@ -184,6 +184,10 @@ impl Member<'_> {
                 Some(Err(error)) => error,
                 None => break "without an error".to_owned(),
             };
+            if error.to_string().contains("the cluster is fenced") {
+                self.crash = Some(Crash::Reported);
+                return None;
+            }
             if error.gap().is_none() {
                 break error.to_string();
             }

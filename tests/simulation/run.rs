@@ -483,6 +483,11 @@ impl Run {
                     let checked = large_topic::check(step, &mut self.world, client);
                     checked.map_err(|what| self.violated(&what)).ok()?;
                 }
+                Step::Fenced(faults) => {
+                    let client = self.serve()?;
+                    let checked = crate::fence::check(&mut self.world, &client, faults);
+                    checked.map_err(|what| self.violated(&what)).ok()?;
+                }
                 Step::HopelessElections => {
                     let client = self.serve()?;
                     let checked = lasting::check_elections(&mut self.world, &client);

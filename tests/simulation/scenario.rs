@@ -74,6 +74,8 @@ pub(crate) enum Step {
     HopelessElections,
     /// Check that the balancer comes to rest, with all replicas in sync.
     Balanced,
+    /// Fence the cluster while its disks are slow and these faults occur, and lift the fence.
+    Fenced(&'static [Self]),
 }
 
 impl Step {
@@ -112,6 +114,7 @@ impl Step {
             | Self::Served
             | Self::Refused
             | Self::Balanced
+            | Self::Fenced(_)
             | Self::LargeTopic
             | Self::IdleElections
             | Self::HopelessElections

@@ -6,8 +6,8 @@
 //! metadata is late cannot append copied records after published ones.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use quorate_protocol::{
@@ -94,6 +94,23 @@ impl CopyStatus {
             false => "the topic was not created as a copy",
         };
         Err(Refusal::new(ErrorCode::PRECONDITION_FAILED, detail))
+    }
+}
+
+/// Whether the cluster is fenced. The metadata sets it before it shows the change, and the
+/// partitions of the broker share it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Fence(Arc<AtomicBool>);
+
+impl Fence {
+    pub(crate) const REFUSAL: &str = "the cluster is fenced: use the cluster that has taken over, or run `quorate cluster fence --lift`";
+
+    pub(crate) fn set(&self, fenced: bool) {
+        self.0.store(fenced, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_set(&self) -> bool {
+        self.0.load(Ordering::SeqCst)
     }
 }
 

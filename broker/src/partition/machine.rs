@@ -17,7 +17,7 @@ use crate::partition::batch_cache::BatchCache;
 use crate::partition::checkpoint;
 use crate::partition::checkpoint::RemovedRecords;
 use crate::partition::condition::{Condition, check_spool};
-use crate::partition::copy::{CopyEntry, CopyProposal};
+use crate::partition::copy::{CopyEntry, CopyProposal, Fence};
 use crate::partition::cursors::SharedCursors;
 use crate::partition::dedup::{
     BatchFingerprint, BatchPosition, Dedup, FiledIds, IdVerdict, SequenceVerdict,
@@ -425,6 +425,12 @@ impl StateMachine for PartitionMachine {
             group: slot.group,
         };
         let record = match proposal {
+            // The proposal may have waited in a queue since its session checked the fence.
+            Proposal::Publish { .. } | Proposal::Cursors(_) if self.progress.fence.is_set() => {
+                self.filed_ids.end_search();
+                let refusal = Refusal::new(ErrorCode::READ_ONLY_TOPIC, Fence::REFUSAL);
+                return Admission::Answer(Reply::Refused(refusal));
+            }
             Proposal::Publish {
                 draft,
                 condition,

@@ -47,7 +47,7 @@ pub use append::{AppendError, PendingAppend};
 pub(crate) use change_log::{ChangeCursor, ChangeLog};
 pub use condition::{Condition, NewestOfKey};
 pub use copy::CopyProposal;
-pub(crate) use copy::{CopyEntry, TopicCopies, TopicCopy};
+pub(crate) use copy::{CopyEntry, Fence, TopicCopies, TopicCopy};
 pub use dedup::DEDUP_IDS_MAX;
 pub use handle::{Partition, PartitionStatus};
 pub(crate) use health::DiskStall;

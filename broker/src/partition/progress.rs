@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::metrics::{Counter, Metrics};
 use crate::partition::change_log::ChangeLog;
 use crate::partition::compaction::CompactionHistory;
-use crate::partition::copy::CopyStatus;
+use crate::partition::copy::{CopyStatus, Fence};
 use crate::partition::dedup::{SharedIds, Spools};
 use crate::partition::marks::Marks;
 use crate::replication::RaftRole;
@@ -119,6 +119,7 @@ pub(crate) struct Progress {
     /// The positions of spools, as far as the log is applied.
     pub(crate) spools: Arc<RwLock<Spools>>,
     pub(crate) copy: CopyStatus,
+    pub(crate) fence: Fence,
 }
 
 impl Progress {
@@ -147,6 +148,7 @@ impl Progress {
             compactions: RwLock::default(),
             spools: Arc::default(),
             copy: CopyStatus::default(),
+            fence: Fence::default(),
         }
     }
 

@@ -22,7 +22,7 @@ use crate::clock::{Clock, settled};
 use crate::metrics::{Metrics, TracedBatches};
 use crate::partition::batch_cache::{BatchCache, CacheTotal};
 use crate::partition::change_log::ChangeCursor;
-use crate::partition::copy::TopicCopies;
+use crate::partition::copy::{Fence, TopicCopies};
 use crate::partition::cursors::SharedCursors;
 use crate::partition::dedup::TABLE_IDS_DEFAULT;
 use crate::partition::handle::{Partition, PartitionMetrics};
@@ -150,6 +150,7 @@ struct RegistryInner {
     /// The cluster's feature level, once it is known.
     feature_level: OnceLock<watch::Receiver<u16>>,
     copies: watch::Sender<Arc<TopicCopies>>,
+    fence: Fence,
 }
 
 /// The open partitions. Sessions can find those in `published`.
@@ -193,6 +194,7 @@ impl Registry {
                 scrub_rate: AtomicUsize::new(SCRUB_RATE_DEFAULT),
                 feature_level: OnceLock::new(),
                 copies: watch::Sender::default(),
+                fence: Fence::default(),
             }),
         }
     }
@@ -222,6 +224,10 @@ impl Registry {
     /// The topics that are copies. They must be set before their partitions are opened.
     pub(crate) fn copies(&self) -> &watch::Sender<Arc<TopicCopies>> {
         &self.shared.copies
+    }
+
+    pub(crate) fn fence(&self) -> Fence {
+        self.shared.fence.clone()
     }
 
     /// Which disks are low on space, and what blocks freeing it.
@@ -407,7 +413,9 @@ impl Registry {
         let label = spec.label();
         self.check_directory(&spec, &dir).await?;
         let changes = Arc::clone(&self.shared.leadership_changes);
-        let progress = Progress::new(spec.group, changes).marked_in(Arc::clone(&self.shared.marks));
+        let mut progress =
+            Progress::new(spec.group, changes).marked_in(Arc::clone(&self.shared.marks));
+        progress.fence = self.fence();
         let progress = Arc::new(progress);
         progress
             .copy
@@ -664,6 +672,7 @@ impl Registry {
         let Some(partition) = open.groups.remove(&group) else {
             return;
         };
+        partition.closed().cancel();
         let key = (partition.spec().topic, partition.spec().partition);
         if open
             .published

@@ -370,7 +370,8 @@ impl Admin {
     /// Makes the cluster refuse publishers, consumer groups and new topics with `ReadOnlyTopic`,
     /// because another one takes over. Administrators, readers and mirrors keep working. A broker
     /// obeys once it has the change, and then its [status](Self::cluster_status_at) has the alarm
-    /// `fenced`. Needs feature level 4.
+    /// `fenced`. Writes that it has accepted before may be committed later; `quorate cluster fence`
+    /// waits for them. Needs feature level 4.
     pub fn fence(&self) -> ChangeCluster {
         ChangeCluster::of_broker(self, ClusterChangeKind::FENCE, BrokerId::new(0))
     }

@@ -25,6 +25,7 @@
 
 mod attempts;
 mod definitions;
+mod fence;
 mod inventory;
 mod partition;
 mod writer;

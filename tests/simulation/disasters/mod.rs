@@ -16,9 +16,9 @@ use quorate::AckLevel;
 use crate::operator::Task;
 use crate::scenario::{Scenario, Step};
 use crate::workload::Plan;
-use crate::{balancer, large_topic, lasting};
+use crate::{balancer, fence, large_topic, lasting};
 
-const FAMILIES: [&[Scenario]; 11] = [
+const FAMILIES: [&[Scenario]; 12] = [
     nats::ALL,
     redpanda::ALL,
     kafka::ALL,
@@ -29,6 +29,7 @@ const FAMILIES: [&[Scenario]; 11] = [
     clocks::ALL,
     large_topic::SCENARIOS,
     balancer::SCENARIOS,
+    fence::SCENARIOS,
     lasting::SCENARIOS,
 ];
 

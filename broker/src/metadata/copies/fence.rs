@@ -11,6 +11,7 @@ use crate::metadata::state::apply::State;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::topology::Topology;
+use crate::partition::Fence;
 
 impl State {
     pub(in crate::metadata) fn set_fence(&mut self, fenced: bool) -> Result<Effect, MetadataError> {
@@ -39,7 +40,7 @@ impl Metadata {
             false => Ok(()),
             true => Err(MetadataError::new(
                 ErrorCode::READ_ONLY_TOPIC,
-                "the cluster is fenced: use the cluster that has taken over, or run `quorate cluster fence --lift`".to_owned(),
+                Fence::REFUSAL.to_owned(),
             )),
         }
     }

@@ -19,6 +19,7 @@ use crate::metadata::state::command::LoggedCommand;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::topology::Topology;
 use crate::metadata::topics::watchers::Watchers;
+use crate::partition::Fence;
 use crate::replication::{Admission, Applied, EntrySlot, RaftRole, RestoreError, StateMachine};
 
 /// An entry proposed to the leader of group 0.
@@ -80,10 +81,11 @@ pub(crate) struct AppliedMetadata {
     notices: AtomicUsize,
     /// Whether this broker leads group 0 and has applied every committed entry.
     pub(crate) ready: watch::Sender<bool>,
+    fence: Fence,
 }
 
 impl AppliedMetadata {
-    pub(crate) fn new(feature_level: u16) -> Self {
+    pub(crate) fn new(feature_level: u16, fence: Fence) -> Self {
         Self {
             state: RwLock::default(),
             feature_level: watch::Sender::new(feature_level),
@@ -93,6 +95,7 @@ impl AppliedMetadata {
             dispatchers: Watchers::default(),
             notices: AtomicUsize::new(0),
             ready: watch::Sender::new(false),
+            fence,
         }
     }
 
@@ -116,6 +119,7 @@ impl AppliedMetadata {
             *shown = level.max(*shown);
             risen
         });
+        self.fence.set(topology.fenced);
         let earlier = Arc::clone(&self.topology.borrow());
         let moved = earlier.epoch() != topology.epoch();
         self.topology.send_if_modified(|shown| {

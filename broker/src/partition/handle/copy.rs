@@ -22,12 +22,15 @@ impl Partition {
     }
 
     /// The state with everything that was committed before the call, and the cursors if they are
-    /// wanted. Cancel safe.
+    /// wanted. In a fenced cluster, no publisher or group changes it afterwards. Cancel safe.
     pub(crate) async fn copy_state(
         &self,
         with_cursors: bool,
     ) -> Result<(CopyState, Vec<(ConsumerGroupId, GroupCursor)>), PartitionReadError> {
         self.serving()?;
+        if self.shared.progress.fence.is_set() {
+            self.await_appended().await?;
+        }
         self.confirm().await?;
         let cursors = {
             let cursors = self.shared.cursors.read();
@@ -44,6 +47,26 @@ impl Partition {
             read_only: self.is_read_only(),
         };
         Ok((state, cursors))
+    }
+
+    /// Waits until the entries that this leader has admitted so far are applied.
+    async fn await_appended(&self) -> Result<(), PartitionReadError> {
+        // This takes a turn of the group, so the status includes all earlier turns.
+        self.confirm().await?;
+        let mut status = self.shared.group.watch();
+        let before = *status.borrow();
+        let applied = async {
+            let now = status.wait_for(|now| {
+                now.applied >= before.last || now.term != before.term || now.role != before.role
+            });
+            now.await.map(|now| now.applied >= before.last)
+        };
+        match self.health().unless_stalled(applied).await {
+            Some(Ok(true)) => Ok(()),
+            Some(Ok(false)) => Err(PartitionReadError::NotServing),
+            Some(Err(_)) => Err(PartitionReadError::Closed),
+            None => Err(self.shared.reads.stalled()),
+        }
     }
 
     /// The entry that replaces or removes the cursor of a group in a log that ends at `expected`.

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::{
-    Access, AddedRequest, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller, Op,
-    OpEffect, OpSpec, Reply, Request, Resource, TaggedReply, Text,
+    Access, AddedRequest, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller,
+    GroupChangeKind, Op, OpEffect, OpSpec, Reply, Request, Resource, TaggedReply, Text,
 };
 
 use crate::audit::AuditedAction;
@@ -79,6 +79,10 @@ impl DecodedRequest {
                 if let AddedRequest::ChangeTopicQuota(wanted, _) = request {
                     quotas::describe_topic_quota(wanted, &mut action);
                 }
+                if let AddedRequest::DeleteProducerNames(wanted, _) = request {
+                    action.on = wanted.principal.to_string();
+                    action.detail = wanted.pattern.to_string();
+                }
                 action
             }
         }
@@ -91,18 +95,22 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
         Ok(decoded) => decoded,
         Err(refusal) => return TaggedReply::new(reply(request.correlation, Err(refusal))),
     };
-    let lists_topics = matches!(&wanted, DecodedRequest::Client(wanted) if matches!(**wanted, ClientRequest::ListTopics(..)));
+    let page = match &wanted {
+        DecodedRequest::Added(AddedRequest::ListTopicPage(page, _)) => Some(page),
+        _ => None,
+    };
+    let lists_topics = page.is_some()
+        || matches!(&wanted, DecodedRequest::Client(wanted) if matches!(**wanted, ClientRequest::ListTopics(..)));
     let before = lists_topics.then(|| session.service().topology());
     let outcome = run(&session, request, &wanted).await;
     let mut tagged = TaggedReply::new(reply(request.correlation, outcome));
     // Only a successful request is known to be authorized.
-    if tagged.reply.code.is_ok()
-        && session.knows_tagged_fields()
-        && let DecodedRequest::Client(wanted) = &wanted
-    {
-        add_fields(&session, wanted, &mut tagged);
+    if tagged.reply.code.is_ok() && session.knows_tagged_fields() {
+        if let DecodedRequest::Client(wanted) = &wanted {
+            add_fields(&session, wanted, &mut tagged);
+        }
         if let Some(before) = before {
-            topics::add_census(&session, &before, &mut tagged);
+            topics::add_census(&session, &before, page, &mut tagged);
         }
     }
     tagged
@@ -118,6 +126,9 @@ fn add_fields(session: &Session, request: &ClientRequest, reply: &mut TaggedRepl
     }
     if let ClientRequest::ClusterStatus(..) | ClientRequest::ShowBalance(..) = request {
         reply.add(&session.service().metadata().status_notes());
+    }
+    if let ClientRequest::ListGroupPage(..) = request {
+        groups::add_uses(session, reply);
     }
     if let ClientRequest::ListCopies(..) = request {
         topics::add_marks(session, reply);
@@ -290,6 +301,8 @@ fn check_fence(session: &Session, request: &ClientRequest) -> Result<(), Refusal
     let is_forbidden = match request {
         // A new topic would take the name that the failback needs.
         R::CreateTopic(..) | R::SettleLoans(..) | R::AnswerLeases(..) | R::FindSpool(..) => true,
+        R::ChangeGroup(change, _) => change.kind != GroupChangeKind::DELETE && !change.dry_run,
+        R::DropParked(parked, _) => !parked.dry_run,
         // This cluster does not learn what the other one revokes, and the other one would accept
         // the new certificate.
         R::RenewCertificate(..) | R::JoinCluster(..) => session.identity().role() != Role::Admin,
@@ -306,7 +319,12 @@ async fn execute_added(at: &Running<'_>, request: &AddedRequest) -> Result<Bytes
         AddedRequest::ChangeTopicQuota(r, rpc) => {
             rpc.reply(&quotas::change_of_topics(at, r).await?)
         }
+        AddedRequest::ListTopicPage(r, rpc) => rpc.reply(&topics::list(at.session, Some(r)).await),
         AddedRequest::MarkCopies(r, rpc) => rpc.reply(&at.metadata.mark_copies(r).await?),
+        AddedRequest::ListProducerNames(r, rpc) => rpc.reply(&at.metadata.producer_names(r)?),
+        AddedRequest::DeleteProducerNames(r, rpc) => {
+            rpc.reply(&cluster::delete_producer_names(at, r).await?)
+        }
         other => return Err(invalid(format!("unknown request {}", other.spec().code))),
     })
 }
@@ -321,7 +339,7 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::AlterTopic(r, rpc) => rpc.reply(&topics::alter(at, r).await?),
         R::DeleteTopic(r, rpc) => rpc.reply(&topics::delete(at, r).await?),
         R::DeleteRecords(r, rpc) => rpc.reply(&topics::delete_records(at, r).await?),
-        R::ListTopics(_, rpc) => rpc.reply(&topics::list(session).await),
+        R::ListTopics(_, rpc) => rpc.reply(&topics::list(session, None).await),
         R::DescribeTopic(r, rpc) => rpc.reply(&topics::describe(session, r).await?),
         R::DescribeDedupWindow(r, rpc) => rpc.reply(&topics::dedup_window(session, r)?),
         R::FindNewest(r, rpc) => rpc.reply(&newest::find(session, r).await?),

@@ -1,9 +1,6 @@
 //! `quorate cluster fence`: makes a cluster refuse writers, because its standby takes over.
 
-use std::time::Duration;
-
-use futures_util::future::join_all;
-use quorate::{Admin, BrokerId, Client};
+use quorate::{Admin, Client};
 use serde::Serialize;
 
 use crate::client::settings::{PrivateKey, Target};
@@ -11,11 +8,6 @@ use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;
-
-/// How long a broker may take to show the change. One that has a connection to the metadata leader
-/// needs a round trip.
-const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `cluster fence`.
 #[derive(Debug, clap::Args)]
@@ -42,6 +34,8 @@ struct FenceOutput {
     detail: String,
     /// The brokers that have not shown the new state.
     unconfirmed: Vec<u16>,
+    /// Why partitions may still commit writes from before the fence.
+    unsettled: Vec<String>,
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
@@ -80,30 +74,19 @@ async fn change(admin: &Admin, arguments: &Arguments, output: &Output) -> Result
         request
     }
     .await?;
-    let asked = brokers
-        .iter()
-        .filter(|_| !arguments.dry_run)
-        .map(|broker| async {
-            let shown = tokio::time::timeout(
-                CONFIRMATION_TIME_MAX,
-                shown_by(admin, broker.id, !arguments.lift),
-            );
-            shown.await.is_err().then(|| broker.id.get())
-        });
-    let unconfirmed: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-    for broker in &unconfirmed {
-        output.remark(
-            &format!("broker {broker} has not confirmed the change"),
-            "it follows when it reaches the other brokers; make sure that it is stopped, or run this command again",
-        );
-    }
-    let ok = unconfirmed.is_empty();
+    let (unconfirmed, unsettled) = if arguments.dry_run {
+        (Vec::new(), Vec::new())
+    } else {
+        confirm(admin, !arguments.lift, output).await?
+    };
+    let ok = unconfirmed.is_empty() && unsettled.is_empty();
     if output.is_json() {
         output.object(&FenceOutput {
             ok,
             changed: done.changed && !arguments.dry_run,
             detail: done.detail,
             unconfirmed,
+            unsettled,
         })?;
     } else {
         let what = match (done.changed, arguments.dry_run) {
@@ -116,19 +99,33 @@ async fn change(admin: &Admin, arguments: &Arguments, output: &Output) -> Result
     Ok(if ok { Exit::Done } else { Exit::Partly })
 }
 
-/// Resolves when a broker has this state. Until it has applied the fence, it acknowledges records
-/// that a last round of the mirror could miss.
-async fn shown_by(admin: &Admin, broker: BrokerId, fenced: bool) {
-    loop {
-        match admin.cluster_status_at(broker).await {
-            Ok(status) if status.alarms.iter().any(|alarm| alarm.code == "fenced") == fenced => {
-                return;
-            }
-            Ok(_) => {}
-            Err(error) => {
-                tracing::debug!(%broker, %error, "cannot ask a broker for the fence; will retry")
-            }
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+/// Waits until no write can follow that a last round of the mirror would miss. Returns the brokers
+/// and the partitions of which that is not known.
+async fn confirm(
+    admin: &Admin,
+    fenced: bool,
+    output: &Output,
+) -> Result<(Vec<u16>, Vec<String>), Failure> {
+    let brokers = admin.await_fence(fenced).await?;
+    for broker in &brokers {
+        output.remark(
+            &format!("broker {broker} has not confirmed the change"),
+            "it follows when it reaches the other brokers; make sure that it is stopped, or run this command again",
+        );
     }
+    let unsettled = if fenced {
+        admin.await_fenced_writes().await?
+    } else {
+        Vec::new()
+    };
+    for why in &unsettled {
+        output.remark(
+            &format!("writes from before the fence may still be committed: {why}"),
+            "run this command again when every partition has a leader, and no rule hides it",
+        );
+    }
+    Ok((
+        brokers.iter().map(|broker| broker.get()).collect(),
+        unsettled,
+    ))
 }

@@ -10,11 +10,11 @@ use crate::consumer_groups::log::settled_records::SettledRecords;
 use crate::consumer_groups::runtime::dispatcher::{Dispatcher, Written};
 use crate::consumer_groups::strategy::events::{Ownership, PartitionKey};
 use crate::partition::Partition;
-use crate::partition::cursors::{CursorChange, GroupCursor};
+use crate::partition::cursors::CursorChange;
 
 /// Minimum time between two identical warnings about a group.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// Backoff after a partition has refused a position because it has too many groups.
+/// Backoff after a partition has refused a position because of a limit or a fence.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 impl Dispatcher {
@@ -22,6 +22,8 @@ impl Dispatcher {
         let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
             return;
         };
+        let log_start = *partition.log_start().borrow();
+        self.strategy.forget_parked(key, log_start);
         self.log_failures(&partition, &changes);
         self.groups.note_sessions(&partition, term, &changes);
         let group = Arc::clone(&self.group);
@@ -30,10 +32,13 @@ impl Dispatcher {
         let level = parts.metadata.feature_level();
         let now_us = parts.clock.now_micros();
         self.writes.spawn(async move {
-            let result = positions::write(&partition, &group, changes, level, now_us).await;
+            let result =
+                positions::write(&partition, &group, changes, log_start, level, now_us).await;
             match (result, settled) {
                 (Ok(()), Some(settled)) => settled.count(&partition, &group),
-                (Err(ErrorCode::QUOTA_EXCEEDED), _) => tokio::time::sleep(REFUSED_PAUSE).await,
+                (Err(ErrorCode::QUOTA_EXCEEDED | ErrorCode::READ_ONLY_TOPIC), _) => {
+                    tokio::time::sleep(REFUSED_PAUSE).await
+                }
                 _ => {}
             }
             Written {
@@ -69,10 +74,7 @@ impl Dispatcher {
             }
         }
         let cursors = has_failures.then(|| partition.cursors().read());
-        if cursors.is_some_and(|all| {
-            all.get(self.group.id)
-                .is_some_and(GroupCursor::is_full_of_failures)
-        }) {
+        if cursors.is_some_and(|all| all.is_full_of_failures(self.group.id)) {
             let what = "too many failed or leased records; the next leader will not know the attempts and times of further ones";
             self.warn((spec.topic, spec.partition), what);
         }
