@@ -207,6 +207,11 @@ impl Failure {
         self.exit
     }
 
+    /// The error code.
+    pub(crate) const fn code(&self) -> ErrorCode {
+        self.code
+    }
+
     /// The text of the error.
     pub(crate) fn message(&self) -> &str {
         &self.message

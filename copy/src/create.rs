@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use quorate::copy::CopyMark;
 use quorate_protocol::internal::micros;
-use quorate_protocol::{PartitionId, RecordBatch, TopicId};
+use quorate_protocol::{ClusterId, PartitionId, RecordBatch, TopicId, TopicPatterns};
 use tokio::time::Instant;
 
-use crate::backup::{BackupWriter, Expiry, TopicWriter};
+use crate::backup::{Backup, BackupWriter, Expiry, Period, TopicWriter};
 use crate::clock;
 use crate::completeness::Completeness;
 use crate::error::{Error, Result};
@@ -34,6 +34,8 @@ const RENEWAL_MIN: Duration = Duration::from_secs(3600);
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 /// Below this level the cluster can go back to version 0.3, which reads no merged files.
 const MERGING_LEVEL: u16 = 4;
+/// Below this level the cluster can go back to version 0.4, which reads no bound blocks.
+const BINDING_LEVEL: u16 = 5;
 
 /// Adds points to the backup of a cluster.
 #[derive(Debug)]
@@ -44,6 +46,8 @@ pub struct BackupJob {
     failed: bool,
     checked: Instant,
     keep: Option<Duration>,
+    /// The topics that the next round copies from their log starts.
+    anew: Option<TopicPatterns>,
     feature_level: u16,
     /// What the last survey and the last finished round have found.
     notes: Notes,
@@ -59,14 +63,8 @@ impl BackupJob {
         // A client that may not copy leaves no files.
         source.client().copies().groups().await?;
         let feature_level = source.inventory().await?.feature_level;
-        let cluster = source.client().admin().cluster().await?;
-        let id = cluster.id.ok_or_else(|| {
-            Error::refused(
-                "the cluster has no id yet",
-                "wait until `quorate cluster status` answers",
-            )
-        })?;
-        let writer = BackupWriter::open(store, &cluster.name, id).await?;
+        let (cluster, id) = cluster_of(&source).await?;
+        let writer = BackupWriter::open(store, &cluster, id).await?;
         if let Some(point) = writer.previous()
             && point.lacks().is_empty()
             && writer.previous_notes().lacks.is_empty()
@@ -80,10 +78,36 @@ impl BackupJob {
             failed: false,
             checked: clock::now(),
             keep: None,
+            anew: None,
             feature_level,
             notes: Notes::default(),
             result: Completeness::default(),
         })
+    }
+
+    /// Like [`Self::prune`], for a backup that cannot be opened. A full bucket refuses the lease.
+    ///
+    /// # Errors
+    /// As for [`Self::open`] and [`Self::prune`].
+    #[doc(hidden)]
+    pub async fn prune_unopened(
+        source: &SourceCluster,
+        store: Store,
+        keep: Duration,
+    ) -> Result<Expiry> {
+        let (cluster, id) = cluster_of(source).await?;
+        let times_us = [source.inventory().await?.now_us, clock::now_us()];
+        let periods = times_us.map(|now_us| Period::until(now_us, keep));
+        Backup::prune_own(store, &cluster, id, periods).await
+    }
+
+    /// Lets the next round copy these topics from their log starts, so that its point needs none of
+    /// their earlier files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_anew(mut self, topics: Option<TopicPatterns>) -> Self {
+        self.anew = topics;
+        self
     }
 
     /// Whether the backup has no point yet.
@@ -111,6 +135,7 @@ impl BackupJob {
     pub async fn round(&mut self, skip_idle: bool) -> Result<Option<Point>> {
         let written = Box::pin(self.try_round(skip_idle)).await;
         self.failed = written.is_err();
+        self.anew.take_if(|_| written.is_ok());
         self.source.record(written.is_ok().then_some(&self.result));
         self.count_losses();
         written
@@ -156,15 +181,21 @@ impl BackupJob {
     /// As for [`BackupWriter::expire`].
     #[doc(hidden)]
     pub async fn prune(&mut self, keep: Duration) -> Result<Expiry> {
-        // The point of the last round is not from the future, even if the clocks of the brokers
-        // differ a little.
-        let finished_us = self.writer.previous().map_or(0, |point| point.finished_us);
-        let now_us = self.source.now_us();
-        let now_us = finished_us.clamp(now_us, now_us + micros(CLOCK_SKEW_MAX));
-        let since_us = now_us.saturating_sub(micros(keep));
-        self.writer
-            .expire_at(since_us, now_us, Some(&self.notes))
-            .await
+        let previous = self.writer.previous();
+        let host_us = previous.map_or(0, |point| self.writer.previous_notes().host_us(point));
+        let finished_us = previous.map_or(0, |point| point.finished_us);
+        // The point of the last round is not from the future, even if the clocks differ a little.
+        let period = |finished_us: u64, now_us: u64| {
+            Period::until(
+                finished_us.clamp(now_us, now_us + micros(CLOCK_SKEW_MAX)),
+                keep,
+            )
+        };
+        let periods = [
+            period(finished_us, self.source.now_us()),
+            period(host_us, clock::now_us()),
+        ];
+        self.writer.expire_at(periods, Some(&self.notes)).await
     }
 
     /// Lets the next writer begin at once.
@@ -195,6 +226,9 @@ impl BackupJob {
         let marks = self.source.client().copies().list_with_marks().await?.marks;
         let (mut point, census) = self.source.survey_all().await?;
         self.feature_level = census.feature_level;
+        if self.feature_level >= BINDING_LEVEL {
+            self.writer.bind_blocks().await?;
+        }
         let reasons = BTreeMap::new();
         self.notes = self.notes_of(&point, &Completeness::of(&census, &point, &reasons));
         point.new_bytes = self.copy_topics(&mut point).await?;
@@ -202,11 +236,14 @@ impl BackupJob {
         let copies_us = self.judge_copies(&point, marks).await?;
         self.notes = self.notes_of(&point, &self.result);
         self.notes.topic_quotas = census.topic_quotas;
-        // A mirror renews its marks even if nothing changes.
-        self.notes
-            .copies_us
-            .clone_from(&self.writer.previous_notes().copies_us);
-        let has_same_notes = self.notes == *self.writer.previous_notes();
+        // A mirror renews its marks even if nothing changes, and the other two follow from a point.
+        let earlier_notes = Notes {
+            copies_us: BTreeMap::new(),
+            host_us: None,
+            unused_file: None,
+            ..self.writer.previous_notes().clone()
+        };
+        let has_same_notes = self.notes == earlier_notes;
         self.notes.copies_us = copies_us;
         self.result.time_us = self.notes.complete_until_us(&point);
         let previous = self.writer.previous();
@@ -219,6 +256,8 @@ impl BackupJob {
         point.finished_us = appended
             .fold(now_us, u64::max)
             .min(now_us + micros(CLOCK_SKEW_MAX));
+        let differs = |host_us: &u64| host_us.abs_diff(point.finished_us) > micros(CLOCK_SKEW_MAX);
+        self.notes.host_us = Some(clock::now_us()).filter(differs);
         let is_recent = |previous: &Point| {
             previous.time_us <= now_us && self.source.age_of(previous.time_us) < IDLE_INTERVAL
         };
@@ -373,6 +412,9 @@ impl BackupJob {
         {
             return None;
         }
+        if self.anew.iter().any(|anew| anew.match_topic(&topic.name)) {
+            return Some("--anew names it");
+        }
         let age = self
             .chain_began_us(topic, files)
             .map(|began_us| self.source.age_of(began_us));
@@ -418,6 +460,18 @@ impl Sink for TopicWriter<'_> {
     async fn push(&mut self, partition: PartitionId, batch: &RecordBatch) -> Result<()> {
         Self::push(self, partition, batch).await
     }
+}
+
+/// The name and the id of the source.
+async fn cluster_of(source: &SourceCluster) -> Result<(String, ClusterId)> {
+    let cluster = source.client().admin().cluster().await?;
+    let id = cluster.id.ok_or_else(|| {
+        Error::refused(
+            "the cluster has no id yet",
+            "wait until `quorate cluster status` answers",
+        )
+    })?;
+    Ok((cluster.name, id))
 }
 
 /// A cluster that starts from an older disk loses bans, and nothing else would show it.

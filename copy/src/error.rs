@@ -56,7 +56,7 @@ impl Error {
         match self {
             Self::Cluster(error) => error.help(),
             Self::Store { .. } => Some(
-                "check that the store is reachable, permits the access and has space; the same command continues",
+                "check that the store is reachable, permits the access and has space, which `quorate backup prune --keep TIME` frees; the same command continues",
             ),
             Self::Damaged { .. } => Some(
                 "`quorate backup verify` names the last good point, and `quorate backup restore --point` restores it; of several sources, leave the damaged one out",

@@ -58,6 +58,13 @@ pub struct Notes {
     /// By the id of each topic that a mirror writes, up to when it had the records of its source.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) copies_us: BTreeMap<String, u64>,
+    /// When the round finished by the clock of the writer's machine, if that differs from the
+    /// cluster's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) host_us: Option<u64>,
+    /// No topic that this point lacks ever had a data file of this number or a higher one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unused_file: Option<u64>,
 }
 
 impl Notes {
@@ -73,6 +80,11 @@ impl Notes {
 
     pub(crate) fn copy_us(&self, id: TopicId) -> Option<u64> {
         self.copies_us.get(&id.to_string()).copied()
+    }
+
+    /// When `point` finished by the clock of the writer's machine.
+    pub(crate) fn host_us(&self, point: &Point) -> u64 {
+        self.host_us.unwrap_or(point.finished_us)
     }
 
     /// The time of `point`, or that of its oldest copy.
@@ -271,6 +283,25 @@ impl From<GroupDefinition> for GroupPoint {
             settings: group.settings,
             authors: group.authors,
         }
+    }
+}
+
+impl GroupPoint {
+    /// Whether both are one group, or one is a copy of the other. A copy keeps the time of
+    /// creation, and a group that is created again has a new one.
+    pub(crate) fn is_same_group(&self, other: &Self) -> bool {
+        (&self.name, self.created_us) == (&other.name, other.created_us)
+    }
+
+    /// Whether this group gets all that `other` would get of a partition in which it has no
+    /// position, and in the same order. These settings cannot be changed.
+    pub(crate) fn starts_like(&self, other: &Self) -> bool {
+        let is_same = |name: &str| self.settings.get(name) == other.settings.get(name);
+        let is_latest = self
+            .settings
+            .get("from")
+            .is_some_and(|from| from == "latest");
+        is_same("order") && is_same("from") && !(is_latest && self.created_us > other.created_us)
     }
 }
 

@@ -758,6 +758,66 @@ async fn mirror_writes_only_into_the_standby_of_its_source() {
 }
 
 #[quorate_tests::test]
+async fn mirror_changes_own_groups_and_rules_only_after_a_yes() {
+    let pair = Pair::start(1).await;
+    let (operator, adopt) = (&pair.operator, format!("{ONCE} --adopt"));
+    pair.all_ok(&[
+        "topic create ledger --context standby",
+        "pub ledger entry --context standby",
+        "sub ledger --group workers --count 1 --context standby",
+        "acl remove 1 --context standby",
+    ])
+    .await;
+    operator
+        .expect(
+            &format!("{adopt} --rules --yes"),
+            2,
+            &["`prod` has none to copy"],
+        )
+        .await;
+    pair.all_ok(&[
+        "topic create jobs",
+        "group create workers priority=true",
+        "group create audit",
+    ])
+    .await;
+    let before = groups_and_positions(&pair.target).await;
+    let listed = [
+        "workers of `standby` gets priority=true",
+        "have `allow '*' all",
+        "add --yes",
+    ];
+    operator
+        .expect(&format!("{adopt} --rules"), 2, &listed)
+        .await;
+    assert_eq!(groups_and_positions(&pair.target).await, before);
+    operator
+        .expect(&format!("{adopt} --yes"), 0, &listed[..1])
+        .await;
+    operator
+        .expect(&format!("{ONCE} --rules"), 0, &listed[1..2])
+        .await;
+
+    // A copied group is followed until it consumes one of the standby's own topics.
+    pair.all_ok(&[
+        "group set audit priority=true",
+        ONCE,
+        "sub ledger --group audit --count 1 --context standby",
+        "group set audit release=true --yes",
+    ])
+    .await;
+    operator
+        .expect(ONCE, 3, &["does not get release=true", "--once --adopt"])
+        .await;
+    pair.all_ok(&["group delete audit --yes", "group create audit from=latest"])
+        .await;
+    operator.expect(ONCE, 3, &["delete it in `standby`"]).await;
+    pair.all_ok(&["group delete audit --yes --context standby", ONCE])
+        .await;
+    assert_eq!(contents(&pair.target, "ledger").await.len(), 1);
+}
+
+#[quorate_tests::test]
 async fn revocations_reach_the_standby_during_a_long_round() {
     let pair = Pair::start(1).await;
     let operator = &pair.operator;
@@ -871,6 +931,7 @@ async fn fence_refuses_writers_until_it_is_lifted() {
     for line in [
         "pub orders late",
         "sub orders --group other",
+        "group reset billing --to earliest --yes",
         "topic create new",
         "pub new late",
     ] {
@@ -887,6 +948,11 @@ async fn fence_refuses_writers_until_it_is_lifted() {
     operator
         .expect("cluster status", 0, &["the cluster is fenced"])
         .await;
+    operator.ok("acl deny admin/* all orders").await;
+    operator
+        .expect("cluster fence", 3, &["rules hide topics"])
+        .await;
+    pair.all_ok(&["acl remove 2", "cluster fence"]).await;
     pair.all_ok(&["cluster fence --lift", "pub orders back"])
         .await;
     assert!(!operator.ok("cluster status").await.contains("fenced"));

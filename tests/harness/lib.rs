@@ -19,6 +19,7 @@ mod brokers;
 #[doc(hidden)]
 pub mod deadline;
 mod files;
+mod flush_gate;
 mod follow;
 mod full_disk;
 mod load;
@@ -36,6 +37,7 @@ mod waiting;
 
 pub use brokers::Brokers;
 pub use files::{LogDir, copy_dir, cut, end_of_frames, flip, overwrite};
+pub use flush_gate::FlushGate;
 pub use follow::Follower;
 pub use full_disk::SmallDisk;
 pub use load::{Load, Plan};

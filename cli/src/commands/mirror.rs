@@ -28,7 +28,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Arguments of `mirror`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Context of an administrator of the cluster that is copied
+    /// Context of the cluster that is copied; it needs the right to make backups
     #[arg(long, value_name = "CONTEXT")]
     from: String,
     /// Context of an administrator of the standby
@@ -51,6 +51,9 @@ pub(crate) struct Arguments {
     /// Make a cluster that has topics of its own the standby. Later runs know it by its copies
     #[arg(long, requires = "once")]
     adopt: bool,
+    /// Do not ask before --adopt changes groups of the standby, or widens its rules
+    #[arg(short, long, requires = "adopt")]
+    yes: bool,
     /// Give new copies this many replicas, not as many as their source has
     #[arg(long, value_name = "N")]
     replicas: Option<NonZeroU32>,
@@ -147,6 +150,11 @@ async fn rounds(
                     ),
                 ));
             }
+            Ok(round) if round.needs_confirmation => {
+                confirm_adoption(&round.lacks, arguments, output)?;
+                mirror.confirm();
+                continue;
+            }
             Ok(round) => {
                 let state = [
                     round.lacks.clone(),
@@ -179,6 +187,27 @@ async fn rounds(
         }
         tokio::time::sleep(arguments.every.saturating_sub(clock::since(began))).await;
     }
+}
+
+/// Without a terminal, only `--yes` accepts: these changes can delete records or admit clients.
+fn confirm_adoption(
+    changes: &[String],
+    arguments: &Arguments,
+    output: &Output,
+) -> Result<(), Failure> {
+    for change in changes {
+        output.remark(change, "this also applies to the cluster's own topics");
+    }
+    let to = &arguments.to;
+    if arguments.yes
+        || (Output::can_ask() && output.confirm(&format!("make these changes in `{to}`?"))?)
+    {
+        return Ok(());
+    }
+    let message =
+        format!("--adopt would change groups or widen rules of `{to}`; nothing was changed");
+    let failure = Failure::new(ErrorCode::PRECONDITION_FAILED, Exit::Usage, message);
+    Err(failure.with_help("check --from and --to; to accept the changes, add --yes"))
 }
 
 fn exit_of(round: &MirrorRound, arguments: &Arguments) -> Result<Exit, Failure> {

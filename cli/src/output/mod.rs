@@ -228,15 +228,19 @@ impl Output {
 
     /// Asks for confirmation. Without a terminal the answer is yes.
     pub(crate) fn confirm(&self, question: &str) -> Result<bool, Failure> {
-        let stdin = io::stdin();
-        if !stdin.is_terminal() || !io::stderr().is_terminal() {
+        if !Self::can_ask() {
             return Ok(true);
         }
         let failed = |error| Failure::system("cannot ask for confirmation", &error);
         write!(io::stderr().lock(), "{question} [y/N] ").map_err(failed)?;
         let mut answer = String::new();
-        stdin.read_line(&mut answer).map_err(failed)?;
+        io::stdin().read_line(&mut answer).map_err(failed)?;
         Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    }
+
+    /// Whether a person can answer a question.
+    pub(crate) fn can_ask() -> bool {
+        io::stdin().is_terminal() && io::stderr().is_terminal()
     }
 
     /// Warns of the records that a change deletes.

@@ -2,11 +2,11 @@
 
 use crate::site::{Ran, Site, assert_same, files};
 
-const PUBLIC: [&str; 2] = [
+pub(crate) const PUBLIC: [&str; 2] = [
     "age10cp8kh6cskd0cgmq2rjludpf6u7pfxprrqw5vtpnv0a73lcf7yaqa2pqkx",
     "age1ejdvsym9nqrue5nh47ts4kdgymrfd2z9rw0jx2084je3luvc9pxq382evp",
 ];
-const PRIVATE: [&str; 2] = [
+pub(crate) const PRIVATE: [&str; 2] = [
     "AGE-SECRET-KEY-15FTLFVHEJ2LZCPE0UCSETRPW255PV4ZA3ZQ7JKSZA9LZ8Y2PWSCS2RXG6N",
     "AGE-SECRET-KEY-1MRAQL5HDGLQ0WAYAPC4JVD6DXM6DRWKNLFAYLVZ2K6CDDYM0TLZSGD37WK",
 ];
@@ -44,6 +44,26 @@ async fn encrypted_backup_is_restored_only_with_a_private_key() {
     check_recovery_and_locations(&site).await;
 }
 
+#[quorate_tests::test]
+async fn backups_of_version_0_4_are_restored() {
+    let site = Site::start(1).await;
+    std::fs::write(site.path("one.key"), PRIVATE[0]).unwrap();
+    for name in ["plain", "encrypted"] {
+        let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../copy/tests/golden");
+        let mut restore = site.command(&format!(
+            "backup restore 0.4-{name} --topics orders --as {name} --read-only --identity -"
+        ));
+        let key = std::fs::File::open(site.path("one.key")).unwrap();
+        Ran::of(restore.current_dir(golden).stdin(key))
+            .await
+            .says(0, "log start 3, end 4");
+        assert_eq!(
+            site.records(name).await[0].value.as_deref(),
+            Some(&b"new"[..])
+        );
+    }
+}
+
 async fn check_commands(site: &Site) {
     let [one, two] = PUBLIC.map(|key| format!("--recipient {key}"));
     for (code, line, text) in [
@@ -73,7 +93,7 @@ async fn check_commands(site: &Site) {
             "(the text of a key)",
         ),
         (0, "list both".to_owned(), "point 2"),
-        (1, "verify both".to_owned(), "--identity"),
+        (0, "verify both".to_owned(), "the hashes were checked"),
         (1, "restore both".to_owned(), "--identity"),
         (
             0,

@@ -5,12 +5,14 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::{Client, End, ErrorCode, Message, Record, Start};
-use quorate_broker::Broker;
+use quorate_broker::clock::Clock;
+use quorate_broker::{Broker, InitMode};
 use quorate_certs::{Issued, Role};
-use quorate_tests::{PATIENCE, SingleBroker, client_builder, eventually_every};
+use quorate_tests::{FlushGate, PATIENCE, SingleBroker, client_builder, eventually_every};
 use tokio::process::Command;
 
 use crate::site::Ran;
@@ -29,6 +31,20 @@ pub(crate) struct Cluster {
     pub(crate) client: Client,
     broker: Broker,
     settings: SingleBroker,
+}
+
+/// A clock that is this many microseconds ahead.
+#[derive(Debug)]
+pub(crate) struct Ahead(pub(crate) Arc<dyn Clock>, pub(crate) u64);
+
+impl Clock for Ahead {
+    fn now_micros(&self) -> u64 {
+        self.0.now_micros() + self.1
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.monotonic()
+    }
 }
 
 impl Estate {
@@ -68,6 +84,34 @@ impl Estate {
             broker,
             settings,
         };
+        let admin = &self.template.files.certificates.admin;
+        self.add_context(&cluster.name, &cluster, admin).await;
+        cluster
+    }
+
+    /// Starts a cluster again, with a clock that is ahead and with this gate for its flushes.
+    pub(crate) async fn restart(
+        &self,
+        cluster: Cluster,
+        ahead_us: u64,
+        gate: &Arc<FlushGate>,
+    ) -> Cluster {
+        let settings = cluster.settings.clone();
+        let name = cluster.stop().await;
+        let mut environment = settings.environment();
+        environment.clock = Arc::new(Ahead(environment.clock, ahead_us));
+        environment.storage = gate.wrap(environment.storage);
+        let started = Broker::start(settings.config(), InitMode::Init, environment);
+        let broker = Box::pin(started).await.unwrap();
+        let cluster = Cluster {
+            name,
+            client: settings.builder(broker.client_address()).await.unwrap(),
+            broker,
+            settings,
+        };
+        self.run(&format!("ctx rm {}", cluster.name))
+            .await
+            .says(0, "");
         let admin = &self.template.files.certificates.admin;
         self.add_context(&cluster.name, &cluster, admin).await;
         cluster

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::{Client, Message, Storage};
-use quorate_broker::clock::Clock;
 use quorate_broker::{Broker, Environment, InitMode};
 use quorate_copy::{BackupJob, CopyProgress, SourceCluster, Store};
 use quorate_tests::{PATIENCE, SingleBroker, SmallDisk, could_not_run};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
+use crate::estate::Ahead;
 use crate::site::{Site, assert_same, files, line_with};
 
 #[quorate_tests::test]
@@ -124,19 +124,6 @@ async fn full_store_is_freed_by_keep() {
 
 const AHEAD_US: u64 = 2 * 3_600_000_000;
 
-#[derive(Debug)]
-struct Ahead(Arc<dyn Clock>);
-
-impl Clock for Ahead {
-    fn now_micros(&self) -> u64 {
-        self.0.now_micros() + AHEAD_US
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.0.monotonic()
-    }
-}
-
 async fn open_job(client: &Client, broker: &SingleBroker, progress: &CopyProgress) -> BackupJob {
     let source = SourceCluster::new(client, None, None, progress.clone());
     let store = Store::directory(broker.files.dir.path().join("backup"));
@@ -145,7 +132,7 @@ async fn open_job(client: &Client, broker: &SingleBroker, progress: &CopyProgres
 }
 
 #[quorate_tests::test]
-async fn times_and_keep_follow_the_clock_of_the_cluster() {
+async fn times_follow_the_cluster_and_keep_both_clocks() {
     let (settings, progress) = (SingleBroker::of_cluster("prod"), CopyProgress::default());
     let broker = settings.start().await;
     let client = settings.builder(broker.client_address()).await.unwrap();
@@ -169,7 +156,7 @@ async fn times_and_keep_follow_the_clock_of_the_cluster() {
     broker.shut_down(PATIENCE).await.unwrap();
 
     let mut environment: Environment = settings.environment();
-    environment.clock = Arc::new(Ahead(environment.clock));
+    environment.clock = Arc::new(Ahead(environment.clock, AHEAD_US));
     let broker = Box::pin(Broker::start(
         settings.config(),
         InitMode::Init,
@@ -184,7 +171,8 @@ async fn times_and_keep_follow_the_clock_of_the_cluster() {
     assert!(progress.get().complete_until_us.unwrap() <= quorate_copy::clock::now_us());
     let chains = [&before, &after].map(|point| point.topics[0].files.chain);
     assert_eq!(chains, [0, 1], "the values of deleted keys can expire");
-    assert_eq!(job.expire(Duration::from_secs(3600)).await.unwrap(), 1);
+    assert_eq!(job.expire(Duration::from_secs(3600)).await.unwrap(), 0);
+    assert_eq!(job.expire(Duration::ZERO).await.unwrap(), 2);
 }
 
 #[quorate_tests::test]
@@ -206,7 +194,7 @@ async fn damage_that_merging_finds_is_repaired_in_the_same_run() {
         .await
         .says(0, "copying the topic orders anew");
     let verified = site.run(&format!("backup verify {dest}")).await;
-    verified.says(1, "the newest point is intact; `quorate backup prune");
+    verified.says(1, "the newest point is intact; keep all files");
     site.json(0, &format!("backup prune {dest} --keep 0s"))
         .await;
     site.json(0, &format!("backup verify {dest}")).await;

@@ -7,11 +7,14 @@
 
 mod access;
 #[cfg(feature = "s3")]
+mod advice;
+#[cfg(feature = "s3")]
 mod age;
 #[cfg(feature = "s3")]
 mod bucket;
 mod encryption;
 mod estate;
+mod expiry_sequences;
 mod failures;
 mod groups;
 mod keeping;

@@ -162,7 +162,7 @@ struct Run {
     names: u32,
 }
 
-type Checked = Result<(), String>;
+pub(crate) type Checked = Result<(), String>;
 
 impl Run {
     async fn start(mistake: Mistake) -> Self {
@@ -399,7 +399,18 @@ impl Run {
     }
 }
 
-fn ensure(holds: bool, problem: &str) -> Checked {
+/// The seeds that `QUORATE_SEED` names, or else the usual ones.
+pub(crate) fn seeds(usual: Range<u64>) -> Range<u64> {
+    let Ok(named) = std::env::var("QUORATE_SEED") else {
+        return usual;
+    };
+    match named.split_once("..") {
+        Some((first, end)) => first.parse().unwrap()..end.parse().unwrap(),
+        None => named.parse().map(|seed| seed..seed + 1).unwrap(),
+    }
+}
+
+pub(crate) fn ensure(holds: bool, problem: &str) -> Checked {
     holds.then_some(()).ok_or_else(|| problem.to_owned())
 }
 
@@ -423,11 +434,7 @@ async fn search(seeds: Range<u64>, mistake: Mistake) -> Checked {
 
 #[quorate_tests::test]
 async fn recovery_admits_nobody_new_and_status_0_is_complete() {
-    let seeds = match std::env::var("QUORATE_SEED") {
-        Ok(seed) => seed.parse().map(|seed: u64| seed..seed + 1).unwrap(),
-        Err(_) => 1..size(3, 21),
-    };
-    if let Err(violation) = search(seeds, Mistake::None).await {
+    if let Err(violation) = search(seeds(1..size(3, 21)), Mistake::None).await {
         panic!("{violation}");
     }
 }

@@ -2,24 +2,27 @@
 //!
 //! This takes no lock. It deletes nothing that the newest point needs, and a writer adds only later
 //! numbers.
+//!
+//! Times decide only which points expire. The remaining points say which files stay.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use quorate_protocol::TopicId;
 use quorate_protocol::internal::micros;
+use quorate_protocol::{ClusterId, TopicId};
 
+use crate::backup::deletion::{Unneeded, delete};
 use crate::backup::fetch::{fetch_from, overlap};
-use crate::backup::layout::{Series, extent, layout};
+use crate::backup::layout::{Series, extent, layout, stored_topics};
 use crate::backup::reader::Backup;
 use crate::backup::sweep::Sweep;
-use crate::backup::writer::{BackupWriter, write_head};
+use crate::backup::writer::{BackupWriter, check_writer, write_head};
 use crate::clock;
 use crate::error::{Error, Result};
+use crate::format::PRUNED;
 use crate::format::document::Pruned;
-use crate::format::{PRUNED, point_name};
 use crate::point::{Notes, Point, TopicPoint};
 use crate::store::Store;
 
@@ -43,13 +46,37 @@ pub struct Expiry {
     pub held_back: Option<String>,
 }
 
-/// What must stay.
-#[derive(Debug, Default)]
-struct Retention {
+/// The time that stays, by one clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Period {
     /// The state at this time and later can be restored.
     since_us: u64,
     /// A point that has finished after this has a wrong time.
     now_us: u64,
+}
+
+impl Period {
+    /// Of a clock that has no say.
+    const NONE: Self = Self {
+        since_us: u64::MAX,
+        now_us: u64::MAX,
+    };
+
+    pub(crate) fn until(now_us: u64, keep: Duration) -> Self {
+        Self {
+            since_us: now_us.saturating_sub(micros(keep)),
+            now_us,
+        }
+    }
+}
+
+/// What must stay.
+#[derive(Debug, Default)]
+struct Retention {
+    /// By the clock of the cluster, and by that of this machine. A point is old only by both.
+    periods: [Period; 2],
+    /// If set, the points before this one are old, and no others.
+    oldest_point: Option<u64>,
     /// What the last round knew of the topics that it lacks.
     notes: Notes,
     /// The data files that are missing or damaged.
@@ -69,8 +96,6 @@ enum TopicCopy {
 struct ExpiryPlan {
     /// The newest intact point that stays, or has expired, while all before it may go.
     oldest: Option<Point>,
-    /// The topics of the points that were read.
-    topics: BTreeSet<TopicId>,
     held_back: Option<String>,
 }
 
@@ -81,20 +106,26 @@ impl BackupWriter {
     /// # Errors
     /// The store cannot be written, or the newest point is damaged.
     pub async fn expire(&mut self, since_us: u64) -> Result<u64> {
-        Ok(self.expire_at(since_us, u64::MAX, None).await?.points)
+        let periods = [
+            Period {
+                since_us,
+                ..Period::NONE
+            },
+            Period::NONE,
+        ];
+        Ok(self.expire_at(periods, None).await?.points)
     }
 
     /// `notes` are those of a round that may have written no point.
     pub(crate) async fn expire_at(
         &mut self,
-        since_us: u64,
-        now_us: u64,
+        periods: [Period; 2],
         notes: Option<&Notes>,
     ) -> Result<Expiry> {
         let backup = Backup::open_for_deleting(self.backup.store.clone()).await?;
         let retention = Retention {
-            since_us,
-            now_us,
+            periods,
+            oldest_point: None,
             notes: notes.cloned().unwrap_or_default(),
             lost: self.damaged_files(),
         };
@@ -112,6 +143,12 @@ enum Deleter {
     DryRun,
 }
 
+impl Deleter {
+    const fn of_prune(dry_run: bool) -> Self {
+        if dry_run { Self::DryRun } else { Self::Prune }
+    }
+}
+
 impl Backup {
     /// Deletes the sources of merged files, and with `keep` what is not needed to restore any
     /// moment of that period. It ends with the newest point, so that a wrong clock of this machine
@@ -122,23 +159,59 @@ impl Backup {
     #[doc(hidden)]
     pub async fn prune(store: Store, keep: Option<Duration>, dry_run: bool) -> Result<Expiry> {
         let backup = Self::open_for_deleting(store.without_decryption()).await?;
-        let mut retention = Retention {
-            now_us: clock::now_us(),
+        let mut retention = Retention::default();
+        if let Some(keep) = keep.filter(|_| !backup.points().is_empty()) {
+            let (newest, notes) = backup.point_with_notes(backup.head.newest_point).await?;
+            let ends_us = [
+                newest.finished_us,
+                notes.host_us(&newest).min(clock::now_us()),
+            ];
+            retention.periods = ends_us.map(|end_us| Period::until(end_us, keep));
+        } else {
+            retention.oldest_point = Some(backup.head.oldest_point);
+        }
+        Box::pin(backup.expire(retention, Deleter::of_prune(dry_run))).await
+    }
+
+    /// Like [`Self::prune`], for the points before this one.
+    ///
+    /// # Errors
+    /// As for [`Self::prune`], or the point is not written yet.
+    #[doc(hidden)]
+    pub async fn prune_before(store: Store, point: u64, dry_run: bool) -> Result<Expiry> {
+        let backup = Self::open_for_deleting(store.without_decryption()).await?;
+        if point > backup.head.newest_point {
+            return Err(Error::refused(
+                format!("the backup has no point {point} yet"),
+                format!(
+                    "`quorate backup list {}` shows the points",
+                    backup.arguments()
+                ),
+            ));
+        }
+        let retention = Retention {
+            oldest_point: Some(point),
             ..Retention::default()
         };
-        if let Some(keep) = keep.filter(|_| !backup.points().is_empty()) {
-            let newest = backup.point(backup.head.newest_point).await?;
-            retention.since_us = newest
-                .finished_us
-                .min(retention.now_us)
-                .saturating_sub(micros(keep));
-        }
-        let deleter = if dry_run {
-            Deleter::DryRun
-        } else {
-            Deleter::Prune
+        Box::pin(backup.expire(retention, Deleter::of_prune(dry_run))).await
+    }
+
+    /// Expires the backup of this cluster for a writer that cannot take its lease.
+    pub(crate) async fn prune_own(
+        store: Store,
+        cluster: &str,
+        id: ClusterId,
+        periods: [Period; 2],
+    ) -> Result<Expiry> {
+        let Some(backup) = Self::find(store.without_decryption()).await? else {
+            return Ok(Expiry::default());
         };
-        Box::pin(backup.expire(retention, deleter)).await
+        check_writer(&backup, cluster, id)?;
+        let retention = Retention {
+            periods,
+            ..Retention::default()
+        };
+        Box::pin(backup.expire(retention, Deleter::Prune)).await
     }
 
     async fn open_for_deleting(store: Store) -> Result<Self> {
@@ -162,9 +235,8 @@ impl Backup {
             return Ok(expiry);
         }
         if !dry_run {
-            // No point has this number. Without the right to delete, nothing more is read or
-            // changed.
-            store.delete(&point_name(0)).await?;
+            // Without the right to delete, nothing more is read or changed.
+            delete(store, vec![Unneeded::probe()]).await?;
         }
         let (newest, notes) = self.point_with_notes(self.head.newest_point).await?;
         retention.notes.left_out.extend(notes.left_out);
@@ -180,24 +252,13 @@ impl Backup {
         let is_announced = dry_run
             || expiry.points == 0
             || self.announce(expiry.oldest_point, deleter).await.is_ok();
-        let seen = &plan.topics;
-        let topics: BTreeSet<_> = newest
-            .topics
-            .iter()
-            .map(|topic| topic.id)
-            .chain(seen.iter().copied())
-            .collect();
-        let oldest = &oldest;
-        let sweeps = stream::iter(topics).map(|id| async move {
-            let first = match oldest.topic(id) {
-                Some(topic) => topic.files.first,
-                None if seen.contains(&id) => Box::pin(self.first_after(id, oldest.number)).await?,
-                None => 0,
-            };
-            Box::pin(Sweep::run(store, Series::Topic(id), first, dry_run)).await
-        });
-        let mut sweeps: Vec<_> = sweeps.buffer_unordered(TOPICS_MAX).try_collect().await?;
-        // Last, because the points tell a later attempt which topics an interrupted one has left.
+        let abandoned = Unneeded::abandoned(store).await?;
+        expiry.files = abandoned.len() as u64;
+        expiry.bytes = abandoned.iter().map(|file| file.bytes).sum();
+        if !dry_run {
+            delete(store, abandoned).await?;
+        }
+        let mut sweeps = Box::pin(self.sweep_topics(&oldest, expiry.oldest_point, dry_run)).await?;
         sweeps.push(Sweep::run(store, Series::Points, expiry.oldest_point, dry_run).await?);
         if !is_announced {
             self.announce(expiry.oldest_point, deleter).await?;
@@ -208,6 +269,38 @@ impl Backup {
             sweep.trim().await?;
         }
         Ok(expiry)
+    }
+
+    /// Deletes the data files that no point from `remaining` on names. `oldest` is that point,
+    /// unless it is damaged.
+    async fn sweep_topics(
+        &self,
+        oldest: &Point,
+        remaining: u64,
+        dry_run: bool,
+    ) -> Result<Vec<Sweep<'_>>> {
+        let mut named = BTreeMap::new();
+        let visit = |point: Point, _| {
+            for topic in point.topics {
+                let first = named.entry(topic.id).or_insert(topic.files.first);
+                *first = topic.files.first.min(*first);
+            }
+        };
+        let is_whole = self
+            .visit_points(remaining..self.head.newest_point + 1, visit)
+            .await?;
+        let named = &named;
+        let sweeps = stream::iter(stored_topics(&self.store).await?).map(|id| async move {
+            // A point that cannot be read names no file below those of an earlier one.
+            let is_known = is_whole || (oldest.number == remaining && oldest.topic(id).is_some());
+            let first = match named.get(&id) {
+                _ if !is_known => 0,
+                Some(first) => *first,
+                None => Box::pin(self.first_after(id, oldest.number)).await?,
+            };
+            Box::pin(Sweep::run(&self.store, Series::Topic(id), first, dry_run)).await
+        });
+        sweeps.buffer_unordered(TOPICS_MAX).try_collect().await
     }
 
     async fn missing_files(&self, point: &Point) -> Result<Vec<(TopicId, Range<u64>)>> {
@@ -232,14 +325,14 @@ impl Backup {
         let (mut plan, mut before) = (ExpiryPlan::default(), None::<Point>);
         let mut points = self.points_in(1..newest.number + 1);
         while let Some(point) = points.next().await {
-            let point = match point {
+            let (point, notes) = match point {
                 Err(Error::Damaged { .. }) => continue,
-                other => other?.0,
+                other => other?,
             };
             let has_expired = point.number <= self.head.oldest_point;
-            let is_old = point.finished_us <= retention.since_us;
+            let is_old = retention.is_old(&point, &notes);
             if !has_expired {
-                if !is_old && point.finished_us <= retention.now_us {
+                if !is_old && !retention.is_from_the_future(&point, &notes) {
                     break;
                 }
                 if let Some(before) = &before
@@ -254,8 +347,6 @@ impl Backup {
                     break;
                 }
             }
-            plan.topics
-                .extend(point.topics.iter().map(|topic| topic.id));
             if has_expired || is_old {
                 plan.oldest = Some(point.clone());
             }
@@ -285,17 +376,38 @@ impl Backup {
 
     async fn announce(&self, oldest_point: u64, deleter: Deleter) -> Result<()> {
         if deleter == Deleter::Prune {
-            // A running writer may overwrite `backup.json` with what it read a moment before.
-            let bytes = Pruned { oldest_point }.encode()?;
-            self.store.replace(PRUNED, bytes).await?;
+            // A writer of version 0.4, or on a server without `If-Match`, may overwrite
+            // `backup.json` with what it read a moment before.
+            let raise = |stored: Option<&[u8]>| {
+                let stored = stored.and_then(|bytes| Pruned::decode(bytes).ok());
+                let oldest_point =
+                    stored.map_or(oldest_point, |stored| stored.oldest_point.max(oldest_point));
+                Pruned { oldest_point }.encode()
+            };
+            self.store.update(PRUNED, raise).await?;
         }
-        let mut current = Self::open_for_deleting(self.store.clone()).await?;
-        current.head.oldest_point = current.head.oldest_point.max(oldest_point);
+        let mut current = self.clone();
+        current.head.oldest_point = oldest_point;
         write_head(&current).await
     }
 }
 
 impl Retention {
+    fn is_old(&self, point: &Point, notes: &Notes) -> bool {
+        let [cluster, host] = self.periods;
+        match self.oldest_point {
+            Some(oldest) => point.number <= oldest,
+            None => point.finished_us <= cluster.since_us && notes.host_us(point) <= host.since_us,
+        }
+    }
+
+    /// Such a point says nothing about the age of later ones, and expires with them.
+    fn is_from_the_future(&self, point: &Point, notes: &Notes) -> bool {
+        let [cluster, host] = self.periods;
+        self.oldest_point.is_none()
+            && (point.finished_us > cluster.now_us || notes.host_us(point) > host.now_us)
+    }
+
     /// A topic that may still exist, of which `point` has a better copy than `next`, while the
     /// newest point has no complete one.
     fn last_copy<'a>(

@@ -4,14 +4,14 @@
 //! all later numbers of the other. Only the lower one is ever deleted in favour of the other, so
 //! two processes that delete at the same time leave a copy.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 use quorate_protocol::TopicId;
 
 use crate::error::Result;
 use crate::format::data_file::FIELDS_BYTES;
-use crate::format::{MERGED, POINTS, data_name, point_name, topic_directory};
+use crate::format::{MERGED, POINTS, TOPICS, data_name, point_name, topic_directory};
 use crate::store::Store;
 
 /// Files that are numbered consecutively.
@@ -61,14 +61,14 @@ impl Series {
         format!("{directory}/{:012}-{:012}", numbers.start, numbers.end)
     }
 
-    fn directory(self) -> String {
+    pub(super) fn directory(self) -> String {
         match self {
             Self::Points => POINTS.to_owned(),
             Self::Topic(id) => topic_directory(id),
         }
     }
 
-    fn merged_directory(self) -> String {
+    pub(super) fn merged_directory(self) -> String {
         match self {
             Self::Points => format!("{MERGED}/{POINTS}"),
             Self::Topic(id) => format!("{MERGED}/{id}"),
@@ -157,10 +157,18 @@ impl<'a> SingleFiles<'a> {
     }
 }
 
-/// All merged files, ordered by their first number.
-pub(super) async fn merged_files(store: &Store, series: Series) -> Result<Vec<Piece>> {
+/// The topics that have a directory in the store.
+pub(super) async fn stored_topics(store: &Store) -> Result<BTreeSet<TopicId>> {
+    let (single, merged) =
+        tokio::try_join!(store.subdirectories(TOPICS), store.subdirectories(MERGED))?;
+    let names = single.into_iter().chain(merged);
+    Ok(names.filter_map(|name| name.parse().ok()).collect())
+}
+
+/// The merged files that begin at `from` or later, ordered by their first number.
+pub(super) async fn merged_files(store: &Store, series: Series, from: u64) -> Result<Vec<Piece>> {
     let (directory, mut after, mut pieces) =
-        (series.merged_directory(), "0".to_owned(), Vec::new());
+        (series.merged_directory(), format!("{from:012}"), Vec::new());
     loop {
         let (mut files, more) = store.list_after(&directory, &after).await?;
         pieces.extend(files.iter().filter_map(|(name, bytes)| {
@@ -181,12 +189,23 @@ pub(super) async fn layout(
     series: Series,
     wanted: Range<u64>,
 ) -> Result<Vec<Piece>> {
+    layout_from(store, series, wanted, 0).await
+}
+
+/// Like [`layout`], for a caller that knows that no wanted number is in a file that begins before
+/// `from`.
+pub(super) async fn layout_from(
+    store: &Store,
+    series: Series,
+    wanted: Range<u64>,
+    from: u64,
+) -> Result<Vec<Piece>> {
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
     let mut singles = SingleFiles::new(store, series);
     let (merged, _) = tokio::try_join!(
-        merged_files(store, series),
+        merged_files(store, series, from),
         singles.first_from(wanted.start)
     )?;
     let mut merged = VecDeque::from(merged);
@@ -216,7 +235,7 @@ pub(super) async fn layout(
 pub(super) async fn extent(store: &Store, series: Series) -> Result<Option<Range<u64>>> {
     let singles = store.numbers(&series.directory()).await?;
     let singles = singles.map(|(lowest, highest)| lowest..highest + 1);
-    let merged = merged_files(store, series).await?.into_iter();
+    let merged = merged_files(store, series, 0).await?.into_iter();
     let ranges = merged.map(|piece| piece.numbers).chain(singles);
     Ok(ranges.reduce(|all, more| all.start.min(more.start)..all.end.max(more.end)))
 }

@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use crate::backup::deletion::{Unneeded, delete};
 use crate::backup::fetch::{Fetched, read_piece};
-use crate::backup::layout::{Piece, PieceKind, Series, layout};
-use crate::backup::sweep::delete_all;
-use crate::backup::writer::{BackupWriter, write_head};
+use crate::backup::layout::{Piece, PieceKind, Series, layout_from};
+use crate::backup::writer::BackupWriter;
 use crate::error::{Error, Result};
 use crate::format::document::decode_point;
 use crate::format::merged::{self, Entry, MERGED_VERSION};
@@ -53,31 +53,29 @@ impl BackupWriter {
             .chain([(Series::Points, head.oldest_point..head.newest_point)])
             .collect();
         due.retain(|(series, numbers)| {
-            let done = self.merged_until.get(series).copied().unwrap_or_default();
+            let done = self.unmerged.get(series).map_or(0, |small| small.end);
             numbers.end.saturating_sub(done.max(numbers.start)) >= SOURCES_MIN as u64
         });
-        if !due.is_empty() && head.format < MERGED_VERSION {
-            let mut upgraded = self.backup.clone();
-            upgraded.head.format = MERGED_VERSION;
-            write_head(&upgraded).await?;
-            self.backup = upgraded;
+        if !due.is_empty() {
+            self.raise_format(MERGED_VERSION).await?;
         }
         let this = &*self;
         let merges = stream::iter(due).map(|(series, numbers)| async move {
             let end = numbers.end;
-            let is_done = Box::pin(this.merge_series(series, numbers)).await?;
-            Result::<_>::Ok(is_done.then_some((series, end)))
+            let from = Box::pin(this.merge_series(series, numbers)).await?;
+            Result::<_>::Ok(from.map(|from| (series, from..end)))
         });
         let done: Vec<_> = merges.buffer_unordered(SERIES_MAX).try_collect().await?;
-        self.merged_until.extend(done.into_iter().flatten());
+        self.unmerged.extend(done.into_iter().flatten());
         Ok(())
     }
 
-    /// Returns whether nothing is left to merge.
-    async fn merge_series(&self, series: Series, numbers: Range<u64>) -> Result<bool> {
-        let mut merges = 0;
+    /// If nothing is left to merge, returns the number before which no file is merged again.
+    async fn merge_series(&self, series: Series, numbers: Range<u64>) -> Result<Option<u64>> {
+        let from = self.unmerged.get(&series).map_or(0, |small| small.start);
+        let (numbers, mut merges) = (numbers.start.max(from)..numbers.end, 0);
         'listing: loop {
-            let mut pieces = layout(&self.backup.store, series, numbers.clone()).await?;
+            let mut pieces = layout_from(&self.backup.store, series, numbers.clone(), from).await?;
             for piece in &mut pieces {
                 if self.is_damaged(series, &piece.used) {
                     piece.kind = PieceKind::Missing;
@@ -85,7 +83,7 @@ impl BackupWriter {
             }
             for sources in groups(&pieces) {
                 if merges == MERGES_MAX {
-                    return Ok(false);
+                    return Ok(None);
                 }
                 merges += 1;
                 // The files on both sides of a damaged one are still merged.
@@ -93,7 +91,10 @@ impl BackupWriter {
                     continue 'listing;
                 }
             }
-            return Ok(true);
+            let last_large = pieces
+                .iter()
+                .rfind(|piece| piece.kind != PieceKind::Missing && !is_small(piece));
+            return Ok(Some(last_large.map_or(from, |piece| piece.used.end)));
         }
     }
 
@@ -122,11 +123,9 @@ impl BackupWriter {
             Err((_, error)) => return Err(error),
         };
         store.create(&series.merged_name(&numbers), file).await?;
-        let replaced = sources
-            .iter()
-            .filter(|piece| piece.numbers.start >= numbers.start);
-        let names = replaced.map(|piece| piece.name(series)).collect();
-        if let Err(error) = delete_all(store, names).await
+        let replaced = sources.iter();
+        let replaced = replaced.filter_map(|piece| Unneeded::of(series, piece, 0, Some(&numbers)));
+        if let Err(error) = delete(store, replaced.collect()).await
             && !self.has_failed_to_delete.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
@@ -188,9 +187,12 @@ pub(super) fn has_same_chains(one: &Point, other: &Point) -> bool {
         && pairs.all(|(one, other)| (one.id, one.files.chain) == (other.id, other.files.chain))
 }
 
+fn is_small(piece: &Piece) -> bool {
+    piece.kind != PieceKind::Missing && piece.bytes < SMALL_BYTES
+}
+
 /// The runs of pieces that are each worth merging into one file.
 fn groups(pieces: &[Piece]) -> Vec<&[Piece]> {
-    let is_small = |piece: &Piece| piece.kind != PieceKind::Missing && piece.bytes < SMALL_BYTES;
     let (mut groups, mut rest) = (Vec::new(), pieces);
     while !rest.is_empty() {
         let mut bytes = 0;

@@ -1,5 +1,6 @@
 //! The files of a backup as a whole: reading, writing, merging, checking and expiring them.
 
+mod deletion;
 mod expiry;
 mod fetch;
 mod layout;
@@ -11,6 +12,7 @@ mod verify;
 mod writer;
 
 pub use expiry::Expiry;
+pub(crate) use expiry::Period;
 pub use reader::Backup;
 pub use topic_writer::TopicWriter;
 pub use verify::Verification;

@@ -49,11 +49,12 @@ impl Backup {
         Ok(backup)
     }
 
-    pub(super) async fn find(store: Store) -> Result<Option<Self>> {
+    pub(super) async fn find(mut store: Store) -> Result<Option<Self>> {
         let (bytes, pruned) = tokio::try_join!(store.get(HEAD), store.get(PRUNED))?;
         let head = bytes.as_deref().map(Head::decode);
         let damage = match head {
             Some(Ok(mut head)) => {
+                store.cipher_mut().protection = head.protection();
                 let mut later = SingleFiles::new(&store, Series::Points);
                 while let Some(point) = later.first_from(head.newest_point + 1).await? {
                     head.newest_point = point.numbers.start;
@@ -101,6 +102,27 @@ impl Backup {
     #[must_use]
     pub fn location(&self) -> &str {
         self.store.location()
+    }
+
+    /// The location and its options, as the arguments of a command.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn arguments(&self) -> String {
+        self.store.arguments()
+    }
+
+    /// Whether the records are encrypted, and are read without a key.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_opaque(&self) -> bool {
+        !self.head.recipients.is_empty() && self.store.cipher().skips()
+    }
+
+    /// The backup as it is now, if points have expired since it was opened.
+    pub(crate) async fn after_expiry(&self) -> Result<Option<Self>> {
+        let now = Self::find(self.store.clone()).await?;
+        Ok(now
+            .filter(|now| now.damage().is_none() && now.head.oldest_point > self.head.oldest_point))
     }
 
     /// The name and the id of the source; `None` if `backup.json` is damaged.
@@ -170,6 +192,34 @@ impl Backup {
                 }
                 Ok((_, Err(error))) | Err(error) => stream::iter([Err(error)]).right_stream(),
             })
+    }
+
+    /// Visits the first and the last point of each block, between whose files lie those of the
+    /// others. Returns whether all could be read.
+    pub(super) async fn visit_points(
+        &self,
+        wanted: Range<u64>,
+        mut visit: impl FnMut(Point, Notes),
+    ) -> Result<bool> {
+        let (mut blocks, mut is_whole) = (self.point_blocks(wanted.clone()), true);
+        while let Some((numbers, block)) = blocks.try_next().await? {
+            let (first, last) = (
+                numbers.start.max(wanted.start),
+                numbers.end.min(wanted.end) - 1,
+            );
+            let visited = block.and_then(|block| {
+                for number in [first].into_iter().chain((last > first).then_some(last)) {
+                    let (point, notes) = block.point(number, self.store.cipher())?;
+                    visit(point, notes);
+                }
+                Ok(())
+            });
+            match visited {
+                Err(Error::Damaged { .. }) => is_whole = false,
+                other => other?,
+            }
+        }
+        Ok(is_whole)
     }
 
     /// The blocks with these points. The inner error is damage.

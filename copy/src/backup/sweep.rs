@@ -4,8 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
-
+use crate::backup::deletion::{Unneeded, delete};
 use crate::backup::fetch::read_piece;
 use crate::backup::layout::{Piece, Series, SingleFiles, merged_files};
 use crate::backup::merge::span;
@@ -14,18 +13,17 @@ use crate::format::merged::{self, Entry};
 use crate::store::Store;
 use crate::task::blocking;
 
-/// How many files are deleted at the same time, and how many names wait for that.
-const DELETIONS_MAX: usize = 16;
+/// How many names wait for their deletion.
 const WAITING_MAX: usize = 1024;
 
 /// The deletions in one series.
 pub(super) struct Sweep<'a> {
     store: &'a Store,
     series: Series,
-    /// The first number that a point needs.
+    /// The first number that a remaining point names.
     first: u64,
     dry_run: bool,
-    waiting: Vec<String>,
+    waiting: Vec<Unneeded>,
     /// Whether each merged file that was read is intact, by its rank.
     intact: BTreeMap<(u64, u64), bool>,
     /// The merged file that has both expired and needed entries.
@@ -54,13 +52,13 @@ impl<'a> Sweep<'a> {
             files: 0,
             bytes: 0,
         };
-        let mut merged = merged_files(store, series).await?;
+        let mut merged = merged_files(store, series, 0).await?;
         merged.sort_by_key(|piece| (piece.numbers.start.max(first), Reverse(piece.rank())));
         let mut kept: Vec<Piece> = Vec::new();
         for piece in merged {
             let better = kept.last().filter(|last| last.rank() > piece.rank());
             if better.is_some() || piece.numbers.end <= first {
-                sweep.delete(&piece, better).await?;
+                sweep.remove(&piece, better).await?;
             } else {
                 kept.push(piece);
             }
@@ -71,10 +69,10 @@ impl<'a> Sweep<'a> {
             let better = kept.get(kept.partition_point(|merged| merged.numbers.end < number));
             let better = better.filter(|merged| merged.numbers.start < number);
             if better.is_some() || number <= first {
-                sweep.delete(&piece, better).await?;
+                sweep.remove(&piece, better).await?;
             }
         }
-        delete_all(store, std::mem::take(&mut sweep.waiting)).await?;
+        delete(store, std::mem::take(&mut sweep.waiting)).await?;
         sweep.intact.clear();
         sweep.straddling = kept
             .into_iter()
@@ -93,13 +91,15 @@ impl<'a> Sweep<'a> {
         let Some(entries) = entries.filter(|entries| span(entries) != piece.numbers) else {
             return Ok(());
         };
-        let name = self.series.merged_name(&span(&entries));
+        let numbers = span(&entries);
+        let name = self.series.merged_name(&numbers);
         self.store.create(&name, merged::encode(&entries)).await?;
-        self.store.delete(&piece.name(self.series)).await
+        let replaced = Unneeded::of(self.series, &piece, self.first, Some(&numbers));
+        delete(self.store, replaced.into_iter().collect()).await
     }
 
     /// Deletes `piece` if it has expired, or if `better` is intact.
-    async fn delete(&mut self, piece: &Piece, better: Option<&Piece>) -> Result<()> {
+    async fn remove(&mut self, piece: &Piece, better: Option<&Piece>) -> Result<()> {
         if let Some(better) = better.filter(|_| piece.numbers.end > self.first) {
             let is_intact = match self.intact.get(&better.rank()) {
                 Some(known) => *known,
@@ -110,13 +110,17 @@ impl<'a> Sweep<'a> {
                 return Ok(());
             }
         }
+        let copy = better.map(|better| &better.numbers);
+        let Some(file) = Unneeded::of(self.series, piece, self.first, copy) else {
+            return Ok(());
+        };
         self.files += 1;
-        self.bytes += piece.bytes;
+        self.bytes += file.bytes;
         if !self.dry_run {
-            self.waiting.push(piece.name(self.series));
+            self.waiting.push(file);
         }
         if self.waiting.len() == WAITING_MAX {
-            delete_all(self.store, std::mem::take(&mut self.waiting)).await?;
+            delete(self.store, std::mem::take(&mut self.waiting)).await?;
         }
         Ok(())
     }
@@ -140,16 +144,4 @@ impl<'a> Sweep<'a> {
             other => other.map(Some),
         }
     }
-}
-
-/// Tries one file alone first, so that a missing right costs one request.
-pub(super) async fn delete_all(store: &Store, mut names: Vec<String>) -> Result<()> {
-    if let Some(name) = names.pop() {
-        store.delete(&name).await?;
-    }
-    let deletions = stream::iter(names).map(|name| async move { store.delete(&name).await });
-    deletions
-        .buffer_unordered(DELETIONS_MAX)
-        .try_collect()
-        .await
 }

@@ -75,16 +75,17 @@ impl<'a> TopicWriter<'a> {
         };
         let mut listed_next = 0;
         let series = Series::Topic(id);
-        if earlier.is_none()
-            && let Some(stored) = extent(store, series).await?
-        {
-            // Only the files of a point are merged, so those of an interrupted round come after
-            // them.
-            let merged = merged_files(store, series).await?.into_iter();
+        if earlier.is_none() {
+            let stored = extent(store, series).await?.unwrap_or_default();
+            let mut first = writer.unused_number().await?.max(stored.start);
+            if !stored.is_empty() {
+                // Only the files of a point are merged, so those of an interrupted round come after
+                // them.
+                let merged = merged_files(store, series, 0).await?.into_iter();
+                first = merged.fold(first, |first, piece| first.max(piece.numbers.end));
+            }
             listed_next = stored.end;
-            this.begin_chain(
-                merged.fold(stored.start, |first, piece| first.max(piece.numbers.end)),
-            );
+            this.begin_chain(first);
         }
         // Whether the files so far lack nothing, so that the next one can follow them.
         let mut whole = true;

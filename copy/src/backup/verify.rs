@@ -16,7 +16,7 @@ use crate::backup::reader::Backup;
 use crate::error::{Error, Result};
 use crate::format::data_file::DataFile;
 use crate::format::{data_name, point_name};
-use crate::point::{Point, TopicPoint};
+use crate::point::{Files, Notes, Point, TopicPoint};
 use crate::progress::CopyProgress;
 
 /// How many problems are named. The others are counted.
@@ -25,6 +25,8 @@ const NAMED_MAX: usize = 100;
 const WINDOW_MAX: usize = 65_536;
 /// How many topics are read at the same time.
 const TOPICS_MAX: usize = 4;
+/// How often the check begins, if all of its points expire before it ends.
+const ATTEMPTS_MAX: u32 = 3;
 
 /// The result of [`Backup::verify`].
 #[derive(Clone, Debug, Default)]
@@ -45,6 +47,15 @@ pub struct Verification {
     /// The time from which on all points are intact; `None` if the newest one is not.
     #[doc(hidden)]
     pub good_since_us: Option<u64>,
+    /// What is stored with `last_good`.
+    #[doc(hidden)]
+    pub notes: Notes,
+    /// Set if there is damage, all points before this one are damaged, and all others intact.
+    #[doc(hidden)]
+    pub first_good: Option<u64>,
+    /// The topics of which the newest point needs a damaged file.
+    #[doc(hidden)]
+    pub damaged_topics: Vec<String>,
 }
 
 /// Points whose files are not read yet.
@@ -77,7 +88,8 @@ struct Problem {
 /// What has been read of a topic's files.
 #[derive(Default)]
 struct CheckedFiles {
-    chain: Option<u64>,
+    /// The files of the last state that was compared.
+    last: Option<Files>,
     next: u64,
     /// The hash of the file before `next`, if that was read.
     sha256: Option<String>,
@@ -93,7 +105,7 @@ struct Verifier<'a> {
     window: PointWindow,
     topics: BTreeMap<TopicId, CheckedFiles>,
     /// The point that was added to the window last.
-    last: Option<Point>,
+    last: Option<(Point, Notes)>,
     last_good: Option<u64>,
     /// The first point after `last_good` that is known to be bad.
     next_bad: Option<u64>,
@@ -133,8 +145,27 @@ impl Backup {
     /// Checks all points and their data files.
     ///
     /// # Errors
-    /// The store cannot be read, or a file is of a later release. Damage is part of the result.
+    /// The store cannot be read, a file is of a later release, or points expire faster than they
+    /// are read. Damage is part of the result.
     pub async fn verify(&self, progress: &CopyProgress) -> Result<Verification> {
+        let mut backup = self.clone();
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(found) = Box::pin(backup.verify_once(progress)).await? {
+                return Ok(found);
+            }
+            tracing::warn!(
+                "the points have expired while they were checked; checking the later ones"
+            );
+            backup = Self::open(backup.store).await?;
+        }
+        Err(Error::refused(
+            format!("all points have expired during each of {ATTEMPTS_MAX} checks"),
+            "give --keep a longer period than a check takes",
+        ))
+    }
+
+    /// `None` if all points have expired meanwhile.
+    async fn verify_once(&self, progress: &CopyProgress) -> Result<Option<Verification>> {
         let mut found = Verification::default();
         found.damage.extend(self.head_damage.clone());
         found.damaged = found.damage.len() as u64;
@@ -189,13 +220,17 @@ impl Backup {
         let Some(((_, first), (_, last))) = states.first().zip(states.last()) else {
             return Ok(());
         };
-        if checked.chain != Some(first.files.chain) || checked.next == 0 {
+        let is_continued = checked
+            .last
+            .as_ref()
+            .is_some_and(|before| continues(before, &first.files));
+        if !is_continued || checked.next == 0 {
             *checked = CheckedFiles {
-                chain: Some(first.files.chain),
                 next: first.files.first,
                 ..CheckedFiles::default()
             };
         }
+        checked.last = Some(last.files.clone());
         let mut files = self.numbered_files(first.id, checked.next..last.files.next);
         for (point, topic) in states {
             while checked.next < topic.files.next
@@ -232,8 +267,13 @@ impl Backup {
 
 impl CheckedFiles {
     fn add(&mut self, file: DataFile) {
-        for (partition, batch) in &file.batches {
-            let (from, to) = (batch.base_offset(), batch.next_offset());
+        let batches = file.batches.iter();
+        let batches =
+            batches.map(|(partition, batch)| (partition, batch.base_offset(), batch.next_offset()));
+        // Without a key, only the first and the last offset of each partition are known.
+        let spans = file.spans.iter().filter(|_| file.batches.is_empty());
+        let spans = spans.map(|(partition, span)| (partition, span.start, span.end));
+        for (partition, from, to) in batches.chain(spans) {
             let range = self.ranges.entry(*partition).or_insert((from, to));
             *range = (if from > range.1 { from } else { range.0 }, to);
         }
@@ -244,15 +284,15 @@ impl CheckedFiles {
 impl Verifier<'_> {
     fn add_block(&mut self, block: &PointBlock, numbers: &Range<u64>) -> Result<()> {
         let cipher = self.backup.store.cipher();
-        let (last, _) = block.point(numbers.end - 1, cipher)?;
-        let continues = self.last.as_ref().is_some_and(|before| {
+        let (last, notes) = block.point(numbers.end - 1, cipher)?;
+        let is_continued = self.last.as_ref().is_some_and(|(before, _)| {
             before.number + 1 == numbers.start && has_same_chains(before, &last)
         });
-        if !continues && numbers.start < last.number {
+        if !is_continued && numbers.start < last.number {
             self.add_point(&block.point(numbers.start, cipher)?.0);
         }
         self.add_point(&last);
-        self.last = Some(last);
+        self.last = Some((last, notes));
         Ok(())
     }
 
@@ -284,7 +324,7 @@ impl Verifier<'_> {
             Box::pin(async move {
                 let mut findings = Findings::default();
                 for chain in
-                    states.chunk_by(|(_, one), (_, next)| one.files.chain == next.files.chain)
+                    states.chunk_by(|(_, one), (_, next)| continues(&one.files, &next.files))
                 {
                     backup
                         .check_chain(chain, &mut checked, &mut findings, progress)
@@ -325,17 +365,18 @@ impl Verifier<'_> {
         if problems.is_empty() {
             return Ok(());
         }
-        let now = Backup::find(self.backup.store.clone()).await?;
-        let Some(now) = now.filter(|now| {
-            now.damage().is_none() && now.head.oldest_point > self.backup.head.oldest_point
-        }) else {
-            return Ok(());
-        };
-        self.oldest = now.head.oldest_point;
-        let oldest = match now.point(self.oldest).await {
-            Err(Error::Damaged { .. }) => Point::default(),
-            other => other?,
-        };
+        let (mut seen, mut oldest) = (self.backup.clone(), Point::default());
+        while oldest.number == 0
+            && seen.head.oldest_point <= self.backup.head.newest_point
+            && let Some(now) = seen.after_expiry().await?
+        {
+            oldest = match now.point(now.head.oldest_point).await {
+                // It may have expired too.
+                Err(Error::Damaged { .. }) => Point::default(),
+                other => other?,
+            };
+            (self.oldest, seen) = (now.head.oldest_point, now);
+        }
         problems.retain_mut(|problem| {
             let first = match problem.series {
                 Series::Points => self.oldest,
@@ -371,34 +412,88 @@ impl Verifier<'_> {
         self.damaged.push((series, numbers));
     }
 
-    /// Finds the last good point exactly. It may be in the middle of a block.
-    async fn finish(mut self) -> Result<Verification> {
-        let end = self.backup.head.newest_point + 1;
-        self.found.points = end.saturating_sub(self.oldest);
-        if self.next_bad.is_none() {
-            self.found.last_good = self.last;
-            return Ok(self.found);
+    /// `None` if all points have expired.
+    async fn finish(mut self) -> Result<Option<Verification>> {
+        let head = &self.backup.head;
+        let end = head.newest_point + 1;
+        if self.oldest >= end && self.oldest > head.oldest_point {
+            return Ok(None);
         }
+        self.found.points = end.saturating_sub(self.oldest);
+        let mut last_good = self.last.take();
+        if let Some(next_bad) = self.next_bad {
+            let newest = last_good.filter(|(point, _)| point.number == head.newest_point);
+            let topics = newest.into_iter().flat_map(|(point, _)| point.topics);
+            let damaged = topics.filter(|topic| self.needs_damaged_file(topic));
+            self.found.damaged_topics = damaged.map(|topic| topic.name).collect();
+            last_good = self.last_good_before(next_bad).await?;
+        } else if !self.damaged.is_empty() {
+            self.found.first_good = self.first_good().await?;
+        }
+        if let Some((point, notes)) = last_good {
+            (self.found.last_good, self.found.notes) = (Some(point), notes);
+        }
+        Ok(Some(self.found))
+    }
+
+    /// Finds that point exactly. It may be in the middle of a block.
+    async fn last_good_before(&self, next_bad: u64) -> Result<Option<(Point, Notes)>> {
         let first = self.last_good.unwrap_or_default().max(self.oldest);
-        let mut points = self.backup.points_in(first..self.next_bad.unwrap_or(end));
+        let (mut points, mut last_good) = (self.backup.points_in(first..next_bad), None);
         while let Some(point) = points.next().await {
-            let point = match point {
+            match point {
                 Err(Error::Damaged { .. }) => break,
-                other => other?.0,
-            };
-            let is_damaged = |topic: &TopicPoint| {
-                let needed = topic.files.first..topic.files.next;
-                let mut damaged = self.damaged.iter();
-                damaged.any(|(series, numbers)| {
-                    *series == Series::Topic(topic.id) && overlap(numbers, &needed)
-                })
-            };
-            if !point.topics.iter().any(is_damaged) {
-                self.found.last_good = Some(point);
+                other => {
+                    last_good = Some(other?)
+                        .filter(|(point, _)| self.is_good(point))
+                        .or(last_good)
+                }
             }
         }
-        Ok(self.found)
+        Ok(last_good)
     }
+
+    /// The first good point, unless a later one is damaged.
+    async fn first_good(&self) -> Result<Option<u64>> {
+        let all = self.oldest..self.backup.head.newest_point + 1;
+        let (mut points, mut first_good) = (self.backup.points_in(all), None);
+        while let Some(point) = points.next().await {
+            match point {
+                Ok((point, _)) if self.is_good(&point) => {
+                    first_good = first_good.or(Some(point.number))
+                }
+                Ok(_) | Err(Error::Damaged { .. }) if first_good.is_some() => return Ok(None),
+                Ok(_) | Err(Error::Damaged { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(first_good.filter(|first| *first > self.oldest))
+    }
+
+    fn is_good(&self, point: &Point) -> bool {
+        !self.is_damaged(Series::Points, &(point.number..point.number + 1))
+            && !point
+                .topics
+                .iter()
+                .any(|topic| self.needs_damaged_file(topic))
+    }
+
+    fn needs_damaged_file(&self, topic: &TopicPoint) -> bool {
+        self.is_damaged(
+            Series::Topic(topic.id),
+            &(topic.files.first..topic.files.next),
+        )
+    }
+
+    fn is_damaged(&self, series: Series, needed: &Range<u64>) -> bool {
+        let mut damaged = self.damaged.iter();
+        damaged.any(|(own, numbers)| *own == series && overlap(numbers, needed))
+    }
+}
+
+/// Version 0.4 could begin a second chain with the number of an earlier one.
+const fn continues(before: &Files, files: &Files) -> bool {
+    before.chain == files.chain && before.first <= files.first && before.next <= files.next
 }
 
 /// How intact files differ from what the point says about them.

@@ -6,15 +6,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use quorate_protocol::{ClusterId, TopicId};
+use tokio::sync::OnceCell;
 
-use crate::backup::layout::{PieceKind, Series, layout};
+use crate::backup::deletion::{Unneeded, delete};
+use crate::backup::layout::{PieceKind, Series, extent, layout, stored_topics};
 use crate::backup::reader::Backup;
 use crate::backup::topic_writer::{FirstFiles, TopicWriter};
 use crate::error::{Error, Result};
-use crate::format::document::{self, Head, Pruned};
-use crate::format::{FIRST_VERSION, HEAD, PRUNED, point_name};
+use crate::format::document::{Head, Pruned};
+use crate::format::{BOUND_VERSION, FIRST_VERSION, HEAD, PRUNED, large_point, point_name};
 use crate::point::{Notes, Point};
-use crate::store::{Store, WriteLock};
+use crate::store::{FILE_BYTES_MAX, Store, WriteLock};
 
 /// The only writer of a backup. For each point, write its topics and then commit it.
 #[derive(Debug)]
@@ -30,8 +32,12 @@ pub struct BackupWriter {
     losses: AtomicU64,
     /// How many points were missing at the last check.
     missing_points: u64,
-    /// The number up to which each series was last merged.
-    pub(super) merged_until: BTreeMap<Series, u64>,
+    /// The result of [`Self::unused_number`].
+    unused: OnceCell<u64>,
+    /// Whether an interrupted round may have left files that no point accounts for.
+    may_have_leftovers: bool,
+    /// The numbers at the end of each series that its last merge has left in small files.
+    pub(super) unmerged: BTreeMap<Series, Range<u64>>,
     pub(super) has_failed_to_delete: AtomicBool,
     /// `None` if a directory has changed, and the new one is not locked yet.
     lock: Option<WriteLock>,
@@ -48,6 +54,7 @@ impl BackupWriter {
         let lock = WriteLock::take(&mut store).await?;
         let loaded = async {
             let backup = load(store, cluster, cluster_id).await?;
+            delete(&backup.store, Unneeded::abandoned(&backup.store).await?).await?;
             Result::<_>::Ok((newest_of(&backup).await?, backup))
         };
         match Box::pin(loaded).await {
@@ -60,7 +67,9 @@ impl BackupWriter {
                 damaged: Mutex::default(),
                 losses: AtomicU64::new(0),
                 missing_points: 0,
-                merged_until: BTreeMap::new(),
+                unused: OnceCell::new(),
+                may_have_leftovers: true,
+                unmerged: BTreeMap::new(),
                 has_failed_to_delete: AtomicBool::new(false),
                 lock: Some(lock),
             }),
@@ -83,6 +92,70 @@ impl BackupWriter {
         TopicWriter::resume(self, id, earlier, round_us).await
     }
 
+    /// From now on, binds each encrypted block to its place. Version 0.4 cannot read or continue
+    /// an encrypted backup afterwards.
+    ///
+    /// # Errors
+    /// The store cannot be written.
+    #[doc(hidden)]
+    pub async fn bind_blocks(&mut self) -> Result<()> {
+        if self.backup.store.cipher().encrypts() {
+            self.raise_format(BOUND_VERSION).await?;
+        }
+        Ok(())
+    }
+
+    /// Comes before the first file that needs this format.
+    pub(super) async fn raise_format(&mut self, format: u32) -> Result<()> {
+        if self.backup.head.format < format {
+            let mut raised = self.backup.clone();
+            raised.head.format = format;
+            write_head(&raised).await?;
+            raised.store.cipher_mut().protection = raised.head.protection();
+            self.backup = raised;
+        }
+        Ok(())
+    }
+
+    /// The number at which a topic begins that the newest point lacks. It may have had files
+    /// before, whose names are not used again.
+    pub(super) async fn unused_number(&self) -> Result<u64> {
+        let find = async || {
+            if let Some(number) = self.previous_notes.unused_file {
+                return Ok(number);
+            }
+            // Version 0.4 has stored no such number, and the newest point may be damaged.
+            let mut number = 0;
+            let visit = |point: Point, notes: Notes| {
+                let left = next_of_others(&point, self.previous.as_ref());
+                number = left.max(notes.unused_file.unwrap_or_default()).max(number);
+            };
+            let all = self.backup.head.oldest_point..self.next_number();
+            Box::pin(self.backup.visit_points(all, visit)).await?;
+            Ok(number)
+        };
+        self.unused.get_or_try_init(find).await.copied()
+    }
+
+    /// What [`Self::unused_number`] is after `point`, unless no topic has left files.
+    async fn unused_after(&self, point: &Point) -> Result<Option<u64>> {
+        let previous = self.previous.as_ref();
+        let mut left = previous.map_or(0, |previous| next_of_others(previous, Some(point)));
+        if self.may_have_leftovers {
+            for id in stored_topics(&self.backup.store).await? {
+                if point.topic(id).is_none() {
+                    let stored = extent(&self.backup.store, Series::Topic(id)).await?;
+                    left = left.max(stored.unwrap_or_default().end);
+                }
+            }
+        }
+        if left == 0 && self.previous_notes.unused_file.is_none() && !self.unused.initialized() {
+            return Ok(None);
+        }
+        let number = self.unused_number().await?.max(left);
+        Ok((number > 0).then_some(number))
+    }
+
     /// Numbers a point whose topics are written, and stores it.
     ///
     /// # Errors
@@ -96,12 +169,18 @@ impl BackupWriter {
     /// # Errors
     /// As for [`Self::commit`].
     #[doc(hidden)]
-    pub async fn commit_with(&mut self, mut point: Point, notes: Notes) -> Result<&Point> {
+    pub async fn commit_with(&mut self, mut point: Point, mut notes: Notes) -> Result<&Point> {
+        notes.unused_file = Box::pin(self.unused_after(&point)).await?;
         let stored = self.backup.store.get(HEAD).await?;
         self.follow(stored.and_then(|bytes| Head::decode(&bytes).ok()).as_ref())?;
         point.number = self.next_number();
         let name = point_name(point.number);
-        let bytes = document::encode_point(&point, &notes, self.backup.store.cipher())?;
+        let bytes = large_point::encode(
+            &mut point,
+            &notes,
+            self.backup.store.cipher(),
+            FILE_BYTES_MAX,
+        )?;
         self.backup.store.create(&name, bytes).await?;
         self.backup.head.newest_point = point.number;
         self.first_files
@@ -116,9 +195,12 @@ impl BackupWriter {
         self.damaged
             .lock()
             .retain(|(series, number)| is_current(series, *number));
-        self.merged_until
-            .retain(|series, number| is_current(series, *number));
-        self.unchecked = false;
+        self.unmerged
+            .retain(|series, small| is_current(series, small.end));
+        (self.unchecked, self.may_have_leftovers) = (false, false);
+        if notes.unused_file.is_some() {
+            self.unused = OnceCell::new();
+        }
         self.previous_notes = notes;
         let point = self.previous.insert(point);
         write_head(&self.backup).await?;
@@ -130,15 +212,14 @@ impl BackupWriter {
     /// # Errors
     /// As for [`Self::open`].
     pub async fn reload(&mut self) -> Result<()> {
-        self.unchecked = true;
+        (self.unchecked, self.may_have_leftovers) = (true, true);
         let found = Backup::find(self.backup.store.clone()).await?;
         let known = self.backup.head.newest_point;
-        let is_own = found.as_ref().is_some_and(|found| {
-            found.damage().is_none() && (known..=known + 1).contains(&found.head.newest_point)
-        });
         // The kernel locks a directory and not its path, where a file system may have been mounted
         // or unmounted.
-        if !is_own && matches!(self.lock, Some(WriteLock::Kernel(_))) {
+        let has_moved = self.backup.store.has_moved().await?;
+        let is_other = has_moved && found.as_ref().is_some_and(|found| found.damage().is_none());
+        if has_moved {
             self.lock = None;
         }
         if self.lock.is_none() {
@@ -153,7 +234,8 @@ impl BackupWriter {
         }
         let Backup { store, head, .. } = &self.backup;
         let backup = load(store.clone(), &head.cluster, head.cluster_id).await?;
-        if backup.head.newest_point != known {
+        if backup.head.newest_point != known || is_other {
+            (self.unused, self.unmerged) = (OnceCell::new(), BTreeMap::new());
             (self.previous, self.previous_notes) = newest_of(&backup).await?;
             self.first_files.lock().clear();
             self.damaged.lock().clear();
@@ -219,10 +301,9 @@ impl BackupWriter {
     /// left.
     fn follow(&mut self, stored: Option<&Head>) -> Result<()> {
         let own = &mut self.backup.head;
-        // `backup prune` may have written back the state from just before the last point.
+        // `backup prune` of version 0.4 may have written back the state before the last point.
         let is_own = |stored: &&Head| {
-            stored.cluster_id == own.cluster_id
-                && own.newest_point.abs_diff(stored.newest_point) <= 1
+            stored.is_like(own) && own.newest_point.abs_diff(stored.newest_point) <= 1
         };
         let Some(stored) = stored.filter(is_own) else {
             let action = format!("continue the backup in {}", self.backup.store.location());
@@ -292,13 +373,49 @@ impl BackupWriter {
     }
 }
 
+/// The highest end of the files of those topics of `point` that `later` lacks.
+fn next_of_others(point: &Point, later: Option<&Point>) -> u64 {
+    let kept: BTreeSet<_> = later
+        .iter()
+        .flat_map(|point| &point.topics)
+        .map(|topic| topic.id)
+        .collect();
+    let others = point
+        .topics
+        .iter()
+        .filter(|topic| !kept.contains(&topic.id));
+    others
+        .map(|topic| topic.files.next)
+        .max()
+        .unwrap_or_default()
+}
+
+/// Sets no number back: a writer and `backup prune` both write this file.
 pub(super) async fn write_head(backup: &Backup) -> Result<()> {
-    let bytes = backup.head.encode()?;
-    backup.store.replace(HEAD, bytes).await
+    let merge = |stored: Option<&[u8]>| {
+        let mut head = backup.head.clone();
+        match stored.map(Head::decode) {
+            Some(Ok(stored)) if stored.is_like(&head) => {
+                head.oldest_point = head.oldest_point.max(stored.oldest_point);
+                head.newest_point = head.newest_point.max(stored.newest_point);
+                head.format = head.format.max(stored.format);
+            }
+            Some(Ok(_)) => {
+                return Err(cannot_continue(
+                    backup.location(),
+                    "another backup has replaced it",
+                ));
+            }
+            None | Some(Err(Error::Damaged { .. })) => {}
+            Some(Err(error)) => return Err(error),
+        }
+        head.encode()
+    };
+    backup.store.update(HEAD, merge).await
 }
 
 /// Opens the backup of this cluster, or creates it.
-async fn load(store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Backup> {
+async fn load(mut store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Backup> {
     let Some(backup) = Backup::find(store.clone()).await? else {
         store.check_unused().await?;
         let head = Head {
@@ -312,10 +429,11 @@ async fn load(store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Back
         // A bucket may have kept it from an earlier backup, and it would hide the new points.
         if store.get(PRUNED).await?.is_some() {
             store
-                .replace(PRUNED, Pruned { oldest_point: 1 }.encode()?)
+                .update(PRUNED, |_| Pruned { oldest_point: 1 }.encode())
                 .await?;
         }
         store.create(HEAD, head.encode()?).await?;
+        store.cipher_mut().protection = head.protection();
         let backup = Backup {
             store,
             head,
@@ -323,7 +441,13 @@ async fn load(store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Back
         };
         return Ok(backup);
     };
-    let location = store.location();
+    check_writer(&backup, cluster, cluster_id)?;
+    Ok(backup)
+}
+
+/// Refuses a backup that is damaged, of another cluster, or for other keys.
+pub(super) fn check_writer(backup: &Backup, cluster: &str, cluster_id: ClusterId) -> Result<()> {
+    let location = backup.location();
     let refused = |why: String| cannot_continue(location, &why);
     if let Some(damage) = &backup.head_damage {
         return Err(refused(damage.clone()));
@@ -335,8 +459,10 @@ async fn load(store: Store, cluster: &str, cluster_id: ClusterId) -> Result<Back
             head.cluster, head.cluster_id
         )));
     }
-    store.cipher().check_writer(location, &head.recipients)?;
-    Ok(backup)
+    backup
+        .store
+        .cipher()
+        .check_writer(location, &head.recipients)
 }
 
 async fn newest_of(backup: &Backup) -> Result<(Option<Point>, Notes)> {

@@ -7,7 +7,7 @@ use quorate_protocol::{Codec, Offset, PartitionId, RecordBatch, TopicId, compres
 
 use crate::error::{Error, Result};
 use crate::format::{
-    ENCRYPTED_VERSION, FIRST_VERSION, VERSION, data_name, newer_format, sha256, short_hash,
+    ENCRYPTED_VERSION, VERSION, associated, data_name, newer_format, sha256, short_hash, version_of,
 };
 use crate::point::LastBatch;
 use crate::store::Cipher;
@@ -95,17 +95,9 @@ impl FileBody {
     /// The bytes of the file, and their hash.
     pub(crate) fn seal(self, header: &FileHeader, cipher: &Cipher) -> Result<(Bytes, String)> {
         let plain_len = self.batches.len() as u64;
-        let packed = compress(&self.batches);
+        let mut packed = compress(&self.batches);
         drop(self.batches);
-        let (version, summary, packed) = match cipher.encrypts() {
-            true => (
-                ENCRYPTED_VERSION,
-                summary(&self.spans, cipher),
-                cipher.seal(packed)?,
-            ),
-            false => (FIRST_VERSION, Vec::new(), packed),
-        };
-        let mut file = Vec::with_capacity(summary.len() + packed.len() + 256);
+        let (version, mut file) = (version_of(cipher), Vec::new());
         file.put_slice(MAGIC);
         file.put_u32_le(version);
         file.put_u128_le(header.topic.get());
@@ -117,7 +109,11 @@ impl FileBody {
             hash => hash,
         });
         file.put_u64_le(plain_len);
-        file.put_slice(&summary);
+        if cipher.encrypts() {
+            file.put_slice(&summary(&self.spans, cipher));
+            packed = cipher.seal(packed, associated(version, &file))?;
+        }
+        file.reserve_exact(packed.len() + HASH_LEN);
         file.put_slice(&packed);
         let hash = sha256(&file);
         file.put_slice(hash.as_bytes());
@@ -140,8 +136,8 @@ impl DataFile {
         if stored_hash != sha256.as_bytes() || !bytes.starts_with(MAGIC) {
             return Err(damaged("its checksum is wrong"));
         }
-        // As the only owner of the bytes, the cipher need not copy them.
         drop(stored_hash);
+        let whole = bytes.clone();
         bytes.advance(MAGIC.len());
         let version = bytes.try_get_u32_le().unwrap_or_default();
         if version > VERSION {
@@ -170,7 +166,13 @@ impl DataFile {
             if cipher.skips() {
                 return Ok(Self { spans, ..file });
             }
-            (bytes, summarized) = (cipher.open(&name(), bytes)?, Some(spans));
+            let readable = whole.slice(..whole.len() - bytes.len()).to_vec();
+            // As the only owner of the bytes, the cipher need not copy them.
+            drop(whole);
+            bytes = cipher.open(&name(), bytes, associated(version, &readable))?;
+            summarized = Some(spans);
+        } else {
+            cipher.check_plain(&name())?;
         }
         let mut body =
             decompress(bytes, Codec::LZ4, plain_len).map_err(|why| damaged(&why.to_string()))?;

@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::error::{Error, Result};
-use crate::format::sealed_point::SealedPoint;
+use crate::format::sealed_point::{SealedPoint, split};
 use crate::format::{
-    ENCRYPTED_VERSION, FIRST_VERSION, HEAD, PRUNED, VERSION, newer_format, point_name, sha256,
+    BOUND_VERSION, ENCRYPTED_VERSION, FIRST_VERSION, HEAD, PRUNED, VERSION, associated,
+    newer_format, point_name, sha256, version_of,
 };
 use crate::point::{Notes, Point, as_text};
-use crate::store::Cipher;
+use crate::store::{Cipher, Protection};
 
 /// The content of `backup.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,11 +56,22 @@ struct StoredPoint<'a> {
     point: &'a Point,
     #[serde(flatten)]
     notes: &'a Notes,
-    #[serde(flatten)]
-    sealed: SealedPoint,
 }
 
 impl Head {
+    /// Whether both are states of the backup of one cluster for the same keys.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        (self.cluster_id, &self.recipients) == (other.cluster_id, &other.recipients)
+    }
+
+    pub(crate) const fn protection(&self) -> Protection {
+        match self.format {
+            _ if self.recipients.is_empty() => Protection::None,
+            BOUND_VERSION.. => Protection::Bound,
+            _ => Protection::Encrypted,
+        }
+    }
+
     pub(crate) fn encode(&self) -> Result<Bytes> {
         match self.recipients.is_empty() {
             true => encode_as(self.format, self),
@@ -85,26 +97,20 @@ struct Envelope<'a> {
 }
 
 pub(crate) fn encode_point(point: &Point, notes: &Notes, cipher: &Cipher) -> Result<Bytes> {
+    let version = version_of(cipher);
     if !cipher.encrypts() {
-        let sealed = SealedPoint::default();
-        return encode_as(
-            FIRST_VERSION,
-            &StoredPoint {
-                point,
-                notes,
-                sealed,
-            },
-        );
+        return encode_as(version, &StoredPoint { point, notes });
     }
-    let (point, sealed) = SealedPoint::split(point, cipher)?;
-    encode_as(
-        ENCRYPTED_VERSION,
-        &StoredPoint {
-            point: &point,
-            notes,
-            sealed,
-        },
-    )
+    let (point, hidden) = split(point)?;
+    let stored = StoredPoint {
+        point: &point,
+        notes,
+    };
+    let mut readable = serde_json::to_string(&stored).map_err(unencodable)?;
+    assert_eq!(readable.pop(), Some('}'), "a point is an object");
+    let block = cipher.seal(hidden, associated(version, readable.as_bytes()))?;
+    let content = RawValue::from_string(readable + &SealedPoint::of(&block).last_field());
+    encode_as(version, &content.map_err(unencodable)?)
 }
 
 pub(crate) fn decode_point(number: u64, bytes: &[u8], cipher: &Cipher) -> Result<(Point, Notes)> {
@@ -115,21 +121,38 @@ pub(crate) fn decode_point(number: u64, bytes: &[u8], cipher: &Cipher) -> Result
         let problem = format!("holds point {}", point.number);
         return Err(Error::damaged(&name, problem));
     }
-    if format >= ENCRYPTED_VERSION && !cipher.skips() {
-        parse::<SealedPoint>(&name, content)?.add_to(&mut point, &name, cipher)?;
+    if format < ENCRYPTED_VERSION {
+        cipher.check_plain(&name)?;
+    } else {
+        let sealed: SealedPoint = parse(&name, content)?;
+        let readable = content.strip_suffix(&sealed.last_field());
+        let readable = readable.ok_or_else(|| {
+            Error::damaged(&name, "is damaged: it does not end with its encrypted part")
+        })?;
+        if !cipher.skips() {
+            sealed.add_to(
+                &mut point,
+                &name,
+                cipher,
+                associated(format, readable.as_bytes()),
+            )?;
+        }
     }
     Ok((point, parse(&name, content)?))
 }
 
+fn unencodable(error: serde_json::Error) -> Error {
+    Error::store("encode a file of the backup", error)
+}
+
 fn encode_as(format: u32, content: &impl Serialize) -> Result<Bytes> {
-    let failed = |error| Error::store("encode a file of the backup", error);
-    let content = serde_json::value::to_raw_value(content).map_err(failed)?;
+    let content = serde_json::value::to_raw_value(content).map_err(unencodable)?;
     let envelope = Envelope {
         format,
         sha256: sha256(content.get().as_bytes()),
         content: &content,
     };
-    Ok(serde_json::to_vec(&envelope).map_err(failed)?.into())
+    Ok(serde_json::to_vec(&envelope).map_err(unencodable)?.into())
 }
 
 /// The format and the content of a file whose checksum is right.

@@ -2,6 +2,7 @@
 
 pub(crate) mod data_file;
 pub(crate) mod document;
+pub(crate) mod large_point;
 pub(crate) mod merged;
 mod sealed_point;
 
@@ -10,24 +11,46 @@ use quorate_protocol::TopicId;
 use quorate_protocol::internal::hex;
 
 use crate::error::Error;
+pub(crate) use crate::store::HEAD;
+use crate::store::{Cipher, Protection};
 
 /// The newest format that this release reads.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 /// The format that version 0.3 reads. A file has it unless it needs a later one.
 pub(crate) const FIRST_VERSION: u32 = 1;
 /// The format of the files of an encrypted backup.
 const ENCRYPTED_VERSION: u32 = 2;
-pub(crate) const HEAD: &str = "backup.json";
+/// The format in which the readable part of a file is the associated data of its encrypted part.
+pub(crate) const BOUND_VERSION: u32 = 3;
 pub(crate) const PRUNED: &str = "pruned.json";
 pub(crate) const MERGED: &str = "merged";
 pub(crate) const POINTS: &str = "points";
+pub(crate) const TOPICS: &str = "topics";
+
+/// The format of the points and data files that are written with this cipher.
+fn version_of(cipher: &Cipher) -> u32 {
+    match cipher.protection {
+        _ if !cipher.encrypts() => FIRST_VERSION,
+        Protection::Bound => BOUND_VERSION,
+        Protection::None | Protection::Encrypted => ENCRYPTED_VERSION,
+    }
+}
+
+/// The associated data of the encrypted part of a file.
+const fn associated(version: u32, readable: &[u8]) -> &[u8] {
+    if version >= BOUND_VERSION {
+        readable
+    } else {
+        &[]
+    }
+}
 
 pub(crate) fn point_name(number: u64) -> String {
     format!("{POINTS}/{number:012}.json")
 }
 
 pub(crate) fn topic_directory(topic: TopicId) -> String {
-    format!("topics/{topic}")
+    format!("{TOPICS}/{topic}")
 }
 
 pub(crate) fn data_name(topic: TopicId, number: u64) -> String {

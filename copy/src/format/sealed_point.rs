@@ -9,14 +9,16 @@ use quorate_protocol::{BATCH_BYTES_MAX, Codec, GroupPosition, compress, decompre
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
-use crate::point::{AccessPoint, GroupPoint, Point, PositionPoint};
+use crate::point::{AccessPoint, GroupPoint, PartitionPoint, Point, PositionPoint};
 use crate::store::Cipher;
 
-/// The field of a stored point that holds the encrypted part, in base64.
-#[derive(Default, Serialize, Deserialize)]
+/// Stands for the reason why a partition is incomplete, which may name a rule and a principal.
+const HIDDEN_REASON: &str = "the reason is encrypted";
+
+/// The last field of a stored point, which holds the encrypted part in base64.
+#[derive(Deserialize)]
 pub(super) struct SealedPoint {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    sealed: Option<String>,
+    sealed: String,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -25,44 +27,65 @@ struct Hidden {
     access: Option<AccessPoint>,
     /// The positions that have reasons for parked records, by their index among all positions.
     positions: BTreeMap<usize, PositionPoint>,
+    /// Why partitions are incomplete, in their order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    incomplete: Vec<String>,
+}
+
+/// Splits a point into its readable part, and the block that is to be encrypted.
+pub(super) fn split(point: &Point) -> Result<(Point, Vec<u8>)> {
+    let mut readable = point.clone();
+    let hide = |reason: &mut String| std::mem::replace(reason, HIDDEN_REASON.to_owned());
+    let mut hidden = Hidden {
+        groups: point.groups.clone(),
+        access: readable.access.take(),
+        positions: BTreeMap::new(),
+        incomplete: reasons(&mut readable).map(hide).collect(),
+    };
+    for (index, position) in positions(&mut readable).enumerate() {
+        let cursor = without_reasons(&position.cursor);
+        if cursor != position.cursor {
+            hidden.positions.insert(index, position.clone());
+            position.cursor = cursor;
+        }
+    }
+    for group in &mut readable.groups {
+        group.settings.clear();
+        group.authors = Default::default();
+    }
+    let text =
+        serde_json::to_vec(&hidden).map_err(|error| Error::store("encode a point", error))?;
+    Ok((readable, pack(&text)))
 }
 
 impl SealedPoint {
-    /// Splits a point into its readable and its encrypted part.
-    pub(super) fn split(point: &Point, cipher: &Cipher) -> Result<(Point, Self)> {
-        let mut readable = point.clone();
-        let mut hidden = Hidden {
-            groups: point.groups.clone(),
-            access: readable.access.take(),
-            positions: BTreeMap::new(),
-        };
-        for (index, position) in positions(&mut readable).enumerate() {
-            let cursor = without_reasons(&position.cursor);
-            if cursor != position.cursor {
-                hidden.positions.insert(index, position.clone());
-                position.cursor = cursor;
-            }
+    pub(super) fn of(block: &[u8]) -> Self {
+        Self {
+            sealed: STANDARD.encode(block),
         }
-        for group in &mut readable.groups {
-            group.settings.clear();
-            group.authors = Default::default();
-        }
-        let text =
-            serde_json::to_vec(&hidden).map_err(|error| Error::store("encode a point", error))?;
-        let sealed = Some(STANDARD.encode(cipher.seal(pack(&text))?));
-        Ok((readable, Self { sealed }))
     }
 
-    /// Adds the encrypted part, if there is one, to the point in the file `name`.
-    pub(super) fn add_to(self, point: &mut Point, name: &str, cipher: &Cipher) -> Result<()> {
-        let Some(sealed) = self.sealed else {
-            return Ok(());
-        };
+    /// The text with which the JSON of the point ends.
+    pub(super) fn last_field(&self) -> String {
+        format!(r#","sealed":"{}"}}"#, self.sealed)
+    }
+
+    /// Adds the encrypted part to the point in the file `name`.
+    pub(super) fn add_to(
+        self,
+        point: &mut Point,
+        name: &str,
+        cipher: &Cipher,
+        associated: &[u8],
+    ) -> Result<()> {
         let damaged = || Error::damaged(name, "is damaged: its encrypted part is invalid");
-        let block = STANDARD.decode(sealed).map_err(|_| damaged())?;
-        let text = unpack(cipher.open(name, block.into())?).ok_or_else(damaged)?;
+        let block = STANDARD.decode(self.sealed).map_err(|_| damaged())?;
+        let text = unpack(cipher.open(name, block.into(), associated)?).ok_or_else(damaged)?;
         let mut hidden: Hidden = serde_json::from_slice(&text).map_err(|_| damaged())?;
         (point.groups, point.access) = (hidden.groups, hidden.access);
+        for (reason, whole) in reasons(point).zip(hidden.incomplete) {
+            *reason = whole;
+        }
         for (index, position) in positions(point).enumerate() {
             if let Some(whole) = hidden.positions.remove(&index) {
                 *position = whole;
@@ -76,16 +99,23 @@ impl SealedPoint {
     }
 }
 
-fn positions(point: &mut Point) -> impl Iterator<Item = &mut PositionPoint> {
-    let partitions = point
+fn partitions(point: &mut Point) -> impl Iterator<Item = &mut PartitionPoint> {
+    point
         .topics
         .iter_mut()
-        .flat_map(|topic| &mut topic.partitions);
-    partitions.flat_map(|partition| &mut partition.positions)
+        .flat_map(|topic| &mut topic.partitions)
+}
+
+pub(super) fn positions(point: &mut Point) -> impl Iterator<Item = &mut PositionPoint> {
+    partitions(point).flat_map(|partition| &mut partition.positions)
+}
+
+fn reasons(point: &mut Point) -> impl Iterator<Item = &mut String> {
+    partitions(point).filter_map(|partition| partition.incomplete.as_mut())
 }
 
 /// The reason of a failure often quotes its record. Of bytes that are no position, nothing is left.
-fn without_reasons(cursor: &[u8]) -> Vec<u8> {
+pub(super) fn without_reasons(cursor: &[u8]) -> Vec<u8> {
     let Ok(whole) = GroupPosition::from_bytes(cursor) else {
         return Vec::new();
     };

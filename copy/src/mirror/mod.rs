@@ -4,6 +4,7 @@
 //! round. So a group on the standby has not settled a record whose result is missing there. Topics
 //! that are left out until an operator acts do not count: they would hold back all groups for days.
 
+mod groups;
 mod route;
 mod standby;
 mod topic;
@@ -14,8 +15,9 @@ use futures_util::{StreamExt, stream};
 use quorate::copy::CopyMark;
 use quorate_protocol::{TopicId, TopicPatterns};
 
+use self::groups::TargetGroups;
 use self::route::MirrorRoute;
-use self::standby::{ClusterTopics, Pairing, Standby, has_promoted_all};
+use self::standby::{ClusterTopics, OwnTopics, Pairing, Standby, has_promoted_all};
 use self::topic::{MirroredTopic, Positions};
 use crate::completeness::{Census, Completeness};
 use crate::error::{Error, Result};
@@ -33,6 +35,8 @@ pub struct Mirror {
     route: MirrorRoute,
     pairing: Pairing,
     copies_rules: bool,
+    /// The operator has accepted what an adoption changes in the target.
+    is_confirmed: bool,
     /// By the id in the source.
     topics: BTreeMap<TopicId, MirroredTopic>,
     /// The ids of the source's topics in the last round.
@@ -59,6 +63,17 @@ pub struct MirrorRound {
     pub notes: Vec<String>,
     /// Whether the source has a topic that the patterns choose.
     pub has_chosen: bool,
+    /// The round has written nothing, because an adoption would change groups or widen rules of
+    /// the target. `lacks` lists these changes.
+    #[doc(hidden)]
+    pub needs_confirmation: bool,
+}
+
+/// What a round knows of the target, and the mark for its complete copies.
+struct TargetState<'a> {
+    topics: &'a ClusterTopics,
+    own_topics: &'a OwnTopics,
+    mark: CopyMark,
 }
 
 impl Mirror {
@@ -93,6 +108,7 @@ impl Mirror {
             },
             pairing: Pairing::new(patterns),
             copies_rules,
+            is_confirmed: false,
             topics: BTreeMap::new(),
             selected: BTreeSet::new(),
         })
@@ -112,6 +128,12 @@ impl Mirror {
     pub const fn with_adoption(mut self, adopts: bool) -> Self {
         self.pairing.adopts = adopts;
         self
+    }
+
+    /// Lets later rounds make the changes that an adoption has listed.
+    #[doc(hidden)]
+    pub const fn confirm(&mut self) {
+        self.is_confirmed = true;
     }
 
     /// Copies what is new. A topic that fails does not stop the records of the others.
@@ -158,26 +180,24 @@ impl Mirror {
             has_chosen: source.names.values().any(|name| self.pairing.chooses(name)),
             ..MirrorRound::default()
         };
-        let mut rule_lacks = Vec::new();
-        if let Some(access) = &point.access {
-            round.notes = route.copy_revocations(access).await?;
-            let widened = route
-                .compare_rules(access, &standby, self.copies_rules)
-                .await?;
-            match self.copies_rules && standby == Standby::Former {
-                true => rule_lacks = widened,
-                false => round.notes.extend(widened),
-            }
-            if self.copies_rules {
-                rule_lacks.extend(
-                    route
-                        .copy_rules(access, &census.topic_quotas, &standby)
-                        .await?,
-                );
-            }
+        let own_topics = target.own_topics(&source);
+        round.lacks = self
+            .changes_to_confirm(&point, &standby, &own_topics)
+            .await?;
+        if !round.lacks.is_empty() {
+            round.needs_confirmation = true;
+            return Ok(round);
         }
+        let rule_lacks = self
+            .copy_access(&point, &census, &standby, &own_topics, &mut round)
+            .await?;
         let mark = CopyMark::new(point.time_us, source.id());
-        let mut result = Box::pin(self.copy(point, &census, &target, mark, &mut round)).await?;
+        let target = TargetState {
+            topics: &target,
+            own_topics: &own_topics,
+            mark,
+        };
+        let mut result = Box::pin(self.copy(point, &census, target, &mut round)).await?;
         for lack in rule_lacks {
             result.add(lack);
         }
@@ -186,24 +206,80 @@ impl Mirror {
         Ok(round)
     }
 
+    /// What an adoption would change for the target's own clients, unless that is accepted.
+    async fn changes_to_confirm(
+        &self,
+        point: &Point,
+        standby: &Standby,
+        own_topics: &OwnTopics,
+    ) -> Result<Vec<String>> {
+        let mut changes = Vec::new();
+        if !self.pairing.adopts || self.is_confirmed || own_topics.is_empty() {
+            return Ok(changes);
+        }
+        let present = TargetGroups::read(&self.route, own_topics).await?;
+        for group in self.chosen_groups(point) {
+            changes.extend(present.own_change(&group).await?);
+        }
+        if let Some(access) = &point.access
+            && self.copies_rules
+            && *standby == Standby::Passive
+        {
+            changes.extend(self.route.widenings(access).await?);
+        }
+        Ok(changes)
+    }
+
+    /// Copies the revocations, and the rules and quotas if they are wanted. Returns the lacks.
+    async fn copy_access(
+        &self,
+        point: &Point,
+        census: &Census,
+        standby: &Standby,
+        own_topics: &OwnTopics,
+        round: &mut MirrorRound,
+    ) -> Result<Vec<String>> {
+        let (route, mut lacks) = (&self.route, Vec::new());
+        let Some(access) = &point.access else {
+            return Ok(lacks);
+        };
+        round.notes = route.copy_revocations(access).await?;
+        let widened = route
+            .compare_rules(access, standby, own_topics, self.copies_rules)
+            .await?;
+        if self.copies_rules && *standby == Standby::Former {
+            lacks = widened;
+        } else {
+            round.notes.extend(widened);
+        }
+        if self.copies_rules {
+            lacks.extend(
+                route
+                    .copy_rules(access, &census.topic_quotas, standby)
+                    .await?,
+            );
+        }
+        Ok(lacks)
+    }
+
     /// Copies records and positions, and gives the copies that are complete the mark.
     async fn copy(
         &mut self,
         mut point: Point,
         census: &Census,
-        target: &ClusterTopics,
-        mark: CopyMark,
+        TargetState {
+            topics: target,
+            own_topics,
+            mark,
+        }: TargetState<'_>,
         round: &mut MirrorRound,
     ) -> Result<Completeness> {
         let mut reasons = self.choose_topics(&mut point, census, target, round);
         round.topics = point.topics.len();
         // Before the positions of the copies are read, which the deletion of a group removes.
-        let groups = self.route.target.client().copies().groups().await?;
-        let groups = groups
-            .into_iter()
-            .map(|group| (group.name.clone(), GroupPoint::from(group)));
-        let groups: BTreeMap<_, _> = groups.collect();
-        let failures = self.copy_records(&mut point, target).await;
+        let mut groups = TargetGroups::read(&self.route, own_topics).await?;
+        groups.delete_predecessors(&point.groups).await;
+        let failures = copy_records(&self.route, &mut self.topics, &mut point, target).await;
         let may_pass = failures
             .values()
             .any(|error| !matches!(error, Error::Refused { .. }));
@@ -289,60 +365,27 @@ impl Mirror {
         reasons
     }
 
-    /// Returns why topics have failed.
-    async fn copy_records(
-        &mut self,
-        point: &mut Point,
-        target: &ClusterTopics,
-    ) -> BTreeMap<TopicId, Error> {
-        let (route, round_us) = (&self.route, point.time_us);
-        route.source.progress().begin(0);
-        let mut known = std::mem::take(&mut self.topics);
-        let copies = stream::iter(&mut point.topics).map(|topic| {
-            let mut mirrored = known.remove(&topic.id).unwrap_or_default();
-            Box::pin(async move {
-                let present = target.definitions.get(&topic.name);
-                let copied = mirrored.copy_records(route, topic, present, round_us).await;
-                (topic.id, mirrored, copied)
-            })
-        });
-        let results = tokio::select! {
-            results = copies.buffer_unordered(TOPICS_MAX).collect::<Vec<_>>() => results,
-            never = route.follow_revocations() => match never {},
-        };
-        let mut failures = BTreeMap::new();
-        for (id, mirrored, copied) in results {
-            self.topics.insert(id, mirrored);
-            failures.extend(copied.err().map(|error| (id, error)));
-        }
-        failures
+    /// All groups, or with patterns those that have a position in a chosen topic.
+    fn chosen_groups(&self, point: &Point) -> Vec<GroupPoint> {
+        let partitions = point.topics.iter().flat_map(|topic| &topic.partitions);
+        let positions = partitions.flat_map(|partition| &partition.positions);
+        let used: BTreeSet<_> = positions.map(|position| &position.group).collect();
+        let is_chosen =
+            |group: &&GroupPoint| self.pairing.patterns.is_none() || used.contains(&group.name);
+        point.groups.iter().filter(is_chosen).cloned().collect()
     }
 
     /// Writes the groups that differ from the `present` ones. Removes the positions of groups that
-    /// the target refuses from `point`, and returns the topics that had one.
+    /// cannot be written from `point`, and returns the topics that had one.
     async fn copy_groups(
         &self,
         point: &mut Point,
-        present: &BTreeMap<String, GroupPoint>,
+        present: &TargetGroups<'_>,
         result: &mut Completeness,
     ) -> BTreeSet<TopicId> {
-        let partitions = point.topics.iter().flat_map(|topic| &topic.partitions);
-        let positions = partitions.flat_map(|partition| &partition.positions);
-        let used: BTreeSet<_> = positions.map(|position| position.group.clone()).collect();
-        let mut groups = std::mem::take(&mut point.groups);
-        groups.retain(|group| self.pairing.patterns.is_none() || used.contains(&group.name));
         let mut unfinished = BTreeSet::new();
-        for group in groups {
-            let is_same = |own: &GroupPoint| {
-                (&own.settings, &own.authors) == (&group.settings, &group.authors)
-            };
-            if !present.get(&group.name).is_some_and(is_same)
-                && let Err(error) = self
-                    .route
-                    .target
-                    .create_groups(std::slice::from_ref(&group), true)
-                    .await
-            {
+        for group in self.chosen_groups(point) {
+            if let Err(error) = present.write(&group, self.is_confirmed).await {
                 result.add(lack(&format!("the group {}", group.name), &error));
                 for topic in &mut point.topics {
                     for partition in &mut topic.partitions {
@@ -389,6 +432,36 @@ impl Mirror {
         }
         complete
     }
+}
+
+/// Returns why topics have failed.
+async fn copy_records(
+    route: &MirrorRoute,
+    topics: &mut BTreeMap<TopicId, MirroredTopic>,
+    point: &mut Point,
+    target: &ClusterTopics,
+) -> BTreeMap<TopicId, Error> {
+    let round_us = point.time_us;
+    route.source.progress().begin(0);
+    let mut known = std::mem::take(topics);
+    let copies = stream::iter(&mut point.topics).map(|topic| {
+        let mut mirrored = known.remove(&topic.id).unwrap_or_default();
+        Box::pin(async move {
+            let present = target.definitions.get(&topic.name);
+            let copied = mirrored.copy_records(route, topic, present, round_us).await;
+            (topic.id, mirrored, copied)
+        })
+    });
+    let results = tokio::select! {
+        results = copies.buffer_unordered(TOPICS_MAX).collect::<Vec<_>>() => results,
+        never = route.follow_revocations() => match never {},
+    };
+    let mut failures = BTreeMap::new();
+    for (id, mirrored, copied) in results {
+        topics.insert(id, mirrored);
+        failures.extend(copied.err().map(|error| (id, error)));
+    }
+    failures
 }
 
 fn lack(subject: &str, error: &Error) -> String {

@@ -5,11 +5,11 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::error::{Error, Result};
-use crate::mirror::standby::Standby;
+use crate::mirror::standby::{OwnTopics, Standby};
 use crate::point::{AccessPoint, TopicQuotaPoint};
 use crate::source::SourceCluster;
 use crate::target::TargetCluster;
-use crate::widening::{Widening, widenings};
+use crate::widening::{Widening, of_topic, widenings};
 
 /// How often revocations are copied during a long round. The first round of a large cluster takes
 /// hours.
@@ -64,7 +64,7 @@ impl MirrorRoute {
 
     /// One sentence for each way in which the source's rules allow more than the target's. Outside
     /// a failback, that is the usual effect of a change in the source, and only the rules that the
-    /// source lacks are named.
+    /// source lacks and those for the target's own topics are named.
     ///
     /// # Errors
     /// With `replaces`, a failback would remove a denial.
@@ -72,6 +72,7 @@ impl MirrorRoute {
         &self,
         access: &AccessPoint,
         standby: &Standby,
+        own_topics: &OwnTopics,
         replaces: bool,
     ) -> Result<Vec<String>> {
         let (source, target) = (&self.source_name, &self.target_name);
@@ -96,13 +97,33 @@ impl MirrorRoute {
                 ),
             ));
         }
+        let is_named = |granted: &Widening<'_>| {
+            let (Widening::Granted(rule) | Widening::Lifted(rule)) = granted;
+            let applies =
+                |name: &str| !of_topic(std::slice::from_ref(*rule), name, name).is_empty();
+            is_failback
+                || own_topics.has_hidden
+                || own_topics.visible.iter().any(|topic| applies(&topic.name))
+        };
         let named = lifted
             .into_iter()
-            .chain(granted.into_iter().filter(|_| is_failback));
+            .chain(granted.into_iter().filter(is_named));
         let sentences = named.map(|widening| {
             format!("unlike those that {target} had, the rules of {source} {widening}; if that is a mistake, in {source} {}", widening.remedy())
         });
         Ok(sentences.collect())
+    }
+
+    /// One sentence for each way in which clients may do more in the target with these rules.
+    pub(super) async fn widenings(&self, access: &AccessPoint) -> Result<Vec<String>> {
+        let present = AccessPoint::of(self.target.client()).await?.rules;
+        let target = &self.target_name;
+        let all = widenings(&present, &access.rules).into_iter();
+        Ok(all
+            .map(|widening| {
+                format!("unlike the present rules of {target}, its new ones {widening}")
+            })
+            .collect())
     }
 
     /// Gives the target the source's rules and quotas. Returns the reason if they differ and have

@@ -23,6 +23,20 @@ pub(super) struct ClusterTopics {
     fenced: bool,
 }
 
+/// The topics of a target that are no read-only copies from the source.
+#[derive(Debug)]
+pub(super) struct OwnTopics {
+    pub(super) visible: Vec<TopicDefinition>,
+    /// Rules hide topics, which may be such ones.
+    pub(super) has_hidden: bool,
+}
+
+impl OwnTopics {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.visible.is_empty() && !self.has_hidden
+    }
+}
+
 /// What a mirror knows beside the topics of both clusters.
 #[derive(Debug, Default)]
 pub(super) struct Pairing {
@@ -54,6 +68,8 @@ pub(super) enum NoStandby {
     Reversed(String),
     TookOver(String),
     OtherTopics(Option<String>),
+    /// As `OtherTopics`, and the source has nothing to copy.
+    EmptySource,
 }
 
 impl ClusterTopics {
@@ -82,6 +98,22 @@ impl ClusterTopics {
 
     pub(super) const fn id(&self) -> Option<ClusterId> {
         self.id
+    }
+
+    pub(super) fn own_topics(&self, source: &Self) -> OwnTopics {
+        let is_own = |name: &String| {
+            let copy = self.copies.get(name);
+            !copy.is_some_and(|copy| copy.read_only && self.is_from(copy, source))
+        };
+        let visible = self
+            .definitions
+            .values()
+            .filter(|topic| is_own(&topic.name));
+        let is_hidden = |name: &String| is_own(name) && !self.definitions.contains_key(name);
+        OwnTopics {
+            visible: visible.cloned().collect(),
+            has_hidden: self.has_unnamed || self.names.values().any(is_hidden),
+        }
     }
 
     fn is_empty(&self) -> bool {
@@ -131,11 +163,15 @@ impl Pairing {
         };
         let own = || target.copies.values().filter(is_own);
         let is_failback = target.fenced && from_target().any(|copy| !copy.read_only);
-        if !(own().any(|copy| copy.read_only) || target.is_empty() || is_failback || self.adopts) {
-            if let Some(promoted) = own().next() {
+        if !(own().any(|copy| copy.read_only) || target.is_empty() || is_failback) {
+            // An adoption makes a promoted copy that is not chosen one of the target's own topics.
+            if let Some(promoted) = own().find(|copy| !self.adopts || self.chooses(&copy.name)) {
                 return Err(NoStandby::TookOver(promoted.name.clone()));
             }
-            if known.is_none() {
+            if known.is_none() && !source.names.values().any(|name| self.chooses(name)) {
+                return Err(NoStandby::EmptySource);
+            }
+            if known.is_none() && !self.adopts {
                 return Err(NoStandby::OtherTopics(target.names.values().min().cloned()));
             }
         }
@@ -145,7 +181,7 @@ impl Pairing {
         });
         let standby = match promoted {
             Some(copy) if !target.fenced => Standby::PartlyPromoted(copy.name.clone()),
-            _ if source.is_empty() && target.is_empty() && !self.adopts => {
+            _ if source.is_empty() && target.is_empty() => {
                 return Ok(Standby::Unproven);
             }
             _ if from_target().any(|copy| !copy.read_only) && !own().any(|copy| copy.read_only) => {
@@ -173,6 +209,10 @@ impl NoStandby {
                 format!(
                     "stop this mirror; to make {target} the standby again, delete its promoted topics"
                 ),
+            ),
+            Self::EmptySource => (
+                format!("it has topics of its own, and {source} has none to copy"),
+                "check --from, --to and --topics".to_owned(),
             ),
             Self::OtherTopics(topic) => (
                 format!(
@@ -254,7 +294,7 @@ mod tests {
             ("a b", "A! B", Ok(Standby::PartlyPromoted(a()))),
             ("b", "A! B", Ok(Standby::PartlyPromoted(a()))),
             // Swapped arguments, before and after the first round.
-            ("", "a", Err(NoStandby::OtherTopics(Some(a())))),
+            ("", "a", Err(NoStandby::EmptySource)),
             ("A", "a", Err(NoStandby::Reversed(a()))),
             ("A", "", Err(NoStandby::Reversed(a()))),
             // The old service during a failback.
@@ -280,6 +320,22 @@ mod tests {
         assert_eq!(pairing.check(&source, &target), Ok(Standby::Passive));
         let (source, target) = pair("A", "a");
         pairing.check(&source, &target).unwrap_err();
+    }
+
+    #[test]
+    fn adoption_lifts_no_other_guard() {
+        for (source, target, expected) in [
+            ("", "a", Err(NoStandby::EmptySource)),
+            ("a", "A!", Err(NoStandby::TookOver("a".to_owned()))),
+            ("", "", Ok(Standby::Unproven)),
+        ] {
+            let (source, target) = pair(source, target);
+            let mut pairing = Pairing {
+                adopts: true,
+                ..Pairing::default()
+            };
+            assert_eq!(pairing.check(&source, &target), expected);
+        }
     }
 
     #[test]

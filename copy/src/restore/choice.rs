@@ -2,9 +2,7 @@
 
 use std::ops::Range;
 
-use futures_util::TryStreamExt;
-
-use quorate_protocol::internal::shell_word;
+use futures_util::{StreamExt, TryStreamExt};
 
 use crate::backup::Backup;
 use crate::clock;
@@ -81,13 +79,35 @@ impl Offer {
     }
 }
 
+impl Backup {
+    /// Whether the point that a restore has chosen for `time` has expired since the backup was
+    /// opened.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    #[doc(hidden)]
+    pub async fn has_expired(&self, time: RestoreTime) -> Result<bool> {
+        let Some(now) = self.after_expiry().await? else {
+            return Ok(false);
+        };
+        let oldest = *now.points().start();
+        Ok(match time {
+            RestoreTime::Newest => *self.points().end() < oldest,
+            RestoreTime::Point(number) => number < oldest,
+            RestoreTime::Until(until) => {
+                first_where(&now, |point| is_after(point, until)).await? == oldest
+            }
+        })
+    }
+}
+
 impl ChosenPoints {
     pub(super) async fn of(backup: Backup, time: RestoreTime) -> Result<Self> {
         let (points, location) = (backup.points(), backup.location());
         let (oldest, newest) = (*points.start(), *points.end());
         let list = format!(
             "`quorate backup list {}` shows the points",
-            shell_word(location)
+            backup.arguments()
         );
         let (base, until_us) = match time {
             _ if points.is_empty() => {
@@ -319,17 +339,31 @@ fn before_first_record(topic: &TopicPoint) -> TopicPoint {
 }
 
 /// The number of the first point from which on `holds` is true; one after the newest if there is
-/// none.
+/// none. Damaged points count as the next intact one.
 async fn first_where(backup: &Backup, holds: impl Fn(&Point) -> bool) -> Result<u64> {
     let (mut low, mut high) = (*backup.points().start(), *backup.points().end() + 1);
     while low < high {
         let middle = low.midpoint(high);
-        match holds(&backup.point(middle).await?) {
-            true => high = middle,
-            false => low = middle + 1,
+        match first_intact(backup, middle..high).await? {
+            Some(point) if !holds(&point) => low = point.number + 1,
+            _ => high = middle,
         }
     }
     Ok(low)
+}
+
+async fn first_intact(backup: &Backup, numbers: Range<u64>) -> Result<Option<Point>> {
+    match backup.point(numbers.start).await {
+        Err(Error::Damaged { .. }) => {}
+        other => return other.map(Some),
+    }
+    let mut points = backup.points_in(numbers);
+    while let Some(point) = points.next().await {
+        if !matches!(point, Err(Error::Damaged { .. })) {
+            return Ok(Some(point?.0));
+        }
+    }
+    Ok(None)
 }
 
 #[cfg(test)]
@@ -384,6 +418,20 @@ mod tests {
         let offers = chosen.offers(|_| true).await.unwrap();
         let later = chosen.later.first().map(|point| point.number);
         (chosen.base.unwrap().number, later, offers[0].reach_us())
+    }
+
+    #[tokio::test]
+    async fn search_for_a_time_passes_over_damaged_points() {
+        let dir = tempfile::tempdir().unwrap();
+        let times: Vec<_> = (1..=9)
+            .map(|number| (number * 10, number * 10 - 1))
+            .collect();
+        let backup = backup(&dir, &times).await;
+        std::fs::write(dir.path().join("points/000000000005.json"), "torn").unwrap();
+        for (until_us, base) in [(15, 1), (35, 3), (65, 6), (85, 8)] {
+            let chosen = ChosenPoints::of(backup.clone(), RestoreTime::Until(until_us)).await;
+            assert_eq!(chosen.unwrap().base.unwrap().number, base);
+        }
     }
 
     #[tokio::test]

@@ -59,6 +59,18 @@ impl RestorePlan {
         self.groups
             .retain(|group| self.is_whole || needed.contains(&group.name));
         target.create_groups(&self.groups, false).await?;
+        let present = target.groups().await?;
+        for group in &self.groups {
+            if present
+                .get(&group.name)
+                .is_some_and(|own| !own.starts_like(group))
+            {
+                self.lacks.push(format!(
+                    "the cluster has another group {}, which may begin later in a partition where it has no position",
+                    group.name
+                ));
+            }
+        }
         let open: Vec<_> = self
             .topics
             .iter_mut()

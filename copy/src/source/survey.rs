@@ -3,7 +3,7 @@
 //! Invariant: all positions are read before any end, so what a group published before it settled a
 //! record is before the ends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
 use quorate::Client;
@@ -22,7 +22,9 @@ use crate::source::SourceCluster;
 /// How many partitions are asked for their state at the same time.
 const ASKED_MAX: usize = 64;
 
-type States = BTreeMap<(TopicId, u32), quorate::Result<PartitionState>>;
+type States = BTreeMap<(TopicId, u32), quorate::Result<Answer>>;
+/// The state of a partition, and the groups whose positions in it are not whole.
+type Answer = (PartitionState, Vec<String>);
 
 impl SourceCluster {
     /// The topics, groups and rules, with the positions and ends of all partitions. A partition
@@ -40,7 +42,11 @@ impl SourceCluster {
         let time_us = inventory.now_us;
         let (access, topic_quotas) = AccessPoint::with_topic_quotas(&self.client).await?;
         let mut positions = States::new();
-        if !self.client.copies().groups().await?.is_empty() {
+        let earlier_groups = self.client.copies().groups().await?.into_iter();
+        let earlier_groups: BTreeSet<_> = earlier_groups
+            .map(|group| (group.name, group.created_us))
+            .collect();
+        if !earlier_groups.is_empty() {
             positions = self
                 .states(&self.chosen(&inventory), true, &positions)
                 .await;
@@ -52,6 +58,7 @@ impl SourceCluster {
         let mut ends = self.states(&definitions, false, &positions).await;
         let groups = self.client.copies().groups().await?.into_iter();
         let groups = groups.map(GroupPoint::from);
+        let cut_positions = cut_positions(&definitions, &positions);
         let topics = definitions.into_iter().map(|topic| {
             let keys = (0..topic.partitions).map(|number| (topic.id, number));
             let partitions = keys.map(|key| partition(positions.remove(&key), ends.remove(&key)));
@@ -76,13 +83,20 @@ impl SourceCluster {
             .iter_mut()
             .flat_map(|topic| &mut topic.partitions)
         {
-            let exists = |name: &str| point.groups.iter().any(|group| group.name == name);
+            // A group that was created again meanwhile must not get the positions of the old one.
+            let exists = |name: &str| {
+                let group = point.groups.iter().find(|group| group.name == name);
+                group.is_some_and(|group| {
+                    earlier_groups.contains(&(group.name.clone(), group.created_us))
+                })
+            };
             partition
                 .positions
                 .retain(|position| exists(&position.group));
         }
         let mut census = Census::of(&inventory, &point, self.topics.clone());
         census.topic_quotas = topic_quotas;
+        census.cut_positions = cut_positions;
         if !point.lacks().is_empty() {
             let exists = self.existence().await?;
             point.topics.retain(|topic| exists(topic.id));
@@ -155,9 +169,10 @@ impl SourceCluster {
                 .client
                 .copies()
                 .partition(&topic.name, topic.id, number);
-            let state = match positions {
-                true => partition.state_with_positions().await,
-                false => partition.state().await,
+            let state = if positions {
+                partition.state_with_cuts().await
+            } else {
+                partition.state().await.map(|state| (state, Vec::new()))
             };
             ((topic.id, number), state)
         });
@@ -168,18 +183,33 @@ impl SourceCluster {
     }
 }
 
+/// One sentence for each position that no copy can carry whole.
+fn cut_positions(topics: &[TopicDefinition], states: &States) -> Vec<String> {
+    let mut sentences = Vec::new();
+    for TopicDefinition { id, name, .. } in topics {
+        for ((_, number), answer) in states.range((*id, 0)..=(*id, u32::MAX)) {
+            sentences.extend(answer.iter().flat_map(|(_, cut)| cut).map(|group| {
+                format!(
+                    "the position of {group} in {name}/{number} has too many parked or unfinished records to be copied whole; redrive or delete them"
+                )
+            }));
+        }
+    }
+    sentences
+}
+
 fn partition(
-    positions: Option<quorate::Result<PartitionState>>,
-    end: Option<quorate::Result<PartitionState>>,
+    positions: Option<quorate::Result<Answer>>,
+    end: Option<quorate::Result<Answer>>,
 ) -> PartitionPoint {
     let mut point = PartitionPoint::default();
     match (positions.transpose(), end.transpose()) {
         (Err(error), _) | (_, Err(error)) => point.incomplete = Some(error.to_string()),
         (Ok(earlier), Ok(state)) => {
-            if let Some(state) = state {
+            if let Some((state, _)) = state {
                 (point.start, point.end, point.term) = (state.log_start, state.end, state.term);
             }
-            let positions = earlier.into_iter().flat_map(|state| state.positions);
+            let positions = earlier.into_iter().flat_map(|(state, _)| state.positions);
             let positions = positions.map(|(group, position)| PositionPoint::of(group, &position));
             point.positions = positions.collect();
         }

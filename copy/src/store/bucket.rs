@@ -177,6 +177,18 @@ impl Bucket {
         Ok(numbers)
     }
 
+    pub(super) async fn subdirectories(&self, directory: &str) -> Result<Vec<String>> {
+        let prefix = self.path(directory);
+        let listed = self.client.list_with_delimiter(Some(&prefix)).await;
+        let listed = listed.map_err(|error| self.failed("list", directory, &error))?;
+        // A server that ignores the delimiter lists the files.
+        let files = listed.objects.into_iter().map(|file| file.location);
+        let paths = files.chain(listed.common_prefixes);
+        let names =
+            paths.filter_map(|path| Some(path.prefix_match(&prefix)?.next()?.as_ref().to_owned()));
+        Ok(names.collect())
+    }
+
     pub(super) async fn list_after(
         &self,
         directory: &str,
@@ -244,7 +256,7 @@ fn with_profile(options: &S3Options) -> Result<S3Options> {
         let profile = Profile::read(name, credentials_file, config_file).map_err(refused)?;
         profile.keys().map_err(refused)?;
         options.region = options.region.or_else(|| profile.get("region"));
-        options.endpoint = options.endpoint.or_else(|| profile.get("endpoint_url"));
+        options.endpoint = options.endpoint.or_else(|| profile.endpoint());
     }
     Ok(options)
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use age::{DecryptError, Decryptor, Encryptor};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -21,6 +22,8 @@ const RECIPIENTS_MAX: usize = 16;
 /// How many keys of writers a reader remembers. Files are read in about the order of their writing.
 const REMEMBERED_MAX: usize = 256;
 const KEY_LEN: usize = 32;
+/// Random nonces are safe for this many blocks of one key. Then the writer draws another key.
+const BLOCKS_MAX: u64 = 1 << 32;
 
 /// The keys with which the files of one store are written and read.
 #[derive(Clone, Debug, Default)]
@@ -29,12 +32,32 @@ pub(crate) struct Cipher {
     opener: Option<Arc<Opener>>,
     /// Whether the caller needs only the readable parts of the files.
     pub(super) skips: bool,
+    /// What `backup.json` says of the backup.
+    pub(crate) protection: Protection,
+}
+
+/// How the files of a backup are protected.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Protection {
+    /// They are plain, or it is not known.
+    #[default]
+    None,
+    Encrypted,
+    /// New blocks have the readable part of their file as associated data.
+    Bound,
 }
 
 #[derive(Debug)]
 struct Sealer {
-    /// The labels of the recipients, in order and each once.
-    recipients: Vec<String>,
+    /// In the order of their labels, and each once.
+    recipients: Vec<AgeRecipient>,
+    labels: Vec<String>,
+    /// The current key, and how many blocks it has sealed.
+    current: Mutex<(Arc<WriterKey>, u64)>,
+}
+
+#[derive(Debug)]
+struct WriterKey {
     key: LessSafeKey,
     /// `key` as an age file.
     wrapped: Vec<u8>,
@@ -59,23 +82,10 @@ impl Cipher {
                 "name one key for each place in which a private key is kept",
             ));
         }
-        let keys = (recipients.iter()).map(|recipient| &*recipient.key as &dyn age::Recipient);
-        // Valid keys of the two supported types fail in no other way.
-        let encryptor = Encryptor::with_recipients(keys).map_err(|_| {
-            Error::refused(
-                "post-quantum recipients (age1pq1) cannot be mixed with others",
-                "name keys of one type",
-            )
-        })?;
-        let secret: [u8; KEY_LEN] = random()?;
-        let wrapped = encryptor.wrap_output(Vec::new()).and_then(|mut file| {
-            file.write_all(&secret)?;
-            file.finish()
-        });
         self.sealer = Some(Arc::new(Sealer {
-            recipients: recipients.into_iter().map(|key| key.label).collect(),
-            key: key_of(&secret)?,
-            wrapped: wrapped.map_err(|error| Error::store("encrypt a key", error))?,
+            current: Mutex::new((WriterKey::draw(&recipients)?, 0)),
+            labels: recipients.iter().map(|key| key.label.clone()).collect(),
+            recipients,
         }));
         Ok(())
     }
@@ -95,6 +105,14 @@ impl Cipher {
         self.sealer.is_some()
     }
 
+    /// Refuses the plain file `name` if the backup is encrypted.
+    pub(crate) fn check_plain(&self, name: &str) -> Result<()> {
+        if self.encrypts() || self.protection != Protection::None {
+            return Err(Error::damaged(name, "is not encrypted, unlike its backup"));
+        }
+        Ok(())
+    }
+
     /// Whether encrypted parts are left out when a file is read.
     pub(crate) const fn skips(&self) -> bool {
         self.skips
@@ -102,9 +120,7 @@ impl Cipher {
 
     /// The recipients of new files, as `backup.json` names them.
     pub(crate) fn recipients(&self) -> &[String] {
-        self.sealer
-            .as_ref()
-            .map_or(&[], |sealer| &sealer.recipients)
+        self.sealer.as_ref().map_or(&[], |sealer| &sealer.labels)
     }
 
     /// Refuses to add files to a backup that has other recipients. A point needs earlier files, so
@@ -155,20 +171,20 @@ impl Cipher {
         Err(needs_key(message))
     }
 
-    /// The ciphertext and its tag, then the nonce, the encrypted key, and the length of that.
-    pub(crate) fn seal(&self, mut block: Vec<u8>) -> Result<Vec<u8>> {
+    /// The ciphertext and its tag, then the nonce, the encrypted key, and the length of that. The
+    /// block can be opened only with the same `associated` data.
+    pub(crate) fn seal(&self, mut block: Vec<u8>, associated: &[u8]) -> Result<Vec<u8>> {
         let failed = |cause: &str| Error::store("encrypt a file of the backup", cause);
         let sealer = (self.sealer.as_ref()).ok_or_else(|| failed("there is no recipient"))?;
+        let sealer = sealer.next_key()?;
         let length =
             u32::try_from(sealer.wrapped.len()).map_err(|_| failed("its key is too long"))?;
         block.reserve_exact(AES_256_GCM.tag_len() + NONCE_LEN + sealer.wrapped.len() + 4);
-        // Random nonces are safe for 2^32 blocks of one key: a hundred a second for more than a
-        // year.
         let nonce: [u8; NONCE_LEN] = random()?;
         (sealer.key)
             .seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(nonce),
-                Aad::empty(),
+                Aad::from(associated),
                 &mut block,
             )
             .map_err(|_| failed("the cipher has failed"))?;
@@ -179,17 +195,51 @@ impl Cipher {
     }
 
     /// Decrypts a block of the file `name`.
-    pub(crate) fn open(&self, name: &str, block: Bytes) -> Result<Bytes> {
+    pub(crate) fn open(&self, name: &str, block: Bytes, associated: &[u8]) -> Result<Bytes> {
         let opener =
             (self.opener.as_ref()).ok_or_else(|| needs_key(format!("{name} is encrypted")))?;
         let (length, nonce, wrapped) = parts(&block).ok_or_else(|| undecryptable(name))?;
         let key = opener.key(name, wrapped)?;
         let mut block = Vec::from(block);
         block.truncate(length);
-        let plain = key.open_in_place(nonce, Aad::empty(), &mut block);
+        let plain = key.open_in_place(nonce, Aad::from(associated), &mut block);
         let length = plain.map_err(|_| undecryptable(name))?.len();
         block.truncate(length);
         Ok(block.into())
+    }
+}
+
+impl WriterKey {
+    fn draw(recipients: &[AgeRecipient]) -> Result<Arc<Self>> {
+        let keys = (recipients.iter()).map(|recipient| &*recipient.key as &dyn age::Recipient);
+        // Valid keys of the two supported types fail in no other way.
+        let encryptor = Encryptor::with_recipients(keys).map_err(|_| {
+            Error::refused(
+                "post-quantum recipients (age1pq1) cannot be mixed with others",
+                "name keys of one type",
+            )
+        })?;
+        let secret: [u8; KEY_LEN] = random()?;
+        let wrapped = encryptor.wrap_output(Vec::new()).and_then(|mut file| {
+            file.write_all(&secret)?;
+            file.finish()
+        });
+        Ok(Arc::new(Self {
+            key: key_of(&secret)?,
+            wrapped: wrapped.map_err(|error| Error::store("encrypt a key", error))?,
+        }))
+    }
+}
+
+impl Sealer {
+    /// The key for one more block.
+    fn next_key(&self) -> Result<Arc<WriterKey>> {
+        let mut current = self.current.lock();
+        if current.1 == BLOCKS_MAX {
+            *current = (WriterKey::draw(&self.recipients)?, 0);
+        }
+        current.1 += 1;
+        Ok(Arc::clone(&current.0))
     }
 }
 
@@ -237,6 +287,19 @@ fn parts(block: &[u8]) -> Option<(usize, Nonce, &[u8])> {
 fn key_of(secret: &[u8; KEY_LEN]) -> Result<LessSafeKey> {
     let key = UnboundKey::new(&AES_256_GCM, secret).map(LessSafeKey::new);
     key.map_err(|error| Error::store("set up the cipher", error))
+}
+
+/// Whether every agreement with this X25519 key gives zero.
+pub(super) fn has_low_order(public: &[u8]) -> Result<bool> {
+    let private =
+        PrivateKey::generate(&X25519).map_err(|error| Error::store("draw a key", error))?;
+    Ok(agree(
+        &private,
+        UnparsedPublicKey::new(&X25519, public),
+        (),
+        |_| Ok(()),
+    )
+    .is_err())
 }
 
 pub(super) fn random<const N: usize>() -> Result<[u8; N]> {
@@ -299,17 +362,23 @@ mod tests {
         for post_quantum in [false, true] {
             let [one, two, other] = [(); 3].map(|()| generate(post_quantum));
             let writer = writer(&[&one.0, &two.0]).unwrap();
-            let block = Bytes::from(writer.seal(b"record".to_vec()).unwrap());
-            assert_ne!(block[..6], writer.seal(b"record".to_vec()).unwrap()[..6]);
+            let block = Bytes::from(writer.seal(b"record".to_vec(), b"").unwrap());
+            assert_ne!(
+                block[..6],
+                writer.seal(b"record".to_vec(), b"").unwrap()[..6]
+            );
             for identity in [&one.1, &two.1] {
                 reader(identity)
                     .check_reader("b", writer.recipients())
                     .unwrap();
-                assert_eq!(reader(identity).open("f", block.clone()).unwrap(), "record");
+                assert_eq!(
+                    reader(identity).open("f", block.clone(), b"").unwrap(),
+                    "record"
+                );
             }
             for cipher in [&reader(&other.1), &writer] {
                 assert!(cipher.check_reader("b", writer.recipients()).is_err());
-                let opened = cipher.open("f", block.clone());
+                let opened = cipher.open("f", block.clone(), b"");
                 assert!(matches!(opened, Err(Error::Refused { .. })));
             }
         }
@@ -320,7 +389,7 @@ mod tests {
         let (recipient, identity) = generate(false);
         let block = writer(&[&recipient])
             .unwrap()
-            .seal(b"record".to_vec())
+            .seal(b"record".to_vec(), b"")
             .unwrap();
         let reader = reader(&identity);
         // In the ciphertext, the tag, the nonce, the encrypted key, and its length.
@@ -328,10 +397,24 @@ mod tests {
             let mut changed = block.clone();
             changed[index] ^= 1;
             for bytes in [changed, block[..index].to_vec()] {
-                let opened = reader.open("f", bytes.into());
+                let opened = reader.open("f", bytes.into(), b"");
                 assert!(matches!(opened, Err(Error::Damaged { .. })), "{index}");
             }
         }
+    }
+
+    #[test]
+    fn block_beyond_the_limit_of_a_key_gets_a_new_key() {
+        let (recipient, identity) = generate(false);
+        let writer = writer(&[&recipient]).unwrap();
+        writer.sealer.as_ref().unwrap().current.lock().1 = BLOCKS_MAX - 2;
+        let [one, last, next] = [(); 3].map(|()| {
+            let block = writer.seal(b"record".to_vec(), b"place").unwrap();
+            let opened = reader(&identity).open("f", block.clone().into(), b"place");
+            assert_eq!(opened.unwrap(), "record");
+            parts(&block).unwrap().2.to_vec()
+        });
+        assert!(one == last && last != next);
     }
 
     #[test]
@@ -373,8 +456,11 @@ mod tests {
         let key = Arc::new(key_of(&[0; KEY_LEN]).unwrap());
         let full = (0..REMEMBERED_MAX).map(|length| (vec![0; length], Arc::clone(&key)));
         remembered.lock().extend(full);
-        let block = writer(&[&recipient]).unwrap().seal(Vec::new()).unwrap();
-        reader.open("f", block.into()).unwrap();
+        let block = writer(&[&recipient])
+            .unwrap()
+            .seal(Vec::new(), b"")
+            .unwrap();
+        reader.open("f", block.into(), b"").unwrap();
         assert_eq!(remembered.lock().len(), 1);
     }
 }

@@ -4,17 +4,23 @@ use bytes::Bytes;
 
 use crate::error::{Error, Result};
 
+/// The file that says which backup a store holds.
+pub(crate) const HEAD: &str = "backup.json";
 /// The file with the lease of the writer.
 pub(super) const LEASE: &str = "writer";
 
 /// No file of a backup is larger, so a larger one is not read into memory.
-const FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
+pub(crate) const FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
 /// A file as it was read.
 #[derive(Debug)]
 pub(super) struct Stored {
     pub(super) bytes: Bytes,
     /// The ETag, with which a bucket can replace the file only if it is unchanged.
+    #[cfg_attr(
+        not(feature = "s3"),
+        expect(dead_code, reason = "only a bucket has one")
+    )]
     pub(super) version: Option<String>,
 }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use age::{pq, x25519};
 
 use crate::error::Error;
+use crate::store::cipher::has_low_order;
 
 /// How many characters of each end of a public key name it. They hold more than 64 bits of it.
 const LABEL_END: usize = 12;
@@ -39,6 +40,7 @@ impl FromStr for AgeRecipient {
         let key: Arc<dyn age::Recipient + Send + Sync> = if let Ok(key) =
             text.parse::<x25519::Recipient>()
         {
+            check_order(&text)?;
             Arc::new(key)
         } else if let Ok(key) = text.parse::<pq::Recipient>() {
             Arc::new(key)
@@ -91,6 +93,29 @@ impl fmt::Debug for AgeIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "AgeIdentity({})", self.label)
     }
+}
+
+/// Refuses a valid X25519 key of low order, such as zero, on which the library panics.
+fn check_order(key: &str) -> Result<(), Error> {
+    const BECH32: &[u8] = b"qpzry9x8gf2tvdw0s3jn54khce6mua7l";
+    let digits = key.bytes().skip("age1".len());
+    let digits = digits.filter_map(|digit| BECH32.iter().position(|known| *known == digit));
+    let bits = digits.flat_map(|digit| {
+        (0..5)
+            .rev()
+            .map(move |bit| u8::from((digit >> bit) & 1 == 1))
+    });
+    let bits: Vec<_> = bits.take(256).collect();
+    let bytes = bits
+        .chunks(8)
+        .map(|bits| bits.iter().fold(0, |byte, bit| (byte << 1) | bit));
+    if has_low_order(&bytes.collect::<Vec<u8>>())? {
+        return Err(Error::refused(
+            "expected a public key of age, and found one that belongs to no private key",
+            "`age-keygen -o FILE` makes a pair of keys",
+        ));
+    }
+    Ok(())
 }
 
 /// Both ends of a public key: a person recognizes it, and the store cannot encrypt for it.

@@ -162,11 +162,14 @@ mod tests {
         let began = clock::now();
         let (successor, lease) = writer(&directory).await.unwrap();
         assert!(clock::now() - began >= EXPIRY);
-        successor.replace("head", "new".into()).await.unwrap();
+        successor
+            .update("head", |_| Ok("new".into()))
+            .await
+            .unwrap();
         for result in [
             frozen.delete("head").await,
             frozen.create("point", "old".into()).await,
-            frozen.replace("head", "old".into()).await,
+            frozen.update("head", |_| Ok("old".into())).await,
             lost.renew(&frozen).await,
         ] {
             assert!(matches!(result, Err(Error::Refused { .. })), "{result:?}");

@@ -20,7 +20,7 @@ pub(crate) enum WriteLock {
 impl WriteLock {
     /// From here on, `store` and its new clones refuse to write once the right is lost.
     pub(crate) async fn take(store: &mut Store) -> Result<Self> {
-        let locked = match &store.backend {
+        let locked = match &mut store.backend {
             Backend::Directory(directory) => directory.lock().await?,
             #[cfg(feature = "s3")]
             Backend::Bucket(_) => None,

@@ -11,6 +11,7 @@ mod keys;
 mod lease;
 mod location;
 mod lock;
+mod ownership;
 #[cfg(feature = "s3")]
 mod profile;
 mod s3_options;
@@ -23,8 +24,9 @@ use bytes::Bytes;
 use quorate_protocol::internal::shell_word;
 
 use crate::error::{Error, Result};
-pub(crate) use cipher::Cipher;
+pub(crate) use cipher::{Cipher, Protection};
 use directory::Directory;
+pub(crate) use files::{FILE_BYTES_MAX, HEAD};
 use files::{Stored, check_size};
 pub use keys::{AgeIdentity, AgeRecipient};
 use lease::Lease;
@@ -40,6 +42,8 @@ const CONFLICT_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug)]
 pub struct Store {
     location: String,
+    /// The options with which a command reaches the location, each after a space.
+    options: String,
     backend: Backend,
     cipher: Cipher,
     /// The lease of the writer that uses this store.
@@ -88,6 +92,7 @@ impl Store {
     fn new(location: String, backend: Backend) -> Self {
         Self {
             location,
+            options: String::new(),
             backend,
             cipher: Cipher::default(),
             lease: None,
@@ -123,6 +128,35 @@ impl Store {
 
     pub(crate) const fn cipher(&self) -> &Cipher {
         &self.cipher
+    }
+
+    pub(crate) const fn cipher_mut(&mut self) -> &mut Cipher {
+        &mut self.cipher
+    }
+
+    /// The same store, with one more option that the commands in its messages have.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_option(mut self, name: &str, value: Option<&str>) -> Self {
+        let value = value.map(|value| format!(" {}", shell_word(value)));
+        self.options = format!("{} {name}{}", self.options, value.unwrap_or_default());
+        self
+    }
+
+    /// The location and its options, as the arguments of a command.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn arguments(&self) -> String {
+        shell_word(&self.location) + &self.options
+    }
+
+    /// Whether a writer's directory was moved away, or replaced by another one.
+    pub(crate) async fn has_moved(&self) -> Result<bool> {
+        match &self.backend {
+            Backend::Directory(directory) => directory.has_moved().await,
+            #[cfg(feature = "s3")]
+            Backend::Bucket(_) => Ok(false),
+        }
     }
 
     /// The absolute path, if the store is a directory.
@@ -173,31 +207,49 @@ impl Store {
         }
     }
 
-    /// Writes a file durably and in one step, whether or not it exists.
-    pub(crate) async fn replace(&self, name: &str, bytes: Bytes) -> Result<()> {
-        let Some(lease) = &self.lease else {
-            return self.put(name, bytes, true).await.map(drop);
-        };
-        // In this order, `seen` is no state that a successor has written, wherever this process
-        // freezes.
-        let seen = self.read(name).await?;
-        lease.confirm(self).await?;
-        match self.swap(name, seen.as_ref(), bytes).await? {
-            true => Ok(()),
-            false => Err(self.conflict(name).await),
+    /// Writes what `change` makes of the content of a file, durably and in one step. A change that
+    /// another process makes meanwhile is not lost.
+    pub(crate) async fn update(
+        &self,
+        name: &str,
+        change: impl Fn(Option<&[u8]>) -> Result<Bytes>,
+    ) -> Result<()> {
+        for _ in 0..CONFLICTS_MAX {
+            // In this order, `seen` is no state that a successor has written, wherever this process
+            // freezes.
+            let seen = self.read(name).await?;
+            if let Some(lease) = &self.lease {
+                lease.confirm(self).await?;
+            }
+            let bytes = change(seen.as_ref().map(|seen| &*seen.bytes))?;
+            if self.swap(name, seen.as_ref(), bytes).await? {
+                return Ok(());
+            }
         }
+        let cause = format!("another process has changed it {CONFLICTS_MAX} times meanwhile");
+        Err(Error::store(
+            format!("write {name} in {}", self.location),
+            cause,
+        ))
     }
 
     /// Writes a file if it is still as it was `seen`, and returns whether it has the new content.
-    /// Only a bucket can make that a condition for a file that exists.
     async fn swap(&self, name: &str, seen: Option<&Stored>, bytes: Bytes) -> Result<bool> {
         check_size(name, bytes.len() as u64)?;
         for attempt in 1..=CONFLICTS_MAX {
-            let version = seen.and_then(|seen| seen.version.as_deref());
-            let written = match (&self.backend, version) {
+            let written = match (&self.backend, seen) {
                 #[cfg(feature = "s3")]
-                (Backend::Bucket(bucket), Some(version)) => {
-                    bucket.update(name, version, bytes.clone()).await?
+                (
+                    Backend::Bucket(bucket),
+                    Some(Stored {
+                        version: Some(version),
+                        ..
+                    }),
+                ) => bucket.update(name, version, bytes.clone()).await?,
+                (Backend::Directory(directory), Some(seen)) => {
+                    directory
+                        .update(name, seen.bytes.clone(), bytes.clone())
+                        .await?
                 }
                 _ => self.put(name, bytes.clone(), seen.is_some()).await?,
             };
@@ -243,10 +295,24 @@ impl Store {
         on_backend!(self.put(name, bytes, replace))
     }
 
-    /// Deletes a file, if it exists.
+    /// Deletes a file, if it exists. Only `backup::deletion` calls this.
     pub(crate) async fn delete(&self, name: &str) -> Result<()> {
         self.check_lease().await?;
         on_backend!(self.delete(name))
+    }
+
+    /// The names of the directories in a directory, in any order and perhaps repeated.
+    pub(crate) async fn subdirectories(&self, directory: &str) -> Result<Vec<String>> {
+        on_backend!(self.subdirectories(directory))
+    }
+
+    /// The names and sizes of the temporary files that killed processes have left in a directory.
+    pub(crate) async fn abandoned_files(&self, directory: &str) -> Result<Vec<(String, u64)>> {
+        match &self.backend {
+            Backend::Directory(own) => own.abandoned_files(directory).await,
+            #[cfg(feature = "s3")]
+            Backend::Bucket(_) => Ok(Vec::new()),
+        }
     }
 
     /// The lowest and the highest number among the files of a directory.

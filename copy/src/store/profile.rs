@@ -26,7 +26,8 @@ pub(super) struct Profile {
 impl Profile {
     /// Reads the profile from both files. The settings of `credentials` take precedence.
     pub(super) fn read(name: &str, credentials: &Path, config: &Path) -> Result<Self, String> {
-        let mut settings = section(&read(config)?, name);
+        let configured = read(config)?;
+        let mut settings = section(&configured, name);
         settings.append(&mut section(&read(credentials)?, name));
         if settings.is_empty() {
             let (credentials, config) = (credentials.display(), config.display());
@@ -34,12 +35,21 @@ impl Profile {
                 "there is no profile {name} in {credentials} or {config}"
             ));
         }
+        if let Some(services) = settings.get("services") {
+            settings.append(&mut section(&configured, &format!("services {services}")));
+        }
         let name = name.to_owned();
         Ok(Self { name, settings })
     }
 
     pub(super) fn get(&self, setting: &str) -> Option<String> {
         self.settings.get(setting).cloned()
+    }
+
+    /// The endpoint for S3, or else that for all services.
+    pub(super) fn endpoint(&self) -> Option<String> {
+        self.get("s3.endpoint_url")
+            .or_else(|| self.get("endpoint_url"))
     }
 
     pub(super) fn keys(&self) -> Result<AwsCredential, String> {
@@ -76,26 +86,28 @@ fn read(path: &Path) -> Result<String, String> {
     }
 }
 
-/// The settings below `[NAME]` or `[profile NAME]`, without those that are nested in another.
+/// The settings below `[NAME]` or `[profile NAME]`. A nested one is named `OUTER.INNER`.
 fn section(text: &str, name: &str) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::new();
-    let (mut inside, mut parent_indent) = (false, None);
+    let (mut inside, mut parent) = (false, None::<(usize, String)>);
     for line in text.trim_start_matches('\u{feff}').lines() {
         let indent = line.len() - line.trim_start().len();
         let line = line.trim();
         if let Some((header, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             let header = header.trim();
             let header = header.strip_prefix("profile ").unwrap_or(header);
-            (inside, parent_indent) = (header.trim().trim_matches('"') == name, None);
+            (inside, parent) = (header.trim().trim_matches('"') == name, None);
         } else if let Some((setting, value)) = line.split_once('=')
             && inside
             && !line.starts_with(['#', ';'])
-            && parent_indent.is_none_or(|parent| indent <= parent)
         {
             // No setting that is used has a space, so what follows one is a comment.
             let value = value.split_whitespace().next();
-            parent_indent = value.is_none().then_some(indent);
-            let setting = setting.trim().to_ascii_lowercase();
+            let mut setting = setting.trim().to_ascii_lowercase();
+            match &parent {
+                Some((outer, name)) if indent > *outer => setting = format!("{name}.{setting}"),
+                _ => parent = value.is_none().then(|| (indent, setting.clone())),
+            }
             settings.extend(value.map(|value| (setting, value.trim_matches('"').to_owned())));
         }
     }
@@ -121,11 +133,12 @@ mod tests {
             ("id", "se/cr+et=", None)
         );
 
-        let settings =
-            "[profile backup]\nregion = eu-west-1\ns3 =\n  region = nested\nrole_arn = arn\n";
+        let settings = "[profile backup]\nregion = eu-west-1\ns3 =\n  region = nested\nrole_arn = arn\nendpoint_url = all\nservices = own\n\
+             [services own]\nsts =\n  endpoint_url = other\ns3 =\n  endpoint_url = minio\n";
         std::fs::write(&config, settings).unwrap();
         let profile = read("backup").unwrap();
         assert_eq!(profile.get("region").unwrap(), "eu-west-1");
+        assert_eq!(profile.endpoint().unwrap(), "minio");
         assert!(profile.keys().unwrap_err().contains("role_arn"));
         assert!(
             read("other")

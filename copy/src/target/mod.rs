@@ -2,6 +2,7 @@
 
 mod topic;
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use quorate::Client;
@@ -178,6 +179,14 @@ impl TargetCluster {
         }
         change.await?;
         Ok(())
+    }
+
+    /// The groups of the cluster, by their names.
+    pub(crate) async fn groups(&self) -> Result<BTreeMap<String, GroupPoint>> {
+        let groups = self.client.copies().groups().await?.into_iter();
+        Ok(groups
+            .map(|group| (group.name.clone(), group.into()))
+            .collect())
     }
 
     /// Creates the groups that do not exist. With `overwrite`, the others get these settings.

@@ -67,10 +67,10 @@ async fn golden_backup_of_format_1_is_read_and_written() {
 #[tokio::test]
 async fn newer_format_is_refused_with_its_number() {
     let dir = tempfile::tempdir().unwrap();
-    let head = r#"{"format":3,"sha256":"","content":{}}"#;
+    let head = r#"{"format":4,"sha256":"","content":{}}"#;
     std::fs::write(dir.path().join("backup.json"), head).unwrap();
     let refusal = Backup::open(Store::directory(dir.path()))
         .await
         .unwrap_err();
-    assert!(refusal.to_string().contains("has format 3"), "{refusal}");
+    assert!(refusal.to_string().contains("has format 4"), "{refusal}");
 }

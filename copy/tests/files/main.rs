@@ -12,4 +12,5 @@ mod golden;
 mod merging;
 mod pruning;
 mod sample;
+mod sharing;
 mod writing;

@@ -64,6 +64,27 @@ async fn merging_keeps_each_point_also_for_an_earlier_reader() {
 }
 
 #[tokio::test]
+async fn merge_does_not_go_back_before_a_large_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut writer = writer(dir.path()).await;
+    grow(&mut writer, 1..=3).await;
+    fs::write(data_file(dir.path(), 2), vec![0; 1 << 20]).unwrap();
+    grow(&mut writer, 4..=20).await;
+    writer.merge().await.unwrap();
+    // A merge that listed it would now take it, and find it damaged.
+    fs::write(data_file(dir.path(), 2), "small").unwrap();
+    grow(&mut writer, 21..=80).await;
+    writer.merge().await.unwrap();
+    assert!(
+        dir.path()
+            .join(merged_data("000000000003-000000000080"))
+            .exists()
+    );
+    grow(&mut writer, 81..=81).await;
+    assert_eq!(writer.previous().unwrap().topics[0].files.chain, 0);
+}
+
+#[tokio::test]
 async fn prune_frees_the_sources_that_a_writer_has_left() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = writer(dir.path()).await;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate_copy::{Backup, CopyProgress, Store};
+use quorate_copy::{Backup, CopyProgress, Point, Store};
 use quorate_protocol::TopicId;
 
 use crate::merging::{grow, prune};
@@ -93,4 +93,55 @@ async fn points_that_expire_during_a_check_are_no_damage() {
     let found = opened.verify(&CopyProgress::default()).await.unwrap();
     assert_eq!((found.points, found.damaged), (2, 0));
     assert_eq!(found.last_good.unwrap().number, 3);
+}
+
+#[tokio::test]
+async fn check_goes_on_with_later_points_when_its_own_expire() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut writer = writer(dir.path()).await;
+    add(&mut writer, &[(0, 1)]).await;
+    let opened = Backup::open(Store::directory(dir.path())).await.unwrap();
+    add(&mut writer, &[(1, 2)]).await;
+    writer.expire(2).await.unwrap();
+    let found = opened.verify(&CopyProgress::default()).await.unwrap();
+    assert_eq!((found.damaged, found.last_good.unwrap().number), (0, 2));
+}
+
+#[tokio::test]
+async fn number_of_a_deleted_file_is_not_used_again() {
+    // A point has named the files, or only an interrupted round has written them.
+    for is_named in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut first = writer(dir.path()).await;
+        let point = round(&first, 0, 2, 2 << 20).await;
+        if is_named {
+            first.commit(point).await.unwrap();
+        }
+        first.commit(Point::default()).await.unwrap();
+        first.expire(99).await.unwrap();
+        assert!(!data_file(dir.path(), 1).exists());
+        drop(first);
+        let mut second = writer(dir.path()).await;
+        add(&mut second, &[(2, 3)]).await;
+        assert_eq!(second.previous().unwrap().topics[0].files.first, 2);
+    }
+}
+
+#[tokio::test]
+async fn files_of_a_running_round_are_no_leftovers() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut writer = writer(dir.path()).await;
+    writer.commit(Point::default()).await.unwrap();
+    let point = round(&writer, 0, 1, 10).await;
+    assert_eq!(prune(dir.path(), Some(0), false).await.files, 0);
+    writer.commit(point).await.unwrap();
+    assert_eq!(verify(dir.path()).await.unwrap().damaged, 0);
+}
+
+#[tokio::test]
+async fn files_of_a_point_that_cannot_be_read_stay() {
+    let dir = tempfile::tempdir().unwrap();
+    add(&mut writer(dir.path()).await, &[(0, 1), (1, 2)]).await;
+    fs::write(dir.path().join("points/000000000001.json"), "torn").unwrap();
+    assert_eq!(prune(dir.path(), None, false).await.files, 0);
 }

@@ -4,8 +4,8 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use quorate::{Client, ErrorCode};
-use quorate_copy::{BackupJob, CopyProgress, Error, SourceCluster, Store};
-use quorate_protocol::{TopicPatterns, matches_pattern};
+use quorate_copy::{BackupJob, CopyProgress, Error, Expiry, SourceCluster, Store};
+use quorate_protocol::matches_pattern;
 
 use crate::client::settings::{self, PrivateKey, Target};
 use crate::commands::backup::keys::Recipients;
@@ -49,6 +49,14 @@ pub(crate) struct Arguments {
     /// Delete what is not needed to restore any moment of this last period, such as 30d
     #[arg(long, value_name = "TIME", value_parser = prune::lenient_keep)]
     keep: Option<prune::Keep>,
+    /// Copy these topics from their start, so that the new point needs none of their earlier files
+    #[arg(
+        long,
+        value_name = "TOPICS",
+        value_delimiter = ',',
+        conflicts_with = "follow"
+    )]
+    anew: Vec<String>,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -102,7 +110,16 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         )?);
         let start = async || -> Result<_, Failure> {
             let client = settings.connect().await?;
-            let opened = open(&client, arguments, topics.clone(), store.clone(), &progress).await;
+            let source =
+                || SourceCluster::new(&client, topics.clone(), arguments.rate, progress.clone());
+            let opened = open(
+                &client,
+                arguments,
+                source,
+                store.clone(),
+                &invocation.output,
+            )
+            .await;
             if opened.is_err() {
                 settings::disconnect(&client).await;
             }
@@ -140,32 +157,48 @@ fn stopped(arguments: &Arguments) -> Result<Exit, Failure> {
 async fn open(
     client: &Client,
     arguments: &Arguments,
-    topics: Option<TopicPatterns>,
+    source: impl Fn() -> SourceCluster,
     store: Store,
-    progress: &CopyProgress,
+    output: &Output,
 ) -> Result<BackupJob, Failure> {
     // A follower may wait for its topics; a single run would write an empty point. If other names
     // match, the round names this one.
-    if !arguments.follow && topics.is_some() {
-        let all = client.admin().inventory().await?;
-        let matches = |pattern: &&String| {
-            let hidden = all.hidden.iter().map(|(_, name, _)| name);
-            let mut names = all.topics.iter().map(|topic| &topic.name).chain(hidden);
-            names.any(|name| matches_pattern(pattern, name))
-        };
-        if !arguments.topics.iter().any(|pattern| matches(&pattern)) {
-            let failure = Failure::new(
-                ErrorCode::UNKNOWN_TOPIC,
-                Exit::Failed,
-                format!("no topic matches {}", arguments.topics.join(",")),
-            );
-            return Err(failure.with_help("`quorate topic list` shows the topics"));
+    if !arguments.follow && !arguments.topics.is_empty() {
+        check_any_matches(client, &arguments.topics).await?;
+    }
+    for pattern in arguments.anew.chunks(1) {
+        check_any_matches(client, pattern).await?;
+    }
+    let (anew, keep) = (
+        patterns(&arguments.anew)?,
+        arguments.keep.as_ref().map(|keep| keep.time),
+    );
+    let mut opened = Box::pin(BackupJob::open(source(), store.clone())).await;
+    // A full bucket refuses even the lease.
+    if let (Err(Error::Store { .. }), Some(keep)) = (&opened, keep) {
+        let expiry = Box::pin(BackupJob::prune_unopened(&source(), store.clone(), keep)).await;
+        let (_, freed_files) = report_expiry(expiry, output);
+        if freed_files > 0 {
+            opened = Box::pin(BackupJob::open(source(), store)).await;
         }
     }
-    let source = SourceCluster::new(client, topics, arguments.rate, progress.clone());
-    Ok(BackupJob::open(source, store)
-        .await?
-        .with_keep(arguments.keep.as_ref().map(|keep| keep.time)))
+    Ok(opened?.with_keep(keep).with_anew(anew))
+}
+
+async fn check_any_matches(client: &Client, patterns: &[String]) -> Result<(), Failure> {
+    let all = client.admin().inventory().await?;
+    let hidden = all.hidden.iter().map(|(_, name, _)| name);
+    let mut names = all.topics.iter().map(|topic| &topic.name).chain(hidden);
+    if names.any(|name| {
+        patterns
+            .iter()
+            .any(|pattern| matches_pattern(pattern, name))
+    }) {
+        return Ok(());
+    }
+    let message = format!("no topic matches {}", patterns.join(","));
+    let failure = Failure::new(ErrorCode::UNKNOWN_TOPIC, Exit::Failed, message);
+    Err(failure.with_help("`quorate topic list` shows the topics"))
 }
 
 async fn rounds(
@@ -191,7 +224,10 @@ async fn rounds(
         let keep = (arguments.keep.as_ref().map(|keep| keep.time))
             .filter(|keep| is_expiry_due(*keep, since_expiry, result.as_ref().err()));
         expired = keep.map_or(expired, |_| Some(began));
-        let (has_expired, freed_files) = expire(job, keep, output).await;
+        let (has_expired, freed_files) = match keep {
+            Some(keep) => report_expiry(Box::pin(job.prune(keep)).await, output),
+            None => (true, 0),
+        };
         let pause = match result {
             Ok(_) => match merged {
                 // The writer has named the file, and the next round copies its topic anew.
@@ -257,11 +293,8 @@ fn is_final(error: &Error) -> bool {
 }
 
 /// Returns whether all old points are gone, and the number of deleted files.
-async fn expire(job: &mut BackupJob, keep: Option<Duration>, output: &Output) -> (bool, u64) {
-    let Some(keep) = keep else {
-        return (true, 0);
-    };
-    match Box::pin(job.prune(keep)).await {
+fn report_expiry(expiry: Result<Expiry, Error>, output: &Output) -> (bool, u64) {
+    match expiry {
         Ok(expiry) => {
             if expiry.points + expiry.files > 0 {
                 output.note(format_args!("--keep deleted {}", prune::describe(&expiry)));

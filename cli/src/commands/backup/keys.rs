@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use quorate_copy::{AgeIdentity, Error, Store};
+use quorate_protocol::internal::shell_word;
 
 use crate::commands::backup::store::usage;
 use crate::failure::Failure;
@@ -26,7 +27,7 @@ pub(crate) struct Recipients {
 /// The option of the commands that read a backup.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Identities {
-    /// Decrypt with a private key of age in this file; can be repeated
+    /// Decrypt with a private key of age in this file, or - for standard input; can be repeated
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     identity: Vec<PathBuf>,
 }
@@ -74,6 +75,13 @@ impl Identities {
         Ok(keys)
     }
 
+    /// The option as it was given, for a command that a message suggests.
+    pub(crate) fn words(&self) -> String {
+        let paths = self.identity.iter();
+        let words = paths.map(|path| format!(" --identity {}", shell_word(path.display())));
+        words.collect::<Vec<_>>().concat()
+    }
+
     /// For a command that needs no key, and checks one that is given.
     pub(crate) fn apply_if_given(&self, store: Store) -> Result<Store, Failure> {
         match self.identity.is_empty() {
@@ -95,7 +103,12 @@ fn is_key_text(text: &str) -> bool {
 /// The file is read once, so it may be a pipe.
 fn read<Key: FromStr<Err = Error>>(option: &str, path: &Path) -> Result<Vec<Key>, Failure> {
     let mut bytes = Vec::new();
-    File::open(path)
+    let source: std::io::Result<Box<dyn Read>> = if path == Path::new("-") {
+        Ok(Box::new(std::io::stdin()))
+    } else {
+        File::open(path).map(|file| Box::new(file) as _)
+    };
+    source
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
         .map_err(|error| Failure::file(&format!("read {option}"), path, &error))?;
     let place = format!("{option} {}", path.display());
@@ -105,6 +118,12 @@ fn read<Key: FromStr<Err = Error>>(option: &str, path: &Path) -> Result<Vec<Key>
     if is_locked {
         return Err(Failure::usage(format!("{place} is encrypted itself"))
             .with_help(format!("decrypt it on the way: {option} <(age -d FILE)")));
+    }
+    if bytes.starts_with(b"-----BEGIN") {
+        return Err(Failure::usage(format!(
+            "{place} is an SSH key or a PEM file, which is not supported"
+        ))
+        .with_help("`age-keygen -o FILE` makes a pair of keys"));
     }
     let text = decode_text(&bytes).filter(|_| bytes.len() as u64 <= FILE_BYTES_MAX);
     let text = text.ok_or_else(|| {
@@ -116,7 +135,7 @@ fn read<Key: FromStr<Err = Error>>(option: &str, path: &Path) -> Result<Vec<Key>
 
 /// The keys in a text. `#` begins a comment. No error repeats a part of the text.
 fn parse<Key: FromStr<Err = Error>>(place: &str, text: &str) -> Result<Vec<Key>, Failure> {
-    let mut keys = Vec::new();
+    let (mut keys, mut of_plugin) = (Vec::new(), None);
     let text = text.replace("\r\n", "\n");
     for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
         let line = line.split('#').next().unwrap_or_default();
@@ -124,20 +143,27 @@ fn parse<Key: FromStr<Err = Error>>(place: &str, text: &str) -> Result<Vec<Key>,
         let line = line.trim_start().trim_start_matches("Public key:");
         let is_separator = |c: char| c.is_whitespace() || ",;\"'\u{feff}".contains(c);
         for word in line.split(is_separator).filter(|word| !word.is_empty()) {
-            keys.push(word.parse().map_err(|error: Error| {
+            let key = word.parse().map_err(|error: Error| {
                 let line = text
                     .contains(['\n', '\r'])
                     .then(|| format!(", line {number}"));
                 let message = format!("{place}{}: {error}", line.unwrap_or_default());
                 usage(&Error::refused(message, error.help().unwrap_or_default()))
-            })?);
+            });
+            match key {
+                // An identity file may have it beside a key that fits.
+                Err(failure) if word.starts_with("AGE-PLUGIN-") => of_plugin = Some(failure),
+                key => keys.push(key?),
+            }
         }
     }
-    match keys.is_empty() {
-        true => Err(Failure::usage(format!("{place} has no key"))
-            .with_help("write one key of age in each line; `#` begins a comment")),
-        false => Ok(keys),
+    if keys.is_empty() {
+        return Err(of_plugin.unwrap_or_else(|| {
+            Failure::usage(format!("{place} has no key"))
+                .with_help("write one key of age in each line; `#` begins a comment")
+        }));
     }
+    Ok(keys)
 }
 
 #[cfg(test)]
@@ -147,6 +173,7 @@ mod tests {
     use super::*;
 
     const PUBLIC: &str = "age10cp8kh6cskd0cgmq2rjludpf6u7pfxprrqw5vtpnv0a73lcf7yaqa2pqkx";
+    const ZERO: &str = "age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq5cu47z";
     const PRIVATE: &str =
         "AGE-SECRET-KEY-15FTLFVHEJ2LZCPE0UCSETRPW255PV4ZA3ZQ7JKSZA9LZ8Y2PWSCS2RXG6N";
 
@@ -168,6 +195,7 @@ mod tests {
             marked.as_bytes(),
             &utf_16,
             PRIVATE.as_bytes(),
+            format!("AGE-PLUGIN-YUBIKEY-1QQ\n{PRIVATE}").as_bytes(),
         ] {
             assert_eq!(count::<AgeIdentity>(bytes), Ok(1));
         }
@@ -186,6 +214,15 @@ mod tests {
             ),
             (count::<AgeRecipient>("ssh-ed25519 AAAA"), "an SSH key"),
             (count::<AgeRecipient>("# none\n"), "has no key"),
+            (count::<AgeRecipient>(ZERO), "belongs to no private key"),
+            (
+                count::<AgeIdentity>("AGE-PLUGIN-YUBIKEY-1QQ"),
+                "a key of a plugin",
+            ),
+            (
+                count::<AgeIdentity>("-----BEGIN OPENSSH PRIVATE KEY-----"),
+                "an SSH key",
+            ),
             (count::<AgeIdentity>(PUBLIC), "found a public key"),
             (count::<AgeIdentity>(cut), "incomplete or mistyped"),
             (

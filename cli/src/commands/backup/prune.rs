@@ -22,6 +22,9 @@ pub(crate) struct Arguments {
     /// such as 30d
     #[arg(long, value_name = "TIME", value_parser = keep)]
     keep: Option<Duration>,
+    /// Also delete the points before this one
+    #[arg(long, value_name = "POINT", conflicts_with = "keep")]
+    before: Option<u64>,
     /// Print what would be deleted, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -77,7 +80,10 @@ pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failur
     let store = arguments.s3.store(&arguments.destination)?;
     runtime::run(async {
         let dry_run = arguments.dry_run;
-        let expiry = Box::pin(Backup::prune(store, arguments.keep, dry_run)).await?;
+        let expiry = match arguments.before {
+            Some(point) => Box::pin(Backup::prune_before(store, point, dry_run)).await?,
+            None => Box::pin(Backup::prune(store, arguments.keep, dry_run)).await?,
+        };
         match output.is_json() {
             true => output.object(&PruneOutput {
                 dry_run,

@@ -1,13 +1,15 @@
 //! `quorate backup restore SOURCE...`: creates topics from backups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate::Client;
+use quorate::{Client, ErrorCode};
 use quorate_broker::auth::{Credential, Principal, Revocation, Revocations};
 use quorate_copy::clock::{micros_of, time_of};
-use quorate_copy::{Backup, CopyProgress, PlannedTopic, RestoreOptions, RestorePlan, RestoreTime};
+use quorate_copy::{
+    Backup, CopyProgress, PlannedTopic, RestoreOptions, RestorePlan, RestoreTime, Store,
+};
 use quorate_protocol::quantity::counted;
 use serde::Serialize;
 
@@ -22,6 +24,9 @@ use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;
+
+/// How often a restore begins, if the newest point expires before it ends.
+const ATTEMPTS_MAX: u32 = 3;
 
 /// Arguments of `backup restore`.
 #[derive(Debug, clap::Args)]
@@ -133,24 +138,62 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         arguments.target.clone(),
         Some(arguments.private_key.clone()),
     )?;
+    let output = &invocation.output;
     runtime::run(async {
-        let mut backups = Vec::new();
-        for store in stores {
-            backups.push(Backup::open(store).await?);
+        let mut begun = BTreeSet::new();
+        for _ in 0..ATTEMPTS_MAX {
+            let backups = open_all(&stores).await?;
+            let restored = Box::pin(async {
+                let mut plan = RestorePlan::new(backups.clone(), &options).await?;
+                note_left_behind(&mut plan, &mut begun);
+                let work = async |client: &Client| {
+                    Box::pin(restore(plan, client, &settings, arguments, output)).await
+                };
+                settings.with_client(work).await
+            });
+            let restored = restored.await;
+            let is_damage = restored
+                .as_ref()
+                .is_err_and(|failure| failure.code() == ErrorCode::CORRUPT_BATCH);
+            if !is_damage || !has_expired(&backups, options.time).await? {
+                return restored;
+            }
+            if options.time != RestoreTime::Newest {
+                break;
+            }
+            output.note("the point has expired during the restore; going on with the newest one");
         }
-        let plan = RestorePlan::new(backups, &options).await?;
-        let work = async |client: &Client| {
-            Box::pin(restore(
-                plan,
-                client,
-                &settings,
-                arguments,
-                &invocation.output,
-            ))
-            .await
-        };
-        settings.with_client(work).await
+        let help = "repeat the command with a later point; stop the writer, or give --keep a longer period than a restore takes";
+        Err(quorate_copy::Error::refused("the point has expired during the restore", help).into())
     })
+}
+
+async fn open_all(stores: &[Store]) -> Result<Vec<Backup>, Failure> {
+    let mut backups = Vec::new();
+    for store in stores {
+        backups.push(Backup::open(store.clone()).await?);
+    }
+    Ok(backups)
+}
+
+async fn has_expired(backups: &[Backup], time: RestoreTime) -> Result<bool, Failure> {
+    for backup in backups {
+        if backup.has_expired(time).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Names the topics that an earlier attempt has `begun`, and that the later point lacks.
+fn note_left_behind(plan: &mut RestorePlan, begun: &mut BTreeSet<String>) {
+    let planned: BTreeSet<_> = plan.topics.iter().map(|topic| topic.name.clone()).collect();
+    plan.lacks.extend(begun.difference(&planned).map(|name| {
+        format!(
+            "{name} is only in a point that has expired; what was restored of it stays read-only"
+        )
+    }));
+    begun.extend(planned);
 }
 
 async fn restore(

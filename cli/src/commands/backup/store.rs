@@ -54,7 +54,31 @@ impl S3Arguments {
         if location.starts_with("s3://") {
             options.credentials = self.credentials(variable)?;
         }
-        Store::at(location, &options).map_err(|error| usage(&error))
+        let store = Store::at(location, &options).map_err(|error| usage(&error))?;
+        Ok(self.repeat_in(store))
+    }
+
+    /// Lets the commands that messages suggest reach the same server with the same keys.
+    fn repeat_in(&self, mut store: Store) -> Store {
+        for (name, value) in [
+            ("--s3-endpoint", &self.s3_endpoint),
+            ("--s3-region", &self.s3_region),
+            ("--s3-profile", &self.s3_profile),
+        ] {
+            if value.is_some() && store.local_path().is_none() {
+                store = store.with_option(name, value.as_deref());
+            }
+        }
+        for (name, is_given) in [
+            ("--s3-instance-role", self.s3_instance_role),
+            ("--s3-web-identity", self.s3_web_identity),
+            ("--s3-container-role", self.s3_container_role),
+        ] {
+            if is_given {
+                store = store.with_option(name, None);
+            }
+        }
+        store
     }
 
     /// The source of keys that an option asks for. No variable selects one by itself.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::ErrorCode;
 use quorate_copy::clock::now_us;
-use quorate_copy::{Backup, CopyProgress, Notes, Verification};
+use quorate_copy::{Backup, CopyProgress, Verification};
 use quorate_protocol::internal::shell_word;
 use quorate_protocol::quantity::{counted, rounded_size};
 use serde::Serialize;
@@ -49,20 +49,22 @@ struct VerifyOutput<'a> {
 
 pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failure> {
     let store = arguments.s3.store(&arguments.destination)?;
-    let store = arguments.identities.apply(store)?;
+    let store = arguments.identities.apply_if_given(store)?;
     runtime::run(async {
         // The age counts from the start: points that are written during the check are not seen.
         let began_us = now_us();
         let (backup, progress) = (Backup::open(store).await?, CopyProgress::default());
         let found = progress::show(output, &progress, Box::pin(backup.verify(&progress))).await?;
-        let notes = match &found.last_good {
-            Some(point) => backup.point_with_notes(point.number).await?.1,
-            None => Notes::default(),
-        };
+        if backup.is_opaque() && !output.is_json() {
+            output.note(
+                "the hashes were checked; --identity also checks that the key decrypts the backup",
+            );
+        }
+        let notes = &found.notes;
         let last_good = found
             .last_good
             .as_ref()
-            .map(|point| PointOutput::of(point, &notes));
+            .map(|point| PointOutput::of(point, notes));
         let is_complete = last_good
             .as_ref()
             .is_some_and(|point| point.incomplete.is_empty());
@@ -73,7 +75,7 @@ pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failur
                 counted(found.damaged, "problem")
             );
             let failure = Failure::local(message).with_code(ErrorCode::CORRUPT_BATCH);
-            return Err(failure.with_help(repair(&found, &backup)));
+            return Err(failure.with_help(repair(&found, &backup, &arguments.identities)));
         }
         let Some(point) = &found.last_good else {
             return Err(failed("the backup has no point".to_owned()).with_help(SEE_LOG));
@@ -126,28 +128,31 @@ fn check_copy_age(topic: &str, age: Duration, max: Duration) -> Result<(), Failu
     Err(failed(message).with_help("check that `quorate mirror` runs; if the source has deleted the topic, delete or promote its copy"))
 }
 
-/// What to do about a damaged backup.
-fn repair(found: &Verification, backup: &Backup) -> String {
-    let place = shell_word(backup.location());
-    let anew = match backup.damage() {
-        Some(_) => "start a backup in an empty destination",
-        None => {
-            "delete the damaged data files, and `quorate backup create` copies their topics anew"
-        }
+/// What to do about a damaged backup. No step costs a good point.
+fn repair(found: &Verification, backup: &Backup, identities: &Identities) -> String {
+    let place = backup.arguments();
+    let anew = if backup.damage().is_some() {
+        "keep this backup, and start one in an empty destination".to_owned()
+    } else if let Some(point) = found.first_good {
+        return format!(
+            "the newest point is intact; `quorate backup prune {place} --before {point}` deletes the damaged points, and no others"
+        );
+    } else if found.good_since_us.is_some() {
+        return "the newest point is intact; keep all files, which earlier points may need, until --keep has deleted the damaged ones".to_owned();
+    } else {
+        let topics = found.damaged_topics.join(",");
+        format!(
+            "keep all files, and run your `quorate backup create` once with `--anew {}` and without --follow",
+            shell_word(if topics.is_empty() { "*" } else { &topics })
+        )
     };
-    match (&found.last_good, found.good_since_us) {
-        (Some(newest), Some(since_us)) if backup.damage().is_none() => {
-            let intact = Duration::from_micros(newest.finished_us.saturating_sub(since_us));
-            format!(
-                "the newest point is intact; `quorate backup prune {place} --keep {}s` deletes the points up to the last damaged one",
-                intact.as_secs()
-            )
-        }
-        (Some(point), _) => format!(
-            "{anew}; `quorate backup restore {place} --point {}` works",
+    match &found.last_good {
+        Some(point) => format!(
+            "{anew}; `quorate backup restore {place}{} --point {}` works",
+            identities.words(),
             point.number
         ),
-        (None, _) => format!("{anew}; --topics may still restore intact topics"),
+        None => format!("{anew}; --topics may still restore intact topics"),
     }
 }
 

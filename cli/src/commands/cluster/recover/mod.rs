@@ -112,6 +112,7 @@ async fn write(
         return Err(Failure::usage(format!("{into} already has a backup"))
             .with_help("use a new directory for each data directory; `quorate backup restore` takes several"));
     }
+    writer.bind_blocks().await?;
     let topics = metadata::topics(&survivor);
     let mut recovery = Recovery {
         on_gap: if arguments.fill_gaps {

@@ -1,0 +1,156 @@
+//! Decides what a mirror may do to a group that the target has under the name of one in the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_protocol::ErrorCode;
+use tokio::sync::OnceCell;
+
+use crate::error::{Error, Result};
+use crate::mirror::route::MirrorRoute;
+use crate::mirror::standby::OwnTopics;
+use crate::point::GroupPoint;
+
+/// The groups of the target during one round.
+pub(super) struct TargetGroups<'a> {
+    route: &'a MirrorRoute,
+    own_topics: &'a OwnTopics,
+    present: BTreeMap<String, GroupPoint>,
+    /// The groups with a position in one of the target's own topics.
+    consumers: OnceCell<BTreeSet<String>>,
+}
+
+/// How a group of the target relates to the source's.
+enum Relation<'a> {
+    /// It can take the positions as it is.
+    Equal,
+    /// It is missing, or is a copy with other settings.
+    Outdated,
+    /// It is not, or not only, a copy, and differs.
+    Own(&'a GroupPoint),
+}
+
+impl<'a> TargetGroups<'a> {
+    pub(super) async fn read(route: &'a MirrorRoute, own_topics: &'a OwnTopics) -> Result<Self> {
+        Ok(Self {
+            route,
+            own_topics,
+            present: route.target.groups().await?,
+            consumers: OnceCell::new(),
+        })
+    }
+
+    /// Deletes the copies of groups that the source has deleted and created again. Only a target
+    /// without topics of its own is known to have no groups of its own.
+    pub(super) async fn delete_predecessors(&mut self, groups: &[GroupPoint]) {
+        let admin = self.route.target.client().admin();
+        for group in groups.iter().filter(|_| self.own_topics.is_empty()) {
+            if self
+                .present
+                .get(&group.name)
+                .is_some_and(|own| !own.is_same_group(group))
+            {
+                match admin.delete_group(&group.name).await {
+                    Err(error) if error.code() != ErrorCode::UNKNOWN_GROUP => {
+                        // It counts as the target's own, and the round names it if it differs.
+                        tracing::warn!(%error, "could not delete the earlier group {}", group.name);
+                    }
+                    _ => drop(self.present.remove(&group.name)),
+                }
+            }
+        }
+    }
+
+    /// What [`Self::write`] would change in a group of the target's own, if it may.
+    pub(super) async fn own_change(&self, group: &GroupPoint) -> Result<Option<String>> {
+        Ok(match self.relation(group).await? {
+            Relation::Own(own) if own.starts_like(group) => Some(format!(
+                "the group {} of {} gets {}",
+                group.name,
+                self.route.target_name,
+                differences(group, own)
+            )),
+            _ => None,
+        })
+    }
+
+    /// Makes the target have a group that can take the positions of `group`.
+    pub(super) async fn write(&self, group: &GroupPoint, may_change_own: bool) -> Result<()> {
+        let target = &self.route.target_name;
+        match self.relation(group).await? {
+            Relation::Equal => Ok(()),
+            Relation::Own(own) if !own.starts_like(group) => Err(Error::refused(
+                format!("{target} has another group of this name, with another order or start"),
+                format!("if no program there needs it, delete it in {target}"),
+            )),
+            Relation::Own(own) if !may_change_own => Err(Error::refused(
+                format!(
+                    "{target} may use it for its own topics, so it does not get {}",
+                    differences(group, own)
+                ),
+                "to accept that, run one round with --once --adopt",
+            )),
+            Relation::Outdated | Relation::Own(_) => {
+                self.route
+                    .target
+                    .create_groups(std::slice::from_ref(group), true)
+                    .await
+            }
+        }
+    }
+
+    async fn relation(&self, group: &GroupPoint) -> Result<Relation<'_>> {
+        let Some(own) = self.present.get(&group.name) else {
+            return Ok(Relation::Outdated);
+        };
+        let is_equal = own.settings == group.settings && own.starts_like(group);
+        if is_equal && own.authors == group.authors {
+            return Ok(Relation::Equal);
+        }
+        if own.is_same_group(group) && !self.may_consume_own_topic(&own.name).await? {
+            return Ok(Relation::Outdated);
+        }
+        Ok(if is_equal {
+            Relation::Equal
+        } else {
+            Relation::Own(own)
+        })
+    }
+
+    async fn may_consume_own_topic(&self, group: &str) -> Result<bool> {
+        let find = async || {
+            let (copies, mut names) = (self.route.target.client().copies(), BTreeSet::new());
+            for topic in &self.own_topics.visible {
+                for number in 0..topic.partitions {
+                    let partition = copies.partition(&topic.name, topic.id, number);
+                    names.extend(
+                        partition
+                            .state_with_positions()
+                            .await?
+                            .positions
+                            .into_keys(),
+                    );
+                }
+            }
+            Result::<_>::Ok(names)
+        };
+        Ok(self.own_topics.has_hidden
+            || Box::pin(self.consumers.get_or_try_init(find))
+                .await?
+                .contains(group))
+    }
+}
+
+/// The settings of `group` that `own` lacks.
+fn differences(group: &GroupPoint, own: &GroupPoint) -> String {
+    let changed = group
+        .settings
+        .iter()
+        .filter(|(name, value)| own.settings.get(*name) != Some(value));
+    let texts = changed.map(|(name, value)| match (name.as_str(), value.as_str()) {
+        ("release", "true") => {
+            "release=true, which deletes the records that it has finished".to_owned()
+        }
+        _ => format!("{name}={value}"),
+    });
+    texts.collect::<Vec<_>>().join(", ")
+}
