@@ -1579,7 +1579,8 @@ quorate_status_t quorate_table_open(struct quorate_client_t *client,
  * one record, or none if the key has no message, is deleted or has expired.
  * Does not block. Call it from any thread.
  *
- * Errors, with `*out` NULL: `QUORATE_E_CLOSED`: the table or its client was closed.
+ * Errors, with `*out` NULL: `QUORATE_E_CLOSED`: the table or its client was closed. Others: why
+ * the table does not follow its topic at present, as for `quorate_table_changed`.
  *
  * Preconditions:
  * `key` points to `key_len` bytes. `out` is NULL or points to memory for a handle.
@@ -1613,8 +1614,8 @@ size_t quorate_table_len(struct quorate_table_t *table);
  * any thread; each change is reported to one caller.
  *
  * Errors: `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: nothing has changed. Others: the
- * table does not follow the topic any more, for example because the topic was deleted. The records
- * stay as they were.
+ * table does not follow the topic, for example because the topic was deleted or the cluster
+ * refuses this client. The error is repeated until the table has read the topic again.
  */
 quorate_status_t quorate_table_changed(struct quorate_table_t *table, int32_t timeout_ms);
 

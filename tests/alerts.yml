@@ -109,6 +109,14 @@ tests:
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 9m, exp_samples: [{labels: '{}', value: 0}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 11m, exp_samples: [{labels: '{}', value: 1}]}
+  - name: a CA raises an alert 183 days before its end
+    interval: 1m
+    input_series:
+      - {series: 'quorate_tls_ca_not_before_seconds{job="quorate",instance="a",ca="peer"}', values: -141868200x20}
+      - {series: 'quorate_tls_ca_not_after_seconds{job="quorate",instance="a",ca="peer"}', values: 15811800x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 9m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 11m, exp_samples: [{labels: '{}', value: 1}]}
   - name: a broker that is behind for a minute raises an alert
     interval: 1m
     input_series:

@@ -1,12 +1,16 @@
 //! Issues certificates with the CAs in one directory.
 //!
 //! Identity and usages come from the request. Only the public key of a CSR is used.
+//!
+//! While a CA is being replaced, its file lists the new and the old certificate. The one that
+//! belongs to the private key signs.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use rcgen::{Issuer, KeyPair, PublicKeyData, SubjectPublicKeyInfo};
+use rustls_pki_types::CertificateDer;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer;
 
@@ -113,8 +117,17 @@ pub enum IssueError {
         path: PathBuf,
     },
     /// The certificate to renew is valid as long as its CA.
-    #[error("the {authority} in {} expires at the same time as the certificate: create new CAs", .path.display())]
+    #[error("the {authority} in {} expires no later than the certificate: create new CAs", .path.display())]
     AuthorityExpires {
+        /// `peer CA` or `client CA`.
+        authority: &'static str,
+        /// The CA's certificate.
+        path: PathBuf,
+    },
+    /// The CA has expired, or is not valid yet.
+    #[error("the {authority} in {} is not valid at this time: check the clock of this machine, or create new CAs", .path.display())]
+    #[non_exhaustive]
+    AuthorityNotValid {
         /// `peer CA` or `client CA`.
         authority: &'static str,
         /// The CA's certificate.
@@ -182,15 +195,26 @@ pub struct Issued {
     pub sans: Vec<String>,
 }
 
-/// The certificate of a CA.
+/// The certificate file of a CA.
 #[derive(Clone, Debug)]
 pub(crate) struct AuthorityCertificate {
     pub(crate) path: PathBuf,
+    /// The whole file.
     pub(crate) pem: String,
-    pub(crate) not_after: SystemTime,
+    /// The CA that signs.
+    pub(crate) signer: ListedAuthority,
+    /// That one, and those that it replaces or that will replace it.
+    pub(crate) listed: Vec<ListedAuthority>,
 }
 
-/// Both CAs of a cluster. A private key is read only when it signs.
+/// One CA in a certificate file.
+#[derive(Clone, Debug)]
+pub(crate) struct ListedAuthority {
+    pub(crate) der: CertificateDer<'static>,
+    pub(crate) validity: Validity,
+}
+
+/// Both CAs of a cluster. Their private keys are not kept in memory.
 #[derive(Clone, Debug)]
 pub struct Authority {
     dir: PathBuf,
@@ -257,7 +281,7 @@ impl Authority {
         Ok(issued)
     }
 
-    /// Checks the request. No private key is read before.
+    /// Checks the request.
     pub(crate) fn checked(&self, request: &IssueRequest) -> Result<CheckedRequest, IssueError> {
         let identity = Identity::new(&self.cluster, request.role, &request.name)?;
         let hosts = hosts(request)?;
@@ -270,7 +294,7 @@ impl Authority {
         }
         let authority = self.certificate(kind);
         let validity = Validity::starting(request.now, lifetime)
-            .filter(|validity| validity.not_after <= authority.not_after)
+            .filter(|validity| validity.not_after <= authority.signer.validity.not_after)
             .ok_or_else(|| IssueError::BeyondAuthority {
                 authority: kind.common_name(),
                 path: authority.path.clone(),
@@ -315,12 +339,8 @@ impl Authority {
     ) -> Result<(String, [u8; 16]), IssueError> {
         let serial = random_serial()?;
         let params = template::leaf(&checked.identity, &checked.hosts, checked.validity, &serial)?;
-        let issuer_pem = &self
-            .certificate(AuthorityKind::of(checked.identity.role()))
-            .pem;
-        let issuer_der = quorate_pem::certificate(issuer_pem.as_bytes())
-            .map_err(|error| IssueError::Crypto(error.to_string()))?;
-        let issuer = Issuer::from_ca_cert_der(&issuer_der, authority_key)?;
+        let authority = self.certificate(AuthorityKind::of(checked.identity.role()));
+        let issuer = Issuer::from_ca_cert_der(&authority.signer.der, authority_key)?;
         Ok((params.signed_by(key, &issuer)?.pem(), serial))
     }
 
@@ -379,10 +399,10 @@ impl Authority {
             certificate: certificate.path.clone(),
         };
         let key = KeyPair::try_from(&der).map_err(|_| mismatch())?;
-        match inspect::public_key(certificate.pem.as_bytes()) {
-            Ok(public) if public == key.public_key_raw() => Ok(key),
-            _ => Err(mismatch()),
+        if !inspect::has_key(&certificate.signer.der, &key) {
+            return Err(mismatch());
         }
+        Ok(key)
     }
 }
 
@@ -443,14 +463,36 @@ fn load_certificate(
             facts.common_name.escape_default()
         )));
     }
+    // The file may also list CAs of others, whose certificates are not renewed here.
+    let listed: Vec<_> = quorate_pem::certificates(pem.as_bytes())
+        .map_err(|error| refuse(error.explained(path.display())))?
+        .into_iter()
+        .filter_map(|der| {
+            let other = inspect::authority_facts(&der).ok()?;
+            let validity = other.validity;
+            let is_own = other.cluster == facts.cluster && other.common_name == expected;
+            is_own.then_some(ListedAuthority { der, validity })
+        })
+        .collect();
+    let validity = facts.validity;
+    // Signing reports a key that cannot be read, or that belongs to none of them.
+    let signer = owner_of_key(&listed, &key_path(dir, kind));
+    let signer = signer.unwrap_or(ListedAuthority { der, validity });
     Ok((
         facts.cluster,
         AuthorityCertificate {
             path,
             pem,
-            not_after: facts.not_after,
+            signer,
+            listed,
         },
     ))
+}
+
+fn owner_of_key(listed: &[ListedAuthority], key_file: &Path) -> Option<ListedAuthority> {
+    let key = KeyPair::try_from(&files::read_key_file(key_file).ok()?).ok()?;
+    let mut owners = listed.iter().filter(|ca| inspect::has_key(&ca.der, &key));
+    owners.next().cloned()
 }
 
 /// A random positive number of 16 bytes, without leading zeros.

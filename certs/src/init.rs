@@ -5,7 +5,9 @@ use std::time::SystemTime;
 
 use rcgen::{CertificateParams, KeyPair};
 
-use crate::authority::{Authority, AuthorityCertificate, IssueError, IssueRequest, Issued};
+use crate::authority::{
+    Authority, AuthorityCertificate, IssueError, IssueRequest, Issued, ListedAuthority,
+};
 use crate::files::NewFiles;
 use crate::identity::Role;
 use crate::inspect::key_matches;
@@ -135,7 +137,9 @@ fn authority(
     let key = KeyPair::generate()?;
     let params: CertificateParams =
         template::authority(kind, &request.cluster, request.development, validity)?;
-    let pem = params.self_signed(&key)?.pem();
+    let certificate = params.self_signed(&key)?;
+    let (pem, der) = (certificate.pem(), certificate.der().clone());
+    let signer = ListedAuthority { der, validity };
     let path = authority::certificate_path(&request.out, kind);
     files.private(
         &authority::key_path(&request.out, kind),
@@ -147,7 +151,8 @@ fn authority(
         AuthorityCertificate {
             path,
             pem,
-            not_after: validity.not_after,
+            listed: vec![signer.clone()],
+            signer,
         },
     ))
 }

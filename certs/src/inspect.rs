@@ -16,7 +16,7 @@ use x509_parser::x509::X509Name;
 use crate::files;
 use crate::files::KeyFileError;
 use crate::identity::Identity;
-use crate::template::{DEVELOPMENT_UNIT, Host, backdated_by};
+use crate::template::{DEVELOPMENT_UNIT, Host, Validity, backdated_by};
 
 /// Why a certificate or key cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -107,6 +107,24 @@ pub fn inspect(path: &Path) -> Result<CertificateReport, InspectError> {
     Ok(report(&certificate))
 }
 
+/// Reads the first certificate of a PEM file, or its replacement in that file if that ends later.
+///
+/// # Errors
+/// As for [`inspect`].
+#[doc(hidden)]
+pub fn inspect_authority(path: &Path) -> Result<CertificateReport, InspectError> {
+    let first = inspect(path)?;
+    let text = fs::read(path).map_err(|source| InspectError::Io {
+        path: path.to_owned(),
+        source,
+    })?;
+    let listed = with_first_subject(&text);
+    let reports = listed
+        .iter()
+        .filter_map(|der| Some(report(&parse(der).ok()?)));
+    Ok(reports.max_by_key(|ca| ca.not_after).unwrap_or(first))
+}
+
 /// Reads the first certificate of a PEM text, if it has a valid one.
 #[doc(hidden)]
 #[must_use]
@@ -135,7 +153,7 @@ pub fn key_matches(certificate: &Path, key: &Path) -> Result<bool, InspectError>
 pub(crate) struct AuthorityFacts {
     pub(crate) cluster: String,
     pub(crate) common_name: String,
-    pub(crate) not_after: SystemTime,
+    pub(crate) validity: Validity,
 }
 
 /// Reads the properties of a CA certificate, or returns why it is not valid.
@@ -154,14 +172,26 @@ pub(crate) fn authority_facts(der: &[u8]) -> Result<AuthorityFacts, String> {
     Ok(AuthorityFacts {
         cluster: cluster.to_owned(),
         common_name,
-        not_after: report.not_after,
+        validity: Validity {
+            not_before: report.not_before,
+            not_after: report.not_after,
+        },
     })
 }
 
-/// The raw public key of the first certificate of a PEM text.
-pub(crate) fn public_key(pem: &[u8]) -> Result<Vec<u8>, String> {
-    let der = quorate_pem::certificate(pem).map_err(|error| error.to_string())?;
-    Ok(parse(&der)?.public_key().subject_public_key.data.to_vec())
+/// Whether the private key belongs to a certificate (DER).
+pub(crate) fn has_key(der: &[u8], key: &KeyPair) -> bool {
+    parse(der)
+        .is_ok_and(|parsed| parsed.public_key().subject_public_key.data == key.public_key_raw())
+}
+
+/// The first certificate of a PEM text and those with the same subject: a CA and its replacements.
+pub(crate) fn with_first_subject(pem: &[u8]) -> Vec<CertificateDer<'static>> {
+    let subject = |der: &CertificateDer<'_>| Some(parse(der).ok()?.subject().to_string());
+    let mut all = quorate_pem::certificates(pem).unwrap_or_default();
+    let first = all.first().and_then(subject);
+    all.retain(|der| subject(der) == first);
+    all
 }
 
 /// Lower-case hexadecimal, two digits a byte.

@@ -24,8 +24,12 @@ pub use identity::{Identity, NameError, Role};
 #[doc(hidden)]
 pub use init::initialised_cluster;
 pub use init::{BrokerRequest, InitError, InitRequest, Initialised, init};
+#[doc(hidden)]
+pub use inspect::inspect_authority;
 pub use inspect::{CertificateReport, InspectError, inspect, inspect_text, key_matches};
 pub use renew::Renewed;
 pub use request::{SigningRequest, key_number};
+#[doc(hidden)]
+pub use template::ca_warning;
 pub use template::{CA_LIFETIME, backdated_by, is_host};
 pub use token::{ClientFiles, JoinToken, TokenError};

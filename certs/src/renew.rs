@@ -17,7 +17,7 @@ use crate::files::{KeyFileError, NewFiles, WriteError};
 use crate::identity::{Identity, Role};
 use crate::inspect::InspectError;
 use crate::template::{AuthorityKind, Host, Validity};
-use crate::{files, inspect};
+use crate::{files, inspect, template};
 
 /// A renewed certificate.
 #[derive(Clone, Debug)]
@@ -30,7 +30,8 @@ pub struct Renewed {
 }
 
 impl Authority {
-    /// The certificate of the CA that issues brokers' certificates (PEM).
+    /// The certificate of the CA that issues brokers' certificates (PEM), and that of the old or
+    /// new one while it is being replaced.
     #[must_use]
     pub fn peer_ca(&self) -> &str {
         &self.certificate(AuthorityKind::Peer).pem
@@ -59,10 +60,8 @@ impl Authority {
             self.signing_key(kind, role)
                 .map_err(|error| error.to_string())?;
             let own = self.certificate(kind);
-            let der = quorate_pem::certificate(own.pem.as_bytes())
-                .map_err(|error| error.explained(own.path.display()))?;
             let trusted = quorate_pem::certificates(trusted).unwrap_or_default();
-            if !trusted.contains(&der) {
+            if !trusted.contains(&own.signer.der) {
                 let path = own.path.display();
                 return Err(format!(
                     "brokers would refuse certificates of {path}, because it is not in {key}: add it there"
@@ -76,7 +75,8 @@ impl Authority {
     /// (DER). `longest` can shorten the lifetime.
     ///
     /// # Errors
-    /// This CA has not issued the certificate, cannot sign, or expires together with it.
+    /// No CA in the certificate file has issued the certificate, or the CA cannot sign, is not
+    /// valid at `now`, or expires together with the certificate.
     pub fn renew(
         &self,
         certificate: &[u8],
@@ -105,12 +105,23 @@ impl Authority {
             path: authority.path.clone(),
         };
         let earlier = inspect::parse(certificate).map_err(|_| elsewhere())?;
-        if !is_issued_by(&earlier, authority.pem.as_bytes()) {
+        if !authority
+            .listed
+            .iter()
+            .any(|ca| is_issued_by(&earlier, &ca.der))
+        {
             return Err(elsewhere());
         }
         let report = inspect::report(&earlier);
         let identity = report.identity.ok_or_else(elsewhere)?;
-        let validity = Validity {
+        let signer = authority.signer.validity;
+        if !(signer.not_before..signer.not_after).contains(&now) {
+            return Err(IssueError::AuthorityNotValid {
+                authority: kind.common_name(),
+                path: authority.path.clone(),
+            });
+        }
+        let mut validity = Validity {
             not_before: report.not_before,
             not_after: report.not_after,
         };
@@ -118,8 +129,17 @@ impl Authority {
             authority: kind.common_name(),
             path: authority.path.clone(),
         };
-        if authority.not_after <= validity.not_after && added.is_empty() {
+        // With a renewal, the holder also gets the CA that is about to replace the signer.
+        let mut ends = authority.listed.iter().map(|ca| ca.validity.not_after);
+        let is_useful =
+            signer.not_after >= validity.not_after && ends.any(|end| end > validity.not_after);
+        if !is_useful && validity.not_before <= now && added.is_empty() {
             return Err(expires());
+        }
+        // Version 0.4 issued such a certificate if its clock was past the end of the CA.
+        if validity.not_before > validity.not_after {
+            validity =
+                Validity::starting(now, template::default_lifetime(role)).ok_or_else(expires)?;
         }
         let mut hosts: Vec<_> = report
             .sans
@@ -129,7 +149,7 @@ impl Authority {
         for host in added {
             hosts.push(Host::parse(host).ok_or_else(|| IssueError::Host(host.clone()))?);
         }
-        let validity = validity.renewed(now, longest, authority.not_after);
+        let validity = validity.renewed(now, longest, signer.not_after);
         let checked = CheckedRequest {
             identity,
             hosts,
@@ -216,12 +236,9 @@ fn holder(certificate: &[u8]) -> Option<Identity> {
     inspect::report(&parsed).identity
 }
 
-/// Whether the signature of a certificate is that of this CA (PEM).
+/// Whether the signature of a certificate is that of this CA (DER).
 fn is_issued_by(certificate: &X509Certificate<'_>, authority: &[u8]) -> bool {
-    let Ok(der) = quorate_pem::certificate(authority) else {
-        return false;
-    };
-    let authority = inspect::parse(&der);
+    let authority = inspect::parse(authority);
     authority.is_ok_and(|authority| {
         let key = authority.public_key();
         certificate.verify_signature(Some(key)).is_ok()
@@ -234,6 +251,7 @@ mod tests {
 
     use super::*;
     use crate::init::{BrokerRequest, InitRequest, Initialised, init};
+    use crate::token::{ClientFiles, JoinToken};
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -242,16 +260,20 @@ mod tests {
     }
 
     fn cluster(dir: &Path) -> Initialised {
+        cluster_at(dir, "prod", now())
+    }
+
+    fn cluster_at(dir: &Path, name: &str, now: SystemTime) -> Initialised {
         let broker = BrokerRequest {
             name: "broker-1".to_owned(),
             hosts: vec!["b1.example.org".to_owned(), "192.0.2.1".to_owned()],
         };
         let request = InitRequest {
-            cluster: "prod".to_owned(),
+            cluster: name.to_owned(),
             out: dir.join("ca"),
             brokers: vec![broker],
             development: false,
-            now: now(),
+            now,
         };
         init(&request).unwrap()
     }
@@ -348,5 +370,101 @@ mod tests {
         assert!(refused.unwrap_err().contains("tls.client_ca_file"));
         fs::remove_file(own.dir.join("client-ca.key")).unwrap();
         assert!(authority.check(&peer, &both).is_err());
+    }
+
+    /// Puts the CAs of `new` before those of `old`.
+    fn list_both(new: &Initialised, old: &Initialised) {
+        for files in [
+            [&new.peer_ca, &old.peer_ca],
+            [&new.client_ca, &old.client_ca],
+        ] {
+            fs::write(files[1], files.map(|file| fs::read(file).unwrap()).concat()).unwrap();
+        }
+    }
+
+    fn is_signed_by(certificate: &Path, ca: &[u8]) -> bool {
+        is_issued_by(&inspect::parse(&der(certificate)).unwrap(), ca)
+    }
+
+    #[test]
+    fn key_decides_which_listed_ca_signs() {
+        let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let late = now() + DAY * (5 * 365 - 1);
+        let (old, new) = (cluster(dir.path()), cluster_at(other.path(), "prod", late));
+        let file = &old.admin.cert_file;
+        let renew = || {
+            Authority::load(&old.dir)
+                .unwrap()
+                .renew_file(file, None, late)
+        };
+        let (old_ca, new_ca) = (der(&old.client_ca), der(&new.client_ca));
+        assert_eq!(renew().unwrap().not_after, late + DAY);
+        list_both(&new, &old);
+        // It gains no time, but its holder learns of the new CA.
+        assert_eq!(renew().unwrap().not_after, late + DAY);
+        assert!(is_signed_by(file, &old_ca));
+        fs::copy(new.dir.join("client-ca.key"), old.dir.join("client-ca.key")).unwrap();
+        assert_eq!(renew().unwrap().not_after, late + DAY * 7);
+        assert!(is_signed_by(file, &new_ca));
+        let authority = Authority::load(&old.dir).unwrap();
+        let read = |path: &Path| fs::read(path).unwrap();
+        authority
+            .check(&read(&old.peer_ca), &read(&new.client_ca))
+            .unwrap();
+        assert!(
+            authority
+                .check(&read(&new.peer_ca), &read(&new.client_ca))
+                .is_err()
+        );
+    }
+
+    #[test]
+    fn listed_ca_of_another_cluster_is_not_replaced() {
+        let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (own, foreign) = (cluster(dir.path()), cluster_at(other.path(), "test", now()));
+        let both = [&own.client_ca, &foreign.client_ca].map(|file| fs::read(file).unwrap());
+        fs::write(&own.client_ca, both.concat()).unwrap();
+        let authority = Authority::load(&own.dir).unwrap();
+        let refused = authority.renew(&der(&foreign.admin.cert_file), None, now());
+        assert!(matches!(refused, Err(IssueError::IssuedElsewhere { .. })));
+    }
+
+    #[test]
+    fn token_has_both_cas_during_a_replacement() {
+        let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (old, new) = (cluster(dir.path()), cluster(other.path()));
+        list_both(&new, &old);
+        let read = |path: &Path| fs::read_to_string(path).unwrap();
+        let token = JoinToken {
+            holder: "client/till".to_owned(),
+            servers: "b1.example.org:4747".to_owned(),
+            files: ClientFiles {
+                ca: read(&old.peer_ca),
+                certificate: read(&old.admin.cert_file),
+                key: read(old.admin.key_file.as_ref().unwrap()),
+            },
+        };
+        assert_eq!(JoinToken::parse(&token.to_text().unwrap()), Ok(token));
+    }
+
+    #[test]
+    fn renewal_with_a_wrong_clock_is_refused_or_repaired() {
+        let dir = tempfile::tempdir().unwrap();
+        let made = cluster(dir.path());
+        let (authority, file) = (
+            Authority::load(&made.dir).unwrap(),
+            &made.brokers[0].cert_file,
+        );
+        for outside in [now() - DAY, now() + DAY * 5 * 365] {
+            let refused = authority.renew_file(file, None, outside);
+            assert!(matches!(refused, Err(IssueError::AuthorityNotValid { .. })));
+        }
+        for ahead in [60, 5 * 365 - 1] {
+            authority
+                .renew_file(file, None, now() + DAY * ahead)
+                .unwrap();
+            let repaired = authority.renew_file(file, None, now()).unwrap();
+            assert_eq!(repaired.not_after, now() + DAY * 30);
+        }
     }
 }

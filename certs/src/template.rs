@@ -13,6 +13,14 @@ use crate::identity::{Identity, Role};
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The lifetime of a CA.
 pub const CA_LIFETIME: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
+
+/// How long before the end of a CA with this lifetime operators are warned: six months, so that
+/// every client can renew during the replacement, and at most a fifth of the lifetime.
+#[must_use]
+pub fn ca_warning(lifetime: Duration) -> Duration {
+    (DAY * 183).min(lifetime / 5)
+}
+
 /// Certificates are valid from this long before their creation, for machines with clocks that are
 /// behind.
 const BACKDATED: Duration = Duration::from_secs(5 * 60);
@@ -91,8 +99,8 @@ impl Validity {
         })
     }
 
-    /// A validity as long as this one, or as `longest` if that is shorter, from `now`. It ends at
-    /// `end` at the latest.
+    /// A validity as long as this one, or as `longest` if that is shorter, from `now`. If it would
+    /// pass `end`, it begins earlier instead: its length is the lifetime of all later renewals.
     pub(crate) fn renewed(
         self,
         now: SystemTime,
@@ -104,9 +112,12 @@ impl Validity {
             .checked_sub(BACKDATED)
             .filter(|left| !left.is_zero())
             .unwrap_or(length);
-        let mut renewed = Self::starting(now, longest.map_or(lifetime, |max| max.min(lifetime)))?;
-        renewed.not_after = renewed.not_after.min(end);
-        Some(renewed)
+        let renewed = Self::starting(now, longest.map_or(lifetime, |max| max.min(lifetime)))?;
+        let excess = renewed.not_after.duration_since(end).unwrap_or_default();
+        Some(Self {
+            not_before: renewed.not_before - excess,
+            not_after: renewed.not_after - excess,
+        })
     }
 }
 
@@ -284,9 +295,17 @@ mod tests {
         assert_eq!(renewed.not_after, issued + DAY * 5);
         let last = renewed.renewed(issued + DAY * 5, None, end).unwrap();
         assert_eq!(last.not_after, end);
+        let under_new_ca = last.renewed(end, None, end + DAY * 9).unwrap();
+        assert_eq!(under_new_ca.not_after, end + DAY * 3);
         for (wanted, expected) in [(DAY, DAY), (DAY * 9, DAY * 3)] {
             let renewed = first.renewed(issued, Some(wanted), end).unwrap();
             assert_eq!(renewed.not_after, issued + expected);
         }
+    }
+
+    #[test]
+    fn warning_comes_six_months_or_a_fifth_before_a_ca_ends() {
+        let warnings = [CA_LIFETIME, DAY * 90].map(ca_warning);
+        assert_eq!(warnings, [DAY * 183, DAY * 18]);
     }
 }

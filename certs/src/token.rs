@@ -91,7 +91,10 @@ impl JoinToken {
         let mut bytes = Vec::new();
         let texts = [self.holder.as_bytes(), self.servers.as_bytes()];
         let parts: [&[u8]; 3] = [&ca, &own, key.secret_der()];
-        for part in texts.into_iter().chain(parts) {
+        // While the CA is being replaced, a broker may have a certificate of either one.
+        let listed = inspect::with_first_subject(self.files.ca.as_bytes());
+        let other_cas = listed.iter().skip(1).map(|der| &**der);
+        for part in texts.into_iter().chain(parts).chain(other_cas) {
             let length = u16::try_from(part.len()).map_err(|_| TokenError::Pem)?;
             bytes.extend(length.to_be_bytes());
             bytes.extend(part);
@@ -124,27 +127,27 @@ impl JoinToken {
             .decode(coded)
             .map_err(|_| TokenError::Damaged)?;
         let mut rest = bytes.as_slice();
-        let mut part = || {
+        let mut parts = Vec::new();
+        while !rest.is_empty() {
             let (length, after) = rest.split_first_chunk().ok_or(TokenError::Damaged)?;
             let length = usize::from(u16::from_be_bytes(*length));
             let (part, after) = after.split_at_checked(length).ok_or(TokenError::Damaged)?;
+            parts.push(part);
             rest = after;
-            Ok(part)
+        }
+        let [holder, servers, ca, certificate, key, other_cas @ ..] = parts.as_slice() else {
+            return Err(TokenError::Damaged);
         };
-        let holder = part()?;
-        let servers = part()?;
-        let ca = part()?;
-        let certificate = part()?;
-        let key = part()?;
-        let text = |part: &[u8]| String::from_utf8(part.to_vec()).map_err(|_| TokenError::Damaged);
-        if !rest.is_empty() {
+        if other_cas.iter().any(|der| inspect::parse(der).is_err()) {
             return Err(TokenError::Damaged);
         }
+        let cas = [ca].into_iter().chain(other_cas);
+        let text = |part: &[u8]| String::from_utf8(part.to_vec()).map_err(|_| TokenError::Damaged);
         Ok(Self {
             holder: text(holder)?,
             servers: text(servers)?,
             files: ClientFiles {
-                ca: pem("CERTIFICATE", ca),
+                ca: cas.map(|der| pem("CERTIFICATE", der)).collect(),
                 certificate: pem("CERTIFICATE", certificate),
                 key: pem("PRIVATE KEY", key),
             },

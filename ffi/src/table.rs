@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate::Record;
+use quorate::{ErrorCode, Record};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -31,7 +31,7 @@ struct KeyTable {
 
 /// What has happened to a table since the program last asked.
 struct TableChanges {
-    /// The latest change that was not reported yet. A failure is never cleared.
+    /// The latest change that was not reported yet. A failure stays until the next change.
     latest: Mutex<Option<quorate::Result<()>>>,
     /// Readable while `latest` has something.
     event: EventFd,
@@ -43,7 +43,9 @@ impl TableChanges {
         let mut follows = true;
         while follows {
             let changed = table.changed().await;
-            follows = changed.is_ok();
+            follows = !changed
+                .as_ref()
+                .is_err_and(|error| error.code() == ErrorCode::CLOSED);
             let mut latest = self.latest.lock();
             if latest.replace(changed).is_none() {
                 self.event.set();
@@ -151,6 +153,7 @@ unsafe fn look_up(
         if table.closed.is_cancelled() {
             return Err(Failure::closed("client of this table"));
         }
+        table.sdk.check()?;
         out.set(BATCHES.insert(Batch::new(find(&table.sdk)?))?);
         Ok(())
     })
@@ -160,7 +163,8 @@ unsafe fn look_up(
 /// one record, or none if the key has no message, is deleted or has expired.
 /// Does not block. Call it from any thread.
 ///
-/// Errors, with `*out` NULL: `QUORATE_E_CLOSED`: the table or its client was closed.
+/// Errors, with `*out` NULL: `QUORATE_E_CLOSED`: the table or its client was closed. Others: why
+/// the table does not follow its topic at present, as for `quorate_table_changed`.
 ///
 /// # Safety
 /// `key` points to `key_len` bytes. `out` is NULL or points to memory for a handle.
@@ -209,8 +213,8 @@ pub extern "C" fn quorate_table_len(table: *mut quorate_table_t) -> usize {
 /// any thread; each change is reported to one caller.
 ///
 /// Errors: `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: nothing has changed. Others: the
-/// table does not follow the topic any more, for example because the topic was deleted. The records
-/// stay as they were.
+/// table does not follow the topic, for example because the topic was deleted or the cluster
+/// refuses this client. The error is repeated until the table has read the topic again.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_table_changed(
     table: *mut quorate_table_t,

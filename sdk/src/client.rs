@@ -23,7 +23,7 @@ use crate::pool::State;
 use crate::producer::{ProducerBuilder, Publish, Unanswered};
 use crate::reader::Read;
 use crate::record::Record;
-use crate::renewal::{CertificateRenewer, RenewCertificate};
+use crate::renewal::RenewCertificate;
 use crate::requester;
 use crate::requester::OpenRequester;
 use crate::spool::OpenSpool;
@@ -266,14 +266,21 @@ impl Client {
     /// one. A client renews automatically after about two thirds of the lifetime, if it may write
     /// the file.
     pub fn renew_certificate(&self) -> RenewCertificate {
-        let core = &self.handle.core;
-        let renewer = CertificateRenewer::new(&core.pool, core.clock, &core.events);
-        RenewCertificate::new(renewer)
+        RenewCertificate::new(Arc::clone(&self.handle.core.renewer))
+    }
+
+    /// Finishes a renewal of the certificate that is due, as [`close`](Self::close) does within its
+    /// timeout. Waits at most two seconds. If this future is dropped, the certificate may or may
+    /// not be replaced.
+    #[doc(hidden)]
+    pub async fn finish_renewal(&self) {
+        self.handle.core.renewer.finish().await;
     }
 
     /// Refuses new work, waits at most `timeout` until accepted messages are answered, and closes
     /// the connections. Closing them takes at most one second more. May be called again. The
-    /// message of a [`publish`](Self::publish) that has begun counts as accepted.
+    /// message of a [`publish`](Self::publish) that has begun counts as accepted. Up to two
+    /// seconds of `timeout` go to a renewal of the certificate, if one is due.
     ///
     /// If this future is dropped, the producers stay closed, and the connections stay open until
     /// the client is dropped.
@@ -288,6 +295,7 @@ impl Client {
             unanswered.wait_for_calls().await;
             unanswered.close_rest(producers);
             unanswered.wait(&core.executor).await;
+            core.renewer.finish().await;
         };
         if core.executor.timeout(timeout, answering).await.is_err() {
             // The report counts the messages without an answer.

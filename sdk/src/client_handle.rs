@@ -12,7 +12,6 @@ use crate::error::{Error, Result};
 use crate::issued_positions::IssuedPositions;
 use crate::pool::PoolMaintainer;
 use crate::producer::{ProducerOwner, ProducerRegistry, Unanswered};
-use crate::renewal::CertificateRenewer;
 
 /// Ends the client's tasks when it is dropped.
 #[derive(Debug)]
@@ -53,7 +52,10 @@ impl ClientHandle {
     pub(crate) fn start_tasks(&self) {
         let core = &self.core;
         core.spawn(PoolMaintainer::new(&core.pool, &core.topology).run());
-        core.spawn(CertificateRenewer::new(&core.pool, core.clock, &core.events).run());
+        let (renewer, cancel) = (Arc::clone(&core.renewer), core.cancel.clone());
+        core.spawn(async move {
+            cancel.run_until_cancelled(renewer.keep_renewed()).await;
+        });
     }
 
     /// A handle with producers of its own, whose streams and requests are authorized for a caller
@@ -92,6 +94,7 @@ impl Drop for ClientHandle {
         self.core.executor.spawn(async move {
             unanswered.wait(&core.executor).await;
             if owner.is_none() {
+                core.renewer.finish().await;
                 core.end().await;
             }
         });

@@ -26,6 +26,7 @@ use crate::expiry::Expiry;
 use crate::keyed_semaphore::KeyedSemaphore;
 use crate::pool::Pool;
 use crate::random::{random, random_id};
+use crate::renewal::CertificateRenewer;
 use crate::stats::Counters;
 use crate::throttling::Throttling;
 use crate::timers::Timers;
@@ -55,6 +56,7 @@ pub(crate) struct Core {
     pub(crate) throttling: Arc<Throttling>,
     pub(crate) topology: Arc<Topology>,
     pub(crate) pool: Arc<Pool>,
+    pub(crate) renewer: Arc<CertificateRenewer>,
     pub(crate) tracker: TaskTracker,
     /// Runs the client's tasks.
     pub(crate) executor: Handle,
@@ -153,6 +155,7 @@ impl Core {
             cancel.clone(),
         ));
         Arc::new(Self {
+            renewer: Arc::new(CertificateRenewer::new(&pool, clock, &events)),
             budget: MemoryBudget::new(options.client.in_flight_bytes_max),
             caller: None,
             options: Arc::new(options),

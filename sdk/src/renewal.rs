@@ -12,20 +12,29 @@ use quorate_protocol::{ErrorCode, rpc};
 use tokio::sync::Mutex;
 
 use crate::clock::{Clock, time_of};
+use crate::connection::Link;
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
 use crate::pool::Pool;
 use crate::random::random;
+use crate::timers::Timers;
 
 /// The longest wait before the certificate is checked again: another process may have renewed it,
 /// or the clock may have been set.
 const LOOK_AGAIN: Duration = Duration::from_secs(3600);
-/// The wait after a renewal has failed because of the network.
+/// The shortest one.
+const CHECK_WAIT_MIN: Duration = Duration::from_secs(1);
+/// How long closing waits for a renewal.
+const FINISH_WAIT: Duration = Duration::from_secs(2);
+/// The wait after a renewal has failed because of the network, or the files could not be read.
 const RETRY_WAIT: Duration = Duration::from_secs(10);
 /// The share of its lifetime, in percent, after which a certificate is renewed: at least this, and
 /// up to `SPREAD_PERCENT` more, so that not all clients renew at the same time.
 const RENEWED_AFTER_PERCENT: u32 = 57;
 const SPREAD_PERCENT: u32 = 20;
+/// How long before its creation a certificate from a broker is valid. That is no part of its
+/// lifetime.
+const BACKDATED: Duration = Duration::from_secs(5 * 60);
 /// The share for a client with a spool, which expects to be offline for long.
 const RENEWED_EARLY_PERCENT: u32 = 10;
 
@@ -46,12 +55,12 @@ pub struct RenewedCertificate {
 #[derive(Debug)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct RenewCertificate {
-    renewer: CertificateRenewer,
+    renewer: Arc<CertificateRenewer>,
     lifetime: Duration,
 }
 
 impl RenewCertificate {
-    pub(crate) const fn new(renewer: CertificateRenewer) -> Self {
+    pub(crate) const fn new(renewer: Arc<CertificateRenewer>) -> Self {
         let lifetime = Duration::ZERO;
         Self { renewer, lifetime }
     }
@@ -69,7 +78,7 @@ impl IntoFuture for RenewCertificate {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.renewer.renew(self.lifetime).await })
+        Box::pin(async move { self.renewer.renew_now(self.lifetime).await })
     }
 }
 
@@ -79,6 +88,11 @@ pub(crate) struct CertificateRenewer {
     pool: Arc<Pool>,
     clock: Clock,
     events: EventBus,
+    /// The share of the lifetime after which the certificate is due, in percent.
+    percent: u32,
+    /// The wall clock's time of the next check, in microseconds; `None` before the first one.
+    /// Locked during a check and a renewal.
+    next_check: Mutex<Option<u64>>,
 }
 
 impl CertificateRenewer {
@@ -87,12 +101,22 @@ impl CertificateRenewer {
             pool: Arc::clone(pool),
             clock,
             events: events.clone(),
+            percent: RENEWED_AFTER_PERCENT + random() % (SPREAD_PERCENT + 1),
+            next_check: Mutex::default(),
         }
     }
 
-    /// Asks a connected broker for a new certificate and replaces the file. `lifetime` is its
-    /// longest lifetime; 0: as long as the current one.
-    async fn renew(&self, lifetime: Duration) -> Result<RenewedCertificate> {
+    /// Renews the certificate early in its lifetime.
+    pub(crate) fn early(self) -> Self {
+        Self {
+            percent: RENEWED_EARLY_PERCENT,
+            ..self
+        }
+    }
+
+    async fn renew_now(&self, lifetime: Duration) -> Result<RenewedCertificate> {
+        // An automatic renewal that ended later would replace this certificate.
+        let _turn = self.next_check.lock().await;
         let Some(link) = self.pool.link_that_renews() else {
             let message = "no connected broker renews certificates";
             return Err(Error::new(ErrorCode::INVALID_ARGUMENT, message).with_help(
@@ -100,6 +124,12 @@ impl CertificateRenewer {
                  quorate cert issue; a certificate from another CA is renewed there",
             ));
         };
+        self.renew(&link, lifetime).await
+    }
+
+    /// Asks a broker for a new certificate and replaces the file. `lifetime` is its longest
+    /// lifetime; 0: as long as the current one.
+    async fn renew(&self, link: &Link, lifetime: Duration) -> Result<RenewedCertificate> {
         let file = self.pool.certificate_file().await?;
         let path = file.path().to_owned();
         let limit = self.pool.request_timeout();
@@ -115,54 +145,69 @@ impl CertificateRenewer {
         })
     }
 
-    /// Renews the certificate whenever it is due, until the client is closed.
-    pub(crate) async fn run(self) {
-        let cancel = self.pool.cancelled();
-        tokio::select! {
-            biased;
-            () = cancel.cancelled() => {}
-            () = self.keep() => {}
-        }
-    }
-
-    async fn keep(&self) {
-        let percent = RENEWED_AFTER_PERCENT + random() % (SPREAD_PERCENT + 1);
-        self.keep_renewed(percent, &Mutex::new(())).await;
-    }
-
-    /// Renews the certificate early in its lifetime. Holds `renewing` while it checks or renews it.
-    /// Never returns.
-    pub(crate) async fn keep_early(&self, renewing: &Mutex<()>) {
-        self.keep_renewed(RENEWED_EARLY_PERCENT, renewing).await;
-    }
-
-    /// A client may be connected for short times only, so a check that is due waits for the next
-    /// connection.
-    async fn keep_renewed(&self, percent: u32, renewing: &Mutex<()>) {
+    /// Renews the certificate whenever it is due. Never returns. A client may be connected for
+    /// short times only, so a check that is due waits for the next connection.
+    pub(crate) async fn keep_renewed(&self) {
         loop {
-            self.pool.connected().await;
-            let turn = renewing.lock().await;
-            let pause = match self.pool.link_that_renews() {
-                Some(_) => self.renew_if_due(percent).await,
-                None => LOOK_AGAIN,
-            };
-            drop(turn);
-            let pause = pause.clamp(Duration::from_secs(1), LOOK_AGAIN);
+            self.pool.connected_to_issuer().await;
+            let pause = self.check(&mut *self.next_check.lock().await).await;
             // The first clock goes on while the machine is suspended, and the second cannot be set
             // back.
-            let due = micros_of(time_of(self.clock.wall_micros()) + pause);
             tokio::select! {
-                () = self.clock.wall_reaches(due) => {}
+                () = self.clock.wall_reaches(self.wall_after(pause)) => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
     }
 
+    /// Finishes a renewal that has begun or is due, before a client or a spool closes. Waits at
+    /// most `FINISH_WAIT`. Cancel-safe.
+    pub(crate) async fn finish(&self) {
+        let finishing = Box::pin(async {
+            let mut next_check = self.next_check.lock().await;
+            if next_check.is_none_or(|time| time <= self.clock.wall_micros()) {
+                self.check(&mut next_check).await;
+            }
+        });
+        if self
+            .pool
+            .executor()
+            .timeout(FINISH_WAIT, finishing)
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "the renewal of this client's certificate did not finish before closing"
+            );
+        }
+    }
+
+    fn wall_after(&self, pause: Duration) -> u64 {
+        micros_of(time_of(self.clock.wall_micros()) + pause)
+    }
+
+    /// Renews the certificate if it is due and a connected broker does that. Returns the wait until
+    /// the next check.
+    async fn check(&self, next_check: &mut Option<u64>) -> Duration {
+        let Some(link) = self.pool.link_that_renews() else {
+            return CHECK_WAIT_MIN;
+        };
+        // A short process has no second check, so the first one does not wait for the spread.
+        let percent = match next_check {
+            Some(_) => self.percent,
+            None => self.percent.min(RENEWED_AFTER_PERCENT),
+        };
+        let pause = self.renew_if_due(&link, percent).await;
+        let pause = pause.clamp(CHECK_WAIT_MIN, LOOK_AGAIN);
+        *next_check = Some(self.wall_after(pause));
+        pause
+    }
+
     /// Returns when to check again.
-    async fn renew_if_due(&self, percent: u32) -> Duration {
+    async fn renew_if_due(&self, link: &Link, percent: u32) -> Duration {
         let Ok(validity) = self.pool.certificate_validity().await else {
             // The next connection attempt reports what is wrong with the files.
-            return LOOK_AGAIN;
+            return RETRY_WAIT;
         };
         let now = Duration::from_micros(self.clock.wall_micros());
         let length = validity.end().saturating_sub(*validity.start());
@@ -170,7 +215,8 @@ impl CertificateRenewer {
         if now < due {
             return due.saturating_sub(now);
         }
-        match self.renew(Duration::ZERO).await {
+        // The connection may have an earlier certificate, whose lifetime has been shortened since.
+        match self.renew(link, length.saturating_sub(BACKDATED)).await {
             Ok(RenewedCertificate { file, not_after }) => {
                 tracing::info!(file = %file.display(), ?not_after, "renewed this client's certificate");
                 self.events.publish(Event::CertificateRenewed {

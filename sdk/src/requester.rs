@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::future::IntoFuture;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
@@ -30,13 +30,26 @@ const REQUEST: &str = "quorate-request";
 const EXPIRY_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The requests that wait for a reply.
-type WaitingRequests = Arc<Mutex<HashMap<MessageId, oneshot::Sender<Record>>>>;
+type WaitingRequests = Mutex<HashMap<MessageId, oneshot::Sender<Record>>>;
+
+/// One subscription to the topic of replies.
+#[derive(Debug)]
+struct ReplySubscription {
+    waiting: WaitingRequests,
+    /// Cancelled when its task has ended.
+    ended: CancellationToken,
+    /// Why the topic could not be read any further.
+    failure: OnceLock<Error>,
+}
 
 /// Sends requests, and receives their replies through one topic. Clones share the subscription to
 /// it, which ends with the last clone.
 ///
 /// Each requester receives all replies in its topic. Give each application that receives many
 /// replies its own topic.
+///
+/// If that topic cannot be read any further, waiting requests fail with the cause. The next request
+/// subscribes again, and is not sent if that fails.
 ///
 /// ```no_run
 /// # async fn ask(client: quorate::Client) -> quorate::Result<()> {
@@ -51,7 +64,9 @@ type WaitingRequests = Arc<Mutex<HashMap<MessageId, oneshot::Sender<Record>>>>;
 pub struct Requester {
     handle: Arc<ClientHandle>,
     reply_topic: Arc<str>,
-    waiting: WaitingRequests,
+    replies: Arc<tokio::sync::Mutex<Arc<ReplySubscription>>>,
+    /// Cancelled with the last clone.
+    dropped: CancellationToken,
     _subscription: Arc<DropGuard>,
 }
 
@@ -72,7 +87,8 @@ pub struct OpenRequester {
 /// is dropped, the request may or may not be sent, and its reply is ignored.
 ///
 /// The request [expires](Message::expires_at) when that time is over, unless the message has an
-/// expiry of its own.
+/// expiry of its own. The headers of another request may be forwarded: its reply topic, id and
+/// expiry are left out.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct Ask {
@@ -91,21 +107,14 @@ impl OpenRequester {
     }
 
     async fn open(self) -> Result<Requester> {
-        let replies = Subscribe::new(&self.handle, &self.reply_topic);
-        let replies = replies.from(Start::Latest).await?;
-        let waiting = WaitingRequests::default();
-        let ended = CancellationToken::new();
-        let receiving = receive(replies, Arc::clone(&waiting));
-        let cancel = ended.clone();
-        self.handle.core.spawn(async move {
-            // Ends with the last requester.
-            let _ended = cancel.run_until_cancelled(receiving).await;
-        });
+        let dropped = CancellationToken::new();
+        let replies = ReplySubscription::open(&self.handle, &self.reply_topic, &dropped).await?;
         Ok(Requester {
             handle: self.handle,
             reply_topic: Arc::from(self.reply_topic),
-            waiting,
-            _subscription: Arc::new(ended.drop_guard()),
+            replies: Arc::new(replies.into()),
+            _subscription: Arc::new(dropped.clone().drop_guard()),
+            dropped,
         })
     }
 }
@@ -119,27 +128,65 @@ impl IntoFuture for OpenRequester {
     }
 }
 
-/// Routes each reply to its request. When it ends, pending requests fail.
-async fn receive(mut replies: Subscription, waiting: WaitingRequests) {
-    while let Some(reply) = replies.next().await {
-        match reply {
-            Ok(reply) => {
-                let waits = id_of(&reply).and_then(|id| waiting.lock().remove(&id));
-                if let Some(waits) = waits {
-                    // The caller may have stopped waiting.
-                    let _left = waits.send(reply).is_err();
+impl ReplySubscription {
+    /// Subscribes, and starts the task that receives replies until `dropped` is cancelled.
+    async fn open(
+        handle: &Arc<ClientHandle>,
+        topic: &str,
+        dropped: &CancellationToken,
+    ) -> Result<Arc<Self>> {
+        let records = Subscribe::new(handle, topic).from(Start::Latest).await?;
+        let opened = Arc::new(Self {
+            waiting: Mutex::default(),
+            ended: dropped.child_token(),
+            failure: OnceLock::new(),
+        });
+        let (replies, ending) = (Arc::clone(&opened), opened.ended.clone().drop_guard());
+        handle.core.spawn(async move {
+            let _ending = ending;
+            replies
+                .ended
+                .run_until_cancelled(replies.receive(records))
+                .await;
+        });
+        Ok(opened)
+    }
+
+    /// Routes each reply to its request.
+    async fn receive(&self, mut records: Subscription) {
+        while let Some(reply) = records.next().await {
+            match reply {
+                Ok(reply) => {
+                    let waits = id_of(&reply).and_then(|id| self.waiting.lock().remove(&id));
+                    if let Some(waits) = waits {
+                        // The caller may have stopped waiting.
+                        let _left = waits.send(reply).is_err();
+                    }
                 }
-            }
-            Err(error) if error.gap().is_some() => {
-                tracing::warn!(%error, "replies are missing");
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the topic of replies cannot be read any further");
-                break;
+                Err(error) if error.gap().is_some() => {
+                    tracing::warn!(%error, "replies are missing");
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "the topic of replies cannot be read any further");
+                    self.failure.get_or_init(|| error);
+                    return;
+                }
             }
         }
     }
-    waiting.lock().clear();
+
+    /// Waits for a reply, or for the end of the subscription.
+    async fn wait_for(&self, reply: oneshot::Receiver<Record>) -> Result<Record> {
+        tokio::select! {
+            biased;
+            Ok(reply) = reply => Ok(reply),
+            () = self.ended.cancelled() => {
+                let cause = self.failure.get().cloned();
+                let cause = cause.unwrap_or_else(|| Error::closed("client"));
+                Err(cause.at("no reply can be received").with_outcome(Outcome::Unknown))
+            }
+        }
+    }
 }
 
 /// The id of the request that a record asks or answers.
@@ -157,6 +204,20 @@ impl Requester {
             topic: topic.to_owned(),
             message: message.into(),
         }
+    }
+
+    /// The subscription to the replies. One that has ended is replaced.
+    async fn replies(&self) -> Result<Arc<ReplySubscription>> {
+        let mut replies = self.replies.lock().await;
+        if replies.ended.is_cancelled() {
+            let opening = ReplySubscription::open(&self.handle, &self.reply_topic, &self.dropped);
+            *replies = Box::pin(opening).await.map_err(|error| {
+                error
+                    .at("no reply can be received")
+                    .with_outcome(Outcome::NotApplied)
+            })?;
+        }
+        Ok(Arc::clone(&replies))
     }
 }
 
@@ -184,27 +245,24 @@ impl Ask {
             requester, topic, ..
         } = self;
         let id = MessageId::new(random_id());
-        let (answer, reply) = oneshot::channel();
-        requester.waiting.lock().insert(id, answer);
-        let _forgotten = WaitingRequest {
-            waiting: &requester.waiting,
-            id,
-        };
         let now_us = requester.handle.core.clock.wall_micros();
-        let message = expiring(self.message, now_us, self.timeout)
+        let message = expiring(without_request(self.message), now_us, self.timeout)
             .header_from(REPLY_TO, requester.reply_topic.as_bytes())
             .header_from(REQUEST, id.to_string());
+        let mut is_sent = false;
         let asking = async {
+            let replies = requester.replies().await?;
+            let (answer, reply) = oneshot::channel();
+            replies.waiting.lock().insert(id, answer);
+            let _forgotten = WaitingRequest {
+                waiting: &replies.waiting,
+                id,
+            };
+            is_sent = true;
             Publish::new(requester.handle.clone(), &topic, message)
                 .timeout(self.timeout)
                 .await?;
-            reply.await.map_err(|_| {
-                let why = format!(
-                    "the subscription to `{}` has ended, which receives the replies",
-                    requester.reply_topic
-                );
-                Error::new(ErrorCode::CLOSED, why).with_outcome(Outcome::Unknown)
-            })
+            replies.wait_for(reply).await
         };
         let answered = requester
             .handle
@@ -213,6 +271,15 @@ impl Ask {
             .timeout(self.timeout, asking)
             .await;
         let answered = answered.unwrap_or_else(|_| {
+            if !is_sent {
+                let message = format!(
+                    "no broker accepted the subscription to `{}` within {:?}",
+                    requester.reply_topic, self.timeout
+                );
+                let error = Error::new(ErrorCode::TIMEOUT, message)
+                    .because(requester.handle.core.pool.no_broker());
+                return Err(error.with_outcome(Outcome::NotApplied));
+            }
             let message = format!("no reply to the request within {:?}", self.timeout);
             let error = Error::new(ErrorCode::TIMEOUT, message);
             Err(error.with_unknown_outcome(
@@ -222,6 +289,22 @@ impl Ask {
         });
         answered.map_err(|error| error.in_topic(&topic))
     }
+}
+
+/// Removes the headers of another request, which an application has forwarded. That request's
+/// expiry precedes its id, so a later one is the application's own.
+fn without_request(mut message: Message) -> Message {
+    let mut is_before_id = message.headers.iter().any(|(name, _)| name == REQUEST);
+    message.headers.retain(|(name, _)| match name.as_str() {
+        REQUEST => {
+            is_before_id = false;
+            false
+        }
+        REPLY_TO => false,
+        EXPIRES_HEADER => !is_before_id,
+        _ => true,
+    });
+    message
 }
 
 /// Keeps a request from being delivered when nobody waits for its reply.
@@ -265,7 +348,7 @@ pub(crate) fn reply(
     Ok(Publish::new(
         handle.clone(),
         topic,
-        message.header_from(REQUEST, id.to_string()),
+        without_request(message).header_from(REQUEST, id.to_string()),
     ))
 }
 
@@ -274,6 +357,20 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+
+    #[test]
+    fn headers_of_a_forwarded_request_are_removed() {
+        let plain = || Message::empty().header("tenant", "a");
+        let forwarded = plain()
+            .header(EXPIRES_HEADER, "1")
+            .header(REPLY_TO, "replies")
+            .header(REQUEST, "id");
+        assert_eq!(without_request(forwarded.clone()).headers, plain().headers);
+        let own = plain().expires_at(UNIX_EPOCH);
+        for message in [own.clone(), forwarded.expires_at(UNIX_EPOCH)] {
+            assert_eq!(without_request(message).headers, own.headers);
+        }
+    }
 
     #[test]
     fn request_expires_with_its_timeout_or_its_own_time() {

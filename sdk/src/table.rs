@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quorate_protocol::{Offset, PartitionId};
+use quorate_protocol::internal::Backoff;
+use quorate_protocol::{ErrorCode, Offset, PartitionId};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -21,13 +22,17 @@ use crate::record::Record;
 
 /// How often the table checks whether compaction has removed records that it had not read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// The wait before a failed attempt to read the topic again is repeated.
-const RELOAD_WAIT: Duration = Duration::from_secs(1);
+/// The first and the longest wait before the topic is read again after a failure.
+const RELOAD_WAIT_MIN: Duration = Duration::from_secs(1);
+const RELOAD_WAIT_MAX: Duration = Duration::from_secs(10);
 
 type Records = BTreeMap<Bytes, Record>;
 
 /// The newest record of every key of a compacted topic. It is kept in memory, and follows the topic
 /// until it is dropped. Clones share the records, and each has its own [`Self::changed`].
+///
+/// While the topic cannot be read, the records stay as they were, and [`Self::check`] returns the
+/// cause. The table reads the topic again once that is possible.
 ///
 /// ```no_run
 /// # async fn name(client: quorate::Client) -> quorate::Result<()> {
@@ -53,7 +58,7 @@ struct TableInner {
     records: RwLock<Records>,
     /// Counts the changes.
     changes: watch::Sender<u64>,
-    /// Why the table does not follow the topic any more.
+    /// Why the table does not follow the topic at present.
     failure: RwLock<Option<Error>>,
 }
 
@@ -88,16 +93,30 @@ impl Table {
         self.len() == 0
     }
 
-    /// Waits until the table has changed since the last call. Changes may be coalesced. If this
-    /// future is dropped, no change is missed.
+    /// Checks that the table follows the topic. Does not wait. An unreachable cluster is no error:
+    /// [`Client::state`](crate::Client::state) shows that.
     ///
     /// # Errors
-    /// The table does not follow the topic any more, because the topic was deleted, the client was
-    /// closed, or this client may not read the topic. The records stay as they were.
-    pub async fn changed(&mut self) -> Result<()> {
-        // The sender lives as long as the table.
-        let _closed = self.changes.changed().await.is_err();
+    /// The records may be outdated, because the topic was deleted, this client may not read it, the
+    /// cluster refuses this client, or the client was closed. Only the last cause is final.
+    pub fn check(&self) -> Result<()> {
         self.inner.failure.read().clone().map_or(Ok(()), Err)
+    }
+
+    /// Waits until the table has changed since the last call, or has failed to read the topic.
+    /// Changes may be coalesced. If this future is dropped, no change is missed.
+    ///
+    /// # Errors
+    /// As for [`Self::check`].
+    pub async fn changed(&mut self) -> Result<()> {
+        if !self
+            .check()
+            .is_err_and(|error| error.code() == ErrorCode::CLOSED)
+        {
+            // The sender lives as long as the table.
+            let _closed = self.changes.changed().await.is_err();
+        }
+        self.check()
     }
 }
 
@@ -123,11 +142,6 @@ impl OpenTable {
 
     async fn open(self) -> Result<Table> {
         let Self { handle, topic } = self;
-        let info = handle.core.topic(&topic, false).await?;
-        if !info.settings.is_compacted() {
-            let message = "the topic is not compacted, so a table of it would grow without limit";
-            return Err(Error::invalid(message));
-        }
         let (changes, changed) = watch::channel(0);
         let inner = Arc::new(TableInner {
             handle,
@@ -142,11 +156,16 @@ impl OpenTable {
             table: Arc::clone(&inner),
             source,
         };
-        let stopped = stop.clone();
-        inner.handle.core.spawn(async move {
-            // Ends with the table.
-            let _stopped = stopped.run_until_cancelled(follower.run()).await;
-        });
+        let (core, stopped) = (&inner.handle.core, stop.clone());
+        let (ending, abandoned) = (Arc::clone(&inner), Arc::clone(&inner));
+        let following = async move {
+            tokio::select! {
+                () = stopped.cancelled() => {}
+                () = ending.handle.core.cancel.cancelled() => ending.fail(Error::closed("client")),
+                error = follower.run() => ending.fail(error),
+            }
+        };
+        core.spawn_or(following, move |error| abandoned.fail(error));
         Ok(Table {
             inner,
             changes: changed,
@@ -174,6 +193,11 @@ struct TableSource {
 impl TableInner {
     /// Reads the whole topic, then replaces the records of the table.
     async fn load(&self) -> Result<TableSource> {
+        let info = self.handle.core.topic(&self.topic, false).await?;
+        if !info.settings.is_compacted() {
+            let message = "the topic is not compacted, so a table of it would grow without limit";
+            return Err(Error::invalid(message));
+        }
         let subscribe = Subscribe::new(&self.handle, &self.topic)
             .from(Start::Earliest)
             .on_truncated(OnTruncated::Earliest);
@@ -192,9 +216,15 @@ impl TableInner {
             }
         }
         *self.records.write() = records;
+        *self.failure.write() = None;
         self.changes.send_modify(|count| *count += 1);
         let next = subscription.position();
         Ok(TableSource { subscription, next })
+    }
+
+    fn fail(&self, error: Error) {
+        *self.failure.write() = Some(error.in_topic(&self.topic));
+        self.changes.send_modify(|count| *count += 1);
     }
 
     fn apply(&self, record: &Record) {
@@ -226,16 +256,14 @@ struct Follower {
 }
 
 impl Follower {
-    async fn run(mut self) {
+    /// Follows the topic until the client is closed, and returns that error.
+    async fn run(mut self) -> Error {
         loop {
-            let read_again = match self.follow().await {
-                Ok(()) => self.load_again().await,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = read_again {
-                *self.table.failure.write() = Some(error);
-                self.table.changes.send_modify(|count| *count += 1);
-                return;
+            let failure = self.follow().await.err();
+            self.source.subscription.close();
+            match self.load_again(failure).await {
+                Ok(source) => self.source = source,
+                Err(closed) => return closed,
             }
         }
     }
@@ -263,15 +291,27 @@ impl Follower {
         }
     }
 
-    async fn load_again(&mut self) -> Result<()> {
+    /// Reads the topic as soon as that is possible. Fails only if the client is closed.
+    async fn load_again(&mut self, mut failure: Option<Error>) -> Result<TableSource> {
+        let mut backoff = Backoff::new(RELOAD_WAIT_MIN, RELOAD_WAIT_MAX);
         loop {
-            match self.table.load().await {
-                Ok(source) => {
-                    self.source = source;
-                    return Ok(());
+            if let Some(error) = failure {
+                if error.code() == ErrorCode::CLOSED {
+                    return Err(error);
                 }
-                Err(error) if error.is_retryable() => tokio::time::sleep(RELOAD_WAIT).await,
-                Err(error) => return Err(error),
+                if !error.is_retryable() {
+                    if self.table.failure.read().is_none() {
+                        let topic = &self.table.topic;
+                        tracing::warn!(topic, %error, "a table cannot follow its topic; will retry");
+                    }
+                    self.table.fail(error);
+                }
+                tokio::time::sleep(backoff.next_wait()).await;
+                self.table.handle.core.pool.connected().await;
+            }
+            match self.table.load().await {
+                Ok(source) => return Ok(source),
+                Err(error) => failure = Some(error),
             }
         }
     }

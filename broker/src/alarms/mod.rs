@@ -33,6 +33,7 @@ macro_rules! kinds {
 
 kinds! {
     AuditLog = "audit_log",
+    CaExpiring = "ca_expiring",
     CertificateExpiring = "certificate_expiring",
     CertificateNotYetValid = "certificate_not_yet_valid",
     CertificateRevoked = "certificate_revoked",
@@ -58,6 +59,7 @@ kinds! {
     ReplicaDamaged = "replica_damaged",
     ReplicaStalled = "replica_stalled",
     SlowLink = "slow_link",
+    TableFilling = "table_filling",
     ThreadBusy = "thread_busy",
     TlsReload = "tls_reload",
     TokensReload = "tokens_reload",
@@ -92,7 +94,11 @@ impl AlarmKind {
 }
 
 /// Whether an alarm makes the cluster degraded. With the others it must be possible to tell that a
-/// restart has succeeded: one with more threads, or one before a failback.
+/// restart has succeeded: one with more threads, or one before a failback. The end of a CA is
+/// announced for months, in which other faults must still show.
 pub(crate) fn degrades(alarm: &Alarm) -> bool {
-    !AlarmKind::ThreadBusy.matches(alarm) && !AlarmKind::Fenced.matches(alarm)
+    !AlarmKind::TableFilling.matches(alarm)
+        && !AlarmKind::CaExpiring.matches(alarm)
+        && !AlarmKind::ThreadBusy.matches(alarm)
+        && !AlarmKind::Fenced.matches(alarm)
 }

@@ -9,6 +9,7 @@ use quorate_certs::{Authority, key_number};
 use thiserror::Error;
 
 use crate::auth::identity::Role;
+use crate::config::TlsFiles;
 
 /// Why the CAs in `authority.dir` cannot issue a certificate.
 #[derive(Debug, Error)]
@@ -22,6 +23,8 @@ pub struct AuthorityError {
 #[derive(Debug)]
 pub struct CertificateAuthority {
     dir: PathBuf,
+    /// The files that must list a CA before it issues a certificate.
+    trusted_in: Option<TlsFiles>,
 }
 
 /// A new certificate.
@@ -48,6 +51,7 @@ impl CertificateAuthority {
     ) -> Result<Self, AuthorityError> {
         let opened = Self {
             dir: dir.to_owned(),
+            trusted_in: None,
         };
         let authority = opened.load()?;
         let found = authority.cluster();
@@ -58,6 +62,15 @@ impl CertificateAuthority {
         let checked = authority.check(peer_cas, client_cas);
         checked.map_err(|reason| opened.failed(reason))?;
         Ok(opened)
+    }
+
+    /// Repeats the check of [`Self::open`] for each certificate, because the CAs can be replaced
+    /// while the broker runs.
+    pub(crate) fn trusted_in(self, files: &TlsFiles) -> Self {
+        Self {
+            trusted_in: Some(files.clone()),
+            ..self
+        }
     }
 
     /// Issues a certificate with the identity, hosts, public key and lifetime of `certificate`
@@ -149,7 +162,15 @@ impl CertificateAuthority {
     }
 
     fn load(&self) -> Result<Authority, AuthorityError> {
-        Authority::load(&self.dir).map_err(|error| self.failed(error))
+        let authority = Authority::load(&self.dir).map_err(|error| self.failed(error))?;
+        if let Some(files) = &self.trusted_in {
+            let (peer_cas, client_cas) = files
+                .read_authorities()
+                .map_err(|error| self.failed(error))?;
+            let checked = authority.check(&peer_cas, &client_cas);
+            checked.map_err(|reason| self.failed(reason))?;
+        }
+        Ok(authority)
     }
 
     fn failed(&self, reason: impl ToString) -> AuthorityError {

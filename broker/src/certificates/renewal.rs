@@ -17,10 +17,12 @@ use crate::clock::Clock;
 use crate::config::{Config, FileError, TlsFiles};
 use crate::transport::BrokerTls;
 
-/// Maximum sleep before the wall clock is read again, in case it was set.
-const CLOCK_CHECK: Duration = Duration::from_secs(60);
+/// Time between two checks whether the certificate is due: the clock may be set at any time.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum wait after a renewal or a failed attempt.
 const RETRY_MAX: Duration = Duration::from_secs(3600);
+/// The same while the certificate is not valid, so that the broker is of no use.
+const INVALID_RETRY_MAX: Duration = Duration::from_secs(30);
 /// The percentage of its lifetime after which a certificate is renewed, plus a jitter of up to
 /// `SPREAD_PERCENT` so that brokers do not all renew at once. A 30-day certificate must be renewed
 /// with more than 7 days left, when `cluster status` and the alerts begin to warn.
@@ -55,8 +57,9 @@ pub enum RenewalError {
 }
 
 /// Opens the CAs in `authority.dir`. With them, issues this broker's certificate if there is none,
-/// and renews it if it has expired or lacks a host of this broker. This lets a cluster start after
-/// a long downtime, and a broker change its address. `now` is the Unix time.
+/// and renews it if it is not valid now or lacks a host of this broker. This lets a cluster start
+/// after a long downtime or after a start with a wrong clock, and a broker change its address.
+/// `now` is the Unix time.
 ///
 /// # Errors
 /// The CAs or the files cannot be used.
@@ -70,6 +73,7 @@ pub fn prepare_certificate(
     let (node, tls) = (&config.node, &config.tls);
     let (peer_cas, client_cas) = tls.read_authorities()?;
     let authority = CertificateAuthority::open(dir, &node.cluster, (&peer_cas, &client_cas))?;
+    let authority = authority.trusted_in(tls);
     if !tls.cert_file.exists() {
         let broker = (node.name.as_str(), hosts(config));
         authority.issue_first(broker, (&tls.cert_file, &tls.key_file), now)?;
@@ -77,17 +81,23 @@ pub fn prepare_certificate(
         return Ok(Some(Arc::new(authority)));
     }
     // `BrokerTls` reports an unreadable certificate later.
-    let expired = present(tls).is_ok_and(|(_, certificate)| certificate.not_after() <= now);
+    let certificate = present(tls).ok().map(|(_, certificate)| certificate);
+    let has_expired = certificate
+        .as_ref()
+        .is_some_and(|own| own.not_after() <= now);
+    let is_early = certificate.is_some_and(|own| own.not_before() > now);
     let added = Vec::from_iter(host_without_certificate(config));
-    match (expired, added.is_empty()) {
-        (true, _) => renew(&authority, tls, &added, now)?,
-        (false, true) => {}
-        // Not fatal: the certificate may be from another CA, and clients may reach the broker under
-        // its existing names.
-        (false, false) => {
-            if let Err(error) = renew(&authority, tls, &added, now) {
-                tracing::warn!(%error, host = added.concat(), "cannot add the host of this broker to its certificate");
-            }
+    if has_expired {
+        renew(&authority, tls, &added, now)?;
+    } else if (is_early || !added.is_empty())
+        && let Err(error) = renew(&authority, tls, &added, now)
+    {
+        // Not fatal here: the certificate may be from another CA. Clients may reach the broker
+        // under its existing names, and `BrokerTls` reports one that is not valid yet.
+        if is_early {
+            tracing::warn!(%error, "cannot replace the certificate of this broker, which is not valid yet");
+        } else {
+            tracing::warn!(%error, host = added.concat(), "cannot add the host of this broker to its certificate");
         }
     }
     Ok(Some(Arc::new(authority)))
@@ -177,13 +187,27 @@ impl CertificateRenewal {
         let Some(authority) = &self.authority else {
             return;
         };
+        let mut last_attempt: Option<Duration> = None;
         loop {
             let validity = self.tls.validity();
             let now = Duration::from_micros(self.clock.now_micros());
-            let left = due(&validity, self.random).saturating_sub(now);
-            let pause = if left.is_zero() {
+            let monotonic = self.clock.monotonic();
+            let is_valid = validity.contains(&now);
+            let retry_max = if is_valid {
+                RETRY_MAX
+            } else {
+                INVALID_RETRY_MAX
+            };
+            let pause = (length(&validity) / 50).min(retry_max);
+            let may_try = last_attempt.is_none_or(|last| monotonic >= last + pause);
+            // A valid certificate is kept until another clock has confirmed this one. One that is
+            // not valid yet was issued while the clock was wrong.
+            let is_due = self.clock.is_settled() && now >= due(&validity, self.random);
+            if (is_due || !is_valid) && may_try {
+                last_attempt = Some(monotonic);
                 let (authority, files) = (Arc::clone(authority), self.files.clone());
                 match read_on(&*threads, move || renew(&authority, &files, &[], now)).await {
+                    // The new certificate takes effect at the reload of the files.
                     Ok(Ok(())) => self.reload.notify_one(),
                     Ok(Err(error)) => {
                         tracing::error!(%error, "cannot renew the certificate of this broker; will retry");
@@ -192,12 +216,8 @@ impl CertificateRenewal {
                         tracing::error!("the renewal of the certificate panicked; will retry")
                     }
                 }
-                // The new certificate takes effect at the next reload of the files.
-                (length(&validity) / 50).min(RETRY_MAX)
-            } else {
-                left.min(CLOCK_CHECK)
-            };
-            tokio::time::sleep(pause.max(Duration::from_secs(1))).await;
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 }

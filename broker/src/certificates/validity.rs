@@ -1,4 +1,4 @@
-//! Watches the validity of this broker's own certificate.
+//! Watches the validity of this broker's own certificate, and the end of the CAs that it trusts.
 //!
 //! Clients refuse a broker with an invalid certificate, even if its connections to other brokers
 //! are still up. It therefore gives up its leaderships, as it does when its disk is full.
@@ -7,10 +7,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::quantity::counted;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::alarms::OwnState;
+use crate::alarms::{AlarmKind, OwnState};
 use crate::clock::{CheckedClock, Clock};
 use crate::metadata::{CertificateState, LocalStatus};
 use crate::metrics::{Metrics, float};
@@ -48,6 +49,7 @@ impl CertificateWatch {
             own_state,
         };
         watch.publish_expiry();
+        watch.check_authorities();
         watch
     }
 
@@ -65,6 +67,31 @@ impl CertificateWatch {
         starts.of("role", "broker").set(float(from));
     }
 
+    /// Publishes when the CAs end, and raises or ends their alarm.
+    fn check_authorities(&self) {
+        let now = Duration::from_micros(self.clock.now_micros());
+        let (set, metrics) = (self.tls.current(), &self.metrics);
+        let mut warnings = Vec::new();
+        for (ca, validity) in ["peer", "client"].into_iter().zip(&set.first_ending_cas) {
+            let Some(validity) = validity else {
+                continue;
+            };
+            let [from, until] =
+                [validity.start(), validity.end()].map(|time| float(time.as_secs()));
+            metrics.tls_ca_not_before_seconds.of("ca", ca).set(from);
+            metrics.tls_ca_not_after_seconds.of("ca", ca).set(until);
+            let end = announced_end(validity, now);
+            warnings.extend(end.map(|end| format!("a CA in tls.{ca}_ca_file {end}")));
+        }
+        let text = (!warnings.is_empty()).then(|| {
+            let found = warnings.join(", and ");
+            format!(
+                "{found}: replace the CAs as the manual describes, and then remove the old ones"
+            )
+        });
+        self.own_state.set_alarm(AlarmKind::CaExpiring, text);
+    }
+
     /// Repeats the check until the broker stops.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         loop {
@@ -74,6 +101,7 @@ impl CertificateWatch {
                 self.check.validity = validity;
                 self.publish_expiry();
             }
+            self.check_authorities();
             let records = self.clock.now_micros();
             let machine = records.saturating_add_signed(self.clock.machine_ahead_micros());
             let times = [records, machine].map(Duration::from_micros);
@@ -88,6 +116,17 @@ impl CertificateWatch {
             }
         }
     }
+}
+
+/// When a CA ends, if that is soon enough for the alarm.
+fn announced_end(validity: &RangeInclusive<Duration>, now: Duration) -> Option<String> {
+    let Some(left) = validity.end().checked_sub(now) else {
+        return Some("has expired".to_owned());
+    };
+    let lifetime = validity.end().saturating_sub(*validity.start());
+    let days = left.as_secs().div_ceil(86_400);
+    (left <= quorate_certs::ca_warning(lifetime))
+        .then(|| format!("expires within {}", counted(days, "day")))
 }
 
 fn log_change(state: CertificateState) {
@@ -188,5 +227,15 @@ mod tests {
     fn clock_that_jumps_for_a_moment_changes_nothing() {
         let [right, jumped] = [[150; 2], [150, 900]];
         assert_eq!(changes(&[jumped, jumped, right, jumped, jumped, right]), []);
+    }
+
+    #[test]
+    fn end_of_a_ca_is_announced_from_183_days_before() {
+        let (end, second) = (quorate_certs::CA_LIFETIME, Duration::from_secs(1));
+        let at = |now| announced_end(&(Duration::ZERO..=end), now);
+        let first = end - second * 183 * 86_400;
+        assert_eq!(at(first - second), None);
+        assert_eq!(at(first).unwrap(), "expires within 183 days");
+        assert_eq!(at(end + second).unwrap(), "has expired");
     }
 }

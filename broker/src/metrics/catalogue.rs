@@ -174,6 +174,9 @@ catalogue! {
     zone_violation: Gauge = Gauge::default(),
     /// Brokers that have no zone although others have one: the alarm `zone_missing`.
     zone_missing_brokers: Gauge = Gauge::default(),
+    /// Entries of a table with a limit, as a share of that limit, by `table`. At 0.8 the alarm
+    /// `table_filling` begins.
+    table_used_ratio: Labelled<Gauge> = Labelled::default(),
     /// Partitions of the cluster without a leader, as seen by this broker.
     offline_partitions: Gauge = Gauge::default(),
     /// Index of the last entry of the metadata log that this broker has applied.
@@ -237,6 +240,12 @@ catalogue! {
     tls_not_before_seconds: Labelled<Gauge> = Labelled::default(),
     /// Expiry of this broker's certificate in seconds since the Unix epoch, by `role`.
     tls_not_after_seconds: Labelled<Gauge> = Labelled::default(),
+    /// Start of the validity of the trusted CA that expires first, in seconds since the Unix epoch,
+    /// by `ca`: peer, client.
+    tls_ca_not_before_seconds: Labelled<Gauge> = Labelled::default(),
+    /// Expiry of the trusted CA that expires first, in seconds since the Unix epoch, by `ca`: peer,
+    /// client.
+    tls_ca_not_after_seconds: Labelled<Gauge> = Labelled::default(),
     /// QUIC packets that were sent and lost.
     quic_lost_packets: Counter = Counter::default(),
     /// Packets sent on the current connection to another broker, by `peer`.

@@ -187,6 +187,7 @@ async fn serve(
     *peer.dialled.lock() = Some(connection.downgrade());
     peer.open();
     peer.health.lock().handle_connection(hub.now(), true);
+    peer.health.lock().set_reconnects(false);
     hub.update_reach(peer);
     let lanes = lanes::open(hub, peer, &connection, &token);
     let opened = tokio::time::timeout(hub.config.timings.greeting, lanes).await;
@@ -194,6 +195,7 @@ async fn serve(
         Ok(Ok(())) => tokio::select! {
             end = control::run(hub, peer, dialled, &token) => end,
             Ok(()) = certificate.changed() => {
+                peer.health.lock().set_reconnects(true);
                 peer.redial.notify_one();
                 Disconnect::Lost("this broker reconnects with its new certificate".to_owned())
             }

@@ -202,11 +202,14 @@ impl Hub {
         if !health.update_reach(self.now(), &self.config.timings) {
             return;
         }
-        let state = health.state().clone();
+        let (state, reconnects) = (health.state().clone(), health.reconnects());
         drop(health);
         let reason = state.obstacle().unwrap_or("no answer");
         match state.state {
             Reach::Up => tracing::info!(broker = %peer.id, "broker is up"),
+            Reach::Suspect if reconnects => {
+                tracing::info!(broker = %peer.id, "reconnecting to broker with the new certificate");
+            }
             Reach::Suspect => tracing::warn!(broker = %peer.id, "broker does not respond"),
             Reach::Down => tracing::warn!(broker = %peer.id, "broker is down: {reason}"),
         }

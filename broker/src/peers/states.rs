@@ -67,6 +67,8 @@ impl PeerState {
 pub(crate) struct PeerHealth {
     state: PeerState,
     connected: bool,
+    /// This broker has closed the last connection to present a new certificate.
+    reconnects: bool,
     /// Monotonic time of the last response.
     last_response: Duration,
     samples: Samples,
@@ -90,6 +92,7 @@ impl PeerHealth {
         Self {
             state,
             connected: false,
+            reconnects: false,
             last_response: now,
             samples: Samples::default(),
         }
@@ -103,6 +106,16 @@ impl PeerHealth {
             (self.state.refused, self.state.lost) = (None, None);
             (self.state.denies_membership, self.state.fences) = (false, false);
         }
+    }
+
+    /// Notes whether this broker itself replaces the connection.
+    pub(crate) const fn set_reconnects(&mut self, reconnects: bool) {
+        self.reconnects = reconnects;
+    }
+
+    /// Whether the peer is suspect only because this broker replaces the connection.
+    pub(crate) const fn reconnects(&self) -> bool {
+        self.reconnects
     }
 
     /// An attempt to connect has failed, or the connection was lost.

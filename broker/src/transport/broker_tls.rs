@@ -11,7 +11,7 @@ use quorate_net::{Purpose, RevocationLists};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::sync::watch;
 
-use crate::auth::{IdentityRules, TrustDomain};
+use crate::auth::{Certificate, IdentityRules, TrustDomain};
 use crate::clock::Clock;
 use crate::config::{IdentityRule, TlsMaterial};
 use crate::transport::identity_rules::CurrentRules;
@@ -44,6 +44,10 @@ pub(crate) struct TlsSet {
     pub(crate) dial: Arc<QuicClientConfig>,
     validity: RangeInclusive<Duration>,
     own_chain: Vec<CertificateDer<'static>>,
+    /// The validity of the CA that ends first, in the file of peer CAs and in that of client CAs.
+    pub(crate) first_ending_cas: [Option<RangeInclusive<Duration>>; 2],
+    /// The CAs of clients, as PEM.
+    pub(crate) client_ca: Vec<u8>,
 }
 
 /// The TLS configuration and the verifier of one port.
@@ -232,6 +236,14 @@ impl BrokerTls {
     }
 }
 
+/// The validity of the certificate that ends first, of those in a PEM text that can be parsed.
+fn first_ending(pem: &[u8]) -> Option<RangeInclusive<Duration>> {
+    let listed = quorate_pem::certificates(pem).ok()?;
+    let parsed = listed.iter().filter_map(|der| Certificate::parse(der).ok());
+    let first = parsed.min_by_key(Certificate::not_after)?;
+    Some(first.not_before()..=first.not_after())
+}
+
 impl TlsSet {
     fn new(identity: &BrokerIdentity, material: &TlsMaterial) -> Result<Self, TlsConfigError> {
         let accept = |plane| {
@@ -245,6 +257,8 @@ impl TlsSet {
             dial: Arc::new(tls::dial_config(identity, material)?),
             validity: identity.validity(),
             own_chain: identity.chain().to_vec(),
+            first_ending_cas: [&material.peer_ca, &material.client_ca].map(|pem| first_ending(pem)),
+            client_ca: material.client_ca.clone(),
         })
     }
 

@@ -47,6 +47,7 @@ mod revocation;
 mod ring;
 mod sdk;
 mod spool;
+mod stopped_tasks;
 mod subscribe;
 mod tagged_fields;
 mod teams;

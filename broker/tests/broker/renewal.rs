@@ -4,9 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate::{Client, ErrorCode, Event};
-use quorate_broker::InitMode;
+use quorate::{Client, ClientBuilder, ErrorCode, Event};
+use quorate_broker::{Broker, InitMode};
 use quorate_certs::{Authority, IssueRequest, Role};
+use quorate_tests::{PATIENCE, eventually};
 
 use crate::brokers::status_when;
 use crate::sdk::connect;
@@ -196,4 +197,112 @@ async fn authorities_of_another_cluster_are_refused_at_the_start() {
         refused.contains("authority.dir") && refused.contains("tls.peer_ca_file"),
         "{refused}"
     );
+}
+
+fn client_of(broker: &Broker, dir: &Path) -> ClientBuilder {
+    Client::builder()
+        .servers(&broker.client_address().to_string())
+        .ca_file(dir.join("ca.pem"))
+        .cert_file(dir.join("cert.pem"))
+        .key_file(dir.join("key.pem"))
+}
+
+#[quorate_tests::test]
+async fn closing_finishes_a_renewal_that_is_due() {
+    let site = site();
+    let broker = site.start().await;
+    for (percent, is_due) in [(56, false), (58, true)] {
+        let name = format!("till-{percent}");
+        let dir = issue(&site, (Role::Client, &name), (DAY * percent, DAY * 100));
+        let before = not_after(&dir.join("cert.pem"));
+        let client = client_of(&broker, &dir).await.unwrap();
+        client.close(PATIENCE).await.unwrap();
+        assert_eq!(not_after(&dir.join("cert.pem")) > before, is_due);
+    }
+}
+
+#[quorate_tests::test]
+async fn expiring_client_connects_again_only_with_new_files() {
+    let site = Site::new();
+    let broker = site.start().await;
+    let age = DAY - Duration::from_secs(70);
+    let dir = issue(&site, (Role::Client, "old"), (age, DAY));
+    let client = client_of(&broker, &dir).await.unwrap();
+    let mut events = client.events();
+    while !matches!(
+        events.next().await.unwrap(),
+        Event::CertificateExpiring { .. }
+    ) {}
+    for _ in 0..10 {
+        client.ping().await.unwrap();
+    }
+    let new = issue(&site, (Role::Client, "new"), (Duration::ZERO, DAY));
+    for file in ["key.pem", "cert.pem"] {
+        fs::rename(new.join(file), dir.join(file)).unwrap();
+    }
+    eventually("a connection with the new files", async || {
+        let cluster = client.admin().cluster().await.unwrap();
+        cluster.principal.ends_with("/new").then_some(())
+    })
+    .await;
+    client.close(PATIENCE).await.unwrap();
+    let mut connections = 0;
+    loop {
+        match events.next().await.unwrap() {
+            Event::Connected { .. } => connections += 1,
+            Event::Closed => break,
+            _ => {}
+        }
+    }
+    assert_eq!(connections, 1);
+}
+
+#[quorate_tests::test]
+async fn broker_replaces_a_certificate_from_the_future_at_its_start() {
+    let site = site();
+    let files = site.config().tls;
+    let dir = issue_at(
+        &site,
+        (Role::Broker, "one"),
+        (site.now() + DAY * 60, DAY * 30),
+    );
+    for (new, file) in [("cert.pem", &files.cert_file), ("key.pem", &files.key_file)] {
+        fs::rename(dir.join(new), file).unwrap();
+    }
+    let broker = site.start().await;
+    site.client(broker.client_address()).await;
+}
+
+#[quorate_tests::test]
+async fn ca_that_brokers_do_not_trust_renews_nothing() {
+    let (site, other) = (site(), Site::new());
+    let broker = site.start().await;
+    let client = connect(&site, broker.client_address()).await;
+    // `tls.client_ca_file` is a copy, and is forgotten.
+    let [own, new] = [&site, &other].map(|site| site.authorities().join("client-ca.pem"));
+    fs::write(
+        &own,
+        [&new, &own].map(|file| fs::read(file).unwrap()).concat(),
+    )
+    .unwrap();
+    fs::copy(new.with_extension("key"), own.with_extension("key")).unwrap();
+    let refused = client.renew_certificate().await.unwrap_err().to_string();
+    assert!(refused.contains("tls.client_ca_file"), "{refused}");
+}
+
+#[quorate_tests::test]
+async fn due_renewal_waits_for_a_broker_that_renews() {
+    let site = Site::new().with_fixed_address();
+    let broker = site.start().await;
+    let dir = issue(&site, (Role::Client, "till"), (DAY * 9, DAY * 10));
+    let client = client_of(&broker, &dir).await.unwrap();
+    client.ping().await.unwrap();
+    let mut events = client.events();
+    broker.drain(Duration::from_secs(5)).await;
+    let site = site.with_setting("authority.dir", site.authorities().to_str().unwrap());
+    let _broker = site.try_start(InitMode::Open).await.unwrap();
+    while !matches!(
+        events.next().await.unwrap(),
+        Event::CertificateRenewed { .. }
+    ) {}
 }

@@ -371,8 +371,10 @@ impl Settings {
     }
 }
 
-/// Closes the connection, so that the broker frees its resources immediately.
+/// Finishes a renewal of the certificate that is due. Then closes the connection, so that the
+/// broker frees its resources immediately.
 pub(crate) async fn disconnect(client: &Client) {
+    client.finish_renewal().await;
     let _answered = tokio::time::timeout(CLOSE_TIMEOUT, client.close(CLOSE_TIMEOUT)).await;
 }
 

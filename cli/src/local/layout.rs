@@ -380,7 +380,8 @@ fn is_fresh(leaf: &Path, now: SystemTime) -> bool {
     let certificate = leaf.join("cert.pem");
     let key = leaf.join("key.pem");
     let report = quorate_certs::inspect(&certificate);
-    let lives = report.is_ok_and(|report| report.not_after > now + RENEWED_BEFORE);
+    let lives = report
+        .is_ok_and(|report| report.not_before <= now && report.not_after > now + RENEWED_BEFORE);
     lives && quorate_certs::key_matches(&certificate, &key).unwrap_or(false)
 }
 

@@ -22,7 +22,7 @@ const GROUP_WRITE: u32 = 0o020;
 const OTHERS: u32 = 0o007;
 
 /// Whether this start will issue the broker's certificate with the CAs in `authority.dir`, because
-/// it is missing or has expired. Also checks these CAs.
+/// it is missing or not valid now. Also checks these CAs.
 fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
     let Some(directory) = &config.authority_dir else {
         return Ok(false);
@@ -52,9 +52,10 @@ fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
         return Err(Failure::usage(message)
             .with_help("correct listeners.advertise_client; a name has no dot at its end"));
     }
-    let expired =
-        quorate_certs::inspect(file).is_ok_and(|report| report.not_after <= clock::wall());
-    Ok(expired || !file.exists())
+    let now = clock::wall();
+    let is_invalid = quorate_certs::inspect(file)
+        .is_ok_and(|report| !(report.not_before..report.not_after).contains(&now));
+    Ok(is_invalid || !file.exists())
 }
 
 /// The problem and its fix, if the certificate does not cover this broker's advertised host.

@@ -169,3 +169,20 @@ fn renewed_certificate_replaces_the_file_and_is_accepted() {
     assert!(missing.stderr.contains("elsewhere/"), "{}", missing.stderr);
     assert_eq!(missing.code, 2, "{}", missing.stderr);
 }
+
+#[quorate_tests::test]
+fn short_command_renews_a_certificate_that_is_due() {
+    let home = Home::new();
+    let dev = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
+    let mut dev = JsonProcess::start(&mut home.command(&dev));
+    let ready = dev.event("ready");
+    let file = ready["cert_file"].as_str().unwrap();
+    // With the five minutes that it is backdated, two thirds of this certificate are over.
+    home.json(&["cert", "renew", "--ttl", "150s"]);
+    let serial = || home.json(&["cert", "show", file])["serial"].clone();
+    for command in [["topic", "list"], ["group", "list"], ["cluster", "status"]] {
+        let before = serial();
+        home.run(&command);
+        assert_ne!(serial(), before, "{command:?}");
+    }
+}

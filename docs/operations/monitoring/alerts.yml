@@ -87,6 +87,12 @@ groups:
         annotations:
           summary: "The topics of {{ $labels.quota }} store {{ $value | humanizePercentage }} of their quota"
           description: "At 100 % they refuse new records. Delete records or topics, lower their retention time, or raise the quota with quorate quota set."
+      - alert: QuorateTableFilling
+        expr: max by (job, table) (quorate_table_used_ratio) >= 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: "The table {{ $labels.table }} has reached {{ $value | humanizePercentage }} of its limit"
+          description: "At 100 % new entries are refused. quorate cluster status names the command that removes some."
       - alert: QuorateClusterFull
         expr: max by (job) (quorate_balancer_full_brokers) > 0
         for: 5m
@@ -116,6 +122,14 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: "After that neither clients nor other brokers connect to it."
+      - alert: QuorateCaExpires
+        expr: >-
+          quorate_tls_ca_not_after_seconds - time() < 183 * 86400
+          unless quorate_tls_ca_not_after_seconds - time() >= (quorate_tls_ca_not_after_seconds - quorate_tls_ca_not_before_seconds) / 5
+        labels: {severity: warning}
+        annotations:
+          summary: "A {{ $labels.ca }} CA of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "Replace the CAs as the manual describes. That takes more than a month."
       - alert: QuorateFlushesSlow
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_fsync_latency_seconds_bucket[5m]))) > 0.1
         for: 5m

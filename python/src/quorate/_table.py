@@ -16,7 +16,9 @@ class Table(ClientResource):
     """The newest record of every key of a compacted topic. `Client.table` creates it.
 
     When it is open, it has everything that was acknowledged before. The library's thread keeps it
-    up to date. Lookups are local, and work from any thread.
+    up to date. Lookups are local, and work from any thread. While the topic cannot be read, because
+    it was deleted or the cluster refuses this client, lookups raise the cause. The table reads the
+    topic again once that is possible.
     """
 
     _kind = "table"
@@ -60,7 +62,7 @@ class Table(ClientResource):
         """Waits until the table has changed since the last call. Changes may be coalesced.
 
         Raises `TimeoutError` after `timeout` seconds. Any other error means that the table does not
-        follow the topic any more, for example because the topic was deleted.
+        follow the topic at present, for example because the topic was deleted.
         """
         limit = _arguments.time_limit(timeout)
         await self._ensure_open()

@@ -190,7 +190,11 @@ impl Control {
             GoAwayReason::SESSION_DEADLINE => Event::CertificateExpiring { address },
             _ => Event::Draining { address },
         });
-        self.link.drain(go_away.prefer.to_vec());
+        if go_away.reason == GoAwayReason::SESSION_DEADLINE && self.link.ends_with_certificate {
+            self.link.expiring.cancel();
+        } else {
+            self.link.drain(go_away.prefer.to_vec());
+        }
     }
 }
 

@@ -309,13 +309,7 @@ impl Dialer {
         self.cluster.check(server, &ack, &mut receiver).await?;
         receiver.set_limits(RECEIVED);
         let (calls, waiting_calls) = mpsc::channel(REQUESTS_MAX);
-        let link = Link::new(
-            connection.clone(),
-            address,
-            identity.fingerprint,
-            &ack,
-            calls,
-        );
+        let link = Link::new(connection.clone(), address, identity, &ack, calls);
         let link = Arc::new(link);
         let keepalive = Duration::from_millis(u64::from(ack.keepalive_ms)).max(KEEPALIVE_MIN);
         let control = Control {

@@ -109,12 +109,7 @@ impl Endpoints {
         let reach = Reach::of(address.ip());
         let endpoint = self.endpoint(reach)?;
         let datagram_bytes_max = reach.mtu().min(datagram_bytes_max);
-        let config = client_config(
-            identity,
-            &self.environment.crypto,
-            datagram_bytes_max,
-            congestion,
-        )?;
+        let config = client_config(identity, &self.environment, datagram_bytes_max, congestion)?;
         endpoint
             .connect_with(config, address, host)
             .map_err(|error| {
@@ -166,11 +161,11 @@ fn bind(reach: Reach, environment: &Environment) -> io::Result<Endpoint> {
 
 fn client_config(
     identity: &Identity,
-    crypto: &CryptoProvider,
+    environment: &Environment,
     mtu: u16,
     congestion: Congestion,
 ) -> Result<ClientConfig> {
-    let tls = tls_config(identity, crypto).map_err(|error| unusable(&error))?;
+    let tls = tls_config(identity, environment).map_err(|error| unusable(&error))?;
     let crypto = QuicClientConfig::try_from(tls)
         .map_err(|error| Error::new(ErrorCode::INTERNAL, error.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
@@ -186,14 +181,14 @@ fn unusable(error: &rustls::Error) -> Error {
 
 fn tls_config(
     identity: &Identity,
-    crypto: &CryptoProvider,
+    environment: &Environment,
 ) -> std::result::Result<rustls::ClientConfig, rustls::Error> {
-    let provider = preferred(crypto.clone());
+    let provider = preferred(CryptoProvider::clone(&environment.crypto));
     let roots = Arc::new(identity.roots.clone());
     let webpki = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
         .build()
         .map_err(|error| rustls::Error::General(error.to_string()))?;
-    let verifier = BrokerVerifier::new(webpki, identity);
+    let verifier = BrokerVerifier::new(webpki, identity, environment.wall);
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
         .dangerous()

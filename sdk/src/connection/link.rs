@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::connection::failure::connection_error;
 use crate::connection::frames::{Frame, FrameReceiver, FrameSender};
+use crate::connection::identity::Identity;
 use crate::connection::liveness::{Traffic, acknowledged_frames};
 use crate::error::{Error, Result};
 use crate::stats::LinkStats;
@@ -79,6 +80,11 @@ pub(crate) struct Link {
     pub(crate) follows_topics: AtomicBool,
     /// The brokers that this one named when it asked its clients to leave, best first.
     successors: Mutex<Vec<BrokerId>>,
+    /// Whether the broker ends the connection when the certificate expires, and not at its maximum
+    /// age.
+    pub(super) ends_with_certificate: bool,
+    /// Cancelled when the broker announces that end.
+    pub(crate) expiring: CancellationToken,
     /// Cancelled when the broker asks its clients to leave.
     pub(crate) draining: CancellationToken,
     /// Cancelled when the connection cannot be used any more.
@@ -159,7 +165,7 @@ impl Link {
     pub(super) fn new(
         connection: quinn::Connection,
         address: Arc<str>,
-        identity: u64,
+        identity: &Identity,
         ack: &HelloAck,
         calls: mpsc::Sender<Call>,
     ) -> Self {
@@ -175,6 +181,8 @@ impl Link {
         let streams = (streams - streams / 8)
             .saturating_sub(1)
             .clamp(1, Semaphore::MAX_PERMITS);
+        let end = Duration::from_micros(ack.now.micros())
+            + Duration::from_millis(ack.session_deadline_ms);
         Self {
             connection,
             address,
@@ -182,7 +190,10 @@ impl Link {
             name,
             cluster: Arc::from(ack.cluster.as_str()),
             principal: Arc::from(ack.principal.as_str()),
-            identity,
+            identity: identity.fingerprint,
+            // Certificates count in whole seconds.
+            ends_with_certificate: end + Duration::from_secs(1) >= *identity.validity.range().end(),
+            expiring: CancellationToken::new(),
             greeted: (ack.now.micros(), Clock::start(None)),
             renews_certificates: ack.features & FEATURE_CERTIFICATES != 0,
             knows_patterns: ack.features & FEATURE_PATTERNS != 0,
@@ -234,7 +245,7 @@ impl Link {
     }
 
     /// Notes that the broker asks its clients to leave.
-    pub(super) fn drain(&self, successors: Vec<BrokerId>) {
+    pub(crate) fn drain(&self, successors: Vec<BrokerId>) {
         *self.successors.lock() = successors;
         self.draining.cancel();
     }

@@ -106,7 +106,7 @@ impl CertificateFile {
     }
 }
 
-/// Adds the CA of the brokers to the client's CAs, unless it is there.
+/// Adds the CAs of the brokers to the client's CAs, unless they are there.
 fn add_ca(ca: &PemSource, peer_ca: &str) -> Result<()> {
     let ca_file = match ca {
         PemSource::File(path) => path,
@@ -127,19 +127,24 @@ fn add_ca(ca: &PemSource, peer_ca: &str) -> Result<()> {
         .map_err(unreadable)
 }
 
-/// The CAs in `text`, and another one. `None` if it is there.
-fn with_ca(text: &[u8], added: &str) -> Option<String> {
+/// The CAs in `text`, followed by those of `offered` that it lacks. `None` if it lacks none.
+fn with_ca(text: &[u8], offered: &str) -> Option<String> {
     let known = quorate_pem::certificates(text).unwrap_or_default();
-    let certificate = quorate_pem::certificate(added.as_bytes());
-    if certificate.is_ok_and(|certificate| known.contains(&certificate)) {
+    let is_new = |pem: &&str| {
+        quorate_pem::certificate(pem.as_bytes()).is_ok_and(|der| !known.contains(&der))
+    };
+    let offered = offered
+        .split_inclusive("-----END CERTIFICATE-----")
+        .map(str::trim);
+    let added: Vec<_> = offered.filter(is_new).collect();
+    if added.is_empty() {
         return None;
     }
     let mut text = String::from_utf8_lossy(text).into_owned();
     if !text.ends_with('\n') {
         text.push('\n');
     }
-    text.push_str(added);
-    Some(text)
+    Some(text + &added.join("\n") + "\n")
 }
 
 fn unwritable(path: &Path, error: &std::io::Error) -> Error {

@@ -2,6 +2,7 @@
 //! cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -17,14 +18,21 @@ pub(super) struct BrokerVerifier {
     webpki: Arc<WebPkiServerVerifier>,
     cluster: Option<String>,
     check: BrokerCheck,
+    /// Replaces the wall clock: returns microseconds since the Unix epoch.
+    wall: Option<fn() -> u64>,
 }
 
 impl BrokerVerifier {
-    pub(super) fn new(webpki: Arc<WebPkiServerVerifier>, identity: &Identity) -> Self {
+    pub(super) fn new(
+        webpki: Arc<WebPkiServerVerifier>,
+        identity: &Identity,
+        wall: Option<fn() -> u64>,
+    ) -> Self {
         Self {
             webpki,
             cluster: identity.cluster.clone(),
             check: identity.verify.clone(),
+            wall,
         }
     }
 
@@ -58,6 +66,9 @@ impl ServerCertVerifier for BrokerVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        let now = self.wall.map_or(now, |wall| {
+            UnixTime::since_unix_epoch(Duration::from_micros(wall()))
+        });
         let verified = self.webpki.verify_server_cert(
             end_entity,
             intermediates,

@@ -119,6 +119,7 @@ impl SubscribeTopics {
             refused: BTreeMap::new(),
             seen: None,
             is_full: false,
+            has_failed: false,
             _followed: followed,
         };
         subscription.follow_new_partitions();
@@ -171,6 +172,8 @@ pub struct TopicsSubscription {
     seen: Option<u64>,
     /// Whether more partitions match than one subscription may have.
     is_full: bool,
+    /// Whether the last partition that was left has failed. The subscription then ends.
+    has_failed: bool,
     _followed: FollowedPatterns,
 }
 
@@ -192,7 +195,8 @@ struct Refused {
 }
 
 impl TopicsSubscription {
-    /// Waits for the next record. Returns `None` once the requested end is reached in every topic.
+    /// Waits for the next record. Returns `None` once the requested end is reached in every topic,
+    /// or every partition has failed.
     ///
     /// Cancel-safe: no record is lost if this future is dropped.
     ///
@@ -362,13 +366,16 @@ impl TopicsSubscription {
                     let topic = error.topic();
                     tracing::info!(topic, %error, "a topic leaves the subscription");
                 }
-                item => return Some(item),
+                item => {
+                    self.has_failed = item.is_err() && !self.is_full && self.merged.is_over();
+                    return Some(item);
+                }
             }
         }
     }
 
     fn is_over(&self) -> bool {
-        self.merged.options.until != End::Never && self.merged.is_over()
+        (self.has_failed || self.merged.options.until != End::Never) && self.merged.is_over()
     }
 
     fn poll_record(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Record>>> {

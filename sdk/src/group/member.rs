@@ -139,7 +139,10 @@ impl MemberStream {
             tokio::select! {
                 () = tokio::time::sleep(wait) => self.assigned.expire(),
                 () = self.cancel.cancelled() => return,
-                () = core.cancel.cancelled() => return,
+                () = core.cancel.cancelled() => {
+                    self.assigned.fail(Error::closed("client"));
+                    return;
+                }
             }
         }
     }

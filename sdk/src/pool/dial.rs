@@ -23,6 +23,8 @@ const REVOKED_WAIT: Duration = Duration::from_millis(500);
 /// The longest wait between two attempts while a request has no answer. Requests have a time limit,
 /// and the wait may have grown to several seconds before they were made.
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The time between two reads of the identity files, in the last minute of a certificate.
+const IDENTITY_CHECK: Duration = Duration::from_secs(1);
 
 impl Pool {
     /// Tries every server once.
@@ -279,12 +281,23 @@ impl Pool {
         tokio::pin!(serving);
         let error = tokio::select! {
             error = &mut serving => error,
-            () = link.draining.cancelled() => {
+            _ = link.draining.run_until_cancelled(self.drain_at_new_identity(&link)) => {
                 self.note_successors(&link);
                 serving.await
             }
         };
         self.remove(&link, error);
+    }
+
+    /// Stops using a connection whose certificate is about to expire, once the identity files have
+    /// changed. Until then, a new connection would end at the same time.
+    async fn drain_at_new_identity(&self, link: &Link) {
+        link.expiring.cancelled().await;
+        let is_new = |identity: Identity| identity.fingerprint != link.identity;
+        while !Box::pin(self.dialer.identity()).await.is_ok_and(is_new) {
+            self.executor.sleep(IDENTITY_CHECK).await;
+        }
+        link.drain(Vec::new());
     }
 }
 

@@ -186,6 +186,21 @@ impl Pool {
             .is_ok();
     }
 
+    /// Waits until there is a connection to a broker that renews certificates. Cancel-safe.
+    pub(crate) async fn connected_to_issuer(&self) {
+        // Each new connection sets the state, also if it stays the same.
+        let mut state = self.state.subscribe();
+        while self.link_that_renews().is_none() {
+            // The wait cannot fail: `self` holds the sender of the watch channel.
+            let _open = state.changed().await.is_ok();
+        }
+    }
+
+    /// The runtime of the client.
+    pub(crate) const fn executor(&self) -> &Handle {
+        &self.executor
+    }
+
     /// Why there is no connection to any broker, if the last attempt has failed.
     pub(crate) fn no_broker(&self) -> Option<Error> {
         self.links.lock().no_broker.clone()
@@ -374,11 +389,6 @@ impl Pool {
     /// How long a request may take.
     pub(crate) const fn request_timeout(&self) -> Duration {
         self.options.request_timeout
-    }
-
-    /// Cancelled when the client is closed.
-    pub(crate) fn cancelled(&self) -> CancellationToken {
-        self.cancel.clone()
     }
 
     /// Removes a connection that has ended.

@@ -12,7 +12,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::client_handle::ClientHandle;
 use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef};
-use crate::renewal::CertificateRenewer;
 use crate::spool::contents::{FoundState, SpoolContents};
 use crate::spool::directory::Directory;
 use crate::spool::forwarder::SpoolForwarder;
@@ -25,9 +24,6 @@ use crate::spool::store::SpoolStore;
 use crate::spool::writer;
 use crate::spool::writer::{CALLS_MAX, SendCall};
 use crate::timers::Timers;
-
-/// How long closing waits for a renewal of the certificate that has begun.
-const RENEWAL_WAIT: Duration = Duration::from_secs(2);
 
 /// A directory that accepts messages for one topic without a broker, and forwards each exactly
 /// once, in order within its partition.
@@ -93,13 +89,11 @@ impl Spool {
             _guard: cancel.clone().drop_guard(),
         };
         client.core.spawn(async move {
-            let core = &shared.core;
-            let renewer = CertificateRenewer::new(&core.pool, core.clock, &core.events);
             let background = async {
                 tokio::select! {
                     biased;
                     () = cancel.cancelled() => {}
-                    () = renewer.keep_early(&shared.renewing) => {}
+                    () = shared.renewer.keep_renewed() => {}
                     () = writer::flush_regularly(&shared) => {}
                     () = writer::save_regularly(&shared) => {}
                     () = SpoolForwarder::new(&shared, inherited, to_this_cluster).run() => {}
@@ -301,13 +295,7 @@ impl Spool {
             closed,
             ..
         } = &*self.inner;
-        drop(
-            shared
-                .core
-                .executor
-                .timeout(RENEWAL_WAIT, shared.renewing.lock())
-                .await,
-        );
+        shared.renewer.finish().await;
         cancel.cancel();
         let result = closed
             .clone()

@@ -9,6 +9,7 @@ use tokio::sync::{Notify, watch};
 use crate::config::SpoolOptions;
 use crate::core::Core;
 use crate::error::{Error, Result};
+use crate::renewal::CertificateRenewer;
 use crate::spool::directory::Directory;
 use crate::spool::ledger::SpoolLedger;
 use crate::spool::store::SpoolStore;
@@ -24,13 +25,13 @@ pub(super) struct SpoolShared {
     store: Arc<Mutex<Option<SpoolStore>>>,
     /// Ends the wait of a blocked spool for its next attempt.
     pub(super) retry_now: Notify,
-    /// Held while the certificate is renewed.
-    pub(super) renewing: tokio::sync::Mutex<()>,
+    pub(super) renewer: CertificateRenewer,
 }
 
 impl SpoolShared {
     pub(super) fn new(core: Arc<Core>, topic: String, store: SpoolStore) -> Self {
         Self {
+            renewer: CertificateRenewer::new(&core.pool, core.clock, &core.events).early(),
             core,
             topic,
             options: store.options,
@@ -38,7 +39,6 @@ impl SpoolShared {
             ledger: Arc::clone(&store.ledger),
             store: Arc::new(Mutex::new(Some(store))),
             retry_now: Notify::new(),
-            renewing: tokio::sync::Mutex::new(()),
         }
     }
 

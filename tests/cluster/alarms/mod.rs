@@ -9,6 +9,7 @@ mod lab;
 mod machine;
 mod one_broker;
 mod several_brokers;
+mod years;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -24,7 +25,7 @@ use quorate_tests::eventually_every;
 /// time.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The alarms with which a cluster is `ok`.
-const HARMLESS: [&str; 2] = ["fenced", "thread_busy"];
+const HARMLESS: [&str; 4] = ["ca_expiring", "fenced", "table_filling", "thread_busy"];
 
 /// The codes of the alarms that were raised and have ended.
 #[derive(Default)]
@@ -140,6 +141,7 @@ async fn every_alarm_is_raised_named_documented_and_ended() {
         Box::pin(several_brokers::new_broker(&walk)),
         Box::pin(gateway::watched_files(&walk)),
         Box::pin(disk::only_disk_hangs(&walk)),
+        Box::pin(years::old_ca(&walk)),
         Box::pin(behind::lost_majority(&walk)),
     );
     assert_eq!(walk.0.into_inner(), codes);

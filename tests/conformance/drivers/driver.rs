@@ -3,6 +3,7 @@
 //!
 //! The runtime has a thread of its own, so every answer is given from a thread outside of it.
 
+mod outage_driver;
 mod spool_driver;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,9 @@ fn main() -> Result<()> {
 
     if std::env::args().nth(1).as_deref() == Some("--spool") {
         return spool_driver::run(&handle);
+    }
+    if std::env::args().nth(1).as_deref() == Some("--outage") {
+        return outage_driver::run(&handle);
     }
     let client = handle.block_on(Client::from_env())?;
     let group = handle.block_on(join(&client))?;
@@ -82,6 +86,8 @@ impl Driver {
             ["cancel"] => return self.cancel(),
             ["notice", wait] => return self.notice(milliseconds(wait)?),
             ["commit"] => self.runtime.block_on(self.group.commit())?,
+            // The program only asks for no further record.
+            ["stop"] => {}
             ["extend", id] => {
                 if !self.records.get(id).ok_or("no such record")?.extend() {
                     return Ok("lost".to_owned());

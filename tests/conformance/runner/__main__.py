@@ -21,13 +21,21 @@ from runner.command_member import SubMember, WorkMember
 from runner.http_member import SocketMember, TakeMember
 from runner.library_member import LibraryMember, start_node_member
 from runner.member import Joining, Member
+from runner.outage_play import (
+    LIBRARIES,
+    OutagePlay,
+    OutageScenario,
+    StartDriver,
+    load_outage_scenarios,
+)
 from runner.play import Play
-from runner.process import Failure
+from runner.process import Failure, Process
 from runner.scenario import ROOT, SUITE, Client, Scenario, gaps, load_clients, load_scenarios
 from runner.spool_client import CommandSpool, LibrarySpool, Open
 from runner.spool_play import CLIENTS, SpoolPlay, SpoolScenario, load_spool_scenarios
 
 Start = Callable[[Joining], Member]
+AnyScenario = Scenario | SpoolScenario | OutageScenario
 
 MEMORY = Path("/dev/shm")
 BUILD = "cargo build --workspace --lib --bin quorate --example conformance-driver"
@@ -80,21 +88,32 @@ def python_environment(arguments: argparse.Namespace, directory: Path) -> dict[s
     return environment
 
 
-def prepare_spool(client: str, arguments: argparse.Namespace, directory: Path) -> Open:
-    """Builds what the client needs. Returns the function that opens a spool with it."""
-    driver: list[object]
+def prepare_driver(
+    kind: str, client: str, arguments: argparse.Namespace, directory: Path
+) -> tuple[list[object], dict[str, str]]:
+    """Builds a library's driver for spools or outages. Returns its command and its variables."""
     match client:
-        case "pub":
-            return partial(CommandSpool, built(arguments.broker))
         case "rust":
-            driver, own = [built(arguments.rust_driver), "--spool"], {}
+            return [built(arguments.rust_driver), f"--{kind}"], {}
         case "c":
             sanitized = "-fsanitize=address,undefined", "-fno-sanitize-recover=all"
-            driver = [compile_driver("spool_driver", arguments, directory, *sanitized)]
-            own = {"LD_LIBRARY_PATH": str(directory)}
+            driver = compile_driver(f"{kind}_driver", arguments, directory, *sanitized)
+            return [driver], {"LD_LIBRARY_PATH": str(directory)}
         case _:
-            driver = [sys.executable, SUITE / "drivers/spool_driver.py", client]
-            own = python_environment(arguments, directory)
+            script = SUITE / f"drivers/{kind}_driver.py"
+            return [sys.executable, script, client], python_environment(arguments, directory)
+
+
+def prepare_outage(client: str, arguments: argparse.Namespace, directory: Path) -> StartDriver:
+    driver, own = prepare_driver("outage", client, arguments, directory)
+    return lambda words, environment: Process([*driver, *words], {**environment, **own})
+
+
+def prepare_spool(client: str, arguments: argparse.Namespace, directory: Path) -> Open:
+    """Builds what the client needs. Returns the function that opens a spool with it."""
+    if client == "pub":
+        return partial(CommandSpool, built(arguments.broker))
+    driver, own = prepare_driver("spool", client, arguments, directory)
 
     def open_spool(spool: Path, topic: str, environment: Mapping[str, str]) -> LibrarySpool:
         return LibrarySpool(driver, spool, topic, {**environment, **own})
@@ -128,9 +147,7 @@ def data_directory() -> Path | None:
     return MEMORY if MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > 4 << 30 else None
 
 
-def play_all(
-    plays: list[tuple[Scenario | SpoolScenario, str]], arguments: argparse.Namespace
-) -> int:
+def play_all(plays: list[tuple[AnyScenario, str]], arguments: argparse.Namespace) -> int:
     """Returns how many have failed."""
     with ExitStack() as stack:
         temporary = partial(tempfile.TemporaryDirectory, prefix="conformance-")
@@ -139,6 +156,8 @@ def play_all(
         clients = {client for _, client in plays}
         of_spools = {client for it, client in plays if isinstance(it, SpoolScenario)}
         of_groups = {client for it, client in plays if isinstance(it, Scenario)}
+        of_outages = {client for it, client in plays if isinstance(it, OutageScenario)}
+        drivers = {client: prepare_outage(client, arguments, directory) for client in of_outages}
         opens = {client: prepare_spool(client, arguments, directory) for client in of_spools}
         starts = {client: prepare(client, arguments, directory) for client in of_groups}
         quorate = built(arguments.broker)
@@ -149,15 +168,20 @@ def play_all(
             stack.callback(shared[client].stop)
         cancelled = threading.Event()
 
-        def play(number: int, scenario: Scenario | SpoolScenario, client: str) -> tuple[bool, str]:
+        def play(number: int, scenario: AnyScenario, client: str) -> tuple[bool, str]:
             if cancelled.is_set():
                 return False, ""
             began, cluster = time.monotonic(), shared[client]
             try:
-                if scenario.brokers > 1:
+                if isinstance(scenario, OutageScenario):
+                    if scenario.own_cluster:
+                        cluster = Cluster(quorate, data / str(number), 1, "100ms")
+                elif scenario.brokers > 1:
                     respawn = "100ms" if isinstance(scenario, SpoolScenario) else "0"
                     cluster = Cluster(quorate, data / str(number), scenario.brokers, respawn)
-                if isinstance(scenario, SpoolScenario):
+                if isinstance(scenario, OutageScenario):
+                    OutagePlay(cluster, drivers[client], data / f"outage-{number}").run(scenario)
+                elif isinstance(scenario, SpoolScenario):
                     spool = data / f"spool-{number}"
                     SpoolPlay(cluster, opens[client], spool, full=arguments.full).run(scenario)
                 else:
@@ -203,7 +227,7 @@ def main() -> int:
         for client in clients
         if client.name in (arguments.client or [client.name])
     ]
-    plays: list[tuple[Scenario | SpoolScenario, str]]
+    plays: list[tuple[AnyScenario, str]]
     plays = [(client.adapt(it), client.name) for it, client in chosen if not client.reasons(it)]
     impossible = len(chosen) - len(plays)
     plays += [
@@ -212,6 +236,14 @@ def main() -> int:
         if any(text in str(scenario) for text in arguments.filters or [""])
         for client in CLIENTS
         if client in (arguments.client or CLIENTS)
+    ]
+    # First, because they mostly wait.
+    plays[:0] = [
+        (scenario, client)
+        for scenario in load_outage_scenarios()
+        if any(text in str(scenario) for text in arguments.filters or [""])
+        for client in LIBRARIES
+        if client in (arguments.client or LIBRARIES)
     ]
     if not plays:
         sys.exit("these clients can play no scenario of this name; see docs/reference/clients.md")

@@ -50,6 +50,7 @@ class Cluster:
         self.authorization = f"Bearer {ready['gateway_token']}"
         self.tls = ssl.create_default_context(cafile=ready["ca_file"])
         self._ca_file: str = ready["ca_file"]
+        self.authority = directory / "data/certs"
         self._token_file = directory / "data/gateway/token"
 
     def gateway_environment(self, broker: int) -> dict[str, str]:

@@ -3,11 +3,17 @@
 import os
 from itertools import groupby
 
+from runner.outage_play import LIBRARIES, load_outage_scenarios
 from runner.scenario import ROOT, Client, Scenario
 from runner.spool_play import CLIENTS, load_spool_scenarios
 
 PAGE = ROOT / "docs/reference/clients.md"
 MARKER = "<!-- The rest is generated: cargo xtask generate clients -->\n"
+OUTAGES = (
+    "A client has a table, a requester, a subscription, a group, a producer and a spool. After the"
+    " outage, each of them continues.\nOnly those in the last column may end instead; their next"
+    " call then fails with the cause, and the program opens them again."
+)
 
 
 def _tables(scenarios: list[Scenario], clients: list[Client]) -> str:
@@ -40,6 +46,12 @@ def _tables(scenarios: list[Scenario], clients: list[Client]) -> str:
     lines += ["", "## Spools", "", "The HTTP gateway has no [spool](../guides/spool.md).", ""]
     lines += [f"| scenario | {' | '.join(CLIENTS.values())} |", "|---" * (1 + len(CLIENTS)) + "|"]
     lines += [f"| {each.says} |{' yes |' * len(CLIENTS)}" for each in load_spool_scenarios()]
+    lines += ["", "## Outages", "", OUTAGES, ""]
+    lines += [f"| outage | {' | '.join(LIBRARIES.values())} | may end |"]
+    lines += ["|---" * (2 + len(LIBRARIES)) + "|"]
+    for outage in load_outage_scenarios():
+        ending = ", ".join(name for step in outage.steps for name in step.get("may_end", []))
+        lines += [f"| {outage.says} |{' yes |' * len(LIBRARIES)} {ending} |"]
     return "\n".join(lines) + "\n"
 
 

@@ -17,22 +17,21 @@ pub(crate) struct Lifetime {
 
 impl Lifetime {
     /// `now` and `not_after`, the last moment the certificate is valid, are Unix times.
-    pub(crate) fn new(now: Duration, not_after: Duration, age_max: Duration) -> Self {
+    ///
+    /// The notice is at most a fifth of the certificate's lifetime, because issuers renew at two
+    /// thirds of it. A client that connects after that time is notified only at the end, or it
+    /// would connect again and again with the same certificate.
+    pub(crate) fn new(
+        now: Duration,
+        not_after: Duration,
+        certificate_lifetime: Duration,
+        age_max: Duration,
+    ) -> Self {
         let end_after = not_after.saturating_sub(now).min(age_max);
+        let notice = NOTICE.min(certificate_lifetime.min(age_max) / 5);
         Self {
-            notice_after: end_after.saturating_sub(NOTICE),
+            notice_after: end_after.checked_sub(notice).unwrap_or(end_after),
             end_after,
-        }
-    }
-
-    /// Limits the notice to a fifth of the certificate's lifetime. Issuers renew at two thirds of
-    /// it, and a client that is notified earlier would connect again and again with the same
-    /// certificate.
-    pub(crate) fn for_certificate(self, lifetime: Duration) -> Self {
-        let latest = self.end_after.saturating_sub(lifetime / 5);
-        Self {
-            notice_after: self.notice_after.max(latest),
-            ..self
         }
     }
 
@@ -48,41 +47,34 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
+    const NOW: Duration = Duration::from_secs(1_000_000);
+
     #[test]
     fn connection_ends_with_its_certificate_or_at_its_maximum_age() {
-        let now = Duration::from_secs(1_000_000);
-        assert_eq!(Lifetime::new(now, now + HOUR, 24 * HOUR).end_after, HOUR);
+        let end_after = |not_after| Lifetime::new(NOW, not_after, 48 * HOUR, 24 * HOUR).end_after;
         assert_eq!(
-            Lifetime::new(now, now + 48 * HOUR, 24 * HOUR).end_after,
-            24 * HOUR
+            [NOW - HOUR, NOW + HOUR, NOW + 48 * HOUR].map(end_after),
+            [Duration::ZERO, HOUR, 24 * HOUR]
         );
     }
 
     #[test]
-    fn notice_of_a_short_certificate_follows_its_renewal() {
-        let (now, seconds) = (Duration::from_secs(1_000_000), Duration::from_secs);
-        let notice = |length| {
-            Lifetime::new(now, now + length, HOUR)
-                .for_certificate(length)
-                .notice()
-        };
-        assert_eq!(
-            [120, 300, 301].map(seconds).map(notice),
-            [seconds(24), NOTICE, NOTICE]
-        );
+    fn notice_is_at_most_a_fifth_of_the_certificate_or_the_age() {
+        let lengths = [120, 300, 301].map(Duration::from_secs);
+        let expected = [Duration::from_secs(24), NOTICE, NOTICE];
+        let of_certificate = |length| Lifetime::new(NOW, NOW + length, length, HOUR).notice();
+        assert_eq!(lengths.map(of_certificate), expected);
+        let of_age = |length| Lifetime::new(NOW, NOW + HOUR, HOUR, length).notice();
+        assert_eq!(lengths.map(of_age), expected);
     }
 
     #[test]
-    fn notice_is_1_minute_or_the_whole_lifetime() {
-        let now = Duration::from_secs(1_000_000);
-        let long = Lifetime::new(now, now + HOUR, HOUR);
-        assert_eq!(long.notice(), NOTICE);
-        let short = Lifetime::new(now, now + Duration::from_secs(10), HOUR);
+    fn connection_in_the_last_minute_is_notified_at_its_end() {
+        let notice_after = |left| Lifetime::new(NOW, NOW + left, HOUR, HOUR).notice_after;
+        let seconds = Duration::from_secs;
         assert_eq!(
-            (short.notice_after, short.notice().as_secs()),
-            (Duration::ZERO, 10)
+            [61, 59].map(seconds).map(notice_after),
+            [1, 59].map(seconds)
         );
-        let expired = Lifetime::new(now, Duration::ZERO, HOUR);
-        assert_eq!(expired.end_after, Duration::ZERO);
     }
 }

@@ -199,8 +199,12 @@ async fn accept(
 ) -> Option<Arc<Session>> {
     let now = Duration::from_micros(service.clock().now_micros());
     let age_max = service.limits().session_age_max;
-    let lifetime = Lifetime::new(now, connection.certificate_not_after(), age_max)
-        .for_certificate(connection.certificate_lifetime());
+    let lifetime = Lifetime::new(
+        now,
+        connection.certificate_not_after(),
+        connection.certificate_lifetime(),
+        age_max,
+    );
     let id = service.next_session();
     let due = service
         .log_limits()

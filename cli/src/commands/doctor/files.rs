@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use quorate_broker::transport::{check_client_chain, order_problem};
-use quorate_certs::{CertificateReport, Identity, KeyFileError, Role};
+use quorate_certs::{CertificateReport, Identity, InspectError, KeyFileError, Role};
 use quorate_protocol::internal::shell_word;
 
 use crate::client::settings::Settings;
@@ -16,7 +16,7 @@ use crate::process::clock;
 /// warning.
 const RENEW_BEFORE: Duration = Duration::from_secs(24 * 3600);
 const ISSUE: &str = "quorate cert issue client NAME --ca DIR";
-const NEW_CA: &str = "replace the CAs of the cluster: quorate cert init";
+const NEW_CA: &str = "replace the CAs of the cluster as the manual describes, or add their new peer-ca.pem to this file";
 
 /// Checks the CA, the certificate and the key; returns the identity if the certificate is usable.
 pub(super) fn examine(settings: &Settings) -> (Vec<Check>, Option<Identity>) {
@@ -53,7 +53,7 @@ pub(super) fn examine(settings: &Settings) -> (Vec<Check>, Option<Identity>) {
 }
 
 fn authority(path: Option<&Path>) -> (Check, Option<CertificateReport>) {
-    let (check, report) = readable("ca_file", path);
+    let (check, report) = readable("ca_file", path, quorate_certs::inspect_authority);
     let (Some(report), Some(path)) = (report, path) else {
         return (check, None);
     };
@@ -67,7 +67,7 @@ fn authority(path: Option<&Path>) -> (Check, Option<CertificateReport>) {
 }
 
 fn certificate(path: Option<&Path>) -> (Check, Option<CertificateReport>) {
-    let (check, report) = readable("cert_file", path);
+    let (check, report) = readable("cert_file", path, quorate_certs::inspect);
     let (Some(report), Some(path)) = (report, path) else {
         return (check, None);
     };
@@ -114,14 +114,18 @@ fn with_chain(check: Check, file: &Path, ca: &Path) -> Check {
     }
 }
 
-fn readable(name: &str, path: Option<&Path>) -> (Check, Option<CertificateReport>) {
+fn readable(
+    name: &str,
+    path: Option<&Path>,
+    inspect: fn(&Path) -> Result<CertificateReport, InspectError>,
+) -> (Check, Option<CertificateReport>) {
     let Some(path) = path else {
         let option = name.replace('_', "-");
         let check =
             Check::fail(name, "not set").with_help(format!("--{option} FILE, or use a context"));
         return (check, None);
     };
-    match quorate_certs::inspect(path) {
+    match inspect(path) {
         Ok(report) => (Check::ok(name, ""), Some(report)),
         Err(error) => (Check::fail(name, error.to_string()).with_help(ISSUE), None),
     }
@@ -153,8 +157,16 @@ fn validity(name: &str, path: &Path, report: &CertificateReport) -> Check {
             .with_help("compare this machine's clock with those of the brokers");
     }
     let detail = format!("{shown}, valid until {until}");
-    let lifetime = report.not_after.duration_since(report.not_before);
-    if report.not_after < now + RENEW_BEFORE.min(lifetime.unwrap_or_default() / 5) {
+    let lifetime = report
+        .not_after
+        .duration_since(report.not_before)
+        .unwrap_or_default();
+    let warning = if report.authority {
+        quorate_certs::ca_warning(lifetime)
+    } else {
+        RENEW_BEFORE.min(lifetime / 5)
+    };
+    if report.not_after < now + warning {
         let own = role.map_or(NEW_CA, |_| "quorate cert renew");
         return Check::warn(name, detail).with_help(of_other_ca.unwrap_or(own));
     }
@@ -271,5 +283,29 @@ mod tests {
             found,
             [Status::Fail, Status::Fail, Status::Fail, Status::Skip]
         );
+    }
+
+    #[test]
+    fn ca_is_warned_of_until_its_replacement_is_in_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let ending_in = |days: u32| {
+            let made = quorate_certs::init(&InitRequest {
+                cluster: "a".to_owned(),
+                out: dir.path().join(days.to_string()),
+                brokers: Vec::new(),
+                development: false,
+                now: clock::wall() + RENEW_BEFORE * days - quorate_certs::CA_LIFETIME,
+            });
+            made.unwrap().peer_ca
+        };
+        let (soon, later) = (ending_in(182), ending_in(184));
+        let status = |file: &Path| authority(Some(file)).0.status;
+        assert_eq!([status(&soon), status(&later)], [Status::Warn, Status::Ok]);
+        fs::write(
+            &soon,
+            [&soon, &later].map(|file| fs::read(file).unwrap()).concat(),
+        )
+        .unwrap();
+        assert_eq!(status(&soon), Status::Ok);
     }
 }
