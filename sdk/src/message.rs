@@ -122,6 +122,13 @@ impl Message {
         self
     }
 
+    /// Sets a header of the client. Readers take the first header of a name, so one that the
+    /// application has copied from a record is removed.
+    pub(crate) fn replace_header(mut self, name: &str, value: impl Into<Bytes>) -> Self {
+        self.headers.retain(|(given, _)| given != name);
+        self.header(name, value)
+    }
+
     /// Sets an id that detects duplicates. If the topic has stored a message with the same id
     /// within its deduplication window, the new one is not stored, and its receipt has the offset
     /// of the first.
@@ -174,7 +181,7 @@ impl Message {
     pub fn deliver_at(self, time: SystemTime) -> Self {
         let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);
         let micros = since_1970.unwrap_or_default().as_micros();
-        self.header(DELIVER_AT_HEADER, micros.to_string())
+        self.replace_header(DELIVER_AT_HEADER, micros.to_string())
     }
 
     /// Subscriptions, consumer groups and [`Client::get`](crate::Client::get) do not return the
@@ -184,7 +191,7 @@ impl Message {
     pub fn expires_at(self, time: SystemTime) -> Self {
         let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);
         let micros = since_1970.unwrap_or_default().as_micros();
-        self.header(EXPIRES_HEADER, micros.to_string())
+        self.replace_header(EXPIRES_HEADER, micros.to_string())
     }
 
     /// Stores the message only if it gets this offset: if nothing was appended to the partition
@@ -350,6 +357,17 @@ from_borrowed!(&str, &String, &[u8], &Vec<u8>);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn times_replace_forwarded_headers() {
+        let forwarded = Message::empty()
+            .header(EXPIRES_HEADER, "1")
+            .header(DELIVER_AT_HEADER, "2")
+            .header_without_value(EXPIRES_HEADER);
+        let time = SystemTime::UNIX_EPOCH + std::time::Duration::from_micros(7);
+        let own = |message: Message| message.expires_at(time).deliver_at(time).headers;
+        assert_eq!(own(forwarded), own(Message::empty()));
+    }
 
     #[test]
     fn time_header_in_another_unit_is_refused() {

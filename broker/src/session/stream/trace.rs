@@ -9,7 +9,7 @@ use quorate_protocol::{Codec, DraftBatch, RecordBatch, SessionId, records};
 use crate::metrics::{Span, Trace, Tracer};
 use crate::partition::{AppendError, Partition, Receipt};
 
-/// The record header with the trace context.
+/// The record header with the trace context. Its case may be that of an HTTP library.
 const CONTEXT: &str = "traceparent";
 
 /// Begins the trace of a batch, if the batch is sampled. The partition keeps it for the spans of
@@ -31,7 +31,7 @@ fn context(batch: &DraftBatch) -> Option<TraceContext> {
     let time = batch.base_timestamp_us();
     let first = records(batch.payload(), count, time).next()?.ok()?;
     let mut headers = first.headers();
-    let (_, value) = headers.find(|(name, _)| *name == CONTEXT)?;
+    let (_, value) = headers.find(|(name, _)| name.eq_ignore_ascii_case(CONTEXT))?;
     TraceContext::parse(value?)
 }
 
