@@ -42,6 +42,7 @@ pub struct JoinGroup {
     name: String,
     topics: Vec<String>,
     options: GroupOptions,
+    is_forwarding: bool,
     error: Option<Error>,
 }
 
@@ -52,6 +53,7 @@ impl JoinGroup {
             handle: Arc::clone(handle),
             name: name.to_owned(),
             topics: Vec::new(),
+            is_forwarding: false,
             error: None,
         }
     }
@@ -106,6 +108,14 @@ impl JoinGroup {
     /// The maximum number of records that are delivered and not yet answered.
     pub fn in_flight_max(self, records: usize) -> Self {
         self.set("group.in_flight_max", &records.to_string())
+    }
+
+    /// The member passes its records on to another process. Only [`Group::abort`] then counts as a
+    /// crash with a record, and the end of this process does not.
+    #[doc(hidden)]
+    pub const fn forwarding(mut self) -> Self {
+        self.is_forwarding = true;
+        self
     }
 
     /// In a work queue: how long the application may take for a record before the attempt counts as
@@ -166,6 +176,7 @@ impl JoinGroup {
             None => (random_member(), ProducerEpoch::new(0)),
         };
         let assigned = Assigned::new(&self.handle, (self.name, member), patterns, self.options);
+        assigned.state.lock().guard.is_forwarding = self.is_forwarding;
         let cancel = CancellationToken::new();
         let leave = CancellationToken::new();
         let (decided, mut decision) = watch::channel(false);

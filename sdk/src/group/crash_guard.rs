@@ -43,6 +43,9 @@ struct Announced {
 /// What a member announces, and which deliveries wait for that.
 #[derive(Debug)]
 pub(super) struct CrashGuard {
+    /// The application is another process. The broker learns an announcement only when the member
+    /// is aborted, because a record cannot have crashed this process.
+    pub(super) is_forwarding: bool,
     first_left: u32,
     announced: Option<Announced>,
     unsent: BTreeMap<BrokerId, Option<(u32, LentRecord)>>,
@@ -63,6 +66,7 @@ pub(super) struct CrashGuard {
 impl Default for CrashGuard {
     fn default() -> Self {
         Self {
+            is_forwarding: false,
             first_left: FIRST_RECORDS,
             announced: None,
             unsent: BTreeMap::new(),
@@ -194,6 +198,9 @@ impl CrashGuard {
     }
 
     fn tell(&mut self, now: Duration, broker: BrokerId, record: Option<(u32, LentRecord)>) {
+        if self.is_forwarding {
+            return;
+        }
         self.unsent.insert(broker, record);
         self.awaited.insert(broker, None);
         self.confirm_by = now + CONFIRM_TIME_MAX;
@@ -227,6 +234,11 @@ impl CrashGuard {
             !running.is_delivered || running.candidate.suspicion == Suspicion::None
         }) {
             self.withdraw(now);
+        }
+        if let Some(Announced { candidate, .. }) = self.announced.filter(|_| self.is_forwarding)
+            && let Some((broker, number)) = candidate.assignment
+        {
+            self.unsent.insert(broker, Some((number, candidate.record)));
         }
     }
 
@@ -347,6 +359,21 @@ mod tests {
             [told(0, 0), told(1, 1), told(2, 2)],
             [Some(Some(0)), Some(None), None]
         );
+    }
+
+    #[test]
+    fn forwarding_member_announces_only_an_aborted_suspect() {
+        for (suspicion, announces) in [(Suspicion::None, false), (Suspicion::Announce, true)] {
+            let mut guard = CrashGuard {
+                is_forwarding: true,
+                ..CrashGuard::default()
+            };
+            assert_eq!(deliver(&mut guard, candidate(0, suspicion), 0), None);
+            assert_eq!(guard.unsent().count(), 0);
+            guard.abort(NOW);
+            let frame = guard.take_frame(BROKER, 1);
+            assert_eq!(frame.and_then(|frame| frame.record).is_some(), announces);
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Applies the acks and failures of a partition's owner, and counts its crashes.
 
+use std::time::Duration;
+
 use quorate_protocol::{ErrorCode, LentRecord, Offset, Settle, offset_ranges};
 
 use crate::consumer_groups::partitioned::PartitionedGroup;
@@ -31,6 +33,7 @@ fn check_range(settle: &Settle, reach: Offset, high_watermark: Offset) -> Result
 impl PartitionedGroup {
     pub(super) fn try_settle(
         &mut self,
+        now: Duration,
         stream: StreamNumber,
         settle: &Settle,
         high_watermark: &dyn Fn(PartitionKey) -> Offset,
@@ -63,12 +66,16 @@ impl PartitionedGroup {
                 runs: settle.settled.to_vec(),
             });
         }
+        let since_us = u64::try_from((self.wall_start + now).as_micros()).unwrap_or(u64::MAX);
         let failed = settle.failed.iter().map(|failed| CursorChange::Fail {
             offset: failed.offset,
             attempts: failed.attempts,
             parked: failed.aside,
-            // The member does the backoff itself.
-            delay: RetryDelay::default(),
+            // The member waits by itself. This is for the next owner.
+            delay: RetryDelay {
+                since_us,
+                delay_ms: if failed.aside { 0 } else { failed.delay_ms },
+            },
             reason: failed.reason.as_str().to_owned(),
         });
         partition.queue.extend(failed);

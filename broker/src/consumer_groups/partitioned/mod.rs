@@ -75,6 +75,8 @@ pub(super) struct PartitionedGroup {
     choose_at: Duration,
     /// The earliest time at which partitions may move between members.
     moves_at: Duration,
+    /// The Unix time at which the monotonic clock was 0.
+    wall_start: Duration,
     /// Partitions to check in the next poll.
     changed: BTreeSet<PartitionKey>,
     /// When to check all partitions. Nothing is due earlier in those that are not in `changed`.
@@ -122,12 +124,12 @@ impl Strategy for PartitionedGroup {
 
     fn settle(
         &mut self,
-        _now: Duration,
+        now: Duration,
         stream: StreamNumber,
         settle: &Settle,
         high_watermark: &dyn Fn(PartitionKey) -> Offset,
     ) {
-        if let Err(code) = self.try_settle(stream, settle, high_watermark) {
+        if let Err(code) = self.try_settle(now, stream, settle, high_watermark) {
             let request = settle.request;
             self.actions.push(Action::Answer {
                 stream,
@@ -147,8 +149,8 @@ impl Strategy for PartitionedGroup {
         None
     }
 
-    fn set_clock(&mut self, _now: Duration, _wall: Duration) {
-        // Sessions run on monotonic time, and the members time their own retries.
+    fn set_clock(&mut self, now: Duration, wall: Duration) {
+        self.wall_start = wall.saturating_sub(now);
     }
 
     fn counts(&self) -> BTreeMap<PartitionKey, WorkCounts> {
@@ -340,11 +342,17 @@ impl PartitionedGroup {
         let partition = partition.filter(|partition| partition.writing.is_none())?;
         let due = [
             Some(partition.retry_at),
+            Some(now.saturating_add(self.delay_left(now, partition))),
             self.session_end(partition),
             self.next_persist_time(partition),
             self.is_to_move(key, partition).then_some(self.moves_at),
         ];
         due.into_iter().flatten().filter(|at| *at > now).min()
+    }
+
+    /// How long the partition's next record waits for its next attempt.
+    fn delay_left(&self, now: Duration, partition: &LedPartition) -> Duration {
+        partition.led.ownership.delay.left(self.wall_start + now)
     }
 
     fn is_to_move(&self, key: PartitionKey, partition: &LedPartition) -> bool {
@@ -407,7 +415,12 @@ impl PartitionedGroup {
             passed,
             ..
         } = partition.led.ownership;
-        let target = self.targets.get(&key).copied();
+        // A new owner would deliver a failed record at once. The delay of a queued failure is known
+        // once it is written.
+        let is_delay = |change: &CursorChange| matches!(change, CursorChange::Fail { delay, .. } if delay.delay_ms > 0);
+        let is_due =
+            self.delay_left(now, partition).is_zero() && !partition.queue.iter().any(is_delay);
+        let target = self.targets.get(&key).copied().filter(|_| is_due);
         let over = partition.released || self.session_end(partition).is_none_or(|end| end <= now);
         let to_move = self.is_to_move(key, partition) && (passed || now >= self.moves_at);
         let mut next_generation = generation.get();

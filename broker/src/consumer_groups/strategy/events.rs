@@ -10,7 +10,7 @@ use quorate_protocol::{
 };
 
 use crate::auth::PrincipalKey;
-use crate::partition::cursors::{CursorChange, GroupCursor};
+use crate::partition::cursors::{CursorChange, GroupCursor, RetryDelay};
 
 /// A partition of any topic.
 pub(crate) type PartitionKey = (TopicId, PartitionId);
@@ -288,6 +288,8 @@ pub(crate) struct Ownership {
     pub(crate) reach: Offset,
     /// Whether records behind the owner's position were reopened.
     pub(crate) passed: bool,
+    /// The wait before the next attempt of the first record that is not settled.
+    pub(crate) delay: RetryDelay,
 }
 
 impl Ownership {
@@ -300,6 +302,12 @@ impl Ownership {
             generation: cursor.generation(),
             reach: cursor.reach(),
             passed: cursor.has_passed_records(),
+            delay: cursor
+                .failed()
+                .next()
+                .filter(|(offset, _)| *offset == cursor.next())
+                .map(|(_, failure)| failure.delay)
+                .unwrap_or_default(),
         })
     }
 }
