@@ -213,7 +213,7 @@ impl QueueMembers {
             .group(&key.group)
             .topics(&key.topics);
         let joining = joining.set("group.handle_timeout_ms", &hold);
-        let joining = joining.in_flight_max(max);
+        let joining = joining.in_flight_max(max).forwarding();
         match joining
             .clone()
             .set("group.order", key.order.unwrap_or("none"))

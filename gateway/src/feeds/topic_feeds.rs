@@ -1,13 +1,14 @@
 //! The live feeds of all followed topics: one subscription per topic and format, open while it has
 //! followers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::{Client, Error, OnTruncated, PartitionId, Position, Record, Start, Subscription};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -130,24 +131,30 @@ impl TopicFeeds {
         &self,
         feed: &TopicFeed,
         partitions: &[u32],
-    ) -> Result<Positions, Error> {
-        let all = || {
-            feed.state()
-                .ring
-                .end_positions()
-                .iter()
-                .map(|(id, _)| id)
-                .collect()
+    ) -> Result<Positions, Problem> {
+        let ends = feed.state().ring.end_positions().clone();
+        let known: BTreeSet<u32> = ends.iter().map(|(id, _)| id).collect();
+        let partitions: BTreeSet<u32> = match partitions {
+            [] => known.clone(),
+            named => named.iter().copied().collect(),
         };
-        let partitions = match partitions {
-            [] => all(),
-            named => named.to_vec(),
-        };
-        let mut tails = BTreeMap::new();
+        // A request may name any number of partitions that do not exist.
+        if let Some(last) = partitions.last().filter(|_| partitions.len() > known.len()) {
+            let read = self.client.read(&feed.topic).partition(*last);
+            read.from(Start::Latest).limit(1).await?;
+        }
+        // All at once, because each takes a round trip.
+        let mut reads = JoinSet::new();
         for partition in partitions {
             let read = self.client.read(&feed.topic).partition(partition);
-            let page = read.from(Start::Latest).limit(1).await?;
-            tails.insert(PartitionId::new(partition), page.tail);
+            let read = read.from(Start::Latest).limit(1);
+            reads.spawn(async move { Ok::<_, Error>((partition, read.await?.tail)) });
+        }
+        let mut tails = BTreeMap::new();
+        while let Some(read) = reads.join_next().await {
+            let (partition, tail) =
+                read.map_err(|error| Problem::internal(error.to_string()))??;
+            tails.insert(PartitionId::new(partition), tail);
         }
         Ok(Positions::new(&tails))
     }

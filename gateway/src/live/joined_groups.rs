@@ -36,6 +36,8 @@ struct JoinedGroup {
     records: BTreeMap<u64, GroupRecord>,
     bytes: usize,
     ended: bool,
+    /// The client takes no further record.
+    is_stopped: bool,
 }
 
 impl JoinedGroup {
@@ -91,6 +93,7 @@ impl JoinedGroups {
             records: BTreeMap::new(),
             bytes: 0,
             ended: false,
+            is_stopped: false,
         });
     }
 
@@ -102,11 +105,21 @@ impl JoinedGroups {
     /// Leaves a group. Other members get its partitions, and its unsettled records.
     pub(super) fn leave(&mut self, group: &str) -> Result<(), Problem> {
         let mut all = self.all.iter();
-        let Some(at) = all.position(|joined| joined.group.name() == group) else {
-            let detail = format!("this connection is no member of `{group}`");
-            return Err(Problem::not_found(detail));
-        };
-        self.all.remove(at);
+        let at = all.position(|joined| joined.group.name() == group);
+        self.all.remove(at.ok_or_else(|| no_member(group))?);
+        Ok(())
+    }
+
+    /// Sends no further record of a group, and gives these back without counting an attempt. The
+    /// others can still be settled. Has no effect unless all receipts are valid.
+    pub(super) fn stop(&mut self, group: &str, requeue: &[String]) -> Result<(), Problem> {
+        self.check_receipts(requeue.iter().map(String::as_str))?;
+        let mut all = self.all.iter_mut();
+        let joined = all.find(|joined| joined.group.name() == group);
+        joined.ok_or_else(|| no_member(group))?.is_stopped = true;
+        for record in requeue.iter().filter_map(|receipt| self.take(receipt)) {
+            record.requeue();
+        }
         Ok(())
     }
 
@@ -124,7 +137,7 @@ impl JoinedGroups {
 
     /// Sends available records of all groups in turn, until `out` has `bytes_max` bytes.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, out: &mut Vec<u8>, bytes_max: usize) {
-        for joined in &mut self.all {
+        for joined in self.all.iter_mut().filter(|joined| !joined.is_stopped) {
             while out.len() < bytes_max && joined.bytes < UNSETTLED_BYTES_MAX {
                 match joined.poll_next(cx) {
                     Poll::Ready(Some(Ok(record))) => {
@@ -155,10 +168,10 @@ impl JoinedGroups {
         }
     }
 
-    /// Settles records. Has no effect unless all receipts are valid.
-    pub(super) fn settle(&mut self, settle: &Settle) -> Result<Vec<StoredAck>, Problem> {
+    /// Checks that each receipt belongs to another unsettled record.
+    fn check_receipts<'a>(&self, given: impl Iterator<Item = &'a str>) -> Result<(), Problem> {
         let mut receipts = BTreeSet::new();
-        for receipt in settle.receipts() {
+        for receipt in given {
             let number = receipt.parse::<u64>().ok();
             let waits = |number: &u64| self.all.iter().any(|all| all.records.contains_key(number));
             if !number
@@ -172,6 +185,12 @@ impl JoinedGroups {
                 return Err(Problem::of(ErrorCode::PRECONDITION_FAILED, detail));
             }
         }
+        Ok(())
+    }
+
+    /// Settles records. Has no effect unless all receipts are valid.
+    pub(super) fn settle(&mut self, settle: &Settle) -> Result<Vec<StoredAck>, Problem> {
+        self.check_receipts(settle.receipts())?;
         for receipt in &settle.extend {
             if let Some(record) = self.record(receipt)
                 && !record.extend()
@@ -220,6 +239,10 @@ impl JoinedGroups {
             self.replies.group_draining(out, joined.group.name());
         }
     }
+}
+
+fn no_member(group: &str) -> Problem {
+    Problem::not_found(format!("this connection is no member of `{group}`"))
 }
 
 /// Writes a record as an event, with the receipt by which the client settles it.

@@ -22,6 +22,7 @@ use crate::live::reply_writer::{ReplyWriter, SocketEventWriter, SubscriptionName
 use crate::live::request::{Join, Publish, Request, RequestId, Subscribe};
 use crate::live::subscribers::{Subscriber, Subscribers};
 use crate::problem::Problem;
+use crate::routes::authenticate::renew;
 
 /// How many requests may wait for brokers to store something. At the limit, no further request is
 /// read.
@@ -48,6 +49,7 @@ enum Started {
     Joined(Box<Group>, Join, Vec<String>),
     Subscribed(Box<Subscriber>),
     SubscribedAll(Box<PatternSubscriber>),
+    Renewed(Caller),
     Accepted(MessageId, BoxedFuture<Result<Receipt, Error>>),
 }
 
@@ -157,6 +159,15 @@ impl PendingRequests {
                 replies.group_ack(out, id, Some(&group));
                 return Ok(());
             }
+            Request::Stop { group, requeue } => {
+                subscribers.groups.stop(&group, &requeue)?;
+                replies.group_ack(out, id, Some(&group));
+                return Ok(());
+            }
+            Request::Renew { token } => {
+                let (app, caller) = (app.clone(), caller.clone());
+                Box::pin(async move { renew(&caller, &token, &app).await.map(Started::Renewed) })
+            }
             Request::Settle(request) => {
                 self.settling.push(PendingSettle {
                     stored: subscribers.groups.settle(&request)?,
@@ -181,14 +192,15 @@ impl PendingRequests {
         self.starting = Some((id, Box::pin(task)));
     }
 
-    /// Writes replies to completed requests.
+    /// Writes replies to completed requests. Returns the caller if it has new credentials.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
         subscribers: &mut Subscribers,
         replies: ReplyWriter,
         out: &mut Vec<u8>,
-    ) {
+    ) -> Option<Caller> {
+        let mut renewed = None;
         if let Some((id, task)) = &mut self.starting
             && let Poll::Ready(started) = task.as_mut().poll(cx)
         {
@@ -205,6 +217,10 @@ impl PendingRequests {
                 Ok(Started::Joined(group, request, warnings)) => {
                     replies.joined(out, id, &group, warnings);
                     subscribers.groups.add(*group, request);
+                }
+                Ok(Started::Renewed(caller)) => {
+                    replies.group_ack(out, id, None);
+                    renewed = Some(caller);
                 }
                 Ok(Started::Accepted(message, receipt)) => self.publishing.push(PendingPublish {
                     request: id.take(),
@@ -235,6 +251,7 @@ impl PendingRequests {
             }
             false
         });
+        renewed
     }
 }
 
@@ -275,7 +292,7 @@ async fn join(client: Client, request: Join) -> Result<Started, Problem> {
     if let Some(from) = request.from {
         joining = joining.from(from);
     }
-    let group = joining.in_flight_max(request.max).await?;
+    let group = joining.in_flight_max(request.max).forwarding().await?;
     let missing = tokio::time::timeout(LOOK_UP_TIME_MAX, group.missing_topics()).await;
     let missing = missing.unwrap_or_default();
     let warnings = missing.iter().map(ToString::to_string).collect();

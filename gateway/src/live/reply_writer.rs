@@ -209,7 +209,7 @@ impl ReplyWriter {
         self.write(out, "error", id, content, self.now());
     }
 
-    /// Confirms that a group was left, or that brokers have stored a settle request.
+    /// Confirms a request whose reply has no content, except for the name of its group.
     pub(super) fn group_ack(self, out: &mut Vec<u8>, id: &RequestId, group: Option<&str>) {
         let content = GroupAck {
             status: "ok",

@@ -33,7 +33,9 @@ pub(super) enum Request {
     Publish(Publish),
     Join(Join),
     Leave { group: String },
+    Stop { group: String, requeue: Vec<String> },
     Settle(Settle),
+    Renew { token: String },
     Ping,
 }
 
@@ -146,6 +148,11 @@ pub(crate) struct RequestFields {
     /// Receipts of records that the client still works on.
     #[serde(default, deserialize_with = "null_as_default")]
     extend: Vec<String>,
+    /// Receipts of records that the client gives back. No attempt is counted for them.
+    #[serde(default, deserialize_with = "null_as_default")]
+    requeue: Vec<String>,
+    /// A token of the same principal, which replaces the credentials of the connection.
+    token: Option<String>,
     /// The client's id of a request; the reply repeats it.
     #[serde(rename = "request_id")]
     #[cfg_attr(test, schemars(with = "Option<serde_json::Value>", extend("type" = ["string", "number"])))]
@@ -229,9 +236,16 @@ impl RequestFields {
             "leave" => Ok(Request::Leave {
                 group: self.group()?,
             }),
+            "stop" => Ok(Request::Stop {
+                group: self.group()?,
+                requeue: self.requeue,
+            }),
             "settle" => self.settle().map(Request::Settle),
+            "renew" => Ok(Request::Renew {
+                token: self.token.ok_or("token is missing")?,
+            }),
             other => Err(format!(
-                "type must be subscribe, unsubscribe, publish, join, leave, settle or ping, not `{other:.64}`"
+                "type must be subscribe, unsubscribe, publish, join, stop, leave, settle, renew or ping, not `{other:.64}`"
             )),
         }
     }
@@ -342,17 +356,15 @@ impl RequestFields {
             Some(AckField::Receipts(_)) => return Err("ack must be a level, not a list".to_owned()),
         };
         let message = with_key(message, fields.key, fields.key_base64.as_deref())?;
-        let message = with_ttl(message, fields.ttl_ms)?;
+        let message = fields.headers.add_to(message);
+        let message = message.map_err(|wrong| format!("message.headers: {wrong}"))?;
         Ok(Publish {
             topic,
             ack: ack
                 .transpose()
                 .map_err(|wrong: String| format!("ack: {wrong}"))?,
             id: id.map_err(|_| "message.id must be a valid UUID")?,
-            message: fields
-                .headers
-                .add_to(message)
-                .map_err(|wrong| format!("message.headers: {wrong}"))?,
+            message: with_ttl(message, fields.ttl_ms)?,
         })
     }
 }

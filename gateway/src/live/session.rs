@@ -108,8 +108,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             // Registers the waker; the code below finds out what is new.
             let _notified = self.notifier.poll_notified(cx).is_ready();
             let out = &mut self.socket.out;
-            self.requests
-                .poll(cx, &mut self.subscribers, self.replies, out);
+            let subscribers = &mut self.subscribers;
+            if let Some(renewed) = self.requests.poll(cx, subscribers, self.replies, out) {
+                self.caller = renewed;
+                // Repeats the check below, and takes the new time of expiry.
+                self.access_changed = AccessChange::new(async {});
+            }
             if self.delivered.poll_turn(cx).is_ready() {
                 let before = out.len();
                 self.subscribers.poll_write(cx, out, OUTPUT_BYTES_MAX);

@@ -70,19 +70,22 @@ pub(crate) struct RecordFields {
     /// milliseconds, counted by the gateway's clock. Stored as the header quorate-expires.
     #[serde(default, deserialize_with = "time_to_live")]
     ttl_ms: Option<u64>,
-    /// Required unless there is value_base64. A string is stored as its text, any other value as
-    /// compact JSON. In a list of records, null publishes a tombstone.
+    /// Required unless there is value_base64 or tombstone. A string is stored as its text, any
+    /// other value as compact JSON. In a list of records, null publishes a tombstone.
     #[serde(default, deserialize_with = "present")]
     value: Option<Option<Box<RawValue>>>,
     #[serde(default, deserialize_with = "present")]
     value_base64: Option<Option<String>>,
+    /// The same as a value of null, which generated clients leave out.
+    #[serde(default, deserialize_with = "null_as_default")]
+    tombstone: bool,
 }
 
 /// The new message of the key in the path.
 #[derive(Debug, Deserialize)]
 #[serde(transparent)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(extend("without" = ["key", "key_base64", "partition", "expect_end"])))]
+#[cfg_attr(test, schemars(extend("without" = ["key", "key_base64", "partition", "expect_end", "tombstone"])))]
 pub(crate) struct KeyValue(pub(crate) RecordFields);
 
 /// Headers in the order of the text.
@@ -140,13 +143,16 @@ impl RecordFields {
 
     fn message(self, at: usize, defaults: &RequestDefaults) -> Result<Message, String> {
         // JavaScript omits a field that is `undefined`, which must not delete a key.
-        if self.value.is_none() && self.value_base64.is_none() {
+        if self.value.is_none() && self.value_base64.is_none() && !self.tombstone {
             return Err(
                 "`value` is missing; `\"value\":null` publishes a tombstone, which deletes the key"
                     .to_owned(),
             );
         }
         let (value, encoded) = (self.value.flatten(), self.value_base64.flatten());
+        if self.tombstone && (value.is_some() || encoded.is_some()) {
+            return Err("a tombstone has no value: give one or the other".to_owned());
+        }
         let message = with_value(value.as_deref(), encoded.as_deref(), &self.headers)?;
         let mut message = with_key(message, self.key, self.key_base64.as_deref())?;
         let id = match self.id {
@@ -177,7 +183,7 @@ impl RecordFields {
                 message = message.header(TRACESTATE, state.clone());
             }
         }
-        self.headers.add_to(with_ttl(message, self.ttl_ms)?)
+        with_ttl(self.headers.add_to(message)?, self.ttl_ms)
     }
 }
 
@@ -247,7 +253,7 @@ pub(crate) fn with_key(
     }
 }
 
-/// Lets a message expire this many milliseconds from now.
+/// Lets a message expire this many milliseconds from now, whatever its headers have said.
 pub(crate) fn with_ttl(message: Message, ttl_ms: Option<u64>) -> Result<Message, String> {
     match ttl_ms {
         None => Ok(message),
@@ -350,6 +356,7 @@ mod tests {
         assert_eq!(value("1e400"), b"1e400");
         assert_eq!(value("true"), b"true");
         assert_eq!(value("null"), b"");
+        assert!(messages(r#"{"records":[{"tombstone":true}]}"#).is_ok());
     }
 
     #[test]
@@ -364,6 +371,8 @@ mod tests {
             ),
             (r#"{"records":[{"value_base64":"?"}]}"#, "invalid base64"),
             (r#"{"records":[{"key":"ann"}]}"#, "`value` is missing"),
+            (r#"{"records":[{"tombstone":false}]}"#, "`value` is missing"),
+            (r#"{"records":[{"tombstone":true,"value":1}]}"#, "no value"),
             (r#"{"records":[{"value":1,"ttl_ms":0}]}"#, "`ttl_ms` is 0"),
             (r#"{"records":[{"value":1,"ttl_ms":1.5}]}"#, "`ttl_ms` must"),
             (

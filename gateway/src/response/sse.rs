@@ -27,11 +27,16 @@ const RECONNECT_TIME: Duration = Duration::from_secs(3);
 
 pub(crate) const LAST_EVENT_ID: &str = "last-event-id";
 
-/// Whether a request asks for server-sent events.
+/// The media types that a request lists before server-sent events, if it accepts those.
+pub(crate) fn accepted_before_events(headers: &HeaderMap) -> Option<&str> {
+    let accepted = headers.get(header::ACCEPT)?.to_str().ok()?;
+    Some(accepted.split_once("text/event-stream")?.0)
+}
+
+/// Whether a request prefers server-sent events to JSON. A generated Java client lists both, and
+/// waits for the end of the response.
 pub(crate) fn wants_events(headers: &HeaderMap) -> bool {
-    let accepted = headers.get(header::ACCEPT);
-    let text = accepted.and_then(|value| value.to_str().ok());
-    text.is_some_and(|text| text.contains("text/event-stream"))
+    accepted_before_events(headers).is_some_and(|before| !before.contains("application/json"))
 }
 
 /// The layer around requests for events: reports a transient error as an event, with the status
@@ -117,5 +122,23 @@ impl Stream for SseChunks {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.poll_recv(cx).map(|chunk| chunk.map(Ok))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_of_json_and_events_is_chosen() {
+        for (accepted, is_stream) in [
+            ("text/event-stream", true),
+            ("text/event-stream, application/json", true),
+            ("application/json, text/event-stream", false),
+            ("*/*", false),
+        ] {
+            let headers = HeaderMap::from_iter([(header::ACCEPT, accepted.parse().unwrap())]);
+            assert_eq!(wants_events(&headers), is_stream, "{accepted}");
+        }
     }
 }

@@ -47,8 +47,8 @@ enum PublishResult<'a> {
 
 /// Publishes messages, in order.
 ///
-/// If no message was published, the response is the first error, so that no caller mistakes it for
-/// a success.
+/// If no message was published, the response is an error, so that no caller mistakes it for a
+/// success: the first one with the outcome unknown, or else the first one.
 ///
 /// * request header `Idempotency-Key`: A UUID, bare or in quotes. If the request is repeated with
 ///   the same key, no message is stored twice.
@@ -81,7 +81,9 @@ pub(super) async fn publish(
         .collect();
     let failures = results.iter().filter(|result| result.is_err()).count();
     if failures > 0 && failures == results.len() {
-        let first = results.into_iter().find_map(Result::err);
+        // A message that may be stored must not be reported with another one's refusal.
+        let problems = results.into_iter().filter_map(Result::err);
+        let first = problems.min_by_key(|problem| problem.outcome() != "unknown");
         return Err(first
             .unwrap_or_else(|| Problem::internal("all messages failed, but no error was found")));
     }

@@ -74,7 +74,7 @@ pub(super) async fn stream(
     headers: HeaderMap,
     QueryParameters(params): QueryParameters<StreamParameters>,
 ) -> Result<Response, Problem> {
-    if !sse::wants_events(&headers) {
+    if sse::accepted_before_events(&headers).is_none() {
         let detail = format!(
             "GET sends records as server-sent events: add the header `{}: text/event-stream`, or take records with POST",
             header::ACCEPT

@@ -36,6 +36,19 @@ pub(crate) async fn authenticate(parts: &Parts, app: &App) -> Result<Caller, Pro
     Ok(caller)
 }
 
+/// The caller of an open connection with another token. Its subscriptions, groups and quotas belong
+/// to its principal, which therefore cannot change.
+pub(crate) async fn renew(caller: &Caller, token: &str, app: &App) -> Result<Caller, Problem> {
+    let renewed = by_token(token, app).await?;
+    app.check_credentials(&renewed)?;
+    if renewed.principal() != caller.principal() {
+        return Err(Problem::unauthorized(
+            "this token is for another principal: open a new connection with it",
+        ));
+    }
+    Ok(renewed)
+}
+
 /// Prefix of a token among the subprotocols of a WebSocket. Web pages cannot set the
 /// `Authorization` header of a WebSocket.
 const SUBPROTOCOL: &str = "bearer.";

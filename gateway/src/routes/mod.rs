@@ -1,6 +1,6 @@
 //! The route table, and the layers that a request passes before its handler runs.
 
-mod authenticate;
+pub(crate) mod authenticate;
 mod dry_run;
 mod guard;
 pub(crate) mod quota;

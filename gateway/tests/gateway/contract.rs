@@ -74,7 +74,8 @@ fn validate(schema: &Value, value: &Value) -> Result<(), String> {
         let pointer = reference.trim_start_matches('#');
         return validate(document().pointer(pointer).unwrap(), value);
     }
-    if let Some(choices) = schema["oneOf"].as_array() {
+    let any_of = schema["anyOf"].as_array();
+    if let Some(choices) = schema["oneOf"].as_array().or(any_of) {
         let fitting = choices
             .iter()
             .filter(|choice| validate(choice, value).is_ok());
@@ -86,6 +87,14 @@ fn validate(schema: &Value, value: &Value) -> Result<(), String> {
     }
     if !has_type(&schema["type"], value) {
         return Err(format!("{value} is no {}", schema["type"]));
+    }
+    let fits = match schema["format"].as_str() {
+        Some("int32") => value.as_i64().is_some_and(|n| i32::try_from(n).is_ok()),
+        Some("int64") => value.is_i64(),
+        _ => true,
+    };
+    if value.is_number() && !fits {
+        return Err(format!("{value} is no {}", schema["format"]));
     }
     if let Some(words) = schema["enum"].as_array()
         && !words.contains(value)
@@ -156,8 +165,26 @@ fn response_that_differs_from_schema_is_detected() {
         r#"{"uptime_sec":1,"topics":2}"#,
         r#"{"uptime_sec":"1","topics":2,"subscribers":3}"#,
         r#"{"uptime_sec":1,"topics":2,"subscribers":3,"more":4}"#,
+        r#"{"uptime_sec":9223372036854775808,"topics":2,"subscribers":3}"#,
         "[]",
     ] {
         assert!(check(wrong).is_err(), "{wrong}");
+    }
+}
+
+#[quorate_tests::test]
+fn every_integer_has_a_width() {
+    let mut open = vec![document()];
+    while let Some(node) = open.pop() {
+        let kinds = node["type"].as_array().into_iter().flatten();
+        if kinds.chain([&node["type"]]).any(|kind| kind == "integer") {
+            let format = node["format"].as_str();
+            assert!(matches!(format, Some("int32" | "int64")), "{node}");
+            // Generators drop the format of a choice of types.
+            let kind = &node["type"];
+            assert!(kind.is_string() || kind[1] == "null", "{node}");
+        }
+        open.extend(node.as_array().into_iter().flatten());
+        open.extend(node.as_object().into_iter().flat_map(Map::values));
     }
 }

@@ -19,9 +19,10 @@ async fn ttl_sets_the_time_at_which_a_message_expires() {
     let mut socket = Socket::admin(&server).await;
     let hour = Duration::from_secs(3600);
     let earliest = now() + hour;
-    let body = r#"{"records":[{"value":1,"ttl_ms":3600000}]}"#;
-    assert_eq!(admin.post(RECORDS, body).await.status, 200);
-    let message = json!({"payload":2,"ttl_ms":3_600_000});
+    let forwarded = json!({"quorate-expires":"1"});
+    let body = json!({"records":[{"value":1,"ttl_ms":3_600_000,"headers":forwarded}]});
+    assert_eq!(admin.post(RECORDS, body.to_string()).await.status, 200);
+    let message = json!({"payload":2,"ttl_ms":3_600_000,"headers":forwarded});
     let publish = json!({"type":"publish","topic":"orders","message":message});
     assert_eq!(socket.answer(publish).await["type"], "ack");
     let latest = now() + hour;

@@ -6,8 +6,10 @@ use std::time::Duration;
 use quorate_certs::{Authority, IssueRequest, Issued, Role};
 use quorate_gateway::{GatewayCertificate, Limits};
 use quorate_tests::now;
+use serde_json::json;
 
 use crate::http_client::{HttpClient, dial};
+use crate::live::socket::Socket;
 use crate::server::{TOKEN, TestServer};
 
 const TOPICS: &str = "/v1/topics";
@@ -148,6 +150,25 @@ async fn token_is_valid_until_removed_from_file() {
             .status,
         401
     );
+}
+
+#[quorate_tests::test]
+async fn websocket_is_renewed_only_for_its_own_principal() {
+    let server = TestServer::start().await;
+    let file = server.files.dir.path().join("tokens");
+    let [other, second] = ["client/other", "client/till"]
+        .map(|name| quorate_gateway::add_token(&file, name, None).unwrap());
+    let first = format!("Authorization: Bearer {TOKEN}\r\n");
+    let mut socket = Socket::open(&server, "/ws", None, &first).await.unwrap();
+    let renew = |token: &str| json!({"type":"renew","token":token});
+    // The gateway checks the file once a second.
+    while socket.answer(renew(&second)).await["type"] != "ack" {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    for (token, why) in [(other.as_str(), "another principal"), ("x", "unknown")] {
+        let refused = socket.answer(renew(token)).await.to_string();
+        assert!(refused.contains(why), "{refused}");
+    }
 }
 
 #[quorate_tests::test]

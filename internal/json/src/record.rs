@@ -162,20 +162,36 @@ mod schema {
             "HeadersView".into()
         }
 
+        fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+            // Only beside a reference does null become a pointer in a generated Go client.
+            let value = generator.subschema_for::<super::HeaderView<'_>>();
+            json_schema!({
+                "type": "object",
+                "description": "A header without a value is null.",
+                "additionalProperties": {"oneOf": [value, {"type": "null"}]},
+            })
+        }
+    }
+
+    impl JsonSchema for super::HeaderView<'_> {
+        fn schema_name() -> Cow<'static, str> {
+            "HeaderView".into()
+        }
+
         fn json_schema(_: &mut SchemaGenerator) -> Schema {
             let text = json_schema!({"type": "string"});
-            let no_value = json_schema!({"type": "null"});
             let binary = json_schema!({
                 "type": "object",
                 "properties": {"base64": text},
                 "required": ["base64"],
             });
-            let list =
-                json_schema!({"type": "array", "items": {"oneOf": [text, no_value, binary]}});
-            json_schema!({
-                "type": "object",
-                "additionalProperties": {"oneOf": [text, no_value, binary, list]},
-            })
+            // With typed items that may be null, a generated Go client does not compile.
+            let list = json_schema!({
+                "type": "array",
+                "description": "The values of a repeated name: text, base64 objects or null.",
+                "items": {},
+            });
+            json_schema!({"oneOf": [text, binary, list]})
         }
     }
 }

@@ -10,6 +10,9 @@ use serde_json::{Map, Value, json};
 
 use crate::routes::tests::doc_comment::unwrapped;
 
+/// The name that generators have given this type when it was inlined.
+const HEADER_VALUE: &str = "KeyValue_headers_value";
+
 /// The types that are components, with their names in the document. Generated clients have these
 /// names, so they never change. All other types are inlined.
 const COMPONENTS: &[(&str, &str)] = &[
@@ -25,9 +28,10 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("DropView", "Dropped"),
     ("GroupDeletion", "DeletedGroup"),
     ("GroupDescriptionView", "GroupDescription"),
+    ("GroupListView", "Groups"),
     ("GroupSettingsBody", "GroupSettings"),
-    ("GroupView", "Group"),
-    ("GroupsView", "Groups"),
+    ("ListedGroupView", "Group"),
+    ("HeaderView", HEADER_VALUE),
     ("HealthStatus", "Verdict"),
     ("KeyValue", "KeyValue"),
     ("NewPosition", "GroupStart"),
@@ -90,7 +94,18 @@ impl Schemas {
                 "no handler uses the type {name}"
             );
         }
-        self.components
+        let mut components = self.components;
+        // A generated Java client finds that any object fits each of several choices.
+        let mut result = components["Receipt"].clone();
+        result.as_object_mut().unwrap().remove("required");
+        result["description"] = "Has either `error`, or all fields of a receipt.".into();
+        result["properties"]["error"] = json!({"$ref": "#/components/schemas/Problem"});
+        components["Results"]["properties"]["results"]["items"] = result;
+        // For `oneOf`, a generated Go client calls a validator that may refuse all but objects.
+        let header = components[HEADER_VALUE].as_object_mut().unwrap();
+        let choices = header.remove("oneOf").unwrap();
+        header.insert("anyOf".to_owned(), choices);
+        components
     }
 }
 
@@ -130,12 +145,14 @@ impl Simplifier<'_> {
                 *inner = self.simplify(inner.take());
             }
         }
-        // The width of a number is not part of the interface.
+        // OpenAPI has no unsigned formats, and generators make 32 bits of an integer without one.
         let format = schema.get("format").and_then(Value::as_str);
-        if format.is_some_and(|format| format.contains("int") || format == "double") {
-            if schema.remove("format") == Some(json!("uint16")) {
+        if let Some(format) = format.filter(|format| format.contains("int")) {
+            let is_narrow = ["uint8", "uint16", "int8", "int16", "int32"].contains(&format);
+            if format == "uint16" {
                 schema.remove("maximum");
             }
+            schema["format"] = if is_narrow { "int32" } else { "int64" }.into();
             if self.generator.contract().is_serialize() && schema.get("minimum") == Some(&json!(0))
             {
                 schema.remove("minimum");

@@ -35,6 +35,11 @@ fn group_properties(schema: fn(&str, &str) -> Option<Value>) -> Map<String, Valu
     properties
 }
 
+/// Generators drop a format that stands beside a list of types.
+fn number_or_text() -> Value {
+    json!({"oneOf": [{"type": "integer", "format": "int64"}, {"type": "string"}]})
+}
+
 impl JsonSchema for TopicSettingsBody {
     fn schema_name() -> Cow<'static, str> {
         "TopicSettingsBody".into()
@@ -43,9 +48,7 @@ impl JsonSchema for TopicSettingsBody {
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         let property = |setting: &TopicSetting| {
             let mut schema = match setting.kind {
-                SettingKind::Count | SettingKind::Size | SettingKind::Duration => {
-                    json!({"type": ["integer", "string"]})
-                }
+                SettingKind::Count | SettingKind::Size | SettingKind::Duration => number_or_text(),
                 SettingKind::Level => {
                     json!({"type": "string", "enum": ["quorum", "leader", "none"]})
                 }
@@ -69,9 +72,7 @@ impl JsonSchema for GroupSettingsBody {
             GroupSettings::has(name).then(|| match name {
                 "order" => json!({"type": "string", "enum": ["partition", "key", "none"]}),
                 _ if default.parse::<bool>().is_ok() => json!({"type": ["boolean", "string"]}),
-                _ if default.starts_with(char::is_numeric) => {
-                    json!({"type": ["integer", "string"]})
-                }
+                _ if default.starts_with(char::is_numeric) => number_or_text(),
                 _ => json!({"type": "string"}),
             })
         });

@@ -16,7 +16,7 @@ use crate::live::reply_writer::{
 use crate::live::request::RequestFields;
 use crate::routes::tests::schemas::Schemas;
 
-const REQUESTS: [&str; 7] = [
+const REQUESTS: [&str; 9] = [
     "type=subscribe request_id? topic client_id last_n? from? partitions? policy? ordered_within_ms? raw?",
     "type=unsubscribe request_id? topic client_id",
     "type=publish request_id? topic ack:string? message",
@@ -24,6 +24,8 @@ const REQUESTS: [&str; 7] = [
     "type=leave request_id? group",
     "type=settle request_id? ack:array? nack? reject? extend?",
     "type=ping request_id?",
+    "type=stop request_id? group requeue?",
+    "type=renew request_id? token",
 ];
 
 const MESSAGES: [&str; 11] = [

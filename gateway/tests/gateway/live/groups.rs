@@ -165,3 +165,26 @@ async fn one_per_partition_lets_no_record_overtake_a_retry() {
     }
     assert_eq!(json!(deliveries), json!([[0, 1], [1, 1], [1, 2], [2, 1]]));
 }
+
+#[quorate_tests::test]
+async fn stopped_member_gives_back_records_and_gets_no_more() {
+    let (server, mut admin) = orders().await;
+    admin.put("/v1/groups/billing", r#"{"order":"none"}"#).await;
+    let mut stopping = Socket::admin(&server).await;
+    join(&mut stopping, 2).await;
+    let (_, _, running) = event(&mut stopping).await;
+    let (_, _, unstarted) = event(&mut stopping).await;
+    let stop = |requeue| json!({"type":"stop","group":"billing","requeue":requeue});
+    let refused = stopping.answer(stop(json!([unstarted, "99"]))).await;
+    assert_eq!(refused["error"]["code"], "CONFLICT", "{refused}");
+    assert_eq!(
+        stopping.answer(stop(json!([unstarted]))).await["type"],
+        "ack"
+    );
+    let mut other = Socket::admin(&server).await;
+    join(&mut other, 2).await;
+    let events = [event(&mut other).await, event(&mut other).await];
+    assert_eq!(events.map(|(_, attempt, _)| attempt), [1, 1]);
+    let settled = stopping.answer(json!({"type":"settle","ack":[running]}));
+    assert_eq!(settled.await["type"], "ack");
+}
