@@ -3,11 +3,14 @@
 //!
 //! The costs are counts: the bytes that the process allocates, which show a copy, and the items
 //! that the broker visits or wakes, which show a walk. The allocator counts for all threads, so
-//! this is the only test in its binary.
+//! the tests of this binary run one at a time.
 #![expect(
     clippy::unwrap_used,
     reason = "a failing test should stop where it fails"
 )]
+
+#[path = "heap/churn.rs"]
+mod churn;
 
 use std::alloc::System;
 use std::ops::Range;
@@ -18,9 +21,12 @@ use quorate::{Client, Group, Start};
 use quorate_broker::Broker;
 use quorate_tests::{PATIENCE, SingleBroker};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
+use tokio::sync::Mutex;
 
 #[global_allocator]
 static HEAP: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+/// Held by the test that runs.
+static TURN: Mutex<()> = Mutex::const_new(());
 
 /// The tenants of the small cluster.
 const FEW: u64 = 12;
@@ -96,6 +102,7 @@ impl Probe {
         for topic in ["events", "jobs", "backlog", "shared"] {
             client.admin().create_topic(topic).await.unwrap();
         }
+        client.publish("events", "x").await.unwrap();
         let worker = join(&client, "workers", "jobs", "none").await;
         Self {
             site,
@@ -107,7 +114,7 @@ impl Probe {
     }
 
     /// Each tenant has a connection, a topic, a producer, a group with a position, a member of a
-    /// shared group, a rule, and a record in the backlog.
+    /// shared group, a rule, a record in the backlog, and a work queue with a job but no member.
     async fn add_tenant(&self, number: u64) -> (Client, [Group; 2]) {
         let (client, name) = (
             connect(&self.site, &self.broker).await,
@@ -125,6 +132,14 @@ impl Probe {
         };
         let mut own = join(&client, &name, &topic, order).await;
         own.next().await.unwrap().unwrap().ack_wait().await.unwrap();
+        let order = if number.is_multiple_of(2) {
+            "none"
+        } else {
+            "key"
+        };
+        let mut left = join(&client, &format!("left-{number}"), "events", order).await;
+        left.next().await.unwrap().unwrap().requeue();
+        left.close().await;
         let shared = join(&client, "shared", "shared", "partition").await;
         let rule = client.admin().change_access();
         rule.allow(&format!("client/{name}"), "all", &name)
@@ -169,7 +184,7 @@ impl Probe {
             Operation::SetTopic => {
                 let time = Duration::from_secs(86_400 * self.changes);
                 admin
-                    .alter_topic("events")
+                    .alter_topic("backlog")
                     .retention_time(time)
                     .await
                     .unwrap();
@@ -222,6 +237,7 @@ impl Counts {
 
 #[quorate_tests::test]
 async fn operation_costs_the_same_beside_ten_times_as_much() {
+    let _turn = TURN.lock().await;
     let mut probe = Probe::start().await;
     let _few = probe.add_tenants(0..FEW).await;
     let mut small = Vec::new();

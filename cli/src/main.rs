@@ -107,6 +107,7 @@ fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
         Command::Get(arguments) => commands::get::run(arguments, invocation),
         Command::Topic(command) => commands::topic::run(command, invocation),
         Command::Group(command) => commands::group::run(command, invocation),
+        Command::Producer(command) => commands::producer::run(&command, invocation),
         Command::Join(arguments) => commands::join::run(&arguments, invocation),
         Command::Acl(command) => commands::acl::run(command, invocation),
         Command::Spool(command) => commands::spool::run(command, invocation),

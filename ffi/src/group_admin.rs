@@ -6,7 +6,7 @@
 use std::ffi::c_char;
 
 use quorate::{Admin, ConfigureGroup, Start};
-use quorate_json::{ConfiguredGroupView, GroupDescriptionView, GroupsView, ResetView};
+use quorate_json::{ConfiguredGroupView, GroupDescriptionView, GroupListView, ResetView};
 
 use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};
 use crate::admin_call::AdminCall;
@@ -36,7 +36,7 @@ pub unsafe extern "C" fn quorate_group_list(
         let call = AdminCall::new(caller, client, timeout_ms)?;
         let admin = call.admin();
         call.run(async move { admin.groups().await }, move |groups| {
-            write_json(out, &GroupsView::from(groups.as_slice()))
+            write_json(out, &GroupListView::from(groups.as_slice()))
         })
     })
 }

@@ -43,6 +43,7 @@ mod pattern;
 mod peer;
 mod permission;
 mod produce;
+mod producer_names;
 pub mod quantity;
 mod quota;
 mod range_set;
@@ -66,8 +67,8 @@ pub use access::{
 };
 pub use admin::{
     AlterTopic, CreateTopic, DedupWindow, DeleteRecords, DeleteTopic, DeletedRange, DescribeTopic,
-    ListTopics, PartitionDescription, RecordsDeleted, TopicAltered, TopicCreated, TopicDeleted,
-    TopicDescription, TopicList, TopicSummary,
+    ListTopicPage, ListTopics, PartitionDescription, RecordsDeleted, TopicAltered, TopicCreated,
+    TopicDeleted, TopicDescription, TopicList, TopicSummary,
 };
 pub use balance::{
     BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, ChangeBalancing, LedTraffic,
@@ -158,6 +159,10 @@ pub use permission::{Access, Permission, Resource};
 pub use produce::{
     Ack, AckLevel, Acks, Nack, PUBLISH_HEADER_LEN, PUBLISH_PREFIX_LEN, PublishHeader, Rewind,
 };
+#[doc(hidden)]
+pub use producer_names::{
+    ListProducerNames, ListedProducerName, ProducerNameList, SelectProducerNames,
+};
 pub use quota::{ChangeQuota, ListQuotas, QUOTAS_MAX, QuotaInfo, QuotaList, QuotaText, Throttled};
 #[doc(hidden)]
 pub use quota::{
@@ -182,7 +187,8 @@ pub use subscribe::{
 };
 #[doc(hidden)]
 pub use tagged_reply::{
-    OmittedTopic, StatusNotes, TaggedField, TaggedFields, TaggedReply, TopicCensus, TopicOrigin,
+    GroupUses, OmittedTopic, StatusNotes, TaggedField, TaggedFields, TaggedReply, TopicCensus,
+    TopicOrigin,
 };
 pub use topic_settings::{SettingKind, SettingUpdate, TopicSetting};
 pub use topology::{PartitionInfo, StorageMode, TopicInfo, TopicSettings};

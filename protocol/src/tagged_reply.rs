@@ -54,6 +54,10 @@ impl TaggedField for StatusNotes {
     const TAG: u16 = 12;
 }
 
+impl TaggedField for GroupUses {
+    const TAG: u16 = 15;
+}
+
 /// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +108,15 @@ pub struct StatusNotes {
     pub cordoned: Bounded<BrokerId, 64>,
     /// Whether the balancer is paused.
     pub balancer_paused: bool,
+}
+
+/// When the consumer groups of a list were last used.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupUses {
+    /// For each group, in the order of the list: microseconds since the Unix epoch, or `None` if
+    /// the broker knows of no use.
+    pub last_us: Bounded<Option<u64>, 1024>,
 }
 
 /// A topic that access rules keep out of a list.
@@ -196,6 +209,7 @@ messages! {
 }
 
 bodies! {
+    GroupUses,
     StatusNotes,
     TopicCensus,
     TopicOrigin,

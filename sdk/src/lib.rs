@@ -58,10 +58,10 @@ pub use admin::{
     GatewayTokenSummary, GroupDescription, GroupMember, GroupPartition, GroupSummary, HistoryEntry,
     JobCounts, JoinTokenSummary, JoinedBroker, JoinedCluster, MetadataStatus, MoveProgress,
     MoveReason, MovedPosition, NewGatewayToken, NewJoinToken, Partial, PartitionCounts,
-    PartitionDescription, PartitionHealth, Quota, QuotaReport, QuotaUse, RecordAddress,
-    RedriveDeadLetters, ResetGroup, Revocation, RevocationReport, Revoke, SetBalancing, SetQuota,
-    SetTopicQuota, TopicDescription, TopicQuota, TopicQuotaUse, TopicSummary, UsedAccess,
-    UsedAccessReport, ZoneStatus,
+    PartitionDescription, PartitionHealth, ProducerName, Quota, QuotaReport, QuotaUse,
+    RecordAddress, RedriveDeadLetters, ResetGroup, Revocation, RevocationReport, Revoke,
+    SetBalancing, SetQuota, SetTopicQuota, TopicDescription, TopicQuota, TopicQuotaUse,
+    TopicSummary, UsedAccess, UsedAccessReport, ZoneStatus,
 };
 pub use client::{Client, ClientBuilder};
 #[doc(hidden)]

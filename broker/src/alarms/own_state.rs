@@ -13,6 +13,7 @@ use crate::alarms::AlarmKind;
 pub(crate) struct OwnState {
     alarms: Mutex<BTreeMap<AlarmKind, String>>,
     about_others: Mutex<Vec<Alarm>>,
+    unreported: Mutex<Vec<Alarm>>,
     facts: Mutex<PeerFacts>,
 }
 
@@ -33,6 +34,15 @@ impl OwnState {
 
     pub(crate) fn alarms_about_others(&self) -> Vec<Alarm> {
         self.about_others.lock().clone()
+    }
+
+    /// Replaces the alarms that are in this broker's status, but are not sent to other brokers.
+    pub(crate) fn set_unreported_alarms(&self, alarms: Vec<Alarm>) {
+        *self.unreported.lock() = alarms;
+    }
+
+    pub(crate) fn unreported_alarms(&self) -> Vec<Alarm> {
+        self.unreported.lock().clone()
     }
 
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {

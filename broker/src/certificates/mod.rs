@@ -2,6 +2,7 @@
 
 pub(crate) mod crl_file;
 pub(crate) mod files;
+pub(crate) mod issuers;
 pub(crate) mod renewal;
 pub(crate) mod rule_files;
 pub(crate) mod validity;

@@ -27,6 +27,7 @@ impl ConsumerGroups {
         let groups = Self::new(parts);
         groups.spawn(groups.clone().follow_leaderships());
         groups.spawn(groups.clone().sweep());
+        groups.spawn(groups.clone().store_uses());
         let shared = Arc::clone(&groups.shared);
         groups.spawn(async move {
             let parts = &shared.parts;

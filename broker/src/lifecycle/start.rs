@@ -18,6 +18,7 @@ use crate::alarms::OwnState;
 use crate::audit::Audit;
 use crate::auth::CertificateAuthority;
 use crate::certificates::files::CertificateFiles;
+use crate::certificates::issuers::trusted_issuers;
 use crate::certificates::rule_files::watch_rules;
 use crate::certificates::validity::CertificateWatch;
 use crate::clock::{CheckedClock, Clock};
@@ -139,6 +140,7 @@ async fn start(
     };
     startup.spawn_until_stopped(membership.update(metadata.watch(), used).await?);
     startup.record_running(crashes).await;
+    startup.watch_tables(&metadata);
     let took = startup.since(began);
     log_recovery(&startup.config.node, &metadata, &registry, took);
     let service = Service::new(startup.session_parts(metadata.clone(), registry));
@@ -326,6 +328,15 @@ impl Startup {
             own_state: Arc::clone(&self.own_state),
             metrics: Arc::clone(&self.metrics),
         }
+    }
+
+    /// Starts the tasks that keep the tables of the metadata from filling up unnoticed.
+    fn watch_tables(&self, metadata: &Metadata) {
+        let (tls, gateway) = (Arc::clone(&self.tls), self.config.gateway.as_ref());
+        let has_tokens_file = gateway.is_some_and(|gateway| gateway.tokens_file.is_some());
+        let trusted = move || trusted_issuers(&tls, has_tokens_file);
+        self.spawn_until_stopped(metadata.clone().expire_revocations(trusted));
+        self.spawn_until_stopped(metadata.clone().watch_tables(Arc::clone(&self.metrics)));
     }
 
     fn watch_own_thread(&self) {

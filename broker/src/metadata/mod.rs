@@ -33,6 +33,7 @@ mod settings;
 mod staleness;
 mod start;
 mod state;
+mod tables;
 mod topics;
 mod zones;
 
@@ -52,6 +53,7 @@ pub(crate) use quorum::directory::members_from_seeds;
 pub(crate) use reports::consumers::TopicConsumers;
 pub use reports::describe;
 pub use reports::leaders::Leaders;
+pub(crate) use revocations::issuers::IssuerValidity;
 pub use settings::{
     CertificateState, Config, Entropy, Environment, FirstStart, LocalStatus, MetadataStartError,
 };

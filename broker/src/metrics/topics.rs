@@ -88,7 +88,8 @@ impl Topics {
     }
 
     fn live(&self) -> Vec<Arc<TopicMeter>> {
-        let known = self.0.lock();
+        let mut known = self.0.lock();
+        known.retain(|_, meter| meter.strong_count() > 0);
         known.values().filter_map(Weak::upgrade).collect()
     }
 }

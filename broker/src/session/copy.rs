@@ -19,6 +19,7 @@ use quorate_protocol::{
 use tokio::time::timeout;
 
 use crate::partition::{AppendError, CopyEntry, Partition};
+use crate::session::connection::access::HeldGrant;
 use crate::session::connection::{Session, open};
 use crate::session::stream::{Refusal, Stream, StreamError};
 use crate::transport::ReceivedFrame;
@@ -35,8 +36,8 @@ pub(super) async fn serve_state(
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
     let params: CopyStateParams = open::params(opened)?;
-    open::target(session, opened, Permission::Backup).await?;
-    let partition = led_partition(session, opened).await?;
+    let _backup = open::target(session, opened, Permission::Backup).await?;
+    let (partition, _grant) = led_partition(session, opened).await?;
     if params.promoted {
         let mut changes = session.service().metadata().registry().leadership_changes();
         let promoted = changes.wait_for(|_| !partition.is_read_only()).map(drop);
@@ -61,8 +62,11 @@ pub(super) async fn serve_state(
         let Some(name) = known.map(|known| Text::clipped(&known.name)) else {
             continue;
         };
-        let bytes = cursor.position().clamp(state.end).to_bytes();
-        for piece in PositionPiece::all(&name, state.end, &bytes) {
+        let position = cursor.position().clamp(state.end);
+        let is_cut = position.reach() < cursor.reach().min(state.end);
+        let whole_until = if is_cut { position.reach() } else { state.end };
+        let bytes = position.to_bytes();
+        for piece in PositionPiece::all(&name, whole_until, &bytes) {
             stream.send(&piece).await?;
         }
     }
@@ -77,8 +81,8 @@ pub(super) async fn serve(
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
     let check = || ready(session.check_stream(Access::to(Permission::ManageCluster)));
-    session.confirmed(check).await?;
-    let partition = led_partition(session, opened).await?;
+    let _managing = session.confirmed(check).await?;
+    let (partition, _grant) = led_partition(session, opened).await?;
     session.require_feature_level(3).await?;
     let (state, _) = partition.copy_state(false).await.map_err(Refusal::from)?;
     let copying = partition.copy_status().check_copying();
@@ -102,10 +106,13 @@ pub(super) async fn serve(
     copying.run(stream, lease.window()).await
 }
 
-async fn led_partition(session: &Arc<Session>, opened: &StreamOpen) -> Result<Partition, Refusal> {
-    let partition = open::target(session, opened, Permission::Read).await?;
+async fn led_partition<'a>(
+    session: &'a Arc<Session>,
+    opened: &StreamOpen,
+) -> Result<(Partition, HeldGrant<'a>), Refusal> {
+    let (partition, grant) = open::target(session, opened, Permission::Read).await?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;
-    Ok(partition)
+    Ok((partition, grant))
 }
 
 const fn accept(state: &CopyState, credit: u64) -> StreamAccept {

@@ -3,6 +3,7 @@
 //! The connection's own task serves the control stream, accepts streams and keeps the deadline.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_protocol::{ErrorCode, Message, StreamOpen, StreamType};
 
@@ -21,6 +22,11 @@ const SUBSCRIBE_PRIORITY: i32 = 4;
 const GROUP_PRIORITY: i32 = 5;
 const ADMIN_PRIORITY: i32 = 3;
 const READ_PRIORITY: i32 = 2;
+/// How long a stream may send its last answers after its partition was closed. Also the interval at
+/// which it looks for a partition that was not open when it began.
+const CLOSING_TIME: Duration = Duration::from_secs(1);
+/// No stream waits longer for its partition, so that was closed again between two lookups.
+const LOOKUPS_MAX: u32 = 60;
 
 impl Session {
     /// Serves the connection until it ends.
@@ -114,6 +120,39 @@ impl Session {
         let (open, role) = follower
             .as_deref()
             .map_or((open, ServedAs::Leader), |(inner, role)| (inner, *role));
+        if matches!(open.stream, StreamType::GROUP | StreamType::ADMIN) {
+            return self.serve_as(open, role, stream).await;
+        }
+        tokio::select! {
+            biased;
+            served = self.serve_as(open, role, stream) => return served,
+            () = Box::pin(self.partition_closed(open)) => {}
+        }
+        stream.abort(ErrorCode::STALE_TOPOLOGY);
+        Ok(())
+    }
+
+    /// Resolves when the partition of a stream has been closed. A client that is idle, or does not
+    /// read, would otherwise keep the files of a deleted topic open.
+    async fn partition_closed(&self, open: &StreamOpen) {
+        for _ in 0..LOOKUPS_MAX {
+            let partition = self.service().partition(open.topic, open.partition);
+            let closed = partition.map(|partition| partition.closed().clone());
+            if let Some(closed) = closed {
+                closed.cancelled().await;
+                break;
+            }
+            tokio::time::sleep(CLOSING_TIME).await;
+        }
+        tokio::time::sleep(CLOSING_TIME).await;
+    }
+
+    async fn serve_as(
+        self: &Arc<Self>,
+        open: &StreamOpen,
+        role: ServedAs,
+        stream: &mut Stream,
+    ) -> Result<(), StreamError> {
         match open.stream {
             StreamType::PRODUCE => {
                 stream.sender.set_priority(PRODUCE_PRIORITY);

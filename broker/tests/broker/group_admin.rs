@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use quorate::{Client, ErrorCode, Message, Outcome, Record, RecordAddress, Start};
 use quorate_broker::InitMode;
+use quorate_tests::eventually;
 
 use crate::brokers::Brokers;
 use crate::failing_jobs::{member, next, position, publish, start};
 use crate::monitor::until;
+use crate::sdk::connect;
 use crate::world::Site;
 
 fn address(text: &str) -> RecordAddress {
@@ -248,10 +250,43 @@ async fn lag_of_a_queue_is_waiting_running_or_delayed() {
     assert_eq!(position(&client, "none").await.lag_time, Duration::ZERO);
     publish(&client, (0..2).map(|_| Message::new("x"))).await;
     assert_eq!(counts().await, (5, 2, 0, 3));
-    for (name, wanted) in [("waiting", 2.0), ("running", 0.0), ("delayed", 3.0)] {
+    publish(
+        &client,
+        std::iter::once(Message::new("x").deliver_at(tomorrow)),
+    )
+    .await;
+    assert_eq!(
+        counts().await,
+        (6, 2, 0, 4),
+        "a queue without members counts new records"
+    );
+    for (name, wanted) in [("waiting", 2.0), ("running", 0.0), ("delayed", 4.0)] {
         let name = format!("group_{name}_records{{group=\"none\",topic=\"jobs\"}}");
         until(&broker.monitor(), &name, wanted).await;
     }
+}
+
+#[quorate_tests::test]
+async fn last_use_of_a_group_survives_a_restart() {
+    let site = Site::new();
+    let (broker, client) = start(&site, 0).await;
+    let last_uses = async |client: &Client| {
+        let groups = client.admin().groups().await.unwrap();
+        Vec::from_iter(groups.iter().map(|group| group.last_used))
+    };
+    client.admin().create_group("unused").await.unwrap();
+    let before = site.now() - Duration::from_secs(60);
+    member(&client, "none").await.unwrap().close().await;
+    let uses = last_uses(&client).await;
+    assert!(uses[0] > Some(before) && uses[1].is_none(), "{uses:?}");
+    let metadata = broker.monitor().metadata().unwrap();
+    let group = metadata.topology().consumer_group("none").unwrap().id;
+    eventually("the stored use", async || metadata.last_use_of(group)).await;
+    drop((client, metadata));
+    broker.drain(Duration::from_secs(5)).await;
+    let broker = site.start().await;
+    let uses = last_uses(&connect(&site, broker.client_address()).await).await;
+    assert!(uses[0] > Some(before) && uses[1].is_none(), "{uses:?}");
 }
 
 #[quorate_tests::test]

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use quorate::{ErrorCode, Message, Start};
+use quorate::{ErrorCode, Message, Offset, Start};
+use quorate_tests::eventually_every;
 
 use crate::failing_jobs::{member, next, position, publish, start};
+use crate::release::eventually;
 use crate::world::Site;
 
 #[quorate_tests::test]
@@ -136,6 +138,14 @@ async fn group_beyond_the_positions_of_a_partition_is_refused() {
     let refused = member(client, "none").await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::QUOTA_EXCEEDED, "{refused}");
     client.group("group-7").topics(["jobs"]).await.unwrap();
+    let alarm = eventually_every(Duration::from_millis(250), "the alarm", async || {
+        admin.cluster_status().await.unwrap().alarms.pop()
+    });
+    let text = alarm.await.text;
+    assert!(
+        text.contains("jobs/0 has") && text.contains("of at most 1000 groups"),
+        "{text}"
+    );
 }
 
 #[quorate_tests::test]
@@ -159,4 +169,56 @@ async fn options_beyond_their_limits_are_refused() {
         .await
         .unwrap_err();
     assert!(refused.to_string().contains("1 to 64 topics"), "{refused}");
+}
+
+#[quorate_tests::test]
+async fn parked_records_are_forgotten_when_they_are_deleted() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 10).await;
+    let orders = ["partition", "none"];
+    for order in orders {
+        let mut group = member(&client, order).await.unwrap();
+        for _ in 0..5 {
+            next(&mut group).await.reject("no");
+            next(&mut group).await.ack();
+        }
+        group.commit().await.unwrap();
+        group.close().await;
+    }
+    let (admin, copies) = (client.admin(), client.copies());
+    let stored = copies.partition("jobs", admin.topic("jobs").await.unwrap().summary.id, 0);
+    let before = Start::Offset(5);
+    admin.delete_records("jobs", before).await.unwrap();
+    let kept = [6, 8].map(|at| (Offset::new(at), Offset::new(at + 1)));
+    eventually("the deleted records are forgotten", async || {
+        let positions = stored.state_with_positions().await.unwrap().positions;
+        let mut of_groups = orders.iter().map(|order| &positions[*order]);
+        of_groups
+            .all(|one| one.parked() == kept && one.reasons().len() == 2)
+            .then_some(())
+    })
+    .await;
+    for order in orders {
+        assert_eq!(admin.redrive_group(order, None).await.unwrap(), 2);
+        let mut group = member(&client, order).await.unwrap();
+        assert_eq!(next(&mut group).await.offset.get(), 6);
+    }
+}
+
+#[quorate_tests::test]
+async fn position_that_no_copy_can_carry_is_named() {
+    const RANGES_MAX: u64 = 200_000;
+    let site = Site::new();
+    let (_broker, client) = start(&site, 2 * RANGES_MAX + 2).await;
+    let id = client.admin().topic("jobs").await.unwrap().summary.id;
+    let stored = client.copies().partition("jobs", id, 0);
+    let mut group = member(&client, "partition").await.unwrap();
+    for (ranges, cut) in [(RANGES_MAX, &[][..]), (1, &["partition"])] {
+        for _ in 0..ranges {
+            next(&mut group).await.reject("");
+            next(&mut group).await.ack();
+        }
+        group.commit().await.unwrap();
+        assert_eq!(stored.state_with_cuts().await.unwrap().1, cut);
+    }
 }

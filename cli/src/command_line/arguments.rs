@@ -5,7 +5,8 @@ use clap::{ArgAction, Args, Parser, Subcommand};
 use crate::client::settings::{PrivateKey, Target};
 use crate::commands::{
     acl, audit, backup, cert, cluster, completions, ctx, debug, dev, doctor, explain, gateway, get,
-    group, join, manifests, manual, mirror, publish, quota, read, spool, sub, topic, work,
+    group, join, manifests, manual, mirror, producer, publish, quota, read, spool, sub, topic,
+    work,
 };
 use crate::input::values;
 use crate::server::serve;
@@ -113,6 +114,9 @@ pub(crate) enum Command {
     /// List, describe, reset and delete consumer groups
     #[command(subcommand)]
     Group(group::Command),
+    /// List and delete the names of producers
+    #[command(subcommand)]
+    Producer(producer::Command),
     /// Manage the access rules for topics and consumer groups
     #[command(subcommand)]
     Acl(acl::Command),

@@ -18,6 +18,7 @@ pub(crate) mod join;
 pub(crate) mod manifests;
 pub(crate) mod manual;
 pub(crate) mod mirror;
+pub(crate) mod producer;
 pub(crate) mod publish;
 pub(crate) mod quota;
 pub(crate) mod read;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::process::{CommandOutput, Home};
+use crate::process::{CommandOutput, Home, JsonProcess};
 use crate::topics::cluster;
 
 fn run(home: &Home, line: &str) -> CommandOutput {
@@ -169,4 +169,81 @@ fn change_of_a_group_counts_what_release_deletes() {
     for (_, topic, count) in changes {
         assert_eq!(deleted(&home, topic), count);
     }
+}
+
+#[quorate_tests::test]
+fn pattern_deletes_unused_groups_after_a_preview() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    fill(&home, "jobs", 100, 10);
+    for (group, settings, offset) in [
+        ("pod-1", "", 0),
+        ("pod-2", "", 0),
+        ("kept", " release=true", 40),
+    ] {
+        run(&home, &format!("group create {group}{settings}"));
+        run(
+            &home,
+            &format!("group reset {group} --topic jobs --to offset:{offset}"),
+        );
+    }
+    fill(&home, "other", 1, 10);
+    let mut member =
+        JsonProcess::start(&mut home.command(&["sub", "other", "--group", "pod-3", "--json"]));
+    member.next();
+    let names = || {
+        let listed = home.json(&["group", "list"]);
+        let groups = listed["groups"].as_array().unwrap().iter();
+        Vec::from_iter(
+            groups.map(|group| format!("{} {}", group["name"], group["last_used"].is_string())),
+        )
+    };
+    let preview = run(&home, "group delete pod-* --dry-run");
+    assert_says(&preview.stdout, "pod-2");
+    // Neither of the two groups alone keeps these records.
+    assert_says(&preview.stderr, "deletes 40 records of topic jobs");
+    assert_says(&preview.stderr, "left out: 1 group with members");
+    assert_eq!(names().len(), 4);
+    assert_says(
+        &run(&home, "group delete pod-* -y").stdout,
+        "group pod-2 deleted",
+    );
+    assert_eq!(names(), [r#""kept" false"#, r#""pod-3" true"#]);
+    assert_eq!(home.run(&["group", "delete", "pod-1", "--dry-run"]).code, 1);
+}
+
+#[quorate_tests::test]
+fn names_of_producers_are_listed_and_deleted() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    run(&home, "topic create jobs");
+    for name in ["pod-1", "pod-2", "till"] {
+        run(&home, &format!("pub jobs x --set producer.name={name}"));
+    }
+    let names = || {
+        home.json(&["producer", "list"])["names"]
+            .as_array()
+            .unwrap()
+            .clone()
+    };
+    let listed = names();
+    let principal = listed[0]["principal"].as_str().unwrap();
+    assert!(listed[0]["last_opened"].is_string(), "{listed:?}");
+    assert_says(
+        &run(&home, "producer delete pod-* --dry-run").stdout,
+        "pod-2",
+    );
+    run(&home, "producer delete pod-* -y --principal client/other");
+    assert_eq!(
+        home.run(&["producer", "delete", "*", "--principal", ""])
+            .code,
+        2
+    );
+    assert_eq!(names(), listed);
+    let deleted = run(
+        &home,
+        &format!("producer delete pod-* -y --principal {principal}"),
+    );
+    assert_says(&deleted.stdout, "2 names deleted");
+    assert_eq!(names(), listed[2..]);
 }

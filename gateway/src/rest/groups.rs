@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use quorate::{AsideRecords, ConfigureGroup, ConfiguredGroup, RecordAddress, Start};
 use quorate_json::{
-    AsideView, ConfiguredGroupView, DropView, GroupDescriptionView, GroupsView, RedriveView,
+    AsideView, ConfiguredGroupView, DropView, GroupDescriptionView, GroupListView, RedriveView,
     ResetView,
 };
 use quorate_protocol::{Access, Permission, rpc};
@@ -90,9 +90,9 @@ async fn list(
     State(app): State<App>,
     caller: Caller,
     QueryParameters(wanted): QueryParameters<DescriptionQuery>,
-) -> Result<Json<GroupsView>, Problem> {
+) -> Result<Json<GroupListView>, Problem> {
     let groups = app.admin_for(&caller).partial_groups().await?;
-    let view = GroupsView::from(&groups);
+    let view = GroupListView::from(&groups);
     wanted.check(groups.missing)?;
     Ok(Json(view))
 }

@@ -9,6 +9,30 @@ use serde::Serialize;
 /// The output of `quorate group list --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct GroupListView {
+    /// The groups, ordered by name.
+    pub groups: Vec<ListedGroupView>,
+    /// Only in a partial result: which partitions are left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub incomplete: Option<String>,
+}
+
+/// One consumer group in a list.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ListedGroupView {
+    /// The other fields.
+    #[serde(flatten)]
+    pub group: GroupView,
+    /// When it last had a member, or a receipt was answered; `null` if no broker knows of a use.
+    pub last_used: Option<String>,
+}
+
+/// A list of groups without their last use.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupsView {
     /// The groups, ordered by name.
     pub groups: Vec<GroupView>,
@@ -222,6 +246,29 @@ impl From<&[GroupSummary]> for GroupsView {
 }
 
 impl From<&Partial<Vec<GroupSummary>>> for GroupsView {
+    fn from(groups: &Partial<Vec<GroupSummary>>) -> Self {
+        Self {
+            incomplete: groups.missing.as_ref().map(ToString::to_string),
+            ..groups.found.as_slice().into()
+        }
+    }
+}
+
+impl From<&[GroupSummary]> for GroupListView {
+    fn from(groups: &[GroupSummary]) -> Self {
+        let views = GroupsView::from(groups).groups.into_iter().zip(groups);
+        let listed = views.map(|(group, summary)| ListedGroupView {
+            group,
+            last_used: summary.last_used.map(crate::timestamp),
+        });
+        Self {
+            groups: listed.collect(),
+            incomplete: None,
+        }
+    }
+}
+
+impl From<&Partial<Vec<GroupSummary>>> for GroupListView {
     fn from(groups: &Partial<Vec<GroupSummary>>) -> Self {
         Self {
             incomplete: groups.missing.as_ref().map(ToString::to_string),

@@ -32,8 +32,8 @@ pub use cluster::{
 };
 pub use event::{EventView, InheritedView};
 pub use group::{
-    AsideRecordView, AsideView, ConfiguredGroupView, DropView, GroupDescriptionView,
-    GroupMemberView, GroupPartitionView, GroupView, GroupsView, MovedPositionView,
+    AsideRecordView, AsideView, ConfiguredGroupView, DropView, GroupDescriptionView, GroupListView,
+    GroupMemberView, GroupPartitionView, GroupView, GroupsView, ListedGroupView, MovedPositionView,
     OwnedPartitionView, RedriveView, ResetView,
 };
 pub use outcome::outcome_name;

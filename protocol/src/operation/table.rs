@@ -6,7 +6,7 @@ use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::{
     access, admin, balance, certificate, cluster, copy, debug, gateway, group_admin, history, join,
-    leases, quota, revocation, session, spool, stream, zones,
+    leases, producer_names, quota, revocation, session, spool, stream, zones,
 };
 
 operations! {
@@ -204,9 +204,19 @@ operations! {
         /// Store up to when read-only copies are complete.
         MARK_COPIES = 113: MarkCopies(copy::MarkCopies) -> cluster::ClusterChanged,
             Write, ManageCluster, "topic.mark_copies", |_r| Resource::NONE;
+        /// A part of a list of topics that does not fit one frame.
+        #[doc(hidden)]
+        LIST_TOPIC_PAGE = 140: ListTopicPage(admin::ListTopicPage) -> admin::TopicList,
+            Read, Connect, "list_topics", |_r| Resource::NONE;
         /// Create, change or remove a quota on what topics store.
         CHANGE_TOPIC_QUOTA = 114: ChangeTopicQuota(quota::ChangeTopicQuota) -> quota::TopicQuotaInfo,
             Change, ManageCluster, "quota.set", |_r| Resource::NONE;
+        /// The names of producers, in pages.
+        LIST_PRODUCER_NAMES = 117: ListProducerNames(producer_names::ListProducerNames) -> producer_names::ProducerNameList,
+            Read, DescribeCluster, "list_producer_names", |_r| Resource::NONE;
+        /// Delete names of producers.
+        DELETE_PRODUCER_NAMES = 118: DeleteProducerNames(producer_names::SelectProducerNames) -> cluster::ClusterChanged,
+            Change, ManageCluster, "producer.delete", |_r| Resource::NONE;
     };
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its

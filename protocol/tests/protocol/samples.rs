@@ -232,6 +232,51 @@ impl Sample for TopicQuotaList {
     }
 }
 
+impl Sample for GroupUses {
+    fn sample(source: &mut Source<'_>) -> Self {
+        let mut value = Self::default();
+        value.last_us = Sample::sample(source);
+        value
+    }
+}
+
+impl Sample for SelectProducerNames {
+    fn sample(source: &mut Source<'_>) -> Self {
+        let mut value = Self::default();
+        value.principal = Sample::sample(source);
+        value.pattern = Sample::sample(source);
+        value
+    }
+}
+
+impl Sample for ListProducerNames {
+    fn sample(source: &mut Source<'_>) -> Self {
+        let mut value = Self::default();
+        value.names = Sample::sample(source);
+        value.after = Sample::sample(source);
+        value
+    }
+}
+
+impl Sample for ListedProducerName {
+    fn sample(source: &mut Source<'_>) -> Self {
+        let mut value = Self::default();
+        value.owner = Sample::sample(source);
+        value.principal = Sample::sample(source);
+        value.name = Sample::sample(source);
+        value.opened_us = Sample::sample(source);
+        value
+    }
+}
+
+impl Sample for ProducerNameList {
+    fn sample(source: &mut Source<'_>) -> Self {
+        let mut value = Self::default();
+        value.names = Sample::sample(source);
+        value
+    }
+}
+
 impl Sample for StatusNotes {
     fn sample(source: &mut Source<'_>) -> Self {
         let mut notes = Self::default();
@@ -427,6 +472,7 @@ structs! {
     DeletedRange { partition from to }
     TopicDeleted { id }
     ListTopics { internal }
+    ListTopicPage { after }
     TopicList { topics }
     TopicSummary { name id partitions replicas settings records bytes subscribers }
     DescribeTopic { name }
@@ -749,6 +795,7 @@ wire_types! {
         RecordsDeleted: "records_deleted",
         TopicDeleted: "topic_deleted",
         ListTopics: "list_topics",
+        ListTopicPage: "list_topic_page",
         TopicList: "topic_list",
         DescribeTopic: "describe_topic",
         TopicCensus: "topic_census",
@@ -791,6 +838,10 @@ wire_types! {
         ChangeTopicQuota: "change_topic_quota",
         TopicQuotaInfo: "topic_quota",
         TopicQuotaList: "topic_quota_list",
+        GroupUses: "group_uses",
+        SelectProducerNames: "select_producer_names",
+        ListProducerNames: "list_producer_names",
+        ProducerNameList: "producer_name_list",
         CreateGatewayToken: "create_gateway_token",
         GatewayTokenCreated: "gateway_token_created",
         GatewayTokenInfo: "gateway_token_info",

@@ -10,14 +10,14 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::try_join_all;
 use quorate_protocol::{
     Body, Bounded, ChangeGroup, DescribeGroup, ErrorCode, Generation, GroupChangeKind,
-    GroupChanged, GroupList, GroupMembers, GroupSummary as SummaryBody, GroupWork,
+    GroupChanged, GroupList, GroupMembers, GroupSummary as SummaryBody, GroupUses, GroupWork,
     ListGroupMembers, ListGroups, MemberId, Offset, PartitionCursor, PartitionId, Rpc,
     StartPosition, Text, matches_pattern, rpc,
 };
 
 use crate::admin::group_settings::by_name;
 use crate::admin::survey::{Partial, Survey};
-use crate::admin::{Admin, LostAnswer, Repeat};
+use crate::admin::{Admin, LostAnswer, Repeat, malformed};
 use crate::clock::time_of;
 use crate::connection::Link;
 use crate::error::{Error, Result};
@@ -40,6 +40,10 @@ pub struct GroupSummary {
     pub topics: Vec<String>,
     /// How many records of these topics it has not settled.
     pub lag: u64,
+    /// When it last had a member, or a receipt was answered. After a restart of all brokers it may
+    /// be up to an hour early. `None` if no broker knows of a use: below feature level 5, brokers
+    /// forget the time when they stop.
+    pub last_used: Option<SystemTime>,
 }
 
 /// A consumer group with its members and positions.
@@ -144,7 +148,7 @@ impl Admin {
     async fn list_groups(&self, survey: Arc<Survey>) -> Result<Vec<GroupSummary>> {
         let mut groups = BTreeMap::<String, GroupSummary>::new();
         for link in &survey.links {
-            for summary in self.groups_at(link).await? {
+            for (summary, used_us) in self.groups_at(link).await? {
                 let mut topics: BTreeSet<_> = summary.topics.iter().map(Text::to_string).collect();
                 if topics.len() == TOPICS_LISTED_MAX {
                     let request = self.survey_of(summary.name.clone(), None, false).await?;
@@ -159,10 +163,12 @@ impl Admin {
                         members: 0,
                         topics: Vec::new(),
                         lag: 0,
+                        last_used: None,
                     });
                 // Every member is connected to every broker.
                 known.members = known.members.max(summary.members);
                 known.lag = known.lag.saturating_add(summary.lag);
+                known.last_used = known.last_used.max(used_us.map(time_of));
                 topics.extend(std::mem::take(&mut known.topics));
                 known.topics = topics.into_iter().collect();
             }
@@ -170,21 +176,31 @@ impl Admin {
         Ok(groups.into_values().collect())
     }
 
-    /// All groups, as far as one broker knows them.
-    pub(super) async fn groups_at(&self, link: &Link) -> Result<Vec<SummaryBody>> {
-        let (op, full) = match link.knows_failing_jobs {
-            true => (rpc::LIST_GROUP_PAGE, 1),
-            false => (rpc::LIST_GROUPS, PAGE),
-        };
-        let mut groups: Vec<SummaryBody> = Vec::new();
+    /// All groups with their last use, as far as one broker knows them.
+    pub(super) async fn groups_at(&self, link: &Link) -> Result<Vec<(SummaryBody, Option<u64>)>> {
+        let limit = self.handle.core.options.client.request_timeout;
+        let mut groups: Vec<(SummaryBody, Option<u64>)> = Vec::new();
         loop {
-            let name = groups
-                .last()
-                .map(|last| last.name.clone())
-                .unwrap_or_default();
-            let page: GroupList = self.ask_link(link, op, &ListGroups { name }).await?;
+            let name = groups.last().map(|(last, _)| last.name.clone());
+            let request = ListGroups {
+                name: name.unwrap_or_default(),
+            };
+            let (page, uses, full): (GroupList, GroupUses, _) = if link.knows_failing_jobs {
+                let op = rpc::LIST_GROUP_PAGE;
+                let asking = self.ask_broker_with_fields(limit, link.broker, op, &request);
+                let (page, fields) = asking.await?;
+                (
+                    page,
+                    fields.get().map_err(malformed)?.unwrap_or_default(),
+                    1,
+                )
+            } else {
+                let page = self.ask_link(link, rpc::LIST_GROUPS, &request).await?;
+                (page, GroupUses::default(), PAGE)
+            };
             let is_last = page.groups.len() < full;
-            groups.extend(page.groups.into_vec());
+            let times = uses.last_us.into_iter().chain(std::iter::repeat(None));
+            groups.extend(page.groups.into_iter().zip(times));
             if is_last {
                 return Ok(groups);
             }

@@ -17,6 +17,7 @@ mod history;
 mod join;
 mod legacy_survey;
 mod parked;
+mod producer_names;
 mod quotas;
 mod revocations;
 mod survey;
@@ -49,6 +50,7 @@ pub use join::{
     ClusterMember, CreateJoinToken, JoinTokenSummary, JoinedBroker, JoinedCluster, NewJoinToken,
 };
 pub use parked::{AsideRecord, AsideRecords, RecordAddress};
+pub use producer_names::ProducerName;
 pub use quotas::{Quota, QuotaReport, QuotaUse, SetQuota};
 pub use revocations::{Revocation, RevocationReport, Revoke};
 pub use survey::Partial;
@@ -62,9 +64,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::internal::{Backoff, millis_u32};
 use quorate_protocol::{
-    Blob, Body, BrokerId, DecodeError, DescribeTopic, ErrorCode, Kind, ListTopics, Op, OpEffect,
-    OpSpec, Outcome, PartitionId, Request, Rpc, StreamOpen, StreamType, TaggedFields, TaggedReply,
-    TopicId, TopicList, TopicName, rpc,
+    Blob, Body, BrokerId, DecodeError, DescribeTopic, ErrorCode, Kind, ListTopicPage, ListTopics,
+    Op, OpEffect, OpSpec, Outcome, PartitionId, Request, Rpc, StreamOpen, StreamType, TaggedFields,
+    TaggedReply, Text, TopicId, TopicList, TopicName, rpc,
 };
 
 use crate::client_handle::ClientHandle;
@@ -155,9 +157,29 @@ impl Admin {
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn topics(&self) -> Result<Vec<TopicSummary>> {
+        let pages = self.topic_pages().await?;
+        let topics = pages.iter().flat_map(|(list, _)| list.topics.iter());
+        Ok(topics.map(TopicSummary::from).collect())
+    }
+
+    /// The list of topics: one reply, or several if it does not fit one frame.
+    pub(crate) async fn topic_pages(&self) -> Result<Vec<(TopicList, TaggedFields)>> {
         let question = ListTopics { internal: false };
-        let list: TopicList = self.ask(rpc::LIST_TOPICS, &question).await?;
-        Ok(list.topics.iter().map(TopicSummary::from).collect())
+        match self.ask_with_fields(rpc::LIST_TOPICS, &question).await {
+            Err(error) if error.code() == ErrorCode::INVALID_ARGUMENT => {}
+            whole => return Ok(vec![whole?]),
+        }
+        let (mut pages, mut after) = (Vec::new(), Some(Text::default()));
+        while let Some(name) = after {
+            let question = ListTopicPage { after: name };
+            let (list, fields) = self
+                .ask_with_fields(rpc::LIST_TOPIC_PAGE, &question)
+                .await?;
+            let last = list.topics.get(ListTopicPage::TOPICS - 1);
+            after = last.map(|topic| topic.name.clone());
+            pages.push((list, fields));
+        }
+        Ok(pages)
     }
 
     /// Returns the description of a topic and its partitions.

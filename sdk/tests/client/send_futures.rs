@@ -40,6 +40,7 @@ fn futures_of_admin_are_send() {
         is_send(Admin::dead_letter_topic(any(), any()));
         is_send(Admin::debug_report(any(), any(), any()));
         is_send(Admin::delete_group(any(), any()));
+        is_send(Admin::delete_producer_names(any(), any(), any()));
         is_send(Admin::drop_aside(any(), any(), any()));
         is_send(Admin::end_access_trial(any(), any()));
         is_send(Admin::gateway_tokens(any(), any()));
@@ -53,6 +54,7 @@ fn futures_of_admin_are_send() {
         is_send(Admin::list_aside_page(any(), any(), any(), any(), any()));
         is_send(Admin::partial_group(any(), any()));
         is_send(Admin::partial_groups(any()));
+        is_send(Admin::producer_names(any(), any(), any()));
         is_send(Admin::quotas(any()));
         is_send(Admin::redrive_group(any(), any(), any()));
         is_send(Admin::remove_quota(any(), any()));

@@ -37,7 +37,7 @@ pub(super) async fn machine_and_topics(walk: &Walk) {
     audit.ended(admin).await;
 
     short_dedup_window(walk, &client).await;
-    blocked_release(walk, &client).await;
+    tokio::join!(blocked_release(walk, &client), many_rules(walk, &client));
 
     lab.machine(1).used_percent = 90;
     let low = walk.raised(admin, "disk_low", "broker 1").await;
@@ -52,6 +52,19 @@ pub(super) async fn machine_and_topics(walk: &Walk) {
     let busy = walk.raised(admin, "thread_busy", "broker 1").await;
     lab.machine(1).is_busy = false;
     busy.ended(admin).await;
+}
+
+async fn many_rules(walk: &Walk, client: &Client) {
+    let admin = &client.admin();
+    let adding = (0..800).fold(admin.change_access(), |change, number| {
+        change.allow(&format!("client/{number}"), "see", "x")
+    });
+    let rules = adding.await.unwrap();
+    let filling = walk.raised(admin, "table_filling", "access rules").await;
+    let added = rules.iter().filter(|rule| rule.on == "x");
+    let removing = added.fold(admin.change_access(), |change, rule| change.remove(rule.id));
+    removing.await.unwrap();
+    filling.ended(admin).await;
 }
 
 async fn short_dedup_window(walk: &Walk, client: &Client) {

@@ -77,6 +77,8 @@ fn stable_words(line: &str) -> Vec<&str> {
     let mut words: Vec<_> = line.split([' ', ',']).collect();
     words.retain(|word| !word.is_empty() && !word.starts_with("\"term\":"));
     words.retain(|word| !word.starts_with("\"timestamp\":"));
+    // A time in a table.
+    words.retain(|word| !(word.ends_with('Z') && word.contains(':')));
     match words.as_slice() {
         // A receipt, without its term and its latency.
         [position, "term", _, level @ .., _, _] => [&[*position], level].concat(),

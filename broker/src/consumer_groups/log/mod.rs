@@ -5,3 +5,4 @@ pub(super) mod lag;
 pub(super) mod lease_reads;
 pub(super) mod positions;
 pub(super) mod settled_records;
+pub(super) mod shared_times;

@@ -155,6 +155,7 @@ impl WorkQueue {
         };
         partition.end_waits(now, attempts_max);
         partition.end_delays(now, self.wall_start + now);
+        let is_consumed = partition.note_consumers(&self.members);
         if let Some(changes) = partition.take_changes() {
             let partition = key;
             self.actions.push(Action::Write { partition, changes });
@@ -175,7 +176,7 @@ impl WorkQueue {
             let partition = key;
             self.actions.push(Action::ReadKeys { partition, from });
         }
-        if let Some(above) = partition.take_await() {
+        if is_consumed && let Some(above) = partition.take_await() {
             let partition = key;
             self.actions.push(Action::Await { partition, above });
         }
@@ -282,6 +283,12 @@ impl Strategy for WorkQueue {
         }
     }
 
+    fn forget_parked(&mut self, key: PartitionKey, log_start: Offset) {
+        if let Some(partition) = self.partitions.get_mut(&key) {
+            partition.forget_parked(log_start);
+        }
+    }
+
     fn set_partitions(&mut self, now: Duration, partitions: GroupPartitions<'_>) {
         self.set_clock(now, partitions.wall);
         let GroupPartitions {
@@ -310,6 +317,7 @@ impl Strategy for WorkQueue {
             // result would count for the next write, and confirm acks that are not stored yet.
             if let Some(known) = known.filter(|known| known.is_loaded() || known.is_writing()) {
                 known.topic = name.unwrap_or_else(|| std::mem::take(&mut known.topic));
+                known.catch_up(led.high_watermark);
                 self.changed.insert(key);
                 continue;
             }

@@ -1,6 +1,7 @@
 //! Runs the consumer groups of a broker: one dispatcher task per group, and the channels to it.
 
 pub(super) mod dispatcher;
+mod last_use;
 pub(super) mod membership;
 mod receipts;
 pub(super) mod service;

@@ -15,6 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::auth::{Principal, TrustDomain};
 use crate::clock::Clock;
+use crate::consumer_groups::log::shared_times::SharedTimes;
 use crate::consumer_groups::release::side_effects::MemberHistory;
 use crate::consumer_groups::runtime::dispatcher::{Dispatcher, Input};
 use crate::consumer_groups::runtime::used_topics::UsedTopics;
@@ -65,6 +66,9 @@ pub(crate) struct GroupsInner {
     /// For each partition that this broker leads: the term, and when it began to lead.
     leaderships: Mutex<BTreeMap<GroupId, (u64, Duration)>>,
     used_topics: Mutex<UsedTopics>,
+    pub(super) times: SharedTimes,
+    /// When this broker last saw each group in use, in microseconds since the Unix epoch.
+    pub(super) last_uses: Mutex<BTreeMap<ConsumerGroupId, u64>>,
     checks_wake_ups: AtomicBool,
 }
 
@@ -115,6 +119,8 @@ impl ConsumerGroups {
                 member_history: Mutex::default(),
                 leaderships: Mutex::default(),
                 used_topics: Mutex::default(),
+                times: SharedTimes::default(),
+                last_uses: Mutex::default(),
                 checks_wake_ups: AtomicBool::new(false),
             }),
         }
@@ -228,6 +234,14 @@ impl ConsumerGroups {
         true
     }
 
+    /// Forgets the dispatcher of a deleted group, unless a late request has started another one.
+    pub(super) fn forget_closed(&self, group: ConsumerGroupId) {
+        let mut dispatchers = self.shared.dispatchers.lock();
+        if dispatchers.get(&group).is_some_and(mpsc::Sender::is_closed) {
+            dispatchers.remove(&group);
+        }
+    }
+
     /// Restarts the clock of a partition's persisted session timeouts if `changes` writes one.
     pub(super) fn note_sessions(&self, partition: &Partition, term: u64, changes: &[CursorChange]) {
         if changes.iter().any(CursorChange::has_session) {
@@ -305,7 +319,7 @@ impl ConsumerGroups {
         }
     }
 
-    /// Removes positions of groups that were deleted.
+    /// Removes positions of groups that were deleted, and frees what else is no longer needed.
     pub(in crate::consumer_groups) async fn sweep(self) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -314,6 +328,13 @@ impl ConsumerGroups {
             let dispatchers = parts.metadata.dispatcher_watchers();
             self.update_used_topics()
                 .sweep(&topology, &parts.partitions, dispatchers);
+            self.shared.times.clear();
+            // A replica is closed without a change of its leadership.
+            let is_open = |group: &GroupId| parts.partitions.by_group(*group).is_some();
+            self.shared
+                .leaderships
+                .lock()
+                .retain(|group, _| is_open(group));
             for partition in parts.partitions.led() {
                 let deleted: Vec<_> = {
                     let cursors = partition.cursors().read();

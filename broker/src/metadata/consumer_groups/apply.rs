@@ -90,9 +90,15 @@ impl State {
                 let epoch = self.update_topology(|topology| topology.put_consumer_group(group));
                 Ok(Effect::Applied { epoch })
             }
+            GroupCommand::Use(mut uses) => {
+                uses.retain(|group, _| self.topology.has_consumer_group(*group));
+                Arc::make_mut(&mut self.group_uses).extend(uses);
+                Ok(self.unchanged())
+            }
             GroupCommand::Delete { name } => {
                 let known = self.topology.consumer_group(&name);
                 let id = known.ok_or_else(|| unknown_group(&name))?.id;
+                Arc::make_mut(&mut self.group_uses).remove(&id);
                 let epoch = self.update_topology(|topology| {
                     topology.consumer_groups.remove(&name);
                     topology.consumer_group_ids.remove(&id);

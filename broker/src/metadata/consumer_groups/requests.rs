@@ -2,17 +2,46 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::{ErrorCode, GroupSet, GroupSetting, GroupSettings, SetGroup, TopicName};
+use quorate_protocol::{
+    ConsumerGroupId, ErrorCode, GroupSet, GroupSetting, GroupSettings, SetGroup, TopicName,
+};
 
 use crate::auth::Principal;
-use crate::metadata::consumer_groups::state::{ConsumerGroup, GroupCommand, unknown_group};
+use crate::metadata::consumer_groups::state::{
+    ConsumerGroup, GroupCommand, USES_LEVEL, unknown_group,
+};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::topics::validate;
 
+/// Groups in one command that stores their last use. It must fit into a request between brokers.
+const USES_PER_COMMAND_MAX: usize = 1_024;
+
 impl Metadata {
+    /// The stored time at which a consumer group was last used.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_use_of(&self, group: ConsumerGroupId) -> Option<u64> {
+        let state = self.shared.applied.state.read();
+        state.group_uses.get(&group).copied()
+    }
+
+    /// Stores when consumer groups were last used, if the feature level allows it.
+    pub(crate) async fn store_group_uses(
+        &self,
+        uses: &[(ConsumerGroupId, u64)],
+    ) -> Result<(), MetadataError> {
+        if self.feature_level() >= USES_LEVEL {
+            for part in uses.chunks(USES_PER_COMMAND_MAX) {
+                let command = GroupCommand::Use(part.iter().copied().collect());
+                self.propose(Command::Group(command)).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// The consumer group of this name; creates it with these settings if there is none.
     ///
     /// # Errors

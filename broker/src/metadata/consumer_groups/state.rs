@@ -15,6 +15,9 @@ const DELETE: u8 = 2;
 const ALTER: u8 = 3;
 /// A prefix, followed by a principal, before `CREATE` or `ALTER`. Needs feature level 3.
 const AUTHOR: u8 = 4;
+const USE: u8 = 5;
+/// The feature level from which the last use of each group is stored.
+pub(crate) const USES_LEVEL: u16 = 5;
 /// Maximum number of consumer groups of a cluster.
 pub(crate) const CONSUMER_GROUPS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 128;
@@ -23,6 +26,8 @@ const SETTINGS_MAX: usize = 16;
 
 /// All consumer groups by name.
 pub(crate) type ConsumerGroups = BTreeMap<String, Arc<ConsumerGroup>>;
+/// When each group was last used, in microseconds since the Unix epoch.
+pub(crate) type LastUses = BTreeMap<ConsumerGroupId, u64>;
 /// The same, as the topology holds them.
 type SharedGroups = SharedMap<String, Arc<ConsumerGroup>>;
 
@@ -92,6 +97,8 @@ pub(crate) enum GroupCommand {
     },
     /// Deletes a group.
     Delete { name: String },
+    /// Stores when groups were last used. Needs feature level 5.
+    Use(LastUses),
     /// Changes the settings that are named, and no others.
     Alter {
         name: String,
@@ -124,6 +131,10 @@ impl GroupCommand {
                 writer.u8(DELETE);
                 writer.text(name);
             }
+            Self::Use(uses) => {
+                writer.u8(USE);
+                encode_uses(writer, uses);
+            }
             Self::Alter { name, changes, .. } => {
                 writer.u8(ALTER);
                 writer.text(name);
@@ -152,6 +163,7 @@ impl GroupCommand {
             DELETE if author.is_none() => Self::Delete {
                 name: decode_name(reader)?,
             },
+            USE if author.is_none() => Self::Use(decode_uses(reader)?),
             ALTER => Self::Alter {
                 name: decode_name(reader)?,
                 changes: decode_texts(reader)?,
@@ -225,6 +237,31 @@ pub(crate) fn decode_later_fields(
         };
     }
     Ok(())
+}
+
+pub(crate) fn encode_uses(writer: &mut Writer, uses: &LastUses) {
+    writer.count(uses.len());
+    for (group, used_us) in uses {
+        writer.u32(group.get());
+        writer.u64(*used_us);
+    }
+}
+
+pub(crate) fn decode_uses(reader: &mut Reader<'_>) -> Result<LastUses, CodecError> {
+    let mut uses = LastUses::new();
+    for _ in 0..reader.count("uses of consumer groups", CONSUMER_GROUPS_MAX)? {
+        let group = ConsumerGroupId::new(reader.u32()?);
+        if uses
+            .last_key_value()
+            .is_some_and(|(last, _)| *last >= group)
+        {
+            return Err(CodecError::Invalid(
+                "the uses of consumer groups are not in order",
+            ));
+        }
+        uses.insert(group, reader.u64()?);
+    }
+    Ok(uses)
 }
 
 fn decode_author(reader: &mut Reader<'_>) -> Result<Option<String>, CodecError> {

@@ -11,7 +11,7 @@ use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// Maximum number each of bearer tokens, unused login links, and logouts of unexpired cookies in a
 /// cluster.
-const PER_KIND_MAX: usize = 1_000;
+pub(crate) const PER_KIND_MAX: usize = 1_000;
 /// How many digits of its hash identify a token for administrators.
 pub(crate) const ID_DIGITS: usize = 16;
 const TEXT_BYTES_MAX: usize = 160;

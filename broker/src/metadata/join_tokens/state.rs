@@ -99,6 +99,10 @@ impl JoinToken {
         self.expires_us > now_us && self.keys.len() < usize::from(self.uses)
     }
 
+    const fn is_kept(&self, now_us: u64) -> bool {
+        self.expires_us.saturating_add(LISTED_US) > now_us
+    }
+
     /// Whether a revocation withdraws the token. A used one counts too, because its key may ask
     /// again. The revocation of one certificate leaves the tokens for its principal, but that
     /// certificate may have created tokens.
@@ -174,6 +178,11 @@ impl JoinTokens {
         self.0.is_empty()
     }
 
+    /// The number of tokens that count against the limit at this time.
+    pub(crate) fn kept(&self, now_us: u64) -> usize {
+        self.0.iter().filter(|token| token.is_kept(now_us)).count()
+    }
+
     pub(crate) fn has_authors(&self) -> bool {
         self.0.iter().any(|token| !token.author.is_empty())
     }
@@ -205,8 +214,7 @@ impl JoinTokens {
     pub(crate) fn apply(&mut self, command: JoinTokenCommand) -> Result<(), MetadataError> {
         match command {
             JoinTokenCommand::Create { token, now_us } => {
-                self.0
-                    .retain(|known| known.expires_us.saturating_add(LISTED_US) > now_us);
+                self.0.retain(|known| known.is_kept(now_us));
                 if self.0.len() >= JOIN_TOKENS_MAX {
                     let detail = format!(
                         "the cluster remembers {JOIN_TOKENS_MAX} join tokens of the last day: withdraw some"

@@ -6,6 +6,7 @@ use quorate_protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
 use crate::auth::PrincipalKey;
 use crate::metadata::error::MetadataError;
+use crate::metadata::producers::names::NameCommand;
 use crate::metadata::producers::state::{IdsExhausted, NamedProducer, RANGES_LEVEL};
 use crate::metadata::state::apply::State;
 use crate::metadata::state::effect::Effect;
@@ -30,6 +31,31 @@ impl State {
     ) -> Result<Effect, MetadataError> {
         let claimed = Arc::make_mut(&mut self.producers).claim(principal, name, candidate);
         claimed.map(Effect::Producer).map_err(exhausted_error)
+    }
+
+    pub(in crate::metadata) fn change_producer_names(
+        &mut self,
+        command: NameCommand,
+    ) -> Result<Effect, MetadataError> {
+        match command {
+            NameCommand::Open {
+                owner,
+                principal,
+                name,
+                candidate,
+                now_us,
+            } => {
+                let effect = self.claim_producer_name(owner, &name, candidate)?;
+                Arc::make_mut(&mut self.producers).note_opening(owner, principal, &name, now_us);
+                Ok(effect)
+            }
+            NameCommand::Delete(selection) => {
+                Arc::make_mut(&mut self.producers).delete_names(&selection);
+                // A broker can wait for the new epoch to know that it lists the names no more.
+                let epoch = self.update_topology(|_| {});
+                Ok(Effect::Applied { epoch })
+            }
+        }
     }
 
     /// Checks that a producer may continue with its id and epoch.

@@ -1,11 +1,20 @@
-//! Gives producers their ids and epochs, and finds the owner of an id.
+//! Gives producers their ids and epochs, finds the owner of an id, and lists and deletes
+//! names.
 
-use quorate_protocol::{InitProducer, ProducerEpoch, ProducerGranted, ProducerId};
+use std::sync::Arc;
 
-use crate::auth::PrincipalKey;
+use quorate_protocol::{
+    Bounded, ErrorCode, InitProducer, ListProducerNames, ProducerEpoch, ProducerGranted,
+    ProducerId, ProducerNameList, SelectProducerNames,
+};
+
+use crate::auth::{Principal, PrincipalKey, TrustDomain};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::{Metadata, unexpected_effect};
-use crate::metadata::producers::state::{NamedProducer, ProducerIdBlock};
+use crate::metadata::producers::names::{NAMES_LEVEL, NameCommand, NameSelection};
+use crate::metadata::producers::state::{
+    NAMED_MAX, NAMED_PER_PRINCIPAL_MAX, NamedProducer, ProducerIdBlock,
+};
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
 
@@ -44,6 +53,16 @@ impl Metadata {
         principal: PrincipalKey,
         request: &InitProducer,
     ) -> Result<ProducerGranted, MetadataError> {
+        self.init_producer_of(principal, None, request).await
+    }
+
+    /// The same for a principal that lists of names can show.
+    pub(crate) async fn init_producer_of(
+        &self,
+        principal: PrincipalKey,
+        shown: Option<&Principal>,
+        request: &InitProducer,
+    ) -> Result<ProducerGranted, MetadataError> {
         let name = request.name.as_ref().map(|name| name.as_str());
         if let Some((producer, epoch)) = request.resume {
             return self.resume_producer(principal, name, producer, epoch).await;
@@ -55,18 +74,79 @@ impl Metadata {
                 epoch: ProducerEpoch::new(0),
             });
         };
-        let command = Command::ClaimProducerName {
-            principal,
-            name: name.to_owned(),
-            candidate: fresh,
+        let command = if self.feature_level() >= NAMES_LEVEL {
+            Command::ProducerName(NameCommand::Open {
+                owner: principal,
+                principal: shown.map(Principal::short_name).unwrap_or_default(),
+                name: name.to_owned(),
+                candidate: fresh,
+                now_us: self.shared.clock.now_micros(),
+            })
+        } else {
+            Command::ClaimProducerName {
+                principal,
+                name: name.to_owned(),
+                candidate: fresh,
+            }
         };
-        match self.propose(command).await? {
+        match self.propose(command).await.map_err(with_next_step)? {
             Effect::Producer(named) => Ok(ProducerGranted {
                 producer: named.producer,
                 epoch: named.epoch,
             }),
             _ => Err(unexpected_effect()),
         }
+    }
+
+    /// A page of the names of producers.
+    pub(crate) fn producer_names(
+        &self,
+        wanted: &ListProducerNames,
+    ) -> Result<ProducerNameList, MetadataError> {
+        let selection = self.selection(&wanted.names)?;
+        let after = wanted.after.as_ref();
+        let after = after.map(|(owner, name)| (PrincipalKey::new(*owner), name.as_str()));
+        let producers = Arc::clone(&self.shared.applied.state.read().producers);
+        let mut page = ProducerNameList::default();
+        page.names = Bounded::clipped(producers.names(&selection, after));
+        Ok(page)
+    }
+
+    /// Deletes names of producers. Returns whether there were any.
+    pub(crate) async fn delete_producer_names(
+        &self,
+        wanted: &SelectProducerNames,
+    ) -> Result<bool, MetadataError> {
+        self.require_feature_level(NAMES_LEVEL).await?;
+        let selection = self.selection(wanted)?;
+        self.shared.proposer.catch_up().await?;
+        let producers = Arc::clone(&self.shared.applied.state.read().producers);
+        if producers.names(&selection, None).next().is_none() {
+            return Ok(false);
+        }
+        // The command would copy the names if they were still shared.
+        drop(producers);
+        let command = Command::ProducerName(NameCommand::Delete(selection));
+        self.propose_and_apply(command).await?;
+        Ok(true)
+    }
+
+    fn selection(&self, wanted: &SelectProducerNames) -> Result<NameSelection, MetadataError> {
+        let principal = wanted.principal.as_str();
+        let owner = (!principal.is_empty()).then(|| {
+            let domain = TrustDomain::parse(&self.shared.config.cluster).ok();
+            let owner = domain.and_then(|domain| Principal::named(principal, &domain).ok());
+            owner.map(|owner| owner.key()).ok_or_else(|| {
+                MetadataError::invalid(format!(
+                    "`{}` is not a principal: write client/NAME or admin/NAME",
+                    principal.escape_debug()
+                ))
+            })
+        });
+        Ok(NameSelection {
+            owner: owner.transpose()?,
+            pattern: wanted.pattern.to_string(),
+        })
     }
 
     /// Goes through the log: the state that this broker has applied may be out of date.
@@ -117,4 +197,16 @@ impl Metadata {
         id_blocks.insert(principal, block);
         Ok(producer)
     }
+}
+
+/// The text of a refusal is part of the replicated state, which is the same in all versions. So the
+/// advice is added here.
+fn with_next_step(mut error: MetadataError) -> MetadataError {
+    if error.code == ErrorCode::QUOTA_EXCEEDED {
+        error.detail = format!(
+            "too many names of producers and group members ({NAMED_PER_PRINCIPAL_MAX} per principal, {NAMED_MAX} per cluster): \
+             find old ones with `quorate producer list`, and remove them with `quorate producer delete`"
+        );
+    }
+    error
 }

@@ -5,10 +5,12 @@
 //! range that it has to itself, and a full list drops its oldest entry. Ids are never used twice.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use quorate_protocol::{ProducerEpoch, ProducerId};
+use quorate_protocol::{ListedProducerName, ProducerEpoch, ProducerId, Text};
 
 use crate::auth::PrincipalKey;
+use crate::metadata::producers::names::{NameSelection, decode_principal, decode_producer_name};
 use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// The number of ids in a block is 2 to this power.
@@ -17,8 +19,6 @@ const BLOCK_BITS: u32 = 10;
 pub(crate) const NAMED_MAX: usize = 50_000;
 /// Named producers of one principal.
 pub(crate) const NAMED_PER_PRINCIPAL_MAX: usize = 10_000;
-/// The longest name of a producer.
-pub(crate) const NAME_BYTES_MAX: usize = 128;
 /// Runs of consecutive blocks that have the same owner.
 const RUNS_MAX: usize = 100_000;
 /// The feature level from which blocks come from ranges.
@@ -74,6 +74,29 @@ pub(crate) struct NamedProducer {
     pub(crate) epoch: ProducerEpoch,
 }
 
+/// The names of one principal. There is at least one.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct OwnedNames {
+    /// Empty until the principal opens a named producer at feature level 5 or higher.
+    principal: String,
+    names: BTreeMap<String, StoredName>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct StoredName {
+    current: NamedProducer,
+    /// When the current epoch began, in microseconds since the Unix epoch; 0 if that was below
+    /// feature level 5.
+    opened_us: u64,
+}
+
+impl OwnedNames {
+    fn has_id(&self, producer: ProducerId) -> bool {
+        let mut names = self.names.values();
+        names.any(|stored| stored.current.producer == producer)
+    }
+}
+
 /// Why no id could be allocated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IdsExhausted {
@@ -99,7 +122,7 @@ pub(crate) struct ProducerIds {
     runs: BTreeMap<u64, PrincipalKey>,
     /// Each is one of the runs.
     ranges: BTreeMap<PrincipalKey, BlockRange>,
-    named: BTreeMap<PrincipalKey, BTreeMap<String, NamedProducer>>,
+    named: BTreeMap<PrincipalKey, OwnedNames>,
     named_total: usize,
 }
 
@@ -120,14 +143,8 @@ impl ProducerIds {
     /// named producer keeps its id.
     pub(crate) fn owner_of(&self, producer: ProducerId) -> Option<PrincipalKey> {
         if self.is_dropped(producer) {
-            let has_it = |names: &BTreeMap<String, NamedProducer>| {
-                names.values().any(|named| named.producer == producer)
-            };
-            return self
-                .named
-                .iter()
-                .find(|(_, names)| has_it(names))
-                .map(|(owner, _)| *owner);
+            let found = self.named.iter().find(|(_, owned)| owned.has_id(producer));
+            return found.map(|(owner, _)| *owner);
         }
         let block = producer.get() >> BLOCK_BITS;
         let known = block < self.next_block;
@@ -230,17 +247,13 @@ impl ProducerIds {
     }
 
     pub(crate) fn named(&self, owner: PrincipalKey, name: &str) -> Option<NamedProducer> {
-        self.named.get(&owner)?.get(name).copied()
+        Some(self.named.get(&owner)?.names.get(name)?.current)
     }
 
     /// Whether the id belongs to a named producer of this principal.
     pub(crate) fn is_named(&self, owner: PrincipalKey, producer: ProducerId) -> bool {
-        let mut names = self
-            .named
-            .get(&owner)
-            .into_iter()
-            .flat_map(BTreeMap::values);
-        names.any(|named| named.producer == producer)
+        let owned = self.named.get(&owner);
+        owned.is_some_and(|owned| owned.has_id(producer))
     }
 
     /// Returns the id of a named producer with its next epoch. A new name gets the candidate as its
@@ -251,9 +264,10 @@ impl ProducerIds {
         name: &str,
         candidate: ProducerId,
     ) -> Result<NamedProducer, IdsExhausted> {
-        let names = self.named.get_mut(&owner);
+        let names = self.named.get_mut(&owner).map(|owned| &mut owned.names);
         let held = names.as_ref().map_or(0, |names| names.len());
-        if let Some(named) = names.and_then(|names| names.get_mut(name)) {
+        if let Some(stored) = names.and_then(|names| names.get_mut(name)) {
+            let named = &mut stored.current;
             let next = named
                 .epoch
                 .get()
@@ -269,10 +283,102 @@ impl ProducerIds {
             producer: candidate,
             epoch: ProducerEpoch::new(0),
         };
-        let names = self.named.entry(owner).or_default();
-        names.insert(name.to_owned(), named);
+        self.insert(owner, name.to_owned(), named);
         self.named_total += 1;
         Ok(named)
+    }
+
+    /// Returns whether the name is new.
+    fn insert(&mut self, owner: PrincipalKey, name: String, current: NamedProducer) -> bool {
+        let stored = StoredName {
+            current,
+            opened_us: 0,
+        };
+        let owned = self.named.entry(owner).or_default();
+        owned.names.insert(name, stored).is_none()
+    }
+
+    /// Stores the principal and the time of a successful [`Self::claim`].
+    pub(crate) fn note_opening(
+        &mut self,
+        owner: PrincipalKey,
+        principal: String,
+        name: &str,
+        now_us: u64,
+    ) {
+        if let Some(owned) = self.named.get_mut(&owner)
+            && let Some(stored) = owned.names.get_mut(name)
+        {
+            (owned.principal, stored.opened_us) = (principal, now_us);
+        } else {
+            unreachable!("the name was claimed");
+        }
+    }
+
+    pub(crate) fn delete_names(&mut self, selection: &NameSelection) {
+        self.named.retain(|owner, owned| {
+            owned.names.retain(|name, _| !selection.has(*owner, name));
+            !owned.names.is_empty()
+        });
+        self.named_total = self.named.values().map(|owned| owned.names.len()).sum();
+    }
+
+    /// The selected names after an owner and a name, in the order of owner and name.
+    pub(crate) fn names<'a>(
+        &'a self,
+        selection: &'a NameSelection,
+        after: Option<(PrincipalKey, &'a str)>,
+    ) -> impl Iterator<Item = ListedProducerName> {
+        let first = after.map_or(Bound::Unbounded, |(owner, _)| Bound::Included(owner));
+        let owners = self.named.range((first, Bound::Unbounded));
+        owners.flat_map(move |(owner, owned)| {
+            let names = owned.names.iter().filter(move |(name, _)| {
+                Some((*owner, name.as_str())) > after && selection.has(*owner, name)
+            });
+            names.map(move |(name, stored)| {
+                let mut listed = ListedProducerName::default();
+                listed.owner = owner.get();
+                listed.principal = Text::clipped(&owned.principal);
+                listed.name = Text::clipped(name);
+                listed.opened_us = (stored.opened_us > 0).then_some(stored.opened_us);
+                listed
+            })
+        })
+    }
+
+    pub(crate) const fn name_count(&self) -> usize {
+        self.named_total
+    }
+
+    /// The principal with the most names, which is empty if it is not known, and their number.
+    pub(crate) fn most_names(&self) -> (&str, usize) {
+        let most = self.named.values().max_by_key(|owned| owned.names.len());
+        most.map_or(("", 0), |owned| (&owned.principal, owned.names.len()))
+    }
+
+    /// Whether there is something that only feature level 5 stores.
+    pub(crate) fn has_openings(&self) -> bool {
+        self.named.values().any(|owned| {
+            !owned.principal.is_empty() || owned.names.values().any(|stored| stored.opened_us > 0)
+        })
+    }
+
+    /// Writes the principals and times, in the order of [`Self::encode`].
+    pub(crate) fn encode_openings(&self, writer: &mut Writer) {
+        for owned in self.named.values() {
+            writer.text(&owned.principal);
+            writer.varints(owned.names.values().map(|stored| stored.opened_us));
+        }
+    }
+
+    pub(crate) fn decode_openings(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        for owned in self.named.values_mut() {
+            owned.principal = decode_principal(reader)?;
+            for stored in owned.names.values_mut() {
+                stored.opened_us = reader.varint()?;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn encode(&self, writer: &mut Writer) {
@@ -283,12 +389,12 @@ impl ProducerIds {
             writer.u64(owner.get());
         }
         writer.count(self.named_total);
-        for (owner, names) in &self.named {
-            for (name, named) in names {
+        for (owner, owned) in &self.named {
+            for (name, stored) in &owned.names {
                 writer.u64(owner.get());
                 writer.text(name);
-                writer.u64(named.producer.get());
-                writer.u32(named.epoch.get());
+                writer.u64(stored.current.producer.get());
+                writer.u32(stored.current.epoch.get());
             }
         }
     }
@@ -311,21 +417,13 @@ impl ProducerIds {
         ids.named_total = reader.count("named producers", NAMED_MAX)?;
         for _ in 0..ids.named_total {
             let owner = PrincipalKey::new(reader.u64()?);
-            let name = reader
-                .text("bytes of a producer's name", NAME_BYTES_MAX)?
-                .to_owned();
+            let name = decode_producer_name(reader)?;
             let producer = ProducerId::new(reader.u64()?);
             let named = NamedProducer {
                 producer,
                 epoch: ProducerEpoch::new(reader.u32()?),
             };
-            if ids
-                .named
-                .entry(owner)
-                .or_default()
-                .insert(name, named)
-                .is_some()
-            {
+            if !ids.insert(owner, name, named) {
                 return Err(CodecError::Invalid("a producer's name appears twice"));
             }
         }
@@ -376,6 +474,34 @@ mod tests {
             ids.allocate_in_range(PrincipalKey::new(3)),
             Err(IdsExhausted::Blocks)
         );
+    }
+
+    #[test]
+    fn deleted_names_make_space_for_their_principal_only() {
+        let mut ids = ProducerIds::default();
+        let (job, other, id) = (
+            PrincipalKey::new(1),
+            PrincipalKey::new(2),
+            ProducerId::new(1),
+        );
+        for number in 0..NAMED_PER_PRINCIPAL_MAX {
+            ids.claim(job, &format!("pod-{number}"), id).unwrap();
+        }
+        ids.claim(other, "pod-1", id).unwrap();
+        assert_eq!(ids.claim(job, "new", id), Err(IdsExhausted::Names));
+        let selection = |owner, pattern: &str| NameSelection {
+            owner,
+            pattern: pattern.to_owned(),
+        };
+        ids.delete_names(&selection(Some(job), "pod-1*"));
+        assert_eq!(ids.name_count(), NAMED_PER_PRINCIPAL_MAX - 1_111 + 1);
+        ids.claim(job, "new", id).unwrap();
+        let all = selection(None, "*");
+        let last = ids.names(&all, Some((job, "pod-9998")));
+        let last = Vec::from_iter(last.map(|listed| (listed.owner, listed.name.into_string())));
+        assert_eq!(last, [(1, "pod-9999".into()), (2, "pod-1".into())]);
+        ids.delete_names(&all);
+        assert_eq!(ids, ProducerIds::default());
     }
 
     #[test]

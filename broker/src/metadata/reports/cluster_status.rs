@@ -187,6 +187,7 @@ impl StatusBuilder<'_> {
         alarms.extend(different_identity_rules(&rules.collect()));
         alarms.extend(few_replicas(&self.topology));
         alarms.extend(self.zones.alarms(&self.topology));
+        alarms.extend(self.own_state.unreported_alarms());
         alarms
     }
 

@@ -70,7 +70,36 @@ impl State {
                 }
                 Ok(effect)
             }
+            CredentialCommand::Trust(issuer) => {
+                self.issuers.add(issuer);
+                Ok(self.unchanged())
+            }
+            CredentialCommand::Expire { now_us } => {
+                let mut left = Revocations::clone(self.topology.revocations());
+                left.list.retain(|known| !self.has_expired(known, now_us));
+                left.version += 1;
+                let epoch = self.update_topology(|topology| topology.revocations = Arc::new(left));
+                Ok(Effect::Applied { epoch })
+            }
         }
+    }
+
+    /// The number of revocations that [`CredentialCommand::Expire`] would remove.
+    pub(crate) fn expired_revocations(&self, now_us: u64) -> usize {
+        let all = self.topology.revocations().list.iter();
+        all.filter(|known| self.has_expired(known, now_us)).count()
+    }
+
+    fn has_expired(&self, revocation: &Revocation, now_us: u64) -> bool {
+        // A revocation that was restored has not withdrawn the tokens of its principal.
+        let mut tokens = self.topology.gateway_tokens.tokens.values();
+        !revocation.banned
+            && self.issuers.end_of(revocation.issued_until_us) < now_us
+            && !tokens.any(|token| {
+                token.principal == revocation.principal
+                    && token.created_us <= revocation.issued_until_us
+                    && token.is_valid(now_us)
+            })
     }
 
     /// Widens a new revocation to also cover the one that it replaces, and everything that brokers

@@ -1,8 +1,9 @@
 //! The commands of feature level 3 that keep certificates and join tokens from escaping a
-//! revocation.
+//! revocation, and those of level 5 that let revocations expire.
 
 use crate::auth::Revocation;
 use crate::metadata::join_tokens::state::JoinToken;
+use crate::metadata::revocations::issuers::IssuerValidity;
 use crate::metadata::revocations::state::{decode_revocation, encode_revocation};
 use crate::partition::codec::{CodecError, Reader, Writer};
 
@@ -13,6 +14,8 @@ const AHEAD_US_MAX: u64 = 60 * 1_000_000;
 const ISSUE: u8 = 1;
 const CREATE_TOKEN: u8 = 2;
 const REVOKE: u8 = 3;
+const TRUST: u8 = 4;
+const EXPIRE: u8 = 5;
 
 /// A change that concerns the credentials of clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +27,10 @@ pub(crate) enum CredentialCommand {
     /// Adds a revocation that covers every earlier `Issue`, keeps a ban, and withdraws the
     /// principal's join tokens.
     Revoke(Revocation),
+    /// A broker accepts the credentials of this issuer. Needs feature level 5.
+    Trust(IssuerValidity),
+    /// Removes the revocations that cover no credential which can be valid. Needs feature level 5.
+    Expire { now_us: u64 },
 }
 
 impl CredentialCommand {
@@ -43,6 +50,14 @@ impl CredentialCommand {
                 writer.u8(REVOKE);
                 encode_revocation(writer, revocation);
             }
+            Self::Trust(issuer) => {
+                writer.u8(TRUST);
+                issuer.encode(writer);
+            }
+            Self::Expire { now_us } => {
+                writer.u8(EXPIRE);
+                writer.u64(*now_us);
+            }
         }
     }
 
@@ -58,6 +73,10 @@ impl CredentialCommand {
                 Self::CreateToken { token, now_us }
             }
             REVOKE => Self::Revoke(decode_revocation(reader)?),
+            TRUST => Self::Trust(IssuerValidity::decode(reader)?),
+            EXPIRE => Self::Expire {
+                now_us: reader.u64()?,
+            },
             _ => return Err(CodecError::Invalid("unknown change of credentials")),
         })
     }

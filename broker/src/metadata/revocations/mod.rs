@@ -2,6 +2,8 @@
 
 mod apply;
 pub(super) mod credentials;
+mod expiry;
+pub(super) mod issuers;
 mod issuing;
 mod requests;
 pub(super) mod state;

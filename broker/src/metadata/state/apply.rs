@@ -9,6 +9,7 @@ use std::sync::Arc;
 use quorate_protocol::{BrokerId, ErrorCode, FEATURE_LEVELS, GroupId, GroupTag, ReplicaId};
 
 use crate::metadata::access::trial::AccessTrial;
+use crate::metadata::consumer_groups::state::LastUses;
 use crate::metadata::copies::marks::Marks;
 use crate::metadata::error::MetadataError;
 use crate::metadata::history::state::History;
@@ -16,6 +17,7 @@ use crate::metadata::join_tokens::state::JoinTokens;
 use crate::metadata::placement::conditions::BrokerConditions;
 use crate::metadata::placement::replica_counts::ReplicaCounts;
 use crate::metadata::producers::state::ProducerIds;
+use crate::metadata::revocations::issuers::Issuers;
 use crate::metadata::state::command::{Command, LoggedCommand};
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::encoding::clipped;
@@ -53,10 +55,12 @@ pub(crate) struct State {
     pub(crate) topology: Arc<Topology>,
     /// Id of the newest consumer group.
     pub(crate) last_consumer_group: u32,
+    pub(crate) group_uses: Arc<LastUses>,
     pub(crate) join_tokens: JoinTokens,
     /// The newest time that a broker has put into the certificate of a client, as Unix time in
     /// microseconds.
     pub(crate) last_issued_us: u64,
+    pub(crate) issuers: Issuers,
     pub(crate) access_trial: Option<AccessTrial>,
     pub(crate) history: Arc<History>,
     pub(crate) copy_marks: Marks,
@@ -76,8 +80,10 @@ impl Default for State {
             feature_level: *FEATURE_LEVELS.start(),
             topology: Arc::default(),
             last_consumer_group: 0,
+            group_uses: Arc::default(),
             join_tokens: JoinTokens::default(),
             last_issued_us: 0,
+            issuers: Issuers::default(),
             access_trial: None,
             history: Arc::default(),
             copy_marks: Marks::new(),
@@ -190,6 +196,7 @@ impl State {
                 name,
                 candidate,
             } => self.claim_producer_name(principal, &name, candidate),
+            Command::ProducerName(change) => self.change_producer_names(change),
             Command::ResumeProducer {
                 principal,
                 name,

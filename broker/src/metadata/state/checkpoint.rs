@@ -13,7 +13,8 @@ use crate::metadata::access::state::{decode_rules, encode_rules};
 use crate::metadata::access::trial::AccessTrial;
 use crate::metadata::balancer::state::Balancing;
 use crate::metadata::consumer_groups::state::{
-    decode_groups, decode_later_fields, encode_groups, encode_later_fields,
+    decode_groups, decode_later_fields, decode_uses, encode_groups, encode_later_fields,
+    encode_uses,
 };
 use crate::metadata::copies::marks::{decode_marks, encode_marks};
 use crate::metadata::gateway_tokens::state::GatewayTokens;
@@ -22,6 +23,7 @@ use crate::metadata::join_tokens::state::JoinTokens;
 use crate::metadata::producers::state::ProducerIds;
 use crate::metadata::quotas::state::{decode_quotas, encode_quotas};
 use crate::metadata::quotas::topic_state::{decode_topic_quotas, encode_topic_quotas};
+use crate::metadata::revocations::issuers::Issuers;
 use crate::metadata::revocations::state::{decode_revocations, encode_revocations};
 use crate::metadata::state::apply::{DeletedGroup, LastCommand, State};
 use crate::metadata::state::command::decode_level;
@@ -71,6 +73,12 @@ const COPY_MARKS: u8 = 16;
 const FENCE: u8 = 17;
 /// Feature level 4.
 const TOPIC_QUOTAS: u8 = 18;
+/// The principals of named producers, and when these were opened. Feature level 5.
+const PRODUCER_OPENINGS: u8 = 24;
+/// Feature level 5.
+const GROUP_USES: u8 = 25;
+/// What has issued credentials of clients. Feature level 5.
+const ISSUERS: u8 = 26;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -190,6 +198,18 @@ fn encode_later_parts(writer: &mut Writer, state: &State) {
     if state.topology.topic_quotas.version > 0 {
         writer.u8(TOPIC_QUOTAS);
         encode_topic_quotas(writer, &state.topology.topic_quotas);
+    }
+    if state.producers.has_openings() {
+        writer.u8(PRODUCER_OPENINGS);
+        state.producers.encode_openings(writer);
+    }
+    if !state.group_uses.is_empty() {
+        writer.u8(GROUP_USES);
+        encode_uses(writer, &state.group_uses);
+    }
+    if !state.issuers.is_empty() {
+        writer.u8(ISSUERS);
+        state.issuers.encode(writer);
     }
     writer.u8(END_OF_PARTS);
 }
@@ -359,6 +379,18 @@ fn decode_later_parts(
     if part == TOPIC_QUOTAS {
         let quotas = decode_topic_quotas(reader, state.topology.partition_counts("*"))?;
         Arc::make_mut(&mut state.topology).topic_quotas = Arc::new(quotas);
+        part = reader.u8()?;
+    }
+    if part == PRODUCER_OPENINGS {
+        Arc::make_mut(&mut state.producers).decode_openings(reader)?;
+        part = reader.u8()?;
+    }
+    if part == GROUP_USES {
+        state.group_uses = Arc::new(decode_uses(reader)?);
+        part = reader.u8()?;
+    }
+    if part == ISSUERS {
+        state.issuers = Issuers::decode(reader)?;
         part = reader.u8()?;
     }
     match part {

@@ -20,7 +20,7 @@ use crate::metadata::gateway_tokens::state::GatewayCommand;
 use crate::metadata::history::state::HistoryEntry;
 use crate::metadata::join_tokens::state::JoinTokenCommand;
 use crate::metadata::placement::conditions::{BrokerConditions, decode_brokers, encode_brokers};
-use crate::metadata::producers::state::NAME_BYTES_MAX;
+use crate::metadata::producers::names::{NameCommand, decode_producer_name};
 use crate::metadata::quotas::state::QuotaCommand;
 use crate::metadata::quotas::topic_state::{decode_topic_quota_change, encode_topic_quota_change};
 use crate::metadata::revocations::credentials::CredentialCommand;
@@ -62,6 +62,7 @@ const BALANCE: u8 = 34;
 const MARK_COPIES: u8 = 35;
 const SET_FENCE: u8 = 36;
 const TOPIC_QUOTA: u8 = 37;
+const PRODUCER_NAME: u8 = 41;
 
 /// Identifies a command. A command that is sent again keeps its id, so it is applied once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,6 +161,8 @@ pub(crate) enum Command {
         name: String,
         candidate: ProducerId,
     },
+    /// Opens a named producer, or deletes names. Needs feature level 5.
+    ProducerName(NameCommand),
     /// Checks that a producer may continue with its id and epoch. Changes nothing.
     ResumeProducer {
         principal: PrincipalKey,
@@ -240,6 +243,7 @@ impl Command {
             Self::AllocateProducerIds { .. } => ALLOCATE_PRODUCER_IDS,
             Self::ClaimProducerName { .. } => CLAIM_PRODUCER_NAME,
             Self::ResumeProducer { .. } => RESUME_PRODUCER,
+            Self::ProducerName(_) => PRODUCER_NAME,
             Self::Plan(_) => PLAN,
             Self::Balance(_) => BALANCE,
             Self::RaiseLevel { .. } => RAISE_LEVEL,
@@ -300,6 +304,7 @@ impl Command {
             Self::AllocateProducerIds { .. }
             | Self::ClaimProducerName { .. }
             | Self::ResumeProducer { .. } => self.encode_producer_fields(writer),
+            Self::ProducerName(change) => change.encode(writer),
             Self::Plan(change) => change.encode(writer),
             Self::Balance(change) => change.encode(writer),
             Self::RaiseLevel { level } => writer.u16(*level),
@@ -438,6 +443,7 @@ impl Command {
                 producer: ProducerId::new(reader.u64()?),
                 epoch: ProducerEpoch::new(reader.u32()?),
             },
+            PRODUCER_NAME => Self::ProducerName(NameCommand::decode(reader)?),
             PLAN => Self::Plan(PlanCommand::decode(reader)?),
             BALANCE => Self::Balance(BalanceCommand::decode(reader)?),
             RAISE_LEVEL => Self::RaiseLevel {
@@ -468,11 +474,6 @@ pub(crate) fn decode_level(reader: &mut Reader<'_>) -> Result<u16, CodecError> {
         level if FEATURE_LEVELS.contains(&level) => Ok(level),
         level => Err(CodecError::Level(level)),
     }
-}
-
-fn decode_producer_name(reader: &mut Reader<'_>) -> Result<String, CodecError> {
-    let name = reader.text("bytes of a producer's name", NAME_BYTES_MAX)?;
-    Ok(name.to_owned())
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use crate::auth::Revocation;
 use crate::metadata::revocations::credentials::CredentialCommand;
+use crate::metadata::revocations::issuers::IssuerValidity;
 use crate::metadata::revocations::state::RevocationCommand;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::command::Command;
@@ -51,4 +52,34 @@ fn command_of_level_2_replaces_a_ban_as_in_version_0_2() {
     };
     let stored = after([revocation(9, true), revocation(5, false)].map(replace));
     assert_eq!(stored, [revocation(5, false)]);
+}
+
+#[test]
+fn revocation_goes_when_every_earlier_issuer_has_ended() {
+    const YEAR: u64 = 365 * 24 * 3_600 * 1_000_000;
+    let trust = |from: u64, until: u64| {
+        Command::Credential(CredentialCommand::Trust(IssuerValidity {
+            from_us: from * YEAR,
+            until_us: until.saturating_mul(YEAR),
+        }))
+    };
+    let stays = |more: &[Command], now_us| {
+        let expire = Command::Credential(CredentialCommand::Expire { now_us });
+        let issuers = [trust(10, 15), trust(14, 19)];
+        !after([&issuers, more, &[expire]].concat()).is_empty()
+    };
+    // The third is older than both CAs, so it came from another cluster.
+    for (revoked, end) in [(11, 15), (14, 19), (8, 13)] {
+        let revoked = [revoke(revoked * YEAR, false)];
+        assert!(stays(&revoked, end * YEAR) && !stays(&revoked, end * YEAR + 1));
+    }
+    assert!(
+        stays(&[revoke(19 * YEAR, false)], 19 * YEAR + 1),
+        "a login may be valid"
+    );
+    assert!(stays(&[revoke(11 * YEAR, true)], 99 * YEAR), "a ban");
+    assert!(stays(
+        &[revoke(11 * YEAR, false), trust(0, u64::MAX)],
+        99 * YEAR
+    ));
 }

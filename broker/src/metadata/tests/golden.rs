@@ -6,8 +6,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use quorate_protocol::{
-    BrokerId, ByteSize, ChangeBalancing, GroupSetting, MoveReason, ProducerId, StorageId, Text,
-    TopicId, TopicName, TopicSettings,
+    BrokerId, ByteSize, ChangeBalancing, ConsumerGroupId, GroupSetting, GroupSettings, MoveReason,
+    ProducerId, StorageId, Text, TopicId, TopicName, TopicSettings,
 };
 
 use crate::auth::{AccessRule, Actions, PrincipalKey, Revocation};
@@ -22,8 +22,10 @@ use crate::metadata::gateway_tokens::state::{GatewayCommand, GatewayToken};
 use crate::metadata::history::state::HistoryEntry;
 use crate::metadata::join_tokens::state::{JoinToken, JoinTokenCommand};
 use crate::metadata::placement::conditions::BrokerConditions;
+use crate::metadata::producers::names::{NameCommand, NameSelection};
 use crate::metadata::quotas::state::QuotaCommand;
 use crate::metadata::revocations::credentials::CredentialCommand;
+use crate::metadata::revocations::issuers::IssuerValidity;
 use crate::metadata::revocations::state::RevocationCommand;
 use crate::metadata::state::apply::{State, initial_replica};
 use crate::metadata::state::checkpoint;
@@ -282,6 +284,58 @@ fn revocations_trials_and_history_have_stable_bytes() {
     }
     let bytes = checkpoint::encode(&state);
     assert!(stored("checkpoint.v2.security", &bytes) == bytes);
+    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+}
+
+#[test]
+fn names_uses_and_issuers_have_stable_bytes() {
+    let (now_us, owner) = (1_700_000_000_000_000, PrincipalKey::new(77));
+    let open = NameCommand::Open {
+        owner,
+        principal: "client/till".to_owned(),
+        name: "till-8".to_owned(),
+        candidate: ProducerId::new(1_025),
+        now_us,
+    };
+    let delete = NameCommand::Delete(NameSelection {
+        owner: Some(owner),
+        pattern: "pod-*".to_owned(),
+    });
+    // The second group does not exist.
+    let uses = [1, 2].map(|group| (ConsumerGroupId::new(group), now_us));
+    let trust = CredentialCommand::Trust(IssuerValidity::UNKNOWN);
+    let changes = [
+        ("command.open_name", Command::ProducerName(open)),
+        ("command.delete_names", Command::ProducerName(delete)),
+        (
+            "command.use_groups",
+            Command::Group(GroupCommand::Use(uses.into())),
+        ),
+        ("command.trust", Command::Credential(trust)),
+        (
+            "command.expire",
+            Command::Credential(CredentialCommand::Expire { now_us }),
+        ),
+    ];
+    let mut state = state_of_level_1();
+    state.apply(Command::RaiseLevel { level: 5 }).unwrap();
+    let create = GroupCommand::Create {
+        name: "billing".into(),
+        created_us: now_us,
+        settings: GroupSettings::default(),
+        author: None,
+    };
+    state.apply(Command::Group(create)).unwrap();
+    for (sequence, (name, command)) in (90..).zip(changes) {
+        let logged = logged(sequence, command);
+        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+        assert_eq!(stored(name, &bytes), bytes);
+        assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
+        state.apply(logged.command).unwrap();
+    }
+    assert_eq!(state.group_uses.len(), 1);
+    let bytes = checkpoint::encode(&state);
+    assert!(stored("checkpoint.v2.uses", &bytes) == bytes);
     assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
 }
 

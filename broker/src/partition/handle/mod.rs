@@ -16,6 +16,7 @@ use quorate_protocol::{
 };
 use quorate_storage::{CompactionOrder, LogReader};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::metrics::{TopicMeter, TracedBatches};
 use crate::partition::append::{AppendError, PendingAppend};
@@ -57,6 +58,7 @@ struct PartitionInner {
     /// microseconds since the Unix epoch.
     hidden_before: AtomicU64,
     subscribers: Arc<Subscribers>,
+    closed: CancellationToken,
     metrics: PartitionMetrics,
 }
 
@@ -114,6 +116,7 @@ impl Partition {
                 segment_ages: Mutex::default(),
                 hidden_before: AtomicU64::new(0),
                 subscribers,
+                closed: CancellationToken::new(),
                 metrics,
             }),
         }
@@ -123,6 +126,12 @@ impl Partition {
     #[must_use]
     pub fn spec(&self) -> &PartitionSpec {
         &self.shared.spec
+    }
+
+    /// Cancelled when this broker closes the replica. Its files, its records in memory and its
+    /// metrics are freed with the last handle, so a task that waits must then drop its own.
+    pub(crate) fn closed(&self) -> &CancellationToken {
+        &self.shared.closed
     }
 
     /// The record counters of its topic.

@@ -1,7 +1,7 @@
 //! Authorizes the requests and streams of a session, and checks its streams again whenever the
 //! rules change.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -12,11 +12,26 @@ use crate::metadata::{Topic, Topology};
 use crate::session::connection::Session;
 use crate::session::stream::Refusal;
 
-/// What the streams of a session were allowed to do, on which topic and in which consumer group.
+/// What the open streams of a session were allowed to do, on which topic and in which consumer
+/// group.
 #[derive(Debug, Default)]
-pub(crate) struct GrantedAccess(Mutex<BTreeSet<Grant>>);
+pub(crate) struct GrantedAccess(Mutex<BTreeMap<u64, Grant>>);
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// Keeps an access among those that are checked again when the rules change.
+#[derive(Debug)]
+#[must_use = "a stream must hold it for as long as it uses the access"]
+pub(crate) struct HeldGrant<'a> {
+    granted: &'a GrantedAccess,
+    number: u64,
+}
+
+impl Drop for HeldGrant<'_> {
+    fn drop(&mut self) {
+        self.granted.0.lock().remove(&self.number);
+    }
+}
+
+#[derive(Debug)]
 struct Grant {
     permission: Permission,
     topic: Option<String>,
@@ -55,16 +70,20 @@ impl Session {
         Ok(self.service().authorizer().check(self.identity(), access)?)
     }
 
-    /// Authorizes an access of a stream. If a later change of the rules forbids it, the session
-    /// ends.
-    pub(crate) fn check_stream(&self, access: Access<'_>) -> Result<(), Refusal> {
+    /// Authorizes an access of a stream. If a change of the rules forbids it while the result is
+    /// held, the session ends.
+    pub(crate) fn check_stream(&self, access: Access<'_>) -> Result<HeldGrant<'_>, Refusal> {
         self.requester().authorize_stream(access)?;
-        self.granted().0.lock().insert(Grant {
+        let grant = Grant {
             permission: access.permission,
             topic: access.topic.map(str::to_owned),
             group: access.group.map(str::to_owned),
-        });
-        Ok(())
+        };
+        let granted = self.granted();
+        let mut grants = granted.0.lock();
+        let number = grants.last_key_value().map_or(0, |(last, _)| last + 1);
+        grants.insert(number, grant);
+        Ok(HeldGrant { granted, number })
     }
 
     /// Whether this client has a permission on a topic. Neither counted nor audited.
@@ -113,13 +132,13 @@ impl Session {
                     .borrow()
                     .concerns(self.identity(), earlier, rules.version)
             });
-            if is_concerned && !self.granted().0.lock().iter().all(allowed) {
+            if is_concerned && !self.granted().0.lock().values().all(allowed) {
                 let detail = "the access rules have changed: connect again";
                 return Refusal::new(ErrorCode::SESSION_EXPIRED, detail);
             }
             let is_member = |grant: &Grant| grant.group.is_some();
             if let Err(fenced) = self.service().metadata().check_fence()
-                && self.granted().0.lock().iter().any(is_member)
+                && self.granted().0.lock().values().any(is_member)
             {
                 return Refusal::new(ErrorCode::SESSION_EXPIRED, fenced.detail);
             }

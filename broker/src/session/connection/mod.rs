@@ -1,6 +1,6 @@
 //! The state of one client connection after its Hello: identity, credit, streams and deadlines.
 
-mod access;
+pub(crate) mod access;
 mod confirm;
 pub(super) mod lifetime;
 pub(super) mod open;

@@ -10,6 +10,7 @@ use quorate_protocol::{
 use crate::partition::{Leadership, Partition};
 use crate::replication::RaftRole;
 use crate::session::connection::Session;
+use crate::session::connection::access::HeldGrant;
 use crate::session::stream::Refusal;
 use crate::session::stream::deadline::limited;
 
@@ -20,30 +21,30 @@ pub(crate) fn params<B: Body>(open: &StreamOpen) -> Result<B, Refusal> {
 }
 
 /// The partition of a stream, if the client has this permission on it.
-pub(crate) async fn target(
-    session: &Session,
+pub(crate) async fn target<'a>(
+    session: &'a Session,
     open: &StreamOpen,
     permission: Permission,
-) -> Result<Partition, Refusal> {
+) -> Result<(Partition, HeldGrant<'a>), Refusal> {
     session
         .confirmed(|| ready(known_target(session, open, permission)))
         .await
 }
 
 /// The same by the metadata that this broker has now.
-fn known_target(
-    session: &Session,
+fn known_target<'a>(
+    session: &'a Session,
     open: &StreamOpen,
     permission: Permission,
-) -> Result<Partition, Refusal> {
+) -> Result<(Partition, HeldGrant<'a>), Refusal> {
     let topology = session.service().topology();
     let name = topology.topic(open.topic).map(|topic| topic.name.as_str());
-    session.check_stream(Access {
+    let grant = session.check_stream(Access {
         topic: name,
         ..Access::to(permission)
     })?;
     let found = session.service().partition(open.topic, open.partition);
-    found.ok_or_else(|| {
+    found.map(|partition| (partition, grant)).ok_or_else(|| {
         let refusal = missing_partition(session, open.topic, open.partition);
         let behind = session.service().topology().epoch() < open.topology_epoch;
         let unknown = [ErrorCode::UNKNOWN_TOPIC, ErrorCode::UNKNOWN_PARTITION];

@@ -64,13 +64,15 @@ pub(crate) async fn serve(
     drop(frame);
     let check = || {
         session.service().metadata().check_fence()?;
-        let mut topics = join.topics.iter();
-        topics.try_for_each(|topic| session.check_stream(consume.on(topic.as_str())))?;
-        check_new_group(session, group, &join)
+        let topics = join.topics.iter();
+        let grants = topics.map(|topic| session.check_stream(consume.on(topic.as_str())));
+        let grants: Vec<_> = grants.collect::<Result<_, _>>()?;
+        check_new_group(session, group, &join).map(|()| grants)
     };
-    if let Err(refusal) = session.confirmed(|| ready(check())).await {
-        return end(stream, &refusal).await;
-    }
+    let _grants = match session.confirmed(|| ready(check())).await {
+        Ok(grants) => grants,
+        Err(refusal) => return end(stream, &refusal).await,
+    };
     let (frames, received) = mpsc::channel(FRAMES_MAX);
     let groups = session.service().consumer_groups();
     let announces = session.has_feature(FEATURE_FAILING_JOBS);

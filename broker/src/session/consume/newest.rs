@@ -50,7 +50,7 @@ async fn search(
     opened: &StreamOpen,
     key: Bytes,
 ) -> Result<(Partition, Option<RecordBatch>), Refusal> {
-    let partition = open::target(session, opened, Permission::Read).await?;
+    let (partition, _grant) = open::target(session, opened, Permission::Read).await?;
     if !partition.is_compacted() {
         let detail = format!(
             "topic {} is not compacted, so it has no newest record of a key: create a topic with storage = compacted",

@@ -65,7 +65,7 @@ pub(crate) async fn serve(
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
     let params: ReadParams = open::params(opened)?;
-    let partition = open::target(session, opened, Permission::Read).await?;
+    let (partition, _grant) = open::target(session, opened, Permission::Read).await?;
     role.admit(session, &partition, opened.deadline_ms).await?;
     let mut range = resolve(&partition, role, &params).await?;
     let PartitionStatus {

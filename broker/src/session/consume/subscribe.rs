@@ -42,7 +42,7 @@ pub(crate) async fn serve(
     let slow = slow_policy(params.slow)?;
     let start = Start::try_from(params.start)
         .map_err(|error| Refusal::new(ErrorCode::INVALID_ARGUMENT, error.to_string()))?;
-    let partition = open::target(session, opened, Permission::Subscribe).await?;
+    let (partition, _grant) = open::target(session, opened, Permission::Subscribe).await?;
     role.admit(session, &partition, opened.deadline_ms).await?;
     // Subscribed before the start is resolved, which needs a leader: a loss of leadership is not
     // missed.

@@ -42,7 +42,10 @@ pub(super) async fn serve(
     opened: &StreamOpen,
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
-    let (partition, params) = accept(session, opened).await?;
+    let params: ProduceParams = open::params(opened)?;
+    let (partition, _grant) = open::target(session, opened, Permission::Publish).await?;
+    session.check_producer(params.producer).await?;
+    open::await_leader(session, &partition, opened.deadline_ms).await?;
     let fairness = session.service().fairness();
     let share = fairness.join(session.identity().key(), session.monotonic());
     let lease = session.lease(share.credit()).ok_or_else(|| {
@@ -82,18 +85,6 @@ pub(super) async fn serve(
         phase: Phase::Open,
     };
     producing.run().await
-}
-
-/// Checks whether the stream can be accepted.
-async fn accept(
-    session: &Arc<Session>,
-    opened: &StreamOpen,
-) -> Result<(Partition, ProduceParams), StreamError> {
-    let params: ProduceParams = open::params(opened)?;
-    let partition = open::target(session, opened, Permission::Publish).await?;
-    session.check_producer(params.producer).await?;
-    open::await_leader(session, &partition, opened.deadline_ms).await?;
-    Ok((partition, params))
 }
 
 /// One open PRODUCE stream.

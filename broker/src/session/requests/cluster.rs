@@ -1,9 +1,9 @@
 //! Executes requests about the cluster: its status, its history, its brokers, their debug reports,
-//! and producer ids.
+//! and the ids and names of producers.
 
 use quorate_protocol::{
     ClusterChange, ClusterChanged, ClusterStatus, ClusterStatusRequest, DebugText, GetDebugReport,
-    HistoryList, InitProducer, ListHistory, ProducerGranted,
+    HistoryList, InitProducer, ListHistory, ProducerGranted, SelectProducerNames, Text,
 };
 
 use crate::session::connection::Session;
@@ -60,5 +60,18 @@ pub(super) async fn init_producer(
     wanted: &InitProducer,
 ) -> Result<ProducerGranted, Refusal> {
     let metadata = session.service().metadata();
-    Ok(metadata.init_producer(session.principal(), wanted).await?)
+    let (owner, shown) = (session.principal(), session.identity());
+    // A gateway may own the producer with which it acts for a caller.
+    let shown = (wanted.name.is_some() && shown.key() == owner).then_some(shown);
+    Ok(metadata.init_producer_of(owner, shown, wanted).await?)
+}
+
+pub(super) async fn delete_producer_names(
+    running: &Running<'_>,
+    wanted: &SelectProducerNames,
+) -> Result<ClusterChanged, Refusal> {
+    Ok(ClusterChanged {
+        changed: running.metadata.delete_producer_names(wanted).await?,
+        detail: Text::default(),
+    })
 }

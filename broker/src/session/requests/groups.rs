@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use quorate_protocol::{
-    Access, AnswerLeases, AsideList, ChangeGroup, DescribeGroup, DropParked, ErrorCode,
+    Access, AnswerLeases, AsideList, Body, ChangeGroup, DescribeGroup, DropParked, ErrorCode,
     GroupChangeKind, GroupChanged, GroupDescription, GroupList, GroupMembers, GroupSet,
     GroupSettings, GroupSurvey, GroupWork, LeasesAnswered, ListAside, ListGroupMembers, ListGroups,
     ListParked, LoansSettled, ParkedList, Permission, SetGroup, SettleLoans, Start, SurveyGroup,
-    Text,
+    TaggedReply, Text,
 };
 
 use crate::consumer_groups::{ConsumerGroups, Viewer};
@@ -146,6 +146,14 @@ async fn check_settings(
 /// `fit`: the page may end early, so that it fits a frame.
 pub(super) async fn list(session: &Session, wanted: &ListGroups, fit: bool) -> GroupList {
     groups(session).list(wanted, fit, &viewer(session)).await
+}
+
+/// Adds the last use of each group to a reply with a list of groups.
+pub(super) fn add_uses(session: &Session, reply: &mut TaggedReply) {
+    let Ok(list) = GroupList::from_bytes(reply.reply.body.as_bytes()) else {
+        unreachable!("the body was encoded from a list of groups");
+    };
+    reply.add(&groups(session).last_uses(&list));
 }
 
 pub(super) async fn describe(

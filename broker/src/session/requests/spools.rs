@@ -23,7 +23,7 @@ pub(super) async fn find(session: &Arc<Session>, wanted: FindSpool) -> Result<Sp
         on_behalf_of: None,
         params: Blob::empty(),
     };
-    let partition = open::target(session, &opened, Permission::Publish).await?;
+    let (partition, _grant) = open::target(session, &opened, Permission::Publish).await?;
     let producer = ProducerId::of_spool(session.principal().get(), wanted.spool);
     session.check_producer(producer).await?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;

@@ -25,7 +25,7 @@ pub(super) async fn find_replica(
         on_behalf_of: None,
         params: Blob::empty(),
     };
-    let partition = open::target(session, &opened, Permission::Describe).await?;
+    let (partition, _grant) = open::target(session, &opened, Permission::Describe).await?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;
     let service = session.service();
     let broker = service

@@ -1,9 +1,13 @@
-//! `quorate group delete NAME`: deletes a consumer group.
+//! `quorate group delete NAME`: deletes a consumer group, or those that match a pattern.
 
-use quorate::Client;
+use quorate::{Admin, ErrorCode};
+use quorate_json::GroupListView;
+use quorate_protocol::quantity::counted;
+use quorate_protocol::{is_pattern, matches_pattern};
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{PrivateKey, Target};
+use crate::commands::group::list::print_table;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
@@ -12,11 +16,14 @@ use crate::process::runtime;
 /// Arguments of `group delete`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Name of the group
+    /// Name of the group, or a pattern such as 'pod-*'; a pattern leaves out groups with members
     name: String,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
+    /// Show what would be deleted, but change nothing
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -32,32 +39,96 @@ struct DeletedGroup<'a> {
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let target = arguments.target.clone();
     let settings = invocation.settings(target, Some(arguments.private_key.clone()))?;
-    runtime::run(delete(arguments, &settings, &invocation.output))
+    let output = &invocation.output;
+    runtime::run(settings.with_client(async |client| {
+        let (admin, name) = (client.admin(), &arguments.name);
+        if is_pattern(name) {
+            let names = preview(&admin, name, output).await?;
+            let question = format!(
+                "delete {} with all positions?",
+                counted(names.len(), "group")
+            );
+            return delete(&admin, &names, &question, arguments, output).await;
+        }
+        if arguments.dry_run {
+            // Fails if there is no such group.
+            admin.partial_group(name).await?;
+        }
+        let question = format!("delete group {name} and its positions? Its members are stopped");
+        delete(
+            &admin,
+            std::slice::from_ref(name),
+            &question,
+            arguments,
+            output,
+        )
+        .await
+    }))
+}
+
+/// Shows the groups without members that match a pattern, and returns their names.
+async fn preview(admin: &Admin, pattern: &str, output: &Output) -> Result<Vec<String>, Failure> {
+    // Without the leader of a partition, a group could seem to have no lag.
+    let mut groups = admin.groups().await?;
+    groups.retain(|group| matches_pattern(pattern, &group.name));
+    let matching = groups.len();
+    groups.retain(|group| group.members == 0);
+    if groups.len() < matching {
+        let active = counted(matching - groups.len(), "group");
+        output.note(format_args!(
+            "left out: {active} with members, which can be deleted by name"
+        ));
+    }
+    if groups.is_empty() {
+        output.note(format_args!("no group without members matches {pattern}"));
+    } else if !output.is_json() {
+        print_table(GroupListView::from(groups.as_slice()).groups, output)?;
+        output.flush()?;
+    }
+    Ok(groups.into_iter().map(|group| group.name).collect())
 }
 
 async fn delete(
+    admin: &Admin,
+    names: &[String],
+    question: &str,
     arguments: &Arguments,
-    settings: &Settings,
     output: &Output,
 ) -> Result<Exit, Failure> {
-    let name = arguments.name.as_str();
-    let work = async |client: &Client| {
-        output.warn_of_deletions(&client.admin().effects_of_group_deletion(name).await);
-        let question = format!("delete group {name} and its positions? Its members are stopped");
-        if !arguments.yes && !output.confirm(&question)? {
-            return Err(Failure::silent(Exit::Failed));
+    let names = Vec::from_iter(names.iter().map(String::as_str));
+    output.warn_of_deletions(&admin.effects_of_group_deletions(&names).await);
+    let is_decided = arguments.yes || arguments.dry_run || names.is_empty();
+    if !is_decided && !output.confirm(question)? {
+        return Err(Failure::silent(Exit::Failed));
+    }
+    let deleted = !arguments.dry_run;
+    for (done, group) in names.iter().enumerate() {
+        if deleted
+            && let Err(error) = admin.delete_group(group).await
+            // A matching group may have been deleted since the preview.
+            && !(error.code() == ErrorCode::UNKNOWN_GROUP && is_pattern(&arguments.name))
+        {
+            if done == 0 {
+                return Err(error.into());
+            }
+            output.failure(&Failure::from(error));
+            let all = names.len();
+            output.note(format_args!(
+                "{done} of {all} groups were deleted; repeat the command for the others"
+            ));
+            return Ok(Exit::Partly);
         }
-        Ok(client.admin().delete_group(name).await?)
-    };
-    settings.with_client(work).await?;
-    if output.is_json() {
-        let deleted = true;
-        output.object(&DeletedGroup {
-            group: name,
-            deleted,
-        })?;
-    } else {
-        output.line(format_args!("group {name} deleted"))?;
+        if output.is_json() {
+            output.object(&DeletedGroup { group, deleted })?;
+        } else if deleted {
+            output.line(format_args!("group {group} deleted"))?;
+        }
+    }
+    if arguments.dry_run {
+        let groups = counted(names.len(), "group");
+        output.note(format_args!(
+            "this was a dry run: {groups} would be deleted"
+        ));
     }
     Ok(Exit::Done)
 }

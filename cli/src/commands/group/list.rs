@@ -1,6 +1,6 @@
 //! `quorate group list`: lists all consumer groups.
 
-use quorate_json::{GroupView, GroupsView};
+use quorate_json::{GroupListView, ListedGroupView};
 
 use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::commands::group::incomplete::report;
@@ -27,7 +27,7 @@ async fn list(settings: &Settings, output: &Output) -> Result<Exit, Failure> {
     let groups = settings
         .with_client(async |client| Ok(client.admin().partial_groups().await?))
         .await?;
-    let view = GroupsView::from(&groups);
+    let view = GroupListView::from(&groups);
     if output.is_json() {
         output.object(&view)?;
         return Ok(report(output, groups.missing));
@@ -36,16 +36,21 @@ async fn list(settings: &Settings, output: &Output) -> Result<Exit, Failure> {
         output.note("there are no groups; `quorate sub TOPIC --group NAME` creates one");
         return Ok(Exit::Done);
     }
-    let row = |group: GroupView| {
-        let topics = group.topics.join(",");
+    print_table(view.groups, output)?;
+    Ok(report(output, groups.missing))
+}
+
+pub(super) fn print_table(groups: Vec<ListedGroupView>, output: &Output) -> Result<(), Failure> {
+    let row = |listed: ListedGroupView| {
+        let group = listed.group;
         vec![
             group.name,
             group.members.to_string(),
             group.lag.to_string(),
-            topics,
+            group.topics.join(","),
+            listed.last_used.unwrap_or_else(|| "-".to_owned()),
         ]
     };
-    let rows = view.groups.into_iter().map(row).collect();
-    output.table(&["NAME", "MEMBERS", "LAG", "TOPICS"], rows)?;
-    Ok(report(output, groups.missing))
+    let rows = groups.into_iter().map(row).collect();
+    output.table(&["NAME", "MEMBERS", "LAG", "TOPICS", "LAST USED"], rows)
 }

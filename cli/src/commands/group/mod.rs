@@ -19,7 +19,7 @@ use crate::logging;
 pub(crate) enum Command {
     /// Create a group before its first member joins
     Create(configure::Arguments),
-    /// List all consumer groups with their lag
+    /// List all consumer groups with their lag and their last use
     List(list::Arguments),
     /// Show the members of a group, and its position in each partition
     Describe(describe::Arguments),
@@ -33,7 +33,7 @@ pub(crate) enum Command {
     Redrive(redrive::Arguments),
     /// Mark parked messages as done
     Drop(drop::Arguments),
-    /// Delete a group and its positions
+    /// Delete a group and its positions, or all unused groups that match a pattern
     Delete(delete::Arguments),
 }
 

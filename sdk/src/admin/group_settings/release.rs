@@ -24,7 +24,8 @@ enum Proposed<'a> {
     Release,
     Reset(&'a [MovedPosition]),
     Drop(&'a [RecordAddress]),
-    Deletion,
+    /// With these other groups.
+    Deletion(&'a [&'a str]),
 }
 
 /// What one group keeps from being deleted.
@@ -65,7 +66,18 @@ impl Admin {
     ///
     /// If this future is dropped, the requests are cancelled.
     pub async fn effects_of_group_deletion(&self, group: &str) -> Vec<String> {
-        self.effects(group, Proposed::Deletion).await
+        self.effects(group, Proposed::Deletion(&[])).await
+    }
+
+    /// The same for the deletion of several groups, each of which may keep the same records.
+    ///
+    /// If this future is dropped, the requests are cancelled.
+    #[doc(hidden)]
+    pub async fn effects_of_group_deletions(&self, groups: &[&str]) -> Vec<String> {
+        match groups.split_first() {
+            Some((first, others)) => self.effects(first, Proposed::Deletion(others)).await,
+            None => Vec::new(),
+        }
     }
 
     /// `wanted`: the settings that the group is to get, among them `release`.
@@ -101,6 +113,15 @@ impl Admin {
         if let Proposed::Reset(positions) = change {
             topics.extend(positions.iter().map(|moved| &moved.topic));
         }
+        let deleted = match change {
+            Proposed::Deletion(others) => BTreeSet::from_iter(others.iter().copied()),
+            _ => BTreeSet::new(),
+        };
+        let others = listed
+            .found
+            .iter()
+            .filter(|group| deleted.contains(group.name.as_str()));
+        topics.extend(others.flat_map(|group| &group.topics));
         // While a partition has no leader, any group may have consumed it.
         let concerned = listed.found.iter().filter(|group| {
             group.name == name
@@ -117,12 +138,15 @@ impl Admin {
         let (mut before, mut after) = (Vec::new(), Vec::new());
         for other in concerned.into_iter().filter(|other| *other != name) {
             match self.group(other).await {
-                Ok(other) => before.push(self.needs(&other, &[]).await?),
+                Ok(group) => {
+                    let needs = self.needs(&group, &[]).await?;
+                    after.extend((!deleted.contains(other)).then(|| needs.clone()));
+                    before.push(needs);
+                }
                 Err(error) if error.code() == ErrorCode::UNKNOWN_GROUP => {}
                 Err(error) => return Err(error),
             }
         }
-        after.clone_from(&before);
         let own = self.group(name).await?;
         if starts_releasing && own.partitions.is_empty() && skips_records(&own.settings) {
             return Ok(vec![SKIPPED.to_owned()]);
@@ -138,7 +162,7 @@ impl Admin {
                 }
             }
             Proposed::Drop(records) => needs = self.needs(&own, records).await?,
-            Proposed::Deletion => needs = GroupNeeds::default(),
+            Proposed::Deletion(_) => needs = GroupNeeds::default(),
         }
         after.push(needs);
         self.describe_released(topics, &before, &after).await

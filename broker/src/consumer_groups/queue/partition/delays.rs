@@ -40,10 +40,10 @@ impl QueuePartition {
         self.delayed.to_read().first().or_else(|| Some(first?.0))
     }
 
-    /// Whether delivery times are still to be read for records from before this leadership.
+    /// Whether delivery times are still to be read for records that the counts include.
     pub(crate) fn is_counting(&self) -> bool {
         self.next_untimed()
-            .is_some_and(|next| next < self.first_end)
+            .is_some_and(|next| next < self.counted_below)
     }
 
     /// The offset from which times are to be read now.

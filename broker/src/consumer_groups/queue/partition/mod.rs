@@ -23,7 +23,7 @@ use crate::consumer_groups::queue::partition::free_records::FreeRecords;
 use crate::consumer_groups::queue::partition::member_leases::MemberLeases;
 use crate::consumer_groups::strategy::crashes::Crashes;
 use crate::consumer_groups::strategy::events::{KeysRead, Led, StreamNumber, WorkCounts};
-use crate::consumer_groups::strategy::members::MemberAssignment;
+use crate::consumer_groups::strategy::members::{MemberAssignment, Members};
 use crate::partition::cursors::{CursorChange, GroupCursor};
 
 /// Backoff after a failed read.
@@ -75,8 +75,11 @@ pub(super) struct QueuePartition {
     delayed: DelayedRecords,
     /// Free records from this offset on may be delayed: their delivery times are not read yet.
     timed_below: Offset,
-    /// The value of [`Self::end`] when this broker became the leader.
-    first_end: Offset,
+    /// Counts wait for the delivery times of the records below this offset.
+    counted_below: Offset,
+    /// The value of [`Self::end`] when a member last consumed the topic, or when this broker became
+    /// the leader. No later record was leased.
+    consumed_below: Offset,
     reading_times: bool,
     /// The earliest time for the next write of the blocks' due times.
     defer_at: Duration,
@@ -116,7 +119,8 @@ impl QueuePartition {
             crashes: Crashes::default(),
             delayed: DelayedRecords::default(),
             timed_below: Offset::ZERO,
-            first_end: led.high_watermark,
+            counted_below: led.high_watermark,
+            consumed_below: Offset::ZERO,
             reading_times: false,
             defer_at: Duration::ZERO,
             alternate: false,
@@ -138,6 +142,7 @@ impl QueuePartition {
             partition.parked.insert(start, end);
         }
         partition.end = partition.end.max(cursor.reach());
+        partition.consumed_below = partition.end;
         partition.free.insert(cursor.reach(), partition.end);
         partition.load_failures(cursor, now, wall_start);
         partition.load_delays(cursor);
@@ -391,6 +396,22 @@ impl QueuePartition {
         self.grow(high_watermark);
     }
 
+    /// Includes the records that were committed while no member consumed the topic.
+    pub(super) fn catch_up(&mut self, high_watermark: Offset) {
+        self.grow(high_watermark);
+        self.counted_below = self.end;
+    }
+
+    /// Whether a member consumes the topic. Otherwise new records are neither awaited nor read for
+    /// their keys, so that they cost nothing.
+    pub(super) fn note_consumers(&mut self, members: &Members) -> bool {
+        let is_consumed = members.consume(&self.topic);
+        if is_consumed {
+            self.consumed_below = self.end;
+        }
+        is_consumed
+    }
+
     fn grow(&mut self, high_watermark: Offset) {
         if self.is_loaded() {
             self.free.insert(self.end, high_watermark);
@@ -410,10 +431,8 @@ impl QueuePartition {
     /// The offset from which keys are to be read now.
     pub(super) fn take_key_read(&mut self, now: Duration) -> Option<Offset> {
         let ready = self.is_loaded() && now >= self.paused_until;
-        ready.then(|| {
-            self.free
-                .take_key_read(self.timed_below, self.delayed.len())
-        })?
+        let end = self.timed_below.min(self.consumed_below);
+        ready.then(|| self.free.take_key_read(end, self.delayed.len()))?
     }
 
     /// Whether records are blocked only because too many earlier ones wait for their keys.

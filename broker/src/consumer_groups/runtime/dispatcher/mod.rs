@@ -83,6 +83,20 @@ pub(crate) enum Input {
     },
 }
 
+impl Input {
+    /// Whether it shows that an application uses the group. Members that send anything else also
+    /// send heartbeats.
+    const fn is_use(&self) -> bool {
+        matches!(
+            self,
+            Self::Join { .. }
+                | Self::Heartbeat(_)
+                | Self::Closed { .. }
+                | Self::SettleReceipts { .. }
+        )
+    }
+}
+
 /// The outcome of writing changes to the log of a partition.
 struct Written {
     partition: PartitionKey,
@@ -239,6 +253,7 @@ impl Dispatcher {
             self.act(action);
         }
         self.inputs.close();
+        self.groups.forget_closed(self.group.id);
         // Requests that are still queued fail when their answer channels are dropped.
         while self.inputs.recv().await.is_some() {}
     }
@@ -273,6 +288,9 @@ impl Dispatcher {
 
     fn handle(&mut self, input: Input) {
         let now = self.now();
+        if input.is_use() {
+            self.groups.note_use(self.group.id);
+        }
         match input {
             Input::Join {
                 joining,
@@ -297,7 +315,11 @@ impl Dispatcher {
                 let (request, code) = (running.request, ErrorCode::OK);
                 self.send(stream, &Settled { request, code });
             }
-            Input::Count(answer) => self.counting.push((now + COUNT_TIME_MAX, answer)),
+            Input::Count(answer) => {
+                // A queue does not follow the partitions that no member consumes.
+                self.refresh();
+                self.counting.push((now + COUNT_TIME_MAX, answer));
+            }
             Input::Settle(stream, settle) => {
                 let partitions = &self.groups.shared.parts.partitions;
                 // The owner of a partition may read it from a follower; a work queue is served by

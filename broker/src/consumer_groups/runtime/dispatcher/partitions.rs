@@ -22,6 +22,7 @@ impl Dispatcher {
         let texts: BTreeSet<&str> = texts.map(String::as_str).collect();
         // The watch begins before the topology is read, so that no change falls between them.
         let earlier = parts.metadata.topology();
+        self.moved.retain(|(id, _)| earlier.topic(*id).is_some());
         let names = used.iter().filter_map(|id| earlier.topic(*id));
         let names = names.map(|topic| topic.name.as_str());
         self.watch

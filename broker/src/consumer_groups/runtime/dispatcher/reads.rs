@@ -139,12 +139,18 @@ impl Dispatcher {
         let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
             return;
         };
+        let topic = partition.spec().name.as_str();
+        let shared = (!self.strategy.members().consume(topic)).then(|| self.groups.clone());
         self.reads.spawn(async move {
+            let read = match shared {
+                Some(groups) => groups.shared.times.read(&partition, term, from).await,
+                None => delivery_times::read_times(&partition, from).await,
+            };
             ReadOutcome::Event(QueueEvent::Times {
                 partition: key,
                 term,
                 from,
-                read: delivery_times::read_times(&partition, from).await,
+                read,
             })
         });
     }
