@@ -187,6 +187,9 @@ int main(int argc, char **argv) {
       take(atoi(field(&rest)));
     } else if (strcmp(command, "batch") == 0) {
       take_batch(rest);
+    } else if (strcmp(command, "stop") == 0) {
+      /* The program only asks for no further record. */
+      puts("ok");
     } else if (strcmp(command, "commit") == 0) {
       check(quorate_consumer_commit(member, -1));
       puts("ok");

@@ -117,6 +117,9 @@ async def with_asyncio(name: str, topics: list[str], options: dict[str, Any]) ->
                 case ["commit"]:
                     await group.commit()
                     reply("ok")
+                case ["stop"]:
+                    group.stop()
+                    reply("ok")
                 case ["leave"]:
                     await group.leave()
                     break
@@ -147,6 +150,9 @@ def with_blocking(name: str, topics: list[str], options: dict[str, Any]) -> None
                     reply("ok")
                 case ["commit"]:
                     group.commit()
+                    reply("ok")
+                case ["stop"]:
+                    group.stop()
                     reply("ok")
                 case ["leave"]:
                     group.leave()

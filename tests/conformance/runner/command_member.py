@@ -103,6 +103,14 @@ class WorkMember(CommandMember):
             handler.recv(1)
         return True
 
+    def stop(self) -> None:
+        self._process.terminate()
+        deadline = time.monotonic() + DEADLINE_S
+        while "waiting for running commands" not in self._process.errors():
+            if time.monotonic() > deadline:
+                raise Failure(f"the command does not stop: {self._process.errors()}")
+            time.sleep(POLL_S)
+
     def kill(self) -> None:
         super().kill()
         # Commands end with their connections.

@@ -69,6 +69,9 @@ class TakeMember(Member):
         path = f"groups/{self._joining.group}/settle"
         return not self._settling.call("POST", path, _settlement(delivery, answer))["lost"]
 
+    def stop(self) -> None:
+        """The caller makes no further call, but the gateway's member stays."""
+
     def close(self) -> None:
         self._taking.close()
         self._settling.close()
@@ -120,6 +123,9 @@ class SocketMember(Member):
     def answer(self, delivery: Delivery, answer: Answer) -> bool:
         self._request("settle", **_settlement(delivery, answer))
         return True
+
+    def stop(self) -> None:
+        self._request("stop", group=self._joining.group)
 
     def close(self) -> None:
         self._request("leave", group=self._joining.group)

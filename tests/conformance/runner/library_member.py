@@ -60,6 +60,9 @@ class LibraryMember(Member):
         arguments = [] if answer.name == "extend" else [delay, answer.reason]
         return self._call(answer.name, delivery.receipt, *arguments) == ["ok"]
 
+    def stop(self) -> None:
+        self._call("stop")
+
     def commit(self) -> None:
         self._call("commit")
 

@@ -98,6 +98,10 @@ class Member(ABC):
         """Runs a handler, and cancels the run when the handler has a record. Returns that."""
         raise NotImplementedError("cancel")
 
+    def stop(self) -> None:
+        """Takes no further record, and can still answer those that it has."""
+        raise NotImplementedError("stop")
+
     def commit(self) -> None:
         raise NotImplementedError("commit")
 

@@ -287,6 +287,9 @@ class Play:
                 seen.clear()
                 deadline = time.monotonic() + DEADLINE_S
 
+    def do_stop(self, name: str) -> None:
+        self._members[name].stop()
+
     def do_commit(self, name: str) -> None:
         self._members[name].commit()
 
