@@ -1,5 +1,7 @@
 //! The global options, which every command receives.
 
+use quorate_protocol::internal::shell_word;
+
 use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::failure::Failure;
 use crate::output::Output;
@@ -15,6 +17,37 @@ pub(crate) struct Invocation {
 }
 
 impl Invocation {
+    /// The given options that choose the cluster and the identity, each after a space, for a
+    /// command that a message suggests.
+    pub(crate) fn connection_options(&self, target: Target, private_key: &PrivateKey) -> String {
+        let Target {
+            context,
+            servers,
+            ca,
+            cert,
+        } = target.or(&self.target);
+        let key = private_key.key.as_ref().or(self.private_key.key.as_ref());
+        let [ca, cert, key] =
+            [ca.as_ref(), cert.as_ref(), key].map(|path| Some(path?.display().to_string()));
+        // Other settings may hold secrets.
+        let set = self
+            .overrides
+            .iter()
+            .rfind(|(name, _)| name == "client.servers");
+        let options = [
+            ("--context", context),
+            ("--servers", servers),
+            ("--set", set.map(|(name, value)| format!("{name}={value}"))),
+            ("--ca-file", ca),
+            ("--cert-file", cert),
+            ("--key-file", key),
+        ];
+        let given = options
+            .into_iter()
+            .filter_map(|(name, value)| Some(format!(" {name} {}", shell_word(value?))));
+        given.collect()
+    }
+
     /// The client settings for a command with its own connection options.
     pub(crate) fn settings(
         &self,

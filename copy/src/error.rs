@@ -41,6 +41,22 @@ pub enum Error {
     CopyShortened,
 }
 
+/// `text` with `options` in each command that it suggests for a cluster. Without them, the command
+/// would change the cluster of the selected context.
+#[doc(hidden)]
+#[must_use]
+pub fn with_cluster_options(text: &str, options: &str) -> String {
+    let is_for_cluster = |part: &str| {
+        let mut subjects = ["topic", "acl", "cert", "cluster"].iter();
+        subjects.any(|subject| part.starts_with(&format!("quorate {subject} ")))
+    };
+    let parts = text.split('`').map(|part| {
+        let options = if is_for_cluster(part) { options } else { "" };
+        format!("{part}{options}")
+    });
+    parts.collect::<Vec<_>>().join("`")
+}
+
 impl Error {
     /// A refusal, with the next step.
     pub fn refused(message: impl Into<String>, help: impl Into<String>) -> Self {

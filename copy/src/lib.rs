@@ -25,6 +25,8 @@ mod widening;
 pub use backup::{Backup, BackupWriter, Expiry, TopicWriter, Verification};
 pub use completeness::{Census, Completeness};
 pub use create::BackupJob;
+#[doc(hidden)]
+pub use error::with_cluster_options;
 pub use error::{Error, Result};
 pub use mirror::{Mirror, MirrorRound};
 pub use point::{

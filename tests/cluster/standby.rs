@@ -714,7 +714,11 @@ async fn mirror_writes_only_into_the_standby_of_its_source() {
         .await;
     operator.ok("topic create local --context standby").await;
     operator
-        .expect(ONCE, 2, &["such as local", "--adopt"])
+        .expect(
+            ONCE,
+            2,
+            &["such as local", "fence --context standby`", "--adopt"],
+        )
         .await;
     assert!(!access("standby").await.contains("laptop"));
     pair.all_ok(&[&format!("{ONCE} --adopt"), ONCE]).await;
@@ -732,7 +736,14 @@ async fn mirror_writes_only_into_the_standby_of_its_source() {
     ])
     .await;
     operator
-        .expect(&rules, 0, &["client/laptop is banned in `standby`"])
+        .expect(
+            &rules,
+            0,
+            &[
+                "client/laptop is banned in `standby`",
+                "--undo --context standby`",
+            ],
+        )
         .await;
     let live = access("standby").await;
     assert!(

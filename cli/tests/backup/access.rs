@@ -231,7 +231,10 @@ async fn restore_widens_no_access_in_silence() {
     let exact = estate
         .on(&new, "backup restore b --point 1 --rules --dry-run")
         .await;
-    exact.says(3, &format!("`quorate acl {DENY}` adds it"));
+    exact.says(
+        3,
+        &format!("`quorate acl {DENY} --context {}` adds it", new.name),
+    );
 
     estate
         .must(
@@ -261,7 +264,12 @@ async fn restore_widens_no_access_in_silence() {
     let renamed = estate
         .on(&new, "backup restore b --topics orders --as again")
         .await;
-    renamed.says(3, "`quorate acl deny client/mal all again` adds it");
+    estate
+        .run(&renamed.suggested("quorate acl deny"))
+        .await
+        .says(0, "");
+    let added = "deny client/mal all again".to_owned();
+    assert!(rules(&new).await.contains(&added));
 }
 
 #[quorate_tests::test]

@@ -25,18 +25,6 @@ fn delete(request: &Request, objects: &mut Objects) -> Option<u16> {
     })
 }
 
-/// The command in the output that begins with these words.
-#[track_caller]
-fn suggested(ran: &Ran, start: &str) -> String {
-    let text = format!("{}{}", ran.stdout, ran.stderr);
-    let found = text.split('`').find(|part| part.starts_with(start));
-    assert!(found.is_some(), "no {start}: {ran:#?}");
-    found
-        .unwrap()
-        .trim_start_matches("quorate ")
-        .replace('\'', "")
-}
-
 impl Desk {
     async fn open() -> Self {
         let site = Site::start(1).await;
@@ -119,9 +107,9 @@ async fn damaged_merged_file_is_left_and_its_topic_copied_anew() {
     stopped.says(1, "`quorate backup verify` names the last good point");
     let verified = desk.run(&desk.verify).await;
     verified.says(1, "last good point 15");
-    let restore = suggested(&verified, "quorate backup restore");
+    let restore = verified.suggested("quorate backup restore");
     assert_eq!(desk.restored(&restore, "again").await, 15);
-    desk.create(&suggested(&verified, "--anew"))
+    desk.create(&verified.suggested("--anew"))
         .await
         .says(0, "copying the topic orders anew");
     let verified = desk.run(&desk.verify).await;
@@ -139,10 +127,13 @@ async fn suggested_prune_deletes_only_damaged_points() {
     desk.grow(0..1).await;
     desk.damage("/topics/");
     let verified = desk.run(&desk.verify).await;
-    desk.create(&suggested(&verified, "--anew"))
+    desk.create(&verified.suggested("--anew"))
         .await
         .says(0, "point 2");
-    let prune = suggested(&desk.run(&desk.verify).await, "quorate backup prune");
+    let prune = desk
+        .run(&desk.verify)
+        .await
+        .suggested("quorate backup prune");
     // The writer goes on until the operator has read the advice.
     desk.grow(1..3).await;
     desk.run(&prune.replace("--before 2", "--before 5"))
@@ -153,10 +144,10 @@ async fn suggested_prune_deletes_only_damaged_points() {
 
     desk.damage("/points/");
     let verified = desk.run(&desk.verify).await;
-    desk.create(&suggested(&verified, "--anew"))
+    desk.create(&verified.suggested("--anew"))
         .await
         .says(0, "point 5");
-    let restore = suggested(&verified, "quorate backup restore");
+    let restore = verified.suggested("quorate backup restore");
     assert_eq!(desk.restored(&restore, "older").await, 2);
 
     desk.damage("backup.json");
@@ -166,7 +157,7 @@ async fn suggested_prune_deletes_only_damaged_points() {
     desk.run(&desk.create.replace("/prod", "/second"))
         .await
         .says(0, "point 1");
-    let restore = suggested(&verified, "quorate backup restore");
+    let restore = verified.suggested("quorate backup restore");
     desk.run(&format!("{restore} --topics orders --as last"))
         .await
         .says(3, "restored 1 topic");
@@ -200,7 +191,7 @@ async fn refusals_of_create_and_restore_name_a_way_on() {
         desk.run(&next).await.says(code, "");
     }
     let absent = desk.run(&format!("{restore} --point 9")).await;
-    desk.run(&suggested(&absent, "quorate backup list"))
+    desk.run(&absent.suggested("quorate backup list"))
         .await
         .says(0, "point 3");
     desk.run(&desk.verify).await.says(0, "checked 3 points");

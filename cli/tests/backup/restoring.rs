@@ -37,14 +37,19 @@ async fn stale_compacted_copy_is_not_continued() {
     long.await.unwrap();
     estate.must(&prod, &["backup create b"]).await;
     // The first attempt must not write what hides the gap from the second.
+    let mut delete = String::new();
     for _ in 0..2 {
         let refused = estate.on(&standby, "backup restore b").await;
         refused.says(1, "keys that were deleted could return");
+        delete = refused.suggested("quorate topic delete");
     }
+    // The selected context is that of the source.
+    estate.run(&delete).await.says(0, "");
 
     // A copy that was made from the backup is continued, also past a gap.
-    let again = ["topic delete users --yes", "backup restore b --read-only"];
-    estate.must(&standby, &again).await;
+    estate
+        .must(&standby, &["backup restore b --read-only"])
+        .await;
     let replaced = prod.set_user(FILLER, Some("replaced")).await;
     prod.compact_away(replaced).await;
     estate.must(&prod, &["backup create b"]).await;

@@ -134,6 +134,18 @@ impl Ran {
         serde_json::from_str(self.stdout.lines().last().unwrap()).unwrap()
     }
 
+    /// The arguments of the command in the output that begins with these words.
+    #[track_caller]
+    pub(crate) fn suggested(&self, start: &str) -> String {
+        let text = format!("{}{}", self.stdout, self.stderr);
+        let found = text.split('`').find(|part| part.starts_with(start));
+        assert!(found.is_some(), "no {start}: {self:#?}");
+        found
+            .unwrap()
+            .trim_start_matches("quorate ")
+            .replace('\'', "")
+    }
+
     #[track_caller]
     pub(crate) fn says(&self, code: i32, text: &str) {
         let said = self.stdout.contains(text) || self.stderr.contains(text);

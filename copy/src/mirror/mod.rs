@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
 use quorate::copy::CopyMark;
+use quorate_protocol::internal::shell_word;
 use quorate_protocol::{TopicId, TopicPatterns};
 
 use self::groups::TargetGroups;
@@ -105,6 +106,8 @@ impl Mirror {
                 target,
                 source_name: "the source".to_owned(),
                 target_name: "the target".to_owned(),
+                source_options: String::new(),
+                target_options: String::new(),
             },
             pairing: Pairing::new(patterns),
             copies_rules,
@@ -120,6 +123,8 @@ impl Mirror {
     pub fn with_contexts(mut self, source: &str, target: &str) -> Self {
         self.route.source_name = format!("`{source}`");
         self.route.target_name = format!("`{target}`");
+        self.route.source_options = format!(" --context {}", shell_word(source));
+        self.route.target_options = format!(" --context {}", shell_word(target));
         self
     }
 
@@ -173,8 +178,13 @@ impl Mirror {
         }
         let route = &self.route;
         let standby = self.pairing.check(&source, &target);
-        let standby =
-            standby.map_err(|why| why.into_error(&route.source_name, &route.target_name))?;
+        let standby = standby.map_err(|why| {
+            why.into_error(
+                &route.source_name,
+                &route.target_name,
+                &route.target_options,
+            )
+        })?;
         let mut round = MirrorRound {
             began_us: point.time_us,
             has_chosen: source.names.values().any(|name| self.pairing.chooses(name)),

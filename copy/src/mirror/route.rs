@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, with_cluster_options};
 use crate::mirror::standby::{OwnTopics, Standby};
 use crate::point::{AccessPoint, TopicQuotaPoint};
 use crate::source::SourceCluster;
@@ -22,6 +22,9 @@ pub(super) struct MirrorRoute {
     /// What messages call the clusters.
     pub(super) source_name: String,
     pub(super) target_name: String,
+    /// The options with which a command reaches them, each after a space.
+    pub(super) source_options: String,
+    pub(super) target_options: String,
 }
 
 impl MirrorRoute {
@@ -41,8 +44,8 @@ impl MirrorRoute {
         });
         let note = |ban: quorate::Revocation| {
             format!(
-                "{0} is banned in {target_name}, but not in {source_name}, which may admit it; to ban it in both, run `quorate cert revoke {0} --ban` in {source_name}; only if it is to have access again, run `quorate cert revoke {0} --undo` in {target_name}",
-                ban.principal
+                "{0} is banned in {target_name}, but not in {source_name}, which may admit it; to ban it in both, run `quorate cert revoke {0} --ban{1}` in {source_name}; only if it is to have access again, run `quorate cert revoke {0} --undo{2}` in {target_name}",
+                ban.principal, self.source_options, self.target_options
             )
         };
         Ok(bans.into_iter().map(note).collect())
@@ -109,7 +112,7 @@ impl MirrorRoute {
             .into_iter()
             .chain(granted.into_iter().filter(is_named));
         let sentences = named.map(|widening| {
-            format!("unlike those that {target} had, the rules of {source} {widening}; if that is a mistake, in {source} {}", widening.remedy())
+            format!("unlike those that {target} had, the rules of {source} {widening}; if that is a mistake, in {source} {}", with_cluster_options(&widening.remedy(), &self.source_options))
         });
         Ok(sentences.collect())
     }

@@ -195,8 +195,10 @@ impl Pairing {
 }
 
 impl NoStandby {
-    pub(super) fn into_error(self, source: &str, target: &str) -> Error {
-        let failback = format!("for a failback, first fence {target} with `quorate cluster fence`");
+    pub(super) fn into_error(self, source: &str, target: &str, target_options: &str) -> Error {
+        let failback = format!(
+            "for a failback, first fence {target} with `quorate cluster fence{target_options}`"
+        );
         let (why, help) = match self {
             Self::Reversed(topic) => (
                 format!("{topic} in {source} is a read-only copy from {target}"),

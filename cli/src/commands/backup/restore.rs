@@ -9,6 +9,7 @@ use quorate_broker::auth::{Credential, Principal, Revocation, Revocations};
 use quorate_copy::clock::{micros_of, time_of};
 use quorate_copy::{
     Backup, CopyProgress, PlannedTopic, RestoreOptions, RestorePlan, RestoreTime, Store,
+    with_cluster_options,
 };
 use quorate_protocol::quantity::counted;
 use serde::Serialize;
@@ -139,7 +140,9 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         Some(arguments.private_key.clone()),
     )?;
     let output = &invocation.output;
-    runtime::run(async {
+    let connection =
+        invocation.connection_options(arguments.target.clone(), &arguments.private_key);
+    let result = runtime::run(async {
         let mut begun = BTreeSet::new();
         for _ in 0..ATTEMPTS_MAX {
             let backups = open_all(&stores).await?;
@@ -147,7 +150,15 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
                 let mut plan = RestorePlan::new(backups.clone(), &options).await?;
                 note_left_behind(&mut plan, &mut begun);
                 let work = async |client: &Client| {
-                    Box::pin(restore(plan, client, &settings, arguments, output)).await
+                    Box::pin(restore(
+                        plan,
+                        client,
+                        &settings,
+                        arguments,
+                        &connection,
+                        output,
+                    ))
+                    .await
                 };
                 settings.with_client(work).await
             });
@@ -165,6 +176,13 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         }
         let help = "repeat the command with a later point; stop the writer, or give --keep a longer period than a restore takes";
         Err(quorate_copy::Error::refused("the point has expired during the restore", help).into())
+    });
+    result.map_err(|failure| match failure.help() {
+        Some(help) => {
+            let help = with_cluster_options(help, &connection);
+            failure.with_help(help)
+        }
+        None => failure,
     })
 }
 
@@ -201,10 +219,14 @@ async fn restore(
     client: &Client,
     settings: &Settings,
     arguments: &Arguments,
+    connection: &str,
     output: &Output,
 ) -> Result<Exit, Failure> {
     let target = quorate_copy::TargetCluster::new(client).with_replicas(arguments.replicas);
     plan.check(&target).await?;
+    for lack in &mut plan.lacks {
+        *lack = with_cluster_options(lack, connection);
+    }
     if let Some(name) = own_revoked_name(&plan, settings, &own_principal(client).await?) {
         let message = format!(
             "the backup revokes the certificate of {name}, with which this restore runs; nothing was changed"
