@@ -11,6 +11,8 @@ use quorate_storage::{HardState, HardStates, StateLog, WriteError};
 pub(super) struct HardStateLog {
     /// The newest record of each replica, until it is durable.
     unsaved: Mutex<BTreeMap<ReplicaId, HardState>>,
+    /// The newest commit index of each replica that [`Self::write_hints`] has yet to write.
+    hints: Mutex<BTreeMap<ReplicaId, HardState>>,
     /// Locked for a whole flush, while other writers add to `unsaved`.
     log: Mutex<WrittenStates>,
 }
@@ -25,6 +27,7 @@ impl HardStateLog {
     pub(super) fn new(file: StateLog, newest: HardStates) -> Self {
         Self {
             unsaved: Mutex::default(),
+            hints: Mutex::default(),
             log: Mutex::new(WrittenStates { file, newest }),
         }
     }
@@ -61,19 +64,30 @@ impl HardStateLog {
         self.flush(replica)
     }
 
-    /// Writes a newer commit index without a flush; a crash may lose it. Skipped if the term or
-    /// vote has changed.
-    pub(super) fn hint(&self, replica: ReplicaId, hard: HardState) -> Result<(), WriteError> {
+    /// Notes a newer commit index. Returns whether it is the first that waits, so that the caller
+    /// has to arrange for [`Self::write_hints`].
+    pub(super) fn queue_hint(&self, replica: ReplicaId, hard: HardState) -> bool {
+        let mut hints = self.hints.lock();
+        let is_first = hints.is_empty();
+        hints.insert(replica, hard);
+        is_first
+    }
+
+    /// Writes the commit indexes that wait, without a flush; a crash may lose them. One whose term
+    /// or vote has changed is skipped.
+    pub(super) fn write_hints(&self) -> Result<(), WriteError> {
+        let hints = std::mem::take(&mut *self.hints.lock());
         let mut log = self.log.lock();
-        let newest = log.newest.get(&replica);
-        let adds = |newest: &HardState| {
-            (newest.term, newest.vote) == (hard.term, hard.vote) && newest.commit < hard.commit
+        let adds = |(replica, hard): &(ReplicaId, HardState)| {
+            log.newest.get(replica).is_some_and(|newest| {
+                (newest.term, newest.vote) == (hard.term, hard.vote) && newest.commit < hard.commit
+            })
         };
-        if !newest.is_some_and(adds) {
-            return Ok(());
+        let records: Vec<_> = hints.into_iter().filter(adds).collect();
+        if !records.is_empty() {
+            log.file.write(&records, false)?;
+            log.newest.extend(records);
         }
-        log.file.write(&[(replica, hard)], false)?;
-        log.newest.insert(replica, hard);
         Ok(())
     }
 

@@ -251,14 +251,16 @@ impl<M: StateMachine> IoScheduler<M> {
         self.wake(&files);
     }
 
-    /// Records a newer commit index; a crash may lose it.
+    /// Records a newer commit index; a crash may lose it. All that wait share one job: on a slow
+    /// disk, a job for each group would delay the tables of message ids, and with them publishers.
     pub(super) fn hint(self: &Arc<Self>, replica: ReplicaId, hard: HardState) {
+        if !self.states.queue_hint(replica, hard) {
+            return;
+        }
         let io = Arc::clone(self);
-        self.in_background(&*self.storage, move || {
-            match io.states.hint(replica, hard) {
-                Ok(()) | Err(WriteError::Temporary { .. }) => {}
-                Err(error) => io.fail(Poison::of_write(&error)),
-            }
+        self.in_background(&*self.storage, move || match io.states.write_hints() {
+            Ok(()) | Err(WriteError::Temporary { .. }) => {}
+            Err(error) => io.fail(Poison::of_write(&error)),
         });
     }
 
@@ -641,6 +643,10 @@ impl<M: StateMachine> IoScheduler<M> {
                 files.queue.lock().checkpoints.push(job);
                 self.waits_for_space.store(true, Ordering::Relaxed);
                 self.inbox.wake();
+            }
+            // The volume is intact, and the log has everything that the checkpoint would have.
+            Err(error @ WriteError::Invalid { .. }) => {
+                tracing::error!(%group, %error, "could not write a checkpoint; old segments are kept");
             }
             Err(error) => self.fail(Poison::of_write(&error)),
         }
