@@ -126,6 +126,7 @@ impl<M: StateMachine> Shard<M> {
                 }
             }
             PeerEvent::Unreachable { group, peer } => {
+                self.pacing.note_loss(group, peer);
                 self.drive(group, out, |replica, _| replica.unreachable(peer));
             }
             PeerEvent::Lost(replicas) => {
@@ -133,6 +134,7 @@ impl<M: StateMachine> Shard<M> {
                     if !self.idle.ignores_loss(group, peer)
                         && self.groups.get(&group).is_some_and(Replica::is_leader)
                     {
+                        self.pacing.note_loss(group, peer);
                         self.drive(group, out, |replica, _| replica.messages_lost(peer));
                     }
                 }

@@ -7,6 +7,9 @@ use raft::{Progress, ProgressState};
 use crate::replication::shard::send_window::Answered;
 use crate::replication::shard::unanswered::Unanswered;
 
+/// The largest probe that is repeated before it is answered. Hundreds of groups may probe at once.
+const REPEATED_PROBE_BYTES_MAX: usize = 4 << 10;
+
 /// The order in which followers that wait for the window are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
@@ -47,12 +50,14 @@ pub(super) struct PacedFollower {
     pub(super) unanswered: Unanswered,
     /// Answers that the window has not counted yet.
     pub(super) answers: Vec<Answered>,
-    /// Messages to it were lost, which the window does not know yet.
+    /// Messages to it were lost, so what it has not answered is to be forgotten.
     pub(super) has_lost: bool,
     /// When it last answered an append, or began to owe an answer.
     pub(super) quiet_since: u64,
     /// It has replied to a heartbeat in this turn, which the engine has not acted on.
     pub(super) has_replied: bool,
+    /// When it was last sent a heartbeat.
+    pub(super) heartbeat_at: u64,
     /// How much to read from the disk for its next append.
     pub(super) read_bytes: usize,
 }
@@ -68,6 +73,7 @@ impl PacedFollower {
             has_lost: false,
             quiet_since: 0,
             has_replied: false,
+            heartbeat_at: 0,
             read_bytes,
         }
     }
@@ -125,19 +131,14 @@ impl Followers {
     }
 
     /// Whether the reply to a heartbeat must not make the engine send an append. The engine takes
-    /// it as a sign that earlier appends were lost, but heartbeats overtake those. A probe of at
-    /// most `small_bytes` is repeated: it costs little, and a new replica misses its first ones.
-    pub(super) fn takes_heartbeat_reply(
-        &mut self,
-        id: ReplicaId,
-        state: ProgressState,
-        small_bytes: usize,
-    ) -> bool {
+    /// it as a sign that earlier appends were lost, but heartbeats overtake those. A small probe is
+    /// repeated: it costs little, and a new replica misses its first ones.
+    pub(super) fn takes_heartbeat_reply(&mut self, id: ReplicaId, state: ProgressState) -> bool {
         let Some(follower) = self.get_mut(id).filter(|follower| !follower.has_lost) else {
             return false;
         };
         let repeated_bytes = match state {
-            ProgressState::Probe => small_bytes,
+            ProgressState::Probe => REPEATED_PROBE_BYTES_MAX,
             ProgressState::Replicate | ProgressState::Snapshot => 0,
         };
         follower.has_replied = follower.is_held() || follower.unanswered.bytes() > repeated_bytes;

@@ -113,6 +113,13 @@ impl Pacing {
         }
     }
 
+    /// Messages to a follower were lost, and so was everything in flight to its broker. This comes
+    /// before the turns of the groups: between them, it would give each group an empty window.
+    pub(super) fn note_loss(&mut self, group: GroupId, id: ReplicaId) {
+        let broker = self.routes.broker_of(group, id);
+        self.destination(broker).window.restart();
+    }
+
     /// Takes the next follower out of a queue whose window has room. `waits` says whether it still
     /// has that place. Returns it with the bytes that are reserved for it.
     pub(super) fn grant(
@@ -154,7 +161,9 @@ impl<M: StateMachine> Replica<M> {
         }
         self.count_answers(pacing);
         let waits = |action: &mut Action<M>| match action {
-            Action::Send(message) => !self.admit_append(pacing, message),
+            Action::Send(message) => {
+                !self.admit_heartbeat(pacing.now, message) || !self.admit_append(pacing, message)
+            }
             _ => false,
         };
         out.extract_if(first.., waits).for_each(drop);
@@ -189,11 +198,30 @@ impl<M: StateMachine> Replica<M> {
                 follower.quiet_since = now;
             }
             if follower.has_lost {
-                pacing.destination(follower.broker).window.restart();
                 raft.adjust_max_inflight_msgs(follower.id.get(), raft.max_inflight);
                 *follower = pacing.new_follower(group, follower.id);
             }
         }
+    }
+
+    /// Whether a message is no heartbeat that can be left out. With the default timeouts, a
+    /// follower that no publisher or reader waits for gets every second one while it is in the
+    /// queue: those of 200 groups would take 112 kB/s of the link that it is waiting for.
+    fn admit_heartbeat(&mut self, now: u64, message: &PeerMessage) -> bool {
+        let PeerBody::Heartbeat { context: 0, .. } = message.body else {
+            return true;
+        };
+        // Even after the loss of one, the next heartbeat comes before an election begins.
+        let interval = self.raw.raft.election_timeout() as u64 * 2 / 5;
+        let Some(follower) = self.followers.get_mut(message.to) else {
+            return true;
+        };
+        let is_queued = matches!(follower.gate, Gate::Held(Some(place)) if place.urgency == Urgency::Background);
+        if is_queued && now - follower.heartbeat_at < interval {
+            return false;
+        }
+        follower.heartbeat_at = now;
+        true
     }
 
     /// Whether a message may be sent. An append may be cut short.

@@ -84,13 +84,10 @@ impl<M: StateMachine> Replica<M> {
         if !is_reply || !self.is_leader() || message.term != self.term() {
             return None;
         }
-        let (id, small_bytes) = (message.from, self.limits.small_append());
+        let id = message.from;
         let progress = self.raw.raft.mut_prs().get_mut(id.get())?;
         let real = (progress.state, progress.paused);
-        if !self
-            .followers
-            .takes_heartbeat_reply(id, real.0, small_bytes)
-        {
+        if !self.followers.takes_heartbeat_reply(id, real.0) {
             return None;
         }
         progress.state = ProgressState::Snapshot;

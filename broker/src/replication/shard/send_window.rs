@@ -30,7 +30,7 @@ pub(super) struct WindowBounds {
 }
 
 /// An append's place in the lane.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LanePosition {
     /// The bytes of this append and of all earlier ones.
     end: u64,

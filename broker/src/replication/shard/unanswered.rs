@@ -42,7 +42,17 @@ impl Unanswered {
             |sent: &&SentAppend| sent.last < index || (sent.last == index && sent.bytes > 0);
         match self.appends.iter().take_while(is_stored).count() {
             0 => self.remove_through(|sent| sent.bytes == 0 && sent.last <= index),
-            count => self.remove(count),
+            count => {
+                // A repeated probe or an empty append may still be in the lane, behind the append
+                // that was answered and behind those of other groups.
+                let answered = self.appends.iter().find(|sent| sent.last == index);
+                let position = answered.filter(is_stored).map(|sent| sent.position);
+                let all = self.remove(count)?;
+                Some(Answered {
+                    position: position.unwrap_or(all.position),
+                    ..all
+                })
+            }
         }
     }
 
@@ -115,5 +125,13 @@ mod tests {
         let mut pipeline = sent(&[(10, 20), (20, 30), (30, 30), (30, 40)]);
         let answered = pipeline.reject(LogIndex::new(30)).unwrap();
         assert_eq!((answered.stored_bytes, pipeline.bytes()), (0, 10));
+    }
+
+    #[test]
+    fn answer_to_a_probe_says_nothing_about_its_repetition() {
+        let mut probes = sent(&[(10, 20), (10, 20), (10, 10)]);
+        let first = probes.appends[0].position;
+        let answered = probes.accept(LogIndex::new(20)).unwrap();
+        assert_eq!((answered.position, probes.bytes()), (first, 0));
     }
 }

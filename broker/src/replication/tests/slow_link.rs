@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_protocol::GroupId;
 
+use crate::peers::MessageReceiver;
 use crate::replication::group::Group;
 use crate::replication::tests::test_machine::{TestMachine, TestProposal};
 use crate::replication::tests::trio::{SlowLink, TICK, ThreeBrokers, broker, spec};
@@ -116,6 +117,14 @@ async fn follower_gains_most_of_its_link() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn probes_are_sent_once_on_a_very_slow_link() {
+    let (lagging, missing) = (Lagging::by(100, 7).await, 100 * 7 * BATCH_BYTES);
+    lagging.run(200_000, || lagging.has_caught_up()).await;
+    let sent = lagging.sent_bytes();
+    assert!(100 * sent <= 105 * missing, "{sent} bytes for {missing}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn small_group_commits_while_others_catch_up() {
     let (mut lagging, rate) = (Lagging::by(200, 5).await, 1_000_000);
     lagging.brokers.net.cut.lock().insert(broker(2));
@@ -158,4 +167,38 @@ async fn appends_that_vanish_without_notice_are_sent_again() {
         assert!(slow.as_mut().unwrap().queue.drain(..).count() > 0);
     }
     lagging.run(1_000_000, || lagging.has_caught_up()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn loss_empties_the_window_once_for_all_groups() {
+    let lagging = Lagging::by(200, 5).await;
+    for _ in 0..50 {
+        tokio::time::sleep(TICK).await;
+        lagging
+            .brokers
+            .net
+            .slow
+            .lock()
+            .as_mut()
+            .unwrap()
+            .queue
+            .clear();
+        let before = lagging.sent_bytes();
+        lagging.brokers.net.peer_inboxes.lock()[&broker(1)].lost(broker(3));
+        // The probes of writes follow the loss in the same turn.
+        let writes = lagging.groups.iter().map(|[leader, _]| {
+            let (number, records, len) = (0, 1, 100);
+            leader.propose(TestProposal::Write {
+                number,
+                records,
+                len,
+            })
+        });
+        for write in writes.collect::<Vec<_>>() {
+            drop(write.await.unwrap());
+        }
+        tokio::time::sleep(TICK).await;
+        let sent = lagging.sent_bytes() - before;
+        assert!(sent < 500_000, "{sent} bytes after a loss");
+    }
 }
