@@ -31,9 +31,15 @@ async fn start(plan: ClusterPlan, settings: &[(&str, &str)]) -> (Brokers, Client
     for _ in 0..36 {
         client.publish("orders", vec![7; 1_000_000]).await.unwrap();
     }
+    // An earlier report would make the replica fit where it should not. Retention keeps less.
+    let stored = if settings.is_empty() {
+        36_000_000
+    } else {
+        20 * MIB
+    };
     eventually("the size is reported", async || {
         let report = admin.balance().await.ok()?;
-        (report.brokers[0].bytes > 20 * MIB).then_some(())
+        (report.brokers[0].bytes > stored).then_some(())
     })
     .await;
     (brokers, client)
