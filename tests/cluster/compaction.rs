@@ -316,3 +316,26 @@ async fn full_disk_delays_a_pass_and_keeps_every_value() {
     check().await;
     drop(brokers);
 }
+
+#[quorate_tests::test]
+async fn tombstone_expires_in_a_topic_without_new_records() {
+    let plan = ClusterPlan::of(1).with("storage.segment_bytes", "1MiB");
+    let brokers = plan.start().await;
+    let client = brokers.client().await;
+    let topic = client.admin().create_topic("users");
+    let topic = topic.set("topic.storage", "compacted");
+    topic.set("topic.retention_time_ms", "1s").await.unwrap();
+    let deleted = [Message::new("8").key("ann"), Message::empty().key("ann")];
+    // These close the segment.
+    let large = Message::new("x".repeat(600_000)).key("bob");
+    for message in deleted.into_iter().chain([large.clone(), large]) {
+        client.publish("users", message).await.unwrap();
+    }
+    eventually("the tombstone is removed", async || {
+        let subscribe = client.subscribe("users").from(Start::Earliest);
+        let first = subscribe.await.unwrap().next().await?.unwrap();
+        (first.key.as_deref() == Some(b"bob")).then_some(())
+    })
+    .await;
+    assert!(client.get("users", "ann").await.unwrap().is_none());
+}

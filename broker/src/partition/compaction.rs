@@ -53,8 +53,15 @@ impl CompactionHistory {
         let until = order.until;
         self.passes.push(EarlierPass { until, micros });
         if self.passes.len() > PASSES_MAX {
-            // The oldest pass is kept: its tombstones are the next to expire.
-            self.passes.remove(1);
+            // The tombstones of a forgotten pass expire with those of the next one. The pass whose
+            // neighbours are closest in time delays them least, so the others stay evenly spread.
+            let spans = self.passes.iter().zip(self.passes.iter().skip(2));
+            let spans = spans.map(|(before, after)| after.micros.saturating_sub(before.micros));
+            let (_, closest) = spans
+                .zip(1..)
+                .min()
+                .expect("there are more than two passes");
+            self.passes.remove(closest);
         }
     }
 
@@ -67,6 +74,12 @@ impl CompactionHistory {
         let seen = self.passes.iter().take_while(since).last();
         seen.map_or(self.newest.drop_below, |pass| pass.until)
             .max(self.newest.drop_below)
+    }
+
+    /// The time since the newest pass was ordered.
+    fn idle_time(&self, now_micros: u64) -> Duration {
+        let ordered = self.passes.last().map_or(now_micros, |pass| pass.micros);
+        Duration::from_micros(now_micros.saturating_sub(ordered))
     }
 
     pub(crate) fn encode(&self, writer: &mut Writer) {
@@ -136,15 +149,19 @@ pub(crate) fn plan(
         }
     }
     let many = bytes.saturating_mul(100) >= log.compacted.get().saturating_mul(NEW_PERCENT);
-    if until > before.until && (many || overdue) {
-        let stay = match settings.retention_time_ms {
-            0 => TOMBSTONE_RETENTION,
-            millis => Duration::from_millis(millis),
-        };
+    let stay = match settings.retention_time_ms {
+        0 => TOMBSTONE_RETENTION,
+        millis => Duration::from_millis(millis),
+    };
+    let drop_below = log.history.expired_tombstones(now_micros, stay);
+    // Without enough new records, a pass of its own removes expired tombstones.
+    let has_expired = drop_below > before.drop_below
+        && log.history.idle_time(now_micros) >= stay.min(COMPACTED_WITHIN);
+    if has_expired || (until > before.until && (many || overdue)) {
         return Some(RetentionStep::Compact(CompactionOrder {
             pass: before.pass + 1,
             until,
-            drop_below: log.history.expired_tombstones(now_micros, stay),
+            drop_below,
         }));
     }
     let newest = log.segments.last()?;
@@ -212,6 +229,10 @@ mod tests {
         assert_eq!(plan_of(&history, &shape, 61, 26), first);
         history.order(order(1, 200, 0), HOUR);
         assert_eq!(plan_of(&history, &shape, 0, 2), None);
+        let expiry = Some(RetentionStep::Compact(order(2, 200, 200)));
+        assert_eq!(plan_of(&history, &shape, 0, 24), None);
+        assert_eq!(plan_of(&history, &shape, 0, 25), expiry);
+        history.order(order(2, 200, 200), 25 * HOUR);
         let roll = Some(RetentionStep::Roll);
         assert_eq!(plan_of(&history, &shape, 0, 26), roll);
     }
@@ -228,6 +249,22 @@ mod tests {
                 .get()
         };
         assert_eq!([seen(33), seen(34), seen(43), seen(44)], [0, 100, 100, 200]);
+    }
+
+    #[test]
+    fn tombstones_expire_in_time_however_many_passes_there_are() {
+        const DAY: u64 = 24 * HOUR;
+        for passes_a_day in [2, 63, 64, 65, 100, 1_000, 5_000] {
+            let (mut history, interval) = (CompactionHistory::default(), DAY / passes_a_day);
+            for pass in 1..4 * passes_a_day {
+                let now = pass * interval;
+                let expired = history.expired_tombstones(now, TOMBSTONE_RETENTION).get();
+                history.order(order(pass, pass, expired), now);
+                let oldest_age = now - (expired + 1) * interval;
+                assert!(oldest_age <= DAY + DAY / 16, "{passes_a_day}: pass {pass}");
+                assert!(expired == 0 || now - expired * interval >= DAY);
+            }
+        }
     }
 
     #[test]
