@@ -18,6 +18,8 @@ pub struct Census {
     pub feature_level: u16,
     /// The quotas of topics, for which a [`Point`] has no field.
     pub(crate) topic_quotas: Vec<TopicQuotaPoint>,
+    /// One sentence for each position of a group that is too large to be copied whole.
+    pub(crate) cut_positions: Vec<String>,
     time_us: u64,
     topics: Vec<CountedTopic>,
     /// The partitions of hidden topics whose names are not known.
@@ -81,6 +83,7 @@ impl Census {
         Self {
             feature_level: inventory.feature_level,
             topic_quotas: Vec::new(),
+            cut_positions: Vec::new(),
             time_us: surveyed.time_us,
             topics: visible.chain(hidden).collect(),
             unnamed_partitions: inventory.unnamed_partitions,
@@ -117,6 +120,7 @@ impl Completeness {
     pub fn of(census: &Census, held: &Point, reasons: &BTreeMap<TopicId, String>) -> Self {
         let mut result = Self {
             time_us: census.time_us,
+            lacks: census.cut_positions.clone(),
             missed: held.missed(),
             has_unnamed: census.unnamed_partitions > 0,
             ..Self::default()

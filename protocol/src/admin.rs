@@ -118,6 +118,20 @@ pub struct ListTopics {
     pub internal: bool,
 }
 
+/// Asks for the topics after a name, of a cluster whose list does not fit one frame. The reply is a
+/// [`TopicList`].
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListTopicPage {
+    /// The last name of the page before; empty for the first page.
+    pub after: Text<128>,
+}
+
+impl ListTopicPage {
+    /// A page with fewer topics is the last one.
+    pub const TOPICS: usize = 2_048;
+}
+
 /// All topics the principal may see.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicList {
@@ -203,6 +217,7 @@ bodies! {
     DeleteRecords,
     RecordsDeleted,
     ListTopics,
+    ListTopicPage,
     TopicList,
     DescribeTopic,
     TopicDescription,

@@ -211,7 +211,8 @@ pub struct CopyStep {
 pub struct PositionPiece {
     /// Name of the group.
     pub group: Text<128>,
-    /// On a COPY stream, the end that the log must have.
+    /// On a COPY stream, the end that the log must have. On a COPY_STATE stream, the end of the
+    /// log, or the lower offset at which a position was cut because it is too large.
     pub expected: Offset,
     /// The next bytes.
     pub bytes: Blob<PIECE_BYTES>,

@@ -18,8 +18,9 @@ const MAGIC: &[u8; 8] = b"QRTCKPT\x01";
 const VERSION: u16 = 1;
 /// The fields before the membership and the state.
 const FIXED_LEN: usize = 80;
-/// Largest file that is read. The owners of the states keep them far below this limit.
-pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Largest file that is read. The largest states of a partition and of the metadata are smaller.
+/// Version 0.4 reads and writes at most 64 MiB.
+pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
 /// Leaves space for the fixed fields and the checksum, so that no file is written that is too long
 /// to be read.
 const CONTENT_BYTES_MAX: u64 = FILE_BYTES_MAX - 4096;
@@ -97,6 +98,10 @@ pub struct CheckpointStore {
 }
 
 impl CheckpointStore {
+    /// The most bytes of membership and state together.
+    #[doc(hidden)]
+    pub const CONTENT_BYTES_MAX: u64 = CONTENT_BYTES_MAX;
+
     /// The checkpoints in the directory of a log.
     #[must_use]
     pub fn new(storage: Arc<dyn Storage>, dir: &Path, identity: LogIdentity) -> Self {

@@ -206,14 +206,11 @@ pub(crate) fn decode_duplicates(
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::{ConsumerGroupId, LogIndex, MessageId};
-    use quorate_storage::CompactionOrder;
+    use quorate_protocol::{ConsumerGroupId, LogIndex, MemberId, MessageId};
+    use quorate_storage::{CheckpointStore, CompactionOrder};
 
     use super::*;
-    use crate::partition::cursors::{CursorChange, encode_changes};
-
-    /// The largest state that storage accepts in a checkpoint.
-    const STATE_BYTES_MAX: usize = 8 << 20;
+    use crate::partition::cursors::{BLOCK, CURSORS_MAX, CursorChange, RetryDelay, encode_changes};
 
     fn at(number: u64) -> BatchPosition {
         BatchPosition {
@@ -233,6 +230,94 @@ mod tests {
         }
     }
 
+    fn largest_spools() -> Spools {
+        const SPOOLS_MAX: usize = 100_000;
+        let mut writer = Writer::default();
+        writer.count(SPOOLS_MAX);
+        for number in 0..SPOOLS_MAX as u64 {
+            writer.u64(u64::MAX - number);
+            writer.u32(u32::MAX);
+            writer.varint(u64::MAX);
+            writer.varint(u64::MAX);
+        }
+        Spools::decode(&mut Reader::new(&writer.into_bytes())).unwrap()
+    }
+
+    /// Offsets from here on have the longest encoding.
+    const FAR: u64 = 1 << 63;
+
+    fn park(offset: u64) -> CursorChange {
+        CursorChange::Park {
+            offset: Offset::new(offset),
+            attempts: u32::MAX,
+            reason: "x".repeat(200),
+        }
+    }
+
+    fn settle(offset: u64) -> CursorChange {
+        CursorChange::Settle {
+            from: Offset::new(offset),
+            runs: vec![(0, 1)],
+        }
+    }
+
+    /// So many entries of each kind in every cursor are just beyond the limits of their sums.
+    fn entries_of_one_cursor() -> impl Iterator<Item = CursorChange> {
+        let time = RetryDelay {
+            since_us: u64::MAX,
+            delay_ms: u64::MAX,
+        };
+        let entries = (0..263).flat_map(move |at: u64| {
+            let member = MemberId::new(at.into());
+            let (offset, attempt) = (Offset::new(u64::MAX - 1 - at), u32::MAX);
+            let (block, due_us) = (u64::MAX / BLOCK - at, u64::MAX);
+            let session_ms = u32::MAX;
+            [
+                CursorChange::Lease {
+                    member,
+                    offset,
+                    attempt,
+                    time,
+                },
+                CursorChange::Defer { block, due_us },
+                CursorChange::Hold { member, session_ms },
+            ]
+        });
+        let next = Offset::new(FAR);
+        let begin = [CursorChange::Begin { next }].into_iter();
+        begin.chain(entries).chain((FAR..FAR + 66).map(park))
+    }
+
+    fn largest_cursors() -> Cursors {
+        let mut cursors = Cursors::default();
+        let groups = (0..CURSORS_MAX as u32).map(ConsumerGroupId::new);
+        for group in groups.clone() {
+            let changes: Vec<_> = entries_of_one_cursor().map(|one| (group, one)).collect();
+            cursors.apply(&encode_changes(&changes)).unwrap();
+        }
+        // Each cursor leaves records open for as long as the leader lets it.
+        for group in groups.clone() {
+            loop {
+                let reach = cursors.get(group).unwrap().reach().get();
+                let gap = settle(reach + 16 * BLOCK);
+                if !cursors.has_room(group, std::slice::from_ref(&gap)) {
+                    assert!(!cursors.has_room(group, &[park(FAR + 100)]));
+                    assert!(cursors.has_room(group, &[settle(FAR + 100), settle(reach)]));
+                    break;
+                }
+                cursors.apply(&encode_changes(&[(group, gap)])).unwrap();
+            }
+        }
+        let all = groups.map(|group| cursors.get(group).unwrap());
+        let failures: usize = all.clone().map(|one| one.failed().count()).sum();
+        let times: usize = all.clone().map(|one| one.deferred().count()).sum();
+        let holders: usize = all.map(|one| one.holders().count()).sum();
+        for total in [failures, times, holders] {
+            assert!((262_000..=262_144).contains(&total), "{total}");
+        }
+        cursors
+    }
+
     #[test]
     fn largest_state_fits_into_a_checkpoint() {
         let window = WindowLimits::new(crate::partition::DEDUP_IDS_MAX, u64::MAX);
@@ -246,10 +331,14 @@ mod tests {
             dedup.apply_batch(index, fingerprint(producer, sequence), at(number), ids);
         }
         let none = RemovedRecords::default();
-        let state = encode(&dedup, &Cursors::default(), &none);
-        assert!(state.len() <= STATE_BYTES_MAX, "{} bytes", state.len());
+        let without_groups = encode(&dedup, &Cursors::default(), &none).len();
+        assert!(without_groups <= 8 << 20, "{without_groups} bytes");
+        *dedup.spools().write() = largest_spools();
+        let state = encode(&dedup, &largest_cursors(), &none);
+        let limit = CheckpointStore::CONTENT_BYTES_MAX;
+        assert!(state.len() as u64 <= limit / 2, "{} bytes", state.len());
         let (dedup, cursors, removed) = decode(&state, window).unwrap();
-        assert_eq!(encode(&dedup, &cursors, &removed), state);
+        assert!(encode(&dedup, &cursors, &removed) == state);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use quorate_protocol::{ControlRecord, LogIndex, Offset, ReplicaId, Term};
 use quorate_storage::{
-    Checkpoint, Entry, EntryKind, HardState, Recovery, SegmentRoller, frame_len,
+    Checkpoint, Entry, EntryKind, HardState, Recovery, SegmentRoller, WriteError, frame_len,
 };
 
 use crate::replication::log_end::LogEnd;
@@ -276,11 +276,13 @@ impl<'a, M: StateMachine> Replay<'a, M> {
             chain: segment.chain,
             state: self.machine.checkpoint(),
         };
-        self.files
-            .checkpoints
-            .write(&checkpoint)
-            .map_err(|error| self.context.storage(error))?;
-        self.checkpoint = index;
+        match self.files.checkpoints.write(&checkpoint) {
+            Ok(()) => self.checkpoint = index,
+            Err(error @ WriteError::Invalid { .. }) => {
+                tracing::error!(%error, "could not write a checkpoint; old segments are kept");
+            }
+            Err(error) => return Err(self.context.storage(error)),
+        }
         Ok(())
     }
 

@@ -123,7 +123,8 @@ impl SurvivingReplica<'_> {
             let cost = "the newest records and positions may be missing";
             reading.damage.push(format!("the journal: {why}; {cost}"));
         }
-        let cursors = &self.replayed.state.cursors;
+        let mut cursors = self.replayed.state.cursors.clone();
+        cursors.forget_parked(self.start());
         let position = |group| Some((group, cursors.get(group)?.position().clamp(reading.next)));
         ReplicaSummary {
             positions: cursors.groups().filter_map(position).collect(),

@@ -22,9 +22,9 @@ use crate::source::SourceCluster;
 /// How many partitions are asked for their state at the same time.
 const ASKED_MAX: usize = 64;
 
-type States = BTreeMap<(TopicId, u32), quorate::Result<Answer>>;
+type States = BTreeMap<(TopicId, u32), quorate::Result<StateWithCuts>>;
 /// The state of a partition, and the groups whose positions in it are not whole.
-type Answer = (PartitionState, Vec<String>);
+type StateWithCuts = (PartitionState, Vec<String>);
 
 impl SourceCluster {
     /// The topics, groups and rules, with the positions and ends of all partitions. A partition
@@ -199,8 +199,8 @@ fn cut_positions(topics: &[TopicDefinition], states: &States) -> Vec<String> {
 }
 
 fn partition(
-    positions: Option<quorate::Result<Answer>>,
-    end: Option<quorate::Result<Answer>>,
+    positions: Option<quorate::Result<StateWithCuts>>,
+    end: Option<quorate::Result<StateWithCuts>>,
 ) -> PartitionPoint {
     let mut point = PartitionPoint::default();
     match (positions.transpose(), end.transpose()) {

@@ -8,8 +8,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_protocol::internal::micros;
 use quorate_protocol::{
     Body, Bounded, CopyMark, CopyMarks, CreateCopy, CreateTopic, DefinedGroup, ErrorCode,
-    GroupSetting, ListCopies, ListDefinedGroups, ListTopics, ListedCopy, MarkCopies, Offset,
-    PromoteCopy, RestoreGroup, RevocationText, Rpc, Text, TopicId, TopicList, TopicSettings, rpc,
+    GroupSetting, ListCopies, ListDefinedGroups, ListedCopy, MarkCopies, Offset, PromoteCopy,
+    RestoreGroup, RevocationText, Rpc, Text, TopicId, TopicList, TopicSettings, rpc,
 };
 
 use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, if_unknown, malformed, valid};
@@ -109,9 +109,11 @@ impl Copies {
     /// # Errors
     /// No broker answers.
     pub async fn topics(&self) -> Result<Vec<TopicDefinition>> {
-        let question = ListTopics { internal: false };
-        let list = self.ask(rpc::LIST_TOPICS, &question).await?;
-        Ok(TopicDefinition::all_of(&list))
+        let pages = Admin::new(&self.handle).topic_pages().await?;
+        Ok(pages
+            .iter()
+            .flat_map(|(list, _)| TopicDefinition::all_of(list))
+            .collect())
     }
 
     /// The topics that were created as copies and that this client may see, ordered by name. Any

@@ -1,6 +1,6 @@
 //! All topics of a cluster, also those that access rules hide from the caller.
 
-use quorate_protocol::{ClusterStatusRequest, ListTopics, TopicCensus, TopicId, TopicList, rpc};
+use quorate_protocol::{ClusterStatusRequest, TopicCensus, TopicId, rpc};
 
 use crate::admin::{Admin, malformed};
 use crate::copy::definitions::TopicDefinition;
@@ -43,21 +43,26 @@ impl Admin {
     }
 
     async fn count_topics(&self) -> Result<Inventory> {
-        let question = ListTopics { internal: false };
-        let (list, fields): (TopicList, _) =
-            self.ask_with_fields(rpc::LIST_TOPICS, &question).await?;
-        let topics = TopicDefinition::all_of(&list);
-        let Some(census) = fields.get::<TopicCensus>().map_err(malformed)? else {
+        let (mut topics, mut censuses) = (Vec::new(), Vec::new());
+        for (list, fields) in self.topic_pages().await? {
+            topics.extend(TopicDefinition::all_of(&list));
+            censuses.push(fields.get::<TopicCensus>().map_err(malformed)?);
+        }
+        let censuses: Option<Vec<_>> = censuses.into_iter().collect();
+        let censuses = censuses.unwrap_or_default();
+        // The first page has the earliest time.
+        let Some(census) = censuses.first() else {
             return self.count_by_status(topics).await;
         };
-        let hidden = census.omitted.iter();
+        let omitted: u64 = censuses.iter().map(|one| one.omitted_partitions).sum();
+        let hidden = censuses.iter().flat_map(|one| one.omitted.iter());
         let hidden: Vec<_> = hidden
             .map(|topic| (topic.id, topic.name.to_string(), topic.partitions))
             .collect();
         let named = hidden.iter().map(|(.., partitions)| u64::from(*partitions));
         Ok(Inventory {
             topics,
-            unnamed_partitions: census.omitted_partitions.saturating_sub(named.sum()),
+            unnamed_partitions: omitted.saturating_sub(named.sum()),
             hidden,
             now_us: census.now_us,
             feature_level: census.feature_level,

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_protocol::{
     Blob, Body, BrokerId, CopyState, CopyStateParams, ErrorCode, GroupPosition, Kind, Offset,
-    PartitionId, PositionPieces, ReadEnd, ReadParams, RecordBatch, Start, StreamType, Term,
-    TopicId, Until,
+    PartitionId, PositionPiece, PositionPieces, ReadEnd, ReadParams, RecordBatch, Start,
+    StreamType, Term, TopicId, Until,
 };
 
 use crate::client_handle::ClientHandle;
@@ -100,7 +100,7 @@ impl StoredPartition {
     /// The topic was deleted, the partition has no leader, this client may not make backups, or the
     /// broker is older than 0.3 (`UnsupportedVersion`).
     pub async fn state(&self) -> Result<PartitionState> {
-        self.state_by(false, false).await
+        Ok(self.state_by(false, false).await?.0)
     }
 
     /// The state with the position of every group that has one here.
@@ -110,6 +110,18 @@ impl StoredPartition {
     /// # Errors
     /// As for [`Self::state`].
     pub async fn state_with_positions(&self) -> Result<PartitionState> {
+        Ok(self.state_by(true, false).await?.0)
+    }
+
+    /// As [`Self::state_with_positions`], and the groups whose positions end early because they are
+    /// too large. A broker before 0.5 names none.
+    ///
+    /// The future may be dropped at any time.
+    ///
+    /// # Errors
+    /// As for [`Self::state`].
+    #[doc(hidden)]
+    pub async fn state_with_cuts(&self) -> Result<(PartitionState, Vec<String>)> {
         self.state_by(true, false).await
     }
 
@@ -121,10 +133,14 @@ impl StoredPartition {
     /// # Errors
     /// As for [`Self::state`].
     pub async fn promoted(self) -> Result<Offset> {
-        Ok(self.state_by(false, true).await?.end)
+        Ok(self.state_by(false, true).await?.0.end)
     }
 
-    async fn state_by(&self, positions: bool, promoted: bool) -> Result<PartitionState> {
+    async fn state_by(
+        &self,
+        positions: bool,
+        promoted: bool,
+    ) -> Result<(PartitionState, Vec<String>)> {
         let (mut attempts, throttled) = (TimedAttempts::new(self), Mutex::default());
         let params = CopyStateParams {
             positions,
@@ -145,17 +161,20 @@ impl StoredPartition {
         &self,
         leader: BrokerId,
         params: CopyStateParams,
-    ) -> Result<PartitionState, Rejected> {
+    ) -> Result<(PartitionState, Vec<String>), Rejected> {
         let params = params.to_blob().unwrap_or_default();
         let mut stream = self
             .open(leader, StreamType::COPY_STATE, params, PRIORITY_READ)
             .await?;
         stream.sender.finish();
         let (mut pieces, mut positions) = (PositionPieces::default(), BTreeMap::new());
+        let mut whole_until = BTreeMap::new();
         loop {
             let frame = next_frame(&mut stream).await?;
             if frame.header.kind == Kind::POSITION_PIECE {
-                let whole = pieces.add(&frame.decode()?);
+                let piece: PositionPiece = frame.decode()?;
+                whole_until.insert(piece.group.to_string(), piece.expected);
+                let whole = pieces.add(&piece);
                 let whole =
                     whole.map_err(|error| Error::new(ErrorCode::MALFORMED, error.to_string()))?;
                 positions.extend(whole.and_then(|(group, position)| Some((group, position?))));
@@ -167,13 +186,15 @@ impl StoredPartition {
                 term,
                 read_only,
             } = frame.decode()?;
-            return Ok(PartitionState {
+            let state = PartitionState {
                 log_start,
                 end,
                 term,
                 read_only,
                 positions,
-            });
+            };
+            whole_until.retain(|_, until| *until < end);
+            return Ok((state, whole_until.into_keys().collect()));
         }
     }
 

@@ -15,12 +15,14 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 const RECORD_BYTES_MAX: usize = 256 << 10;
 
 /// Writes changes of a group's cursor, and creates the cursor if there is none. `level` is the
-/// cluster's feature level, `now_us` the Unix time. After an error, the first changes may have been
-/// written.
+/// cluster's feature level, `now_us` the Unix time. The parked records below `log_start` are
+/// forgotten first, so that no redrive reopens them. After an error, the first changes may have
+/// been written.
 pub(crate) async fn write(
     partition: &Partition,
     group: &ConsumerGroup,
     changes: Vec<CursorChange>,
+    log_start: Offset,
     level: u16,
     now_us: u64,
 ) -> Result<(), ErrorCode> {
@@ -31,12 +33,19 @@ pub(crate) async fn write(
     if changes.is_empty() {
         return Ok(());
     }
-    let (known, count) = {
+    let (forgetting, count) = {
         let cursors = partition.cursors().read();
-        (cursors.get(group.id).is_some(), cursors.len())
+        if !cursors.has_room(group.id, &changes) {
+            return Err(too_large(partition, group));
+        }
+        let cursor = cursors.get(group.id);
+        let forgetting = cursor.map(|cursor| cursor.forget_parked(log_start));
+        (forgetting, cursors.len())
     };
     let mut all = Vec::with_capacity(changes.len() + 1);
-    if !known {
+    if let Some(forgetting) = forgetting {
+        all.extend(forgetting.into_iter().map(|change| (group.id, change)));
+    } else {
         if count >= CURSORS_MAX {
             return Err(too_many(partition, group));
         }
@@ -112,6 +121,17 @@ fn too_many(partition: &Partition, group: &ConsumerGroup) -> ErrorCode {
         partition,
         group,
         "too many consumer groups: the partition has {CURSORS_MAX}"
+    );
+    ErrorCode::QUOTA_EXCEEDED
+}
+
+fn too_large(partition: &Partition, group: &ConsumerGroup) -> ErrorCode {
+    let partition = partition.spec().label();
+    let group = &group.name;
+    tracing::warn!(
+        partition,
+        group,
+        "too many parked or delayed records: answers of this group are refused; delete the records, or reset or delete groups"
     );
     ErrorCode::QUOTA_EXCEEDED
 }

@@ -85,6 +85,9 @@ pub(crate) trait Strategy: Send {
     /// Changes the position of the group in a partition. The reply uses stream number 0.
     fn change(&mut self, request: u64, key: PartitionKey, change: CursorChange);
 
+    /// Forgets the parked records below the start of a log, as the write that begins now does.
+    fn forget_parked(&mut self, _key: PartitionKey, _log_start: Offset) {}
+
     /// Sets the partitions that members consume, and those that this broker leads.
     fn set_partitions(&mut self, now: Duration, partitions: GroupPartitions<'_>);
 

@@ -6,6 +6,7 @@ mod commands;
 mod credentials;
 mod fixture;
 mod golden;
+mod largest;
 mod moves;
 mod new_replicas;
 mod placement;

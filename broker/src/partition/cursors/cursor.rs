@@ -4,17 +4,21 @@ use std::collections::BTreeMap;
 
 use quorate_protocol::{
     FailedPosition, Generation, GroupPosition, MemberId, Offset, ParkedReason, offset_ranges,
+    offset_runs,
 };
 
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::cursors::change::{CursorChange, RetryDelay};
 use crate::partition::cursors::details::{BLOCK, CursorDetails, ParkReason};
 use crate::partition::cursors::offset_set::OffsetSet;
+use crate::partition::cursors::usage::{Evictable, Usage};
 
 /// How many failed records a cursor remembers.
 pub(crate) const FAILED_MAX: usize = 10_000;
 /// Maximum number of consumers that may hold records of one partition of a work queue.
 pub(crate) const HOLDERS_MAX: usize = 4_096;
+/// Runs in one change that forgets parked records: at most 80 KiB.
+const FORGOTTEN_RUNS_MAX: usize = 8_192;
 
 /// Which records a group has settled.
 ///
@@ -169,11 +173,6 @@ impl GroupCursor {
             .map(|(offset, failure)| (*offset, *failure))
     }
 
-    /// Whether the failures of further records are not stored.
-    pub(crate) fn is_full_of_failures(&self) -> bool {
-        self.failed.len() >= FAILED_MAX
-    }
-
     /// The number of records that were parked.
     pub(crate) fn parked(&self) -> u64 {
         self.parked.len()
@@ -206,6 +205,72 @@ impl GroupCursor {
         self.holders
             .iter()
             .map(|(member, session_ms)| (*member, *session_ms))
+    }
+
+    /// The changes that forget the parked records below the start of the log. They settle only what
+    /// is settled already, so the group still learns which open records it has missed.
+    pub(crate) fn forget_parked(&self, log_start: Offset) -> Vec<CursorChange> {
+        let Some(first) = self.parked.first().filter(|first| *first < log_start) else {
+            return Vec::new();
+        };
+        let settled = std::iter::once((Offset::ZERO, self.next())).chain(self.settled());
+        let removed: Vec<_> = settled
+            .take_while(|(from, _)| *from < log_start)
+            .map(|(from, to)| (from.max(first), to.min(log_start)))
+            .filter(|(from, to)| from < to)
+            .collect();
+        let changes = removed.chunks(FORGOTTEN_RUNS_MAX).filter_map(|ranges| {
+            let from = ranges.first()?.0;
+            let runs = offset_runs(from, ranges.iter().copied(), usize::MAX);
+            Some(CursorChange::Settle { from, runs })
+        });
+        changes.collect()
+    }
+
+    /// Whether changes park a record, or leave records open that are beyond the reach now.
+    pub(super) fn grows_by(&self, changes: &[CursorChange]) -> bool {
+        let mut reach = self.reach;
+        changes.iter().any(|change| match change {
+            CursorChange::Park { .. } | CursorChange::Fail { parked: true, .. } => true,
+            CursorChange::Settle { from, runs } => {
+                offset_ranges(*from, runs).any(|(start, end)| {
+                    let leaves_gap = start > reach;
+                    reach = reach.max(end);
+                    leaves_gap
+                })
+            }
+            _ => false,
+        })
+    }
+
+    pub(super) fn usage(&self) -> Usage {
+        Usage {
+            reasons: self.details.reasons.len(),
+            failures: self.failed.len(),
+            due_times: self.details.deferred.len(),
+            holders: self.holders.len(),
+            offset_bytes: self.open.bytes() + self.parked.bytes(),
+        }
+    }
+
+    /// Removes the entry that the cursor's own limit would have left out first.
+    pub(super) fn evict(&mut self, kind: Evictable) {
+        match kind {
+            Evictable::Reasons => {
+                self.details.reasons.pop_first();
+            }
+            Evictable::Failures => {
+                if let Some((offset, _)) = self.failed.pop_last() {
+                    self.details.leases.remove(&offset);
+                }
+            }
+            Evictable::DueTimes => {
+                self.details.deferred.pop_last();
+            }
+            Evictable::Holders => {
+                self.holders.pop_last();
+            }
+        }
     }
 
     pub(super) fn apply(&mut self, change: CursorChange) {

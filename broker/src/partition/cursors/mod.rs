@@ -8,6 +8,7 @@ mod change;
 mod cursor;
 mod details;
 mod offset_set;
+mod usage;
 
 use std::collections::BTreeMap;
 
@@ -20,14 +21,20 @@ pub(crate) use crate::partition::cursors::change::{CursorChange, RetryDelay, enc
 pub(crate) use crate::partition::cursors::cursor::{FAILED_MAX, GroupCursor, HOLDERS_MAX};
 pub(crate) use crate::partition::cursors::details::BLOCK;
 use crate::partition::cursors::details::CursorDetails;
+use crate::partition::cursors::usage::{Evictable, OFFSET_BYTES_MAX, OFFSET_BYTES_SHARE, Usage};
 
 /// How many consumer groups may have a cursor in one partition.
 pub(crate) const CURSORS_MAX: usize = 1_000;
+/// One eviction takes this fraction of a cursor's entries, so that the search for the largest
+/// cursor is not repeated for each entry.
+const EVICTED_FRACTION: usize = 16;
 
 /// The cursors of one partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Cursors {
     by_group: BTreeMap<ConsumerGroupId, GroupCursor>,
+    /// The sum over all cursors.
+    usage: Usage,
 }
 
 /// The cursors of one partition, changed by its state machine and read by the rest of the broker.
@@ -37,6 +44,7 @@ impl Cursors {
     /// Applies the changes of one control record.
     pub(crate) fn apply(&mut self, record: &[u8]) -> Result<(), CodecError> {
         for (group, change) in decode_changes(record)? {
+            let before = self.usage_of(group);
             match change {
                 // Several consumer groups may have competed for the last slot. A checkpoint with
                 // more cursors could not be read.
@@ -60,8 +68,62 @@ impl Cursors {
                     }
                 }
             }
+            self.usage.replace(before, self.usage_of(group));
         }
+        self.evict();
         Ok(())
+    }
+
+    fn usage_of(&self, group: ConsumerGroupId) -> Usage {
+        self.get(group).map(GroupCursor::usage).unwrap_or_default()
+    }
+
+    fn recount(&mut self) {
+        self.usage = Usage::default();
+        for cursor in self.by_group.values() {
+            self.usage.replace(Usage::default(), cursor.usage());
+        }
+    }
+
+    /// Brings each sum within its limit. Depends only on the cursors, so all replicas do the same.
+    fn evict(&mut self) {
+        for kind in Evictable::ALL {
+            while self.usage.of(kind) > kind.total_max() {
+                let cursors = self.by_group.values_mut();
+                let largest = cursors.max_by_key(|cursor| cursor.usage().of(kind));
+                let largest = largest.expect("a sum above its limit has a cursor");
+                let before = largest.usage();
+                for _ in 0..before.of(kind).div_ceil(EVICTED_FRACTION) {
+                    largest.evict(kind);
+                }
+                self.usage.replace(before, largest.usage());
+            }
+        }
+    }
+
+    /// Whether the leader may propose these changes of a group's cursor. Those that add no open or
+    /// parked records always may be.
+    pub(crate) fn has_room(&self, group: ConsumerGroupId, changes: &[CursorChange]) -> bool {
+        self.usage.offset_bytes <= OFFSET_BYTES_MAX
+            || self.get(group).is_none_or(|cursor| {
+                cursor.usage().offset_bytes <= OFFSET_BYTES_SHARE || !cursor.grows_by(changes)
+            })
+    }
+
+    /// Whether failures of a group's records may be left out or evicted.
+    pub(crate) fn is_full_of_failures(&self, group: ConsumerGroupId) -> bool {
+        self.usage_of(group).failures >= FAILED_MAX
+            || self.usage.failures + FAILED_MAX > Evictable::Failures.total_max()
+    }
+
+    /// Applies [`GroupCursor::forget_parked`] to each cursor of a log that no broker writes.
+    pub(crate) fn forget_parked(&mut self, log_start: Offset) {
+        for cursor in self.by_group.values_mut() {
+            for change in cursor.forget_parked(log_start) {
+                cursor.apply(change);
+            }
+        }
+        self.recount();
     }
 
     /// Removes every position at or above `from`: these records were lost.
@@ -69,6 +131,7 @@ impl Cursors {
         for cursor in self.by_group.values_mut() {
             cursor.truncate(from);
         }
+        self.recount();
     }
 
     pub(crate) fn get(&self, group: ConsumerGroupId) -> Option<&GroupCursor> {
@@ -105,6 +168,7 @@ impl Cursors {
             }
             cursors.by_group.insert(group, GroupCursor::decode(reader)?);
         }
+        cursors.recount();
         Ok(cursors)
     }
 
@@ -125,6 +189,7 @@ impl Cursors {
         for cursor in self.by_group.values_mut() {
             cursor.details = CursorDetails::decode(reader, FAILED_MAX)?;
         }
+        self.recount();
         Ok(())
     }
 }
@@ -410,5 +475,61 @@ mod tests {
         cursors.apply(&begin).unwrap();
         cursors.truncate(Offset::new(4));
         assert_eq!(cursors.get(group(1)).unwrap().lag(next), 6);
+    }
+
+    fn apply_all(cursors: &mut Cursors, number: u32, changes: impl Iterator<Item = CursorChange>) {
+        let changes: Vec<_> = changes.map(|change| (group(number), change)).collect();
+        cursors.apply(&encode_changes(&changes)).unwrap();
+    }
+
+    fn park(offset: u64) -> CursorChange {
+        CursorChange::Park {
+            offset: Offset::new(offset),
+            attempts: u32::MAX,
+            reason: "x".repeat(change::REASON_BYTES_MAX),
+        }
+    }
+
+    #[test]
+    fn oldest_reasons_of_the_largest_cursor_are_evicted() {
+        let mut cursors = Cursors::default();
+        let begin = || [CursorChange::Begin { next: Offset::ZERO }].into_iter();
+        let full = Evictable::Reasons.total_max() / details::REASONS_MAX;
+        for number in 0..full as u32 {
+            let parked = (0..details::REASONS_MAX as u64).map(park);
+            apply_all(&mut cursors, number, begin().chain(parked));
+        }
+        let has_reason = |cursors: &Cursors, number, offset| {
+            let cursor = cursors.get(group(number)).unwrap();
+            cursor.park_reason(Offset::new(offset)).is_some()
+        };
+        assert!((0..full as u32).all(|number| has_reason(&cursors, number, 0)));
+        apply_all(&mut cursors, 99, begin().chain([park(0)]));
+        let evicted = (0..full as u32).filter(|number| !has_reason(&cursors, *number, 0));
+        let evicted: Vec<_> = evicted.collect();
+        assert_eq!(evicted.len(), 1);
+        assert!(has_reason(&cursors, evicted[0], 4_095) && has_reason(&cursors, 99, 0));
+        assert_eq!(cursors.get(group(evicted[0])).unwrap().parked(), 4_096);
+    }
+
+    proptest! {
+        #[test]
+        fn forgetting_parked_records_changes_nothing_else(
+            changes in proptest::collection::vec(change(), 1..40),
+            start in (0_u64..20_000).prop_map(Offset::new),
+        ) {
+            let mut cursors = Cursors::default();
+            let begin = [CursorChange::Begin { next: Offset::ZERO }].into_iter();
+            let changes = changes.into_iter().filter(|change| *change != CursorChange::End);
+            apply_all(&mut cursors, 1, begin.chain(changes));
+            let before = cursors.get(group(1)).unwrap().clone();
+            apply_all(&mut cursors, 1, before.forget_parked(start).into_iter());
+            let after = cursors.get(group(1)).unwrap();
+            let stored = before.parked_ranges().filter(|(_, to)| *to > start);
+            prop_assert!(after.parked_ranges().eq(stored.map(|(from, to)| (from.max(start), to))));
+            prop_assert!(after.open().eq(before.open()) && after.failed().eq(before.failed()));
+            prop_assert_eq!(after.reach(), before.reach());
+            prop_assert!(after.details.reasons.keys().all(|offset| *offset >= start));
+        }
     }
 }

@@ -11,8 +11,8 @@ const SPAN: u64 = 4_096;
 const WORDS: usize = 64;
 /// A chunk with at most this many offsets is a list, a fuller one is a bitmap.
 const LIST_MAX: u64 = 128;
-/// Chunks in a checkpoint.
-const CHUNKS_MAX: usize = 1 << 20;
+/// The most bytes of a chunk's number and length in a checkpoint.
+const CHUNK_HEADER_BYTES: usize = 10;
 
 type Bits = [u64; WORDS];
 
@@ -22,6 +22,7 @@ pub(super) struct OffsetSet {
     /// Chunks by the number of their first offset divided by [`SPAN`]. None is empty.
     chunks: BTreeMap<u64, Chunk>,
     len: u64,
+    bytes: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +37,11 @@ impl OffsetSet {
     /// The number of offsets.
     pub(super) const fn len(&self) -> u64 {
         self.len
+    }
+
+    /// The most bytes that the chunks take in a checkpoint.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// The smallest offset.
@@ -87,7 +93,10 @@ impl OffsetSet {
 
     fn change(&mut self, number: u64, edit: impl Fn(u64, u64) -> u64) {
         let mut bits = match self.chunks.remove(&number) {
-            Some(chunk) => chunk.bits(),
+            Some(chunk) => {
+                self.bytes -= chunk.bytes();
+                chunk.bits()
+            }
             None => Box::new([0; WORDS]),
         };
         self.len -= count(&bits);
@@ -96,6 +105,7 @@ impl OffsetSet {
         }
         self.len += count(&bits);
         if let Some(chunk) = Chunk::of(bits) {
+            self.bytes += chunk.bytes();
             self.chunks.insert(number, chunk);
         }
     }
@@ -144,7 +154,8 @@ impl OffsetSet {
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut set = Self::default();
         let mut last = 0_u64;
-        for turn in 0..reader.count("chunks of offsets", CHUNKS_MAX)? {
+        // Nothing is allocated for the count, so the bytes of the checkpoint are the only limit.
+        for turn in 0..reader.count("chunks of offsets", usize::MAX)? {
             let gap = reader.varint()?;
             let number = last
                 .checked_add(gap)
@@ -160,6 +171,7 @@ impl OffsetSet {
             if Chunk::of(bits).as_ref() != Some(&chunk) {
                 return Err(CodecError::Invalid("a chunk of offsets has the wrong form"));
             }
+            set.bytes += chunk.bytes();
             set.chunks.insert(number, chunk);
         }
         Ok(set)
@@ -178,6 +190,14 @@ impl Chunk {
             }
             _ => Some(Self::Bitmap(bits)),
         }
+    }
+
+    fn bytes(&self) -> usize {
+        CHUNK_HEADER_BYTES
+            + match self {
+                Self::List(list) => size_of_val(&**list),
+                Self::Bitmap(_) => size_of::<Bits>(),
+            }
     }
 
     #[expect(

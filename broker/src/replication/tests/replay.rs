@@ -41,9 +41,8 @@ fn entry(number: u64) -> Entry {
     }
 }
 
-#[test]
-fn checkpoints_of_a_replay_survive_two_crashes() {
-    let spec = GroupSpec {
+fn spec() -> GroupSpec {
+    GroupSpec {
         group: GROUP,
         tag: GroupTag::new(1),
         replica: ReplicaId::new(1),
@@ -57,7 +56,30 @@ fn checkpoints_of_a_replay_survive_two_crashes() {
         },
         durability: Durability::Flush,
         release: false,
+    }
+}
+
+#[test]
+fn replay_passes_a_state_that_fits_into_no_checkpoint() {
+    let storage: Arc<dyn Storage> = Arc::new(SimulatedStorage::inline());
+    let (_, mut files) = recover(&storage, &spec(), None, TestMachine::default(), 0).unwrap();
+    files.writer.write(&[0, 1, 2].map(entry), true).unwrap();
+    files.writer.close().unwrap();
+    let machine = TestMachine {
+        too_large_at: Some(1),
+        ..TestMachine::default()
     };
+    let (recovered, files) = recover(&storage, &spec(), None, machine, 0).unwrap();
+    assert_eq!(recovered.machine.count, 3);
+    assert_eq!(
+        files.checkpoints.indices().unwrap(),
+        [1, 3].map(LogIndex::new)
+    );
+}
+
+#[test]
+fn checkpoints_of_a_replay_survive_two_crashes() {
+    let spec = spec();
     let entries = [0, 1, 2].map(entry);
     let open =
         |storage: &Arc<dyn Storage>| recover(storage, &spec, None, TestMachine::default(), 0);

@@ -8,7 +8,7 @@ use quorate_protocol::{
     ProducerEpoch, ProducerId, RecordBatch, RecordDraft, ReplicaId, Sequence, Term, control_batch,
     records,
 };
-use quorate_storage::{Entry, EntryKind};
+use quorate_storage::{CheckpointStore, Entry, EntryKind};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -60,6 +60,8 @@ pub(super) struct TestMachine {
     /// Digests of the entries that were applied since the last restore.
     pub(super) digests: BTreeMap<u64, u64>,
     pub(super) is_damaged: AtomicBool,
+    /// With so many records, the state does not fit into a checkpoint.
+    pub(super) too_large_at: Option<u64>,
 }
 
 fn value(number: u64, len: usize) -> Vec<u8> {
@@ -249,6 +251,9 @@ impl StateMachine for TestMachine {
     }
 
     fn checkpoint(&self) -> Bytes {
+        if self.too_large_at == Some(self.count) {
+            return vec![0; CheckpointStore::CONTENT_BYTES_MAX as usize + 1].into();
+        }
         let mut out = self.hash.to_le_bytes().to_vec();
         out.extend(self.count.to_le_bytes());
         out.extend(self.applied.get().to_le_bytes());
@@ -256,7 +261,10 @@ impl StateMachine for TestMachine {
     }
 
     fn restore(&mut self, state: &[u8]) -> Result<(), RestoreError> {
-        *self = Self::default();
+        *self = Self {
+            too_large_at: self.too_large_at,
+            ..Self::default()
+        };
         if state.is_empty() {
             return Ok(());
         }

@@ -10,7 +10,7 @@ use crate::metadata::{Leaders, Topic, Topology, Watch};
 
 /// Maximum topics in one update. Updates stay below the frame limit even if each topic is as large
 /// as possible.
-const TOPICS_PER_UPDATE: usize = 16;
+const TOPICS_PER_UPDATE: usize = 14;
 /// Maximum deleted topics in one update.
 const DELETED_PER_UPDATE: usize = 1024;
 /// A client that has asked for more topics than this gets updates of all topics.
@@ -73,7 +73,10 @@ fn update(
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::Text;
+    use quorate_protocol::{
+        BrokerId, Kind, Limits, Message, PartitionId, PartitionInfo, Term, Text, TopicInfo,
+        TopicSettings,
+    };
 
     use super::*;
     use crate::metadata::Watchers;
@@ -107,5 +110,33 @@ mod tests {
             add_interest(&mut interest, &asking(&names));
         }
         assert!(interest.texts().iter().eq([ALL]));
+    }
+
+    #[test]
+    fn update_of_the_largest_topics_fits_its_frame() {
+        let partition = PartitionInfo {
+            partition: PartitionId::new(1_023),
+            leader: Some(BrokerId::new(u16::MAX)),
+            term: Term::new(u64::MAX),
+            replicas: Bounded::clipped(std::iter::repeat_n(BrokerId::new(u16::MAX), 16)),
+        };
+        let topic = TopicInfo {
+            name: Text::clipped(&"x".repeat(128)),
+            id: TopicId::new(u128::MAX),
+            epoch: u64::MAX,
+            settings: TopicSettings::default(),
+            partitions: Bounded::clipped(std::iter::repeat_n(partition, 1_024)),
+        };
+        let update = TopologyUpdate {
+            epoch: u64::MAX,
+            topics: Bounded::clipped(std::iter::repeat_n(topic, TOPICS_PER_UPDATE)),
+            deleted: Bounded::empty(),
+        };
+        let limits = Limits {
+            batch_bytes_max: 0,
+            established: true,
+        };
+        let max = Kind::TOPOLOGY_UPDATE.body_len_max(&limits);
+        assert!(update.to_frame().len() <= max as usize);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_protocol::{
     Access, AlterTopic, Body, Bounded, CopyList, CreateTopic, DedupWindow, DeleteRecords,
-    DeleteTopic, DeletedRange, DescribeTopic, ErrorCode, ListCopies, MetadataReply,
+    DeleteTopic, DeletedRange, DescribeTopic, ErrorCode, ListCopies, ListTopicPage, MetadataReply,
     MetadataRequest, OmittedTopic, PartitionId, Permission, RecordsDeleted, Start, TaggedReply,
     Text, TopicAltered, TopicCensus, TopicCreated, TopicDeleted, TopicDescription, TopicList,
     TopicName, TopicOrigin, TopicPatterns, is_pattern, rpc, similar_names,
@@ -205,19 +205,32 @@ pub(super) async fn delete_records(
     Ok(RecordsDeleted { ranges })
 }
 
-pub(super) async fn list(session: &Session) -> TopicList {
+/// The topics that the client may see: all, or a page.
+pub(super) async fn list(session: &Session, page: Option<&ListTopicPage>) -> TopicList {
     let service = session.service();
     let topology = service.topology();
     let leaders = service.metadata().leaders();
     let may_see = session.visibility(topology.access_rules());
-    let seen: Vec<_> = topology.topics().filter(|topic| may_see(topic)).collect();
+    let (after, count) = page.map_or(("", usize::MAX), |page| {
+        (page.after.as_str(), ListTopicPage::TOPICS)
+    });
+    let later = topology
+        .topics()
+        .filter(|topic| topic.name.as_str() > after);
+    let seen: Vec<_> = later.filter(|topic| may_see(topic)).take(count).collect();
     refresh(session, seen.iter().copied()).await;
     metadata::describe::topic_list(seen.into_iter(), leaders)
 }
 
 /// Tells a client that may copy the cluster which topics its list lacks. `before` is the topology
-/// from before the request, so that a topic that was created meanwhile does not count.
-pub(super) fn add_census(session: &Session, before: &Topology, reply: &mut TaggedReply) {
+/// from before the request, so that a topic that was created meanwhile does not count. The
+/// census of a page covers the names up to those of the next page.
+pub(super) fn add_census(
+    session: &Session,
+    before: &Topology,
+    page: Option<&ListTopicPage>,
+    reply: &mut TaggedReply,
+) {
     let needed = rpc::LIST_DEFINED_GROUPS.spec.permission;
     let rules = before.access_rules();
     if rules.check(session.identity(), needed, None).is_err() {
@@ -228,8 +241,12 @@ pub(super) fn add_census(session: &Session, before: &Topology, reply: &mut Tagge
     };
     let listed: BTreeSet<_> = list.topics.iter().map(|topic| topic.id).collect();
     let now = session.service().topology();
+    let after = page.map_or("", |page| page.after.as_str());
+    let last = page.and(list.topics.get(ListTopicPage::TOPICS - 1));
     let omitted = before
         .topics()
+        .skip_while(|topic| topic.name.as_str() <= after)
+        .take_while(|topic| last.is_none_or(|last| topic.name.as_str() < last.name.as_str()))
         .filter(|topic| !listed.contains(&topic.id) && now.topic(topic.id).is_some());
     let omitted: Vec<_> = omitted
         .map(|topic| {

@@ -123,6 +123,7 @@ impl LogReader {
             files.push(file);
             extras.push(ExtraFile::Open(open));
         }
+        leave_out_last_segments(&mut files, &mut segments);
         Ok(SnapshotExport {
             extras,
             shared: Arc::clone(shared),
@@ -218,6 +219,16 @@ impl SnapshotExport {
         self.open = Some((number, Arc::clone(&file)));
         Ok(file)
     }
+}
+
+/// Makes room in the list for the files that follow the segments. The entries of the segments that
+/// are left out are sent as appends.
+fn leave_out_last_segments<F, S>(files: &mut Vec<F>, segments: &mut Vec<S>) {
+    let excess = files.len().saturating_sub(FILES_MAX).min(segments.len());
+    let kept = segments.len() - excess;
+    // The checkpoint is the first file.
+    files.drain(1 + kept..=segments.len());
+    segments.truncate(kept);
 }
 
 /// The files of the compacted log, if there is one; describes them in `files`.
@@ -330,5 +341,30 @@ fn export_error(error: CheckpointError, index: LogIndex) -> SnapshotExportError 
         CheckpointError::Absent { .. } => SnapshotExportError::Absent { index },
         CheckpointError::Damaged { path, why } => SnapshotExportError::Damaged { path, why },
         CheckpointError::Io { path, source } => SnapshotExportError::Io { path, source },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_segments_give_way_to_the_files_after_them() {
+        for (count, kept) in [
+            (0, 0),
+            (FILES_MAX - 3, FILES_MAX - 3),
+            (FILES_MAX - 2, FILES_MAX - 3),
+        ] {
+            let mut segments: Vec<_> = (1..=count).collect();
+            let mut files: Vec<_> = (0..count + 3).collect();
+            leave_out_last_segments(&mut files, &mut segments);
+            assert!(segments.iter().copied().eq(1..=kept));
+            assert!(
+                files
+                    .iter()
+                    .copied()
+                    .eq((0..=kept).chain(count + 1..count + 3))
+            );
+        }
     }
 }

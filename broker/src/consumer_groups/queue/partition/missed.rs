@@ -39,6 +39,14 @@ impl QueuePartition {
         self.free.expire(start, &held);
     }
 
+    /// Forgets the parked records before `start`, also those that the write in flight would reopen.
+    pub(crate) fn forget_parked(&mut self, start: Offset) {
+        self.parked.remove(Offset::ZERO, start);
+        if let Some(writing) = &mut self.writing {
+            writing.reopened.remove(Offset::ZERO, start);
+        }
+    }
+
     /// The notice of missed records, once the partition is assigned to a connected member.
     pub(crate) fn take_missed(&mut self, members: &Members) -> Option<Action> {
         let (from, to) = self.missed?;
