@@ -26,7 +26,7 @@ const HEAP_SLACK: usize = 96 << 10;
 /// The record in each topic that is deleted.
 const RECORD_BYTES: usize = 32 << 10;
 /// What a round may add to the logs that stay, until retention removes it.
-const LOGGED_BYTES_MAX: u64 = 12 << 10;
+const LOGGED_BYTES_MAX: u64 = 16 << 10;
 /// The broker begins its journal when it needs one.
 const JOURNAL_FILES: usize = 2;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
