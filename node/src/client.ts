@@ -1,6 +1,7 @@
 import { type ClientOptions, Gateways } from './gateways.js';
 import { type Handler, run, type RunOptions } from './group.js';
 import type { Message } from './message.js';
+import type { OrNull } from './options.js';
 import { Publisher, type PublishOptions } from './publish.js';
 import type { Bytes, StoredRecord } from './records.js';
 import { subscribe, type SubscribedRecord, type SubscribeOptions } from './subscribe.js';
@@ -12,7 +13,7 @@ export class Client {
   readonly #gateways: Gateways;
   readonly #publisher: Publisher;
 
-  constructor(options?: ClientOptions) {
+  constructor(options?: OrNull<ClientOptions>) {
     this.#gateways = new Gateways(options);
     this.#publisher = new Publisher(this.#gateways);
   }
@@ -24,9 +25,9 @@ export class Client {
    *
    * @throws {PublishError} A message has no receipt.
    */
-  publish(topic: string, message: Message, options?: PublishOptions): Promise<Receipt>;
-  publish(topic: string, messages: Message[], options?: PublishOptions): Promise<Receipt[]>;
-  publish(topic: string, given: Message | Message[], options?: PublishOptions): Promise<unknown> {
+  publish(topic: string, message: Message, options?: OrNull<PublishOptions>): Promise<Receipt>;
+  publish(topic: string, messages: Message[], options?: OrNull<PublishOptions>): Promise<Receipt[]>;
+  publish(topic: string, given: Message | Message[], options?: OrNull<PublishOptions>): Promise<unknown> {
     return this.#publisher.publish(topic, given, options);
   }
 
@@ -34,7 +35,7 @@ export class Client {
    * The records of a topic. Connects when the iteration begins, and resumes after a lost connection
    * without missing or repeating a record. An abort throws the reason of the signal.
    */
-  subscribe(topic: string, options?: SubscribeOptions): AsyncGenerator<SubscribedRecord, void> {
+  subscribe(topic: string, options?: OrNull<SubscribeOptions>): AsyncGenerator<SubscribedRecord, void> {
     return subscribe(this.#gateways, topic, options);
   }
 
@@ -43,31 +44,31 @@ export class Client {
    * acknowledges its record, and one that throws fails the attempt. Resolves after an abort, once
    * the running handlers have ended and their answers are confirmed.
    */
-  run(group: string, topics: string[], handler: Handler, options?: RunOptions): Promise<void> {
+  run(group: string, topics: string[], handler: Handler, options?: OrNull<RunOptions>): Promise<void> {
     return run(this.#gateways, { group, topics, handler }, options);
   }
 
   /** The newest message of a key in a compacted topic. Null if it has none, or is deleted. */
-  async get(topic: string, key: Bytes, options?: CallOptions): Promise<StoredRecord | null> {
+  async get(topic: string, key: Bytes, options?: OrNull<CallOptions>): Promise<StoredRecord | null> {
     return get(this.#gateways, topic, key, this.#signalOf(options));
   }
 
   /** Creates a topic. Also succeeds if it exists with the same settings. */
-  async createTopic(topic: string, settings: TopicSettings = {}, options?: CallOptions): Promise<CreatedTopic> {
-    return createTopic(this.#gateways, topic, settings, this.#signalOf(options));
+  async createTopic(topic: string, settings?: OrNull<TopicSettings> | null, options?: OrNull<CallOptions>): Promise<CreatedTopic> {
+    return createTopic(this.#gateways, topic, settings ?? {}, this.#signalOf(options));
   }
 
   /** The settings and partitions of a topic. */
-  async describeTopic(topic: string, options?: CallOptions): Promise<TopicDescription> {
+  async describeTopic(topic: string, options?: OrNull<CallOptions>): Promise<TopicDescription> {
     return describeTopic(this.#gateways, topic, this.#signalOf(options));
   }
 
   /** Throws unless a gateway accepts the credentials and a broker answers. Needs no permission. */
-  async ping(options?: CallOptions): Promise<void> {
+  async ping(options?: OrNull<CallOptions>): Promise<void> {
     return ping(this.#gateways, this.#signalOf(options));
   }
 
-  #signalOf(options: CallOptions | undefined): AbortSignal | undefined {
-    return this.#gateways.options('this call', options).signal;
+  #signalOf(options: OrNull<CallOptions> | undefined): AbortSignal | undefined {
+    return this.#gateways.options<CallOptions>('this call', options).signal;
   }
 }

@@ -90,11 +90,12 @@ export interface Problem {
   code: string;
   detail: string;
   retryable: boolean;
-  outcome: Outcome;
+  /** Missing if a proxy has written the error. */
+  outcome?: Outcome;
   retry_after_ms?: number | null;
 }
 
-export function fromProblem({ status, code, detail, retryable, outcome, retry_after_ms }: Problem): QuorateError {
+export function fromProblem({ status, code, detail, retryable, outcome = 'unknown', retry_after_ms }: Problem): QuorateError {
   // These also stand for the end of one gateway, which the others survive.
   retryable ||= status === 503 || status === 504;
   return new Refusal(`${detail} (${code})`, { code, outcome, retryable, retryAfterMs: retry_after_ms ?? 0 }, status);

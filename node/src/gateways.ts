@@ -7,7 +7,7 @@ import { onAbort, untilAbort } from './aborts.js';
 import { type CredentialOptions, Credentials, expiryOf } from './credentials.js';
 import { Failures, fromConnection, QuorateError, Refusal, textOf, UnusableGateway } from './errors.js';
 import { type Request, send } from './http.js';
-import { checkOptions, type Place } from './options.js';
+import { checkOptions, type OrNull, type Place } from './options.js';
 import { Turns } from './turns.js';
 
 export interface ClientOptions extends CredentialOptions {
@@ -62,9 +62,9 @@ export class Gateways {
   readonly #streams: Agent;
   readonly #turns = new Turns();
 
-  constructor(given: ClientOptions | undefined) {
+  constructor(given: OrNull<ClientOptions> | undefined) {
     const unknown: string[] = [];
-    const options = checkOptions('new Client', given, (warning) => unknown.push(warning));
+    const options = checkOptions<ClientOptions>('new Client', given, (warning) => unknown.push(warning));
     const [first, ...others] = options.gateways ?? process.env.QUORATE_GATEWAY_URL?.split(',') ?? [];
     if (first === undefined) throw new TypeError('no gateway: pass `gateways`, or set QUORATE_GATEWAY_URL');
     this.#urls = [baseOf(first), ...others.map(baseOf)];
@@ -89,8 +89,8 @@ export class Gateways {
   }
 
   /** Checks the options of a call. Warns once about each unknown one. */
-  options<Options extends object>(place: Place, given: Options | undefined): Options {
-    return checkOptions(place, given, (warning) => {
+  options<Options extends object>(place: Place, given: OrNull<Options> | undefined): Options {
+    return checkOptions<Options>(place, given, (warning) => {
       if (!this.#warnedOptions.has(warning)) this.warn(warning);
       this.#warnedOptions.add(warning);
     });
@@ -98,7 +98,12 @@ export class Gateways {
 
   /** The JSON response to a request that is safe to repeat. */
   ask(what: string, request: Request, signal: AbortSignal | undefined): Promise<unknown> {
-    return this.retry({ what, signal, turns: this.#turns }, async (send) => json(await send(request)));
+    return this.inTurn(what, signal, async (send) => json(await send(request)));
+  }
+
+  /** The result of requests that are safe to repeat, and go to the same gateway. */
+  inTurn<T>(what: string, signal: AbortSignal | undefined, attempt: Attempt<T>): Promise<T> {
+    return this.retry({ what, signal, turns: this.#turns }, attempt);
   }
 
   /** Repeats `attempt` until it succeeds, fails for good, or the time is over. */

@@ -3,7 +3,7 @@ import { types } from 'node:util';
 import { onAbort } from './aborts.js';
 import { fromProblem, isError, type Outcome, QuorateError, textOf, UnusableGateway } from './errors.js';
 import type { Call, Gateways } from './gateways.js';
-import { check, pathOf, STRINGS, wholeMs } from './options.js';
+import { check, type OrNull, pathOf, STRINGS, wholeMs, withoutNulls } from './options.js';
 import { StoredRecord, type WireRecord } from './records.js';
 import { WebSocket } from './websocket.js';
 
@@ -28,7 +28,7 @@ export interface RunOptions {
    */
   parallel?: number;
   /** A new group gets these. If the group exists with others, `run` fails. */
-  settings?: GroupSettings;
+  settings?: OrNull<GroupSettings>;
   /** Called each time the group has accepted this member. */
   onConnect?: (gateway: string) => void;
   /** Stops the member. A handler that throws after the abort is charged no attempt. */
@@ -99,8 +99,9 @@ const TOKEN_CHECK_MS = 500;
 const UNKNOWN_GROUP = 'QRT-0410';
 const GENERATOR = 'the handler is a generator, so its body would not run; remove `*` and `yield`';
 
-export async function run(gateways: Gateways, work: Work, options?: RunOptions): Promise<void> {
-  const { parallel = 1, settings, onConnect, signal } = gateways.options('run', options);
+export async function run(gateways: Gateways, work: Work, options?: OrNull<RunOptions>): Promise<void> {
+  const { parallel = 1, settings: given, onConnect, signal } = gateways.options<RunOptions>('run', options);
+  const settings = given && withoutNulls(given);
   const { group, topics } = work;
   const path = pathOf('group', group);
   check('the topics', topics, STRINGS);

@@ -8,12 +8,10 @@ export interface Request {
   method: string;
   path: string;
   headers?: Record<string, string>;
-  /** JSON. */
-  body?: string;
+  /** JSON. A function is called once there is a connection; from then on it may have an effect. */
+  body?: string | (() => string);
   /** A stream has a connection of its own. */
   isStream?: boolean;
-  /** Called from when the request may have an effect. */
-  onConnect?: () => void;
 }
 
 /** The gateway pings an event stream every 15 s, and a WebSocket every 30 s. */
@@ -24,7 +22,7 @@ const SILENCE_MAX_MS = 45_000;
  * body.
  */
 export async function send(url: string, given: Request, agent: Agent, signal: AbortSignal): Promise<IncomingMessage> {
-  const { method, body, onConnect } = given;
+  const { method, body } = given;
   const address = new URL(url);
   const path = address.pathname.replace(/\/$/, '') + given.path;
   const headers = body === undefined ? given.headers : { ...given.headers, 'content-type': 'application/json' };
@@ -33,7 +31,7 @@ export async function send(url: string, given: Request, agent: Agent, signal: Ab
     const sending = request(address, { method, path, headers, agent, signal }, resolve);
     const connected = (): void => {
       hasConnected = true;
-      onConnect?.();
+      sending.end(typeof body === 'function' ? body() : body);
     };
     sending.on('error', reject);
     sending.on('socket', (socket) => (socket.connecting ? socket.once('secureConnect', connected) : connected()));
@@ -41,7 +39,6 @@ export async function send(url: string, given: Request, agent: Agent, signal: Ab
       addAbortSignal(signal, socket).unshift(head);
       resolve(upgraded);
     });
-    sending.end(body);
   }).catch((cause: unknown) => {
     throw fromConnection(signal.aborted ? signal.reason : cause, hasConnected ? 'unknown' : 'not_applied');
   });

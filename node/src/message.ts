@@ -1,4 +1,5 @@
 import { createHash, randomUUID } from 'node:crypto';
+import { types } from 'node:util';
 import { adviceFor, BYTES, check, MESSAGE_FIELDS, OBJECT, PARTITION, STRING, typeOf, wholeMs } from './options.js';
 import type { Bytes, RecordHeaders } from './records.js';
 
@@ -9,17 +10,17 @@ import type { Bytes, RecordHeaders } from './records.js';
 export type Message = ({ value: Bytes | null; json?: never } | { json: unknown; value?: never }) & {
   key?: Bytes | null;
   /** An object, or pairs of a name and a value, as in a `Map` or `Headers`. */
-  headers?: RecordHeaders | Iterable<readonly [string, Bytes | null]>;
+  headers?: RecordHeaders | Iterable<readonly [string, Bytes | null]> | null;
   /**
    * A UUID. A partition stores a message once within its deduplication window. Default, also for
    * null: a random one.
    */
   id?: string | null;
-  partition?: number;
+  partition?: number | null;
   /** The message expires after this time. */
-  ttlMs?: number;
+  ttlMs?: number | null;
   /** Work queues deliver the message after this time. */
-  delayMs?: number;
+  delayMs?: number | null;
 };
 
 /** A message as the gateway takes it. The caller can no longer change it. */
@@ -42,6 +43,8 @@ type WireHeader = string | { base64: string } | null;
 
 /** The namespace of RFC 9562 for object identifiers. */
 const ID_NAMESPACE = Buffer.from('6ba7b8129dad11d180b400c04fd430c8', 'hex');
+/** Characters of a text that fits into a request in any form, and so is not measured. */
+const SHORT_TEXT_MAX = 16_384;
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
 
 /**
@@ -65,14 +68,14 @@ export function encode(message: Message): Encoded {
     const advice = adviceFor(name) ?? `remove \`${name}\``;
     throw new TypeError(`a message must have no other fields than ${[...MESSAGE_FIELDS].join(', ')}; ${advice}`);
   }
-  const { key, headers, partition, ttlMs, delayMs } = message as { [Name in keyof Message]: Message[Name] | null };
+  const { key, headers, partition, ttlMs, delayMs } = message;
   const wire: WireMessage = { id: message.id ?? randomUUID() };
   check('`id`', wire.id, STRING);
   const text = message.json === undefined ? undefined : toJson(message.json);
   if ((message.value === undefined) === (text === undefined)) {
     throw new TypeError('a message needs either `value` or `json`; `value: null` is a tombstone');
   }
-  const value = text ?? toWire('value', message.value);
+  const value = toWire('value', text ?? message.value);
   if (typeof value === 'string' || value === null) wire.value = value;
   else wire.value_base64 = value.base64;
   const wireKey = toWire('key', key ?? null);
@@ -119,10 +122,15 @@ function toJson(value: unknown): string | undefined {
 
 function toWire(name: string, bytes: unknown): WireHeader {
   if (bytes === null) return null;
-  if (ArrayBuffer.isView(bytes)) return { base64: toBuffer(bytes as Uint8Array).toString('base64') };
+  if (types.isUint8Array(bytes)) return { base64: toBuffer(bytes).toString('base64') };
   if (typeof bytes !== 'string') throw new TypeError(`${name} must be a string, a Uint8Array or null, not ${typeOf(bytes)}`);
-  if (bytes.isWellFormed()) return bytes;
+  if (bytes.isWellFormed()) return isShorterAsBase64(bytes) ? toWire(name, Buffer.from(bytes)) : bytes;
   throw new TypeError(`${name} has half of a surrogate pair, as after a cut inside an emoji; repair it with toWellFormed()`);
+}
+
+/** JSON takes up to six bytes for a character, so a text could exceed a limit that its bytes keep. */
+function isShorterAsBase64(text: string): boolean {
+  return text.length > SHORT_TEXT_MAX && Buffer.byteLength(JSON.stringify(text)) > (Buffer.byteLength(text) * 4) / 3;
 }
 
 function toWireHeaders(headers: object): Record<string, WireHeader[]> {

@@ -2,6 +2,9 @@
 
 import { types } from 'node:util';
 
+/** Options or settings, of which each may be null, which counts as not set. */
+export type OrNull<Options> = { [Name in keyof Options]: Options[Name] | null };
+
 interface Kind {
   name: string;
   has(value: unknown): boolean;
@@ -26,7 +29,7 @@ export const STRING = of('string');
 export const STRINGS = listOf(STRING, 'strings');
 export const NUMBER = of('number');
 export const OBJECT: Kind = { name: 'a plain object', has: (value) => typeOf(value) === 'Object' };
-export const BYTES = either(STRING, { name: 'a Uint8Array', has: (value) => ArrayBuffer.isView(value) });
+export const BYTES = either(STRING, { name: 'a Uint8Array', has: types.isUint8Array });
 export const PARTITION: Kind = {
   name: 'a whole number from 0',
   has: (value) => typeof value === 'number' && value >>> 0 === value,
@@ -120,13 +123,13 @@ export function check(name: string, value: unknown, kind: Kind): void {
 /** The options that are set; null is the same as undefined. Unknown ones go to `onUnknown`. */
 export function checkOptions<Options extends object>(
   place: Place,
-  given: Options | null | undefined,
+  given: OrNull<Options> | null | undefined,
   onUnknown: (warning: string) => void,
 ): Options {
   const checked: Record<string, unknown> = {};
   if (given === undefined || given === null) return checked as Options;
   check(`the options of ${place}`, given, OBJECT);
-  const [kinds, values]: [Record<string, Kind>, Record<string, unknown>] = [OPTIONS[place], given as Record<string, unknown>];
+  const [kinds, values]: [Record<string, Kind>, Record<string, unknown>] = [OPTIONS[place], given];
   for (const name in values) {
     if (Object.hasOwn(kinds, name) || (values[name] ?? undefined) === undefined) continue;
     const advice = adviceFor(name);
@@ -138,6 +141,11 @@ export function checkOptions<Options extends object>(
     if (value !== undefined) check(`\`${name}\``, (checked[name] = value), kind);
   }
   return checked as Options;
+}
+
+/** The gateway refuses a setting that is null. */
+export function withoutNulls(settings: object): object {
+  return Object.fromEntries(Object.entries(settings).filter(([, value]) => value !== null && value !== undefined));
 }
 
 /** 100 years, the gateway's limit for a time to live. */

@@ -2,7 +2,7 @@ import { onAbort } from './aborts.js';
 import { QuorateError } from './errors.js';
 import type { Gateways } from './gateways.js';
 import { encode, type Message } from './message.js';
-import { pathOf } from './options.js';
+import { type OrNull, pathOf } from './options.js';
 import { type Entry, type Receipt, type Sender, TopicQueue } from './topic-queue.js';
 import { Turns } from './turns.js';
 
@@ -37,9 +37,9 @@ export class Publisher {
 
   constructor(private readonly gateways: Gateways) {}
 
-  publish(topic: string, given: Message | Message[], options: PublishOptions | undefined): Promise<unknown> {
+  publish(topic: string, given: Message | Message[], options: OrNull<PublishOptions> | undefined): Promise<unknown> {
     return new Promise((resolve, reject) => {
-      const { ack, signal }: PublishOptions = options === undefined ? {} : this.gateways.options('publish', options);
+      const { ack, signal }: PublishOptions = options === undefined ? {} : this.gateways.options<PublishOptions>('publish', options);
       const path = `${pathOf('topic', topic)}/records${ack ? `?ack=${ack}` : ''}`;
       const call = new PublishCall(given, resolve, reject);
       if (call.entries.length === 0) {
@@ -73,7 +73,7 @@ class PublishCall implements Sender {
   ) {
     const entryOf = (message: Message): Entry => {
       const { id, json } = encode(message);
-      return { id, json, sender: this, receipt: undefined, isInFlight: false, mayBeStored: false };
+      return { id, json, sender: this, receipt: undefined, undecided: 0 };
     };
     this.#isArray = Array.isArray(given);
     this.entries = Array.isArray(given) ? Array.from(given, entryOf) : [entryOf(given)];
@@ -109,7 +109,7 @@ class PublishCall implements Sender {
       return;
     }
     const { entries } = this;
-    const isUnknown = entries.some((entry) => entry.isInFlight || entry.mayBeStored);
+    const isUnknown = entries.some(({ undecided }) => undecided > 0);
     const { message, code, retryable, retryAfterMs, cause } = error;
     const own = new QuorateError(message, { code, retryable, retryAfterMs, cause, outcome: isUnknown ? 'unknown' : 'not_applied' });
     this.reject(new PublishError(own, entries.map(({ id }) => id), entries.map(({ receipt }) => receipt)));

@@ -3,7 +3,7 @@ import { onAbort } from './aborts.js';
 import { fromProblem, type Problem, QuorateError } from './errors.js';
 import type { Call, Gateways } from './gateways.js';
 import { chunks } from './http.js';
-import { pathOf } from './options.js';
+import { type OrNull, pathOf } from './options.js';
 import { StoredRecord, type WireRecord } from './records.js';
 
 export interface SubscribeOptions {
@@ -69,8 +69,9 @@ class PositionedRecord extends StoredRecord implements SubscribedRecord {
   }
 }
 
-export function subscribe(gateways: Gateways, topic: string, given?: SubscribeOptions): AsyncGenerator<SubscribedRecord, void> {
-  const options = gateways.options('subscribe', given);
+export function subscribe(gateways: Gateways, topic: string, given?: OrNull<SubscribeOptions>): AsyncGenerator<SubscribedRecord, void> {
+  const options = gateways.options<SubscribeOptions>('subscribe', given);
+  if (options.after?.trim() === '') throw new TypeError('`after` is empty; pass the `position` of a record, or null to begin at `from`');
   const stop = new AbortController();
   const records = read(gateways, topic, pathWithQuery(topic, options), options, stop);
   // A generator takes these calls only after the record that it waits for.

@@ -34,9 +34,8 @@ export interface Sender {
 export interface Entry extends Encoded {
   sender: Sender;
   receipt: Receipt | undefined;
-  isInFlight: boolean;
-  /** An earlier attempt has the outcome `unknown`. */
-  mayBeStored: boolean;
+  /** The requests that have carried it, and have brought neither its receipt nor a refusal. */
+  undecided: number;
 }
 
 interface Destination {
@@ -168,7 +167,6 @@ class Lane {
   /** Ends the request, and gives up all messages. */
   takeAll(): Entry[] {
     const entries = [...this.#batch, ...this.#waiting].filter(isOpen);
-    for (const entry of entries) entry.mayBeStored ||= entry.isInFlight;
     [this.#batch, this.#waiting] = [[], []];
     this.#request.abort();
     return entries;
@@ -231,27 +229,29 @@ class Lane {
   }
 
   async #attempt(send: Send): Promise<void> {
-    const open = this.#batch.filter(isOpen);
-    if (open.length === 0) return;
-    const body = `{"records":[${open.map(({ json }) => json).join()}]}`;
-    const onConnect = (): void => open.forEach((entry) => (entry.isInFlight = true));
+    if (!this.#batch.some(isOpen)) return;
+    let open: Entry[] = [];
+    // Connecting may take long, and a call that ends meanwhile is reported as not applied.
+    const body = (): string => {
+      open = this.#batch.filter(isOpen);
+      for (const entry of open) entry.undecided++;
+      return `{"records":[${open.map(({ json }) => json).join()}]}`;
+    };
     let results: Result[] | undefined;
     try {
-      ({ results } = JSON.parse(await text(await send({ method: 'POST', path: this.to.path, body, onConnect }))) as { results?: Result[] });
+      ({ results } = JSON.parse(await text(await send({ method: 'POST', path: this.to.path, body }))) as { results?: Result[] });
       if (results?.length !== open.length) throw new Error('the response has no receipt; is this a Quorate gateway?');
     } catch (error) {
-      const isUnknown = !(error instanceof QuorateError) || error.outcome !== 'not_applied';
-      for (const entry of open) [entry.mayBeStored, entry.isInFlight] = [entry.mayBeStored || isUnknown, false];
+      if (error instanceof QuorateError && error.outcome === 'not_applied') for (const entry of open) entry.undecided--;
       throw error;
     }
     const failed: [Entry, QuorateError][] = [];
     results.forEach((result, at) => {
       const entry = open[at] as Entry;
-      entry.isInFlight = false;
+      if (!('error' in result) || result.error.outcome === 'not_applied') entry.undecided--;
       // A request that was aborted for another lane may have been answered all the same.
       if (entry.receipt) return;
       if ('error' in result) {
-        entry.mayBeStored ||= result.error.outcome !== 'not_applied';
         failed.push([entry, fromProblem(result.error)]);
         return;
       }

@@ -1,9 +1,10 @@
-// The calls that are one request and its response.
+// The calls that ask a gateway and return its answer.
 
-import { QuorateError, Refusal } from './errors.js';
-import type { Gateways } from './gateways.js';
+import { json } from 'node:stream/consumers';
+import { Refusal, UnusableGateway } from './errors.js';
+import type { Gateways, Send } from './gateways.js';
 import { toBuffer } from './message.js';
-import { BYTES, check, OBJECT, pathOf } from './options.js';
+import { BYTES, check, OBJECT, pathOf, withoutNulls } from './options.js';
 import { type Bytes, StoredRecord, type WireRecord } from './records.js';
 
 export interface CallOptions {
@@ -22,7 +23,7 @@ export interface TopicSettings {
   record_bytes_max?: number | string;
   segment_age_ms?: number | string;
   dedup_window_ms?: number | string;
-  dedup_ids_max?: number;
+  dedup_ids_max?: number | 'none';
 }
 
 export interface CreatedTopic {
@@ -53,16 +54,19 @@ export interface TopicDescription {
   [field: string]: unknown;
 }
 
-const UNKNOWN_KEY = 'QRT-0408';
+/** The code for an unknown key, and also for an unknown path. */
+const NOT_FOUND = 'QRT-0408';
+/** An empty segment, `.` or `..`, which a proxy that decodes the path removes. */
+const REMOVABLE_SEGMENT = /(^|[/\\])\.{0,2}([/\\]|$)/;
 
 export async function ping(gateways: Gateways, signal?: AbortSignal): Promise<void> {
   // Unlike the health checks this needs valid credentials and a broker, but no permission.
   await gateways.ask('ping', { method: 'GET', path: '/v1/topics' }, signal);
 }
 
-export async function createTopic(gateways: Gateways, topic: string, settings: TopicSettings, signal?: AbortSignal): Promise<CreatedTopic> {
+export async function createTopic(gateways: Gateways, topic: string, settings: object, signal?: AbortSignal): Promise<CreatedTopic> {
   check('the settings of a topic', settings, OBJECT);
-  const request = { method: 'PUT', path: pathOf('topic', topic), body: JSON.stringify(settings) };
+  const request = { method: 'PUT', path: pathOf('topic', topic), body: JSON.stringify(withoutNulls(settings)) };
   return (await gateways.ask(`creating ${topic}`, request, signal)) as CreatedTopic;
 }
 
@@ -71,16 +75,35 @@ export async function describeTopic(gateways: Gateways, topic: string, signal?: 
   return (await gateways.ask(`describing ${topic}`, request, signal)) as TopicDescription;
 }
 
+function escaped(bytes: Buffer): string {
+  return bytes.toString('hex').replace(/../g, '%$&');
+}
+
 export async function get(gateways: Gateways, topic: string, key: Bytes, signal?: AbortSignal): Promise<StoredRecord | null> {
   check('the key', key, BYTES);
-  const hex = toBuffer(key).toString('hex');
-  if (hex === '') throw new TypeError('the key is empty');
-  const request = { method: 'GET', path: `${pathOf('topic', topic)}/keys/${hex.replace(/../g, '%$&')}` };
-  try {
-    return new StoredRecord((await gateways.ask(`getting a key of ${topic}`, request, signal)) as WireRecord);
-  } catch (error) {
-    const cause = error instanceof QuorateError ? error.cause : undefined;
-    if (cause instanceof Refusal && cause.status === 404 && cause.code === UNKNOWN_KEY) return null;
-    throw error;
-  }
+  if (typeof key === 'string' && !key.isWellFormed()) throw new TypeError('the key has half of a surrogate pair');
+  const bytes = Buffer.from(toBuffer(key));
+  if (bytes.length === 0) throw new TypeError('the key is empty');
+  // With an escape in the topic, a proxy that encodes the path again gets no answer about a key.
+  const path = pathOf('topic', topic).replace(/(?<=\/topics\/)[^%]/, (first) => escaped(Buffer.from(first)));
+  const find = async (send: Send, wanted: Buffer): Promise<StoredRecord | null> => {
+    try {
+      const response = await send({ method: 'GET', path: `${path}/keys/${escaped(wanted)}` });
+      const wire = (await json(response)) as WireRecord | null;
+      const record = wire?.topic === topic ? new StoredRecord(wire) : undefined;
+      if (record?.key?.equals(wanted)) return record;
+    } catch (error) {
+      if (!(error instanceof Refusal && error.status === 404 && error.code === NOT_FOUND)) throw error;
+      if (error.message.startsWith(`${topic} has no message with this key`)) return null;
+    }
+    const help = 'let the proxy pass on the URI without decoding it, and check the path of the gateway';
+    throw new UnusableGateway(`the answer is about another key or path; ${help}`, { code: 'EPROTO' });
+  };
+  return gateways.inTurn(`getting a key of ${topic}`, signal, async (send) => {
+    const record = await find(send, bytes);
+    // The gateway does not name the key that it lacks, which may be what a proxy has left of this
+    // one. Behind such a proxy, a key with a slash is an unknown path.
+    if (!record && REMOVABLE_SEGMENT.test(bytes.toString())) await find(send, Buffer.from('a/b'));
+    return record;
+  });
 }

@@ -8,7 +8,8 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import type { ServerResponse } from 'node:http';
 import { request as forward } from 'node:https';
 import { createRequire } from 'node:module';
-import { type AddressInfo, createServer } from 'node:net';
+import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { posix } from 'node:path';
 import { type Duplex, PassThrough, Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { test } from 'node:test';
@@ -20,6 +21,7 @@ import { ca, call, connect, createTopic, environment, expiringToken, gateways, k
 
 const packageFile = (path: string): URL => new URL(path, import.meta.resolve('quorate'));
 const { chunks } = (await import(packageFile('http.js').href)) as typeof import('../dist/http.js');
+const { Credentials } = (await import(packageFile('credentials.js').href)) as typeof import('../dist/credentials.js');
 const { encode, partitionOf } = (await import(packageFile('message.js').href)) as typeof import('../dist/message.js');
 const { frames } = (await import(packageFile('websocket.js').href)) as typeof import('../dist/websocket.js');
 
@@ -144,6 +146,48 @@ test('silent gateway is given up, also by waiting calls', async (t) => {
   assert.equal((await publishing).offset, 0);
 });
 
+test('call that ends while its request connects is not sent', async (t) => {
+  const sent: string[] = [];
+  const { server } = await standIn(t, async (request, response) => {
+    const { records } = JSON.parse(await text(request)) as { records: { value: string }[] };
+    sent.push(...records.map(({ value }) => value));
+    response.end(JSON.stringify({ results: records.map(() => RECEIPT) }));
+  });
+  // As with a paused broker, the connection is accepted and the handshake waits.
+  const paused = createServer({ pauseOnConnect: true }).listen(0, '127.0.0.1');
+  t.after(() => paused.close());
+  await once(paused, 'listening');
+  const [stop, shared] = [new AbortController(), connect({ gateways: [`https://127.0.0.1:${(paused.address() as AddressInfo).port}`] })];
+  const [ended, kept] = [shared.publish('t', { value: 'ended' }, { signal: stop.signal }), shared.publish('t', { value: 'kept' })];
+  const [socket] = (await once(paused, 'connection')) as [Socket];
+  stop.abort();
+  await assert.rejects(ended);
+  server.emit('connection', socket);
+  await kept;
+  assert.deepEqual(sent, ['kept']);
+});
+
+test('refusal does not undo an earlier request without a definite answer', async (t) => {
+  const refusal = { status: 400, code: 'QRT-0408', detail: 'refused', retryable: false, outcome: 'not_applied' };
+  const problem = (fields: object) => (response: ServerResponse) =>
+    response.writeHead(400, { 'content-type': 'application/problem+json' }).end(JSON.stringify(fields));
+  const firsts: [(response: ServerResponse) => unknown, string][] = [
+    [(response) => response.destroy(), 'unknown'],
+    [(response) => response.writeHead(502).end(), 'unknown'],
+    [(response) => response.end('{"results":[]}'), 'unknown'],
+    [problem({ status: 504, detail: 'from a proxy' }), 'unknown'],
+    [problem({ ...refusal, outcome: 'unknown' }), 'unknown'],
+    [problem({ ...refusal, status: 503 }), 'not_applied'],
+  ];
+  for (const [first, outcome] of firsts) {
+    const answers = [first];
+    const { url } = await standIn(t, (request, response) => text(request).then(() => (answers.shift() ?? problem(refusal))(response)));
+    const shared = connect({ gateways: [url] });
+    // The refusal of the shared request splits it.
+    await Promise.all(numbers(3).map((json) => assert.rejects(shared.publish('t', { json }), { outcome })));
+  }
+});
+
 test('single calls share requests, and keep their order through lost responses', async (t) => {
   await client.createTopic('shared');
   let requests = 0;
@@ -229,6 +273,57 @@ test('topics are created and described, and keys read, below a path', async (t) 
   await below.publish('prices', [{ key: '../ä b', json: 3 }, { key: 'gone', value: null }]);
   assert.deepEqual([(await below.get('prices', '../ä b'))?.json(), await below.get('prices', 'gone')], [3, null]);
   await assert.rejects(below.get('missing', 'a'), { code: 'QRT-040A' });
+});
+
+test('get gives no wrong answer behind a proxy that changes the path', async (t) => {
+  let change = (path: string): string => encodeURI(posix.normalize(decodeURIComponent(path)));
+  const { url } = await standIn(t, ({ url = '', headers }, response) => {
+    const path = change(url);
+    forward(gateways[0] ?? '', { path, headers, ca }, (answer) => answer.pipe(response.writeHead(answer.statusCode ?? 0, answer.headers))).end();
+  });
+  const changed = ['a/b', '/etc/x', 'x/../b', '/b', 'x/../none', './none', '/none', '.', '..', '../records', '../../other/keys/b'];
+  for (const topic of ['paths', 'other']) {
+    await client.createTopic(topic, { storage: 'compacted' });
+    await client.publish(topic, ['b', ...changed].map((key) => ({ key, value: key })));
+  }
+  const proxied = connect({ gateways: [url] });
+  for (const key of changed) {
+    await assert.rejects(proxied.get('paths', key), { code: 'EPROTO', message: /another key or path/ }, key);
+    assert.equal((await connect({ gateways: [url, ...gateways] }).get('paths', key))?.text(), key);
+  }
+  assert.deepEqual([(await proxied.get('paths', 'b'))?.text(), await proxied.get('paths', 'none'), await client.get('paths', '/c')], ['b', null, null]);
+  change = encodeURI;
+  await assert.rejects(proxied.get('paths', 'b'), /%70aths/);
+});
+
+test('null is not set, also in settings and for TypeScript', async () => {
+  await client.createTopic('nulls', { partitions: null, dedup_ids_max: 'none' }, { signal: null });
+  await client.publish('nulls', { json: 1, partition: null, ttlMs: null, delayMs: null, headers: null }, { ack: null });
+  await new Client({ gateways, token, ca, tokenFile: null }).createTopic('nulls', null);
+  assert.equal((await take(1, client.subscribe('nulls', { from: 'earliest', after: null })))[0]?.json(), 1);
+  const stop = new AbortController();
+  await client.run('nulls', ['nulls'], () => stop.abort(), { parallel: null, settings: { dead_letter: null }, signal: stop.signal });
+});
+
+test('text fits into a request if its bytes do', async () => {
+  await client.createTopic('escaped');
+  const value = '\x01'.repeat(900_000);
+  await client.publish('escaped', { value });
+  assert((await take(1, client.subscribe('escaped', { from: 'earliest' })))[0]?.text() === value);
+  const texts = [value.slice(0, 16_384), value.slice(0, 16_385), 'é'.repeat(16_385)];
+  assert.deepEqual(texts.map((value) => encode({ value }).json.includes('value_base64')), [false, true, false]);
+});
+
+test('source of a token without a known end is asked again after a minute', async (t) => {
+  t.mock.timers.enable({ apis: ['Date'] });
+  let asked = 0;
+  const credentials = new Credentials({ ca, token: () => `token-${++asked}` }, 60_000, (message) => assert.fail(message));
+  for (const [ms, expected] of [[0, 1], [59_999, 1], [1, 2]] as const) {
+    t.mock.timers.tick(ms);
+    await credentials.token();
+    await setImmediate();
+    assert.equal(await credentials.token(), `token-${expected}`);
+  }
 });
 
 test('token is read again, and its end interrupts no job', async () => {
@@ -321,6 +416,10 @@ test('errors name the cause and never the token', async (t) => {
     [() => client.publish('errors', { value: 'x', id: '7' }), /must be a UUID/],
     [() => client.publish('errors', { json: undefined }), /either `value` or `json`/],
     [() => client.publish('errors', { value: {} } as never), /must be a string, a Uint8Array/],
+    [() => client.publish('errors', { value: new Uint16Array(1) } as never), /not Uint16Array/],
+    [() => client.get('errors', new Uint16Array(1) as never), /not Uint16Array/],
+    [() => client.get('errors', '🍏'.slice(0, 1)), /half of a surrogate pair/],
+    [() => client.subscribe('errors', { after: '' }), /`after` is empty/],
     [() => client.publish('errors', { value: '', ttl: 5 } as never), /no other fields/],
     [() => client.publish('errors', { value: '', ttlMs: NaN }), /ttlMs is NaN/],
     [() => client.publish('errors', message, { id: messageId('1') } as never), /use `id` in the message/],
