@@ -128,7 +128,7 @@ function toWire(name: string, bytes: unknown): WireHeader {
   throw new TypeError(`${name} has half of a surrogate pair, as after a cut inside an emoji; repair it with toWellFormed()`);
 }
 
-/** JSON takes up to six bytes for a character, so a text could exceed a limit that its bytes keep. */
+/** JSON takes up to six bytes for a character, so a text could exceed the limit of a request. */
 function isShorterAsBase64(text: string): boolean {
   return text.length > SHORT_TEXT_MAX && Buffer.byteLength(JSON.stringify(text)) > (Buffer.byteLength(text) * 4) / 3;
 }
