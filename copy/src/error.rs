@@ -57,6 +57,12 @@ pub fn with_cluster_options(text: &str, options: &str) -> String {
     parts.collect::<Vec<_>>().join("`")
 }
 
+/// Only then is it worth deleting points. A full bucket may answer like one that denies the access.
+fn may_lack_space(action: &str, cause: &str) -> bool {
+    (action.starts_with("write ") || action.starts_with("create "))
+        && !cause.starts_with("Permission denied")
+}
+
 impl Error {
     /// A refusal, with the next step.
     pub fn refused(message: impl Into<String>, help: impl Into<String>) -> Self {
@@ -71,8 +77,11 @@ impl Error {
     pub fn help(&self) -> Option<&str> {
         match self {
             Self::Cluster(error) => error.help(),
-            Self::Store { .. } => Some(
+            Self::Store { action, cause } if may_lack_space(action, cause) => Some(
                 "check that the store is reachable, permits the access and has space, which `quorate backup prune --keep TIME` frees; the same command continues",
+            ),
+            Self::Store { .. } => Some(
+                "check that the store is reachable and permits the access; the same command continues",
             ),
             Self::Damaged { .. } => Some(
                 "`quorate backup verify` names the last good point, and `quorate backup restore --point` restores it; of several sources, leave the damaged one out",
@@ -101,5 +110,29 @@ impl Error {
             format!("another process writes to the backup {location}"),
             "stop that process, or choose another destination",
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pruning_is_suggested_only_if_space_may_help() {
+        let (denied, full) = (13, 28);
+        for (action, code, is_suggested) in [
+            ("read a", denied, false),
+            ("list a", denied, false),
+            ("write a", denied, false),
+            ("write a", full, true),
+            ("create a", full, true),
+        ] {
+            let error = Error::store(action, std::io::Error::from_raw_os_error(code));
+            assert_eq!(
+                error.help().unwrap().contains("prune"),
+                is_suggested,
+                "{error}"
+            );
+        }
     }
 }

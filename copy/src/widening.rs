@@ -1,11 +1,11 @@
-//! Compares two sets of access rules. Administrators can change the rules, so only what clients may
-//! do counts.
+//! Compares two sets of access rules, or of quotas. Administrators can change the rules, so only
+//! what clients may do counts.
 
 use std::fmt;
 
 use quorate_protocol::internal::shell_word;
 
-use crate::point::RulePoint;
+use crate::point::{QuotaPoint, RulePoint, TopicQuotaPoint};
 
 const ALL: [&str; 6] = ["publish", "consume", "see", "create", "alter", "delete"];
 const GROUP: &str = "group:";
@@ -80,6 +80,66 @@ pub(crate) fn widenings<'a>(old: &'a [RulePoint], new: &'a [RulePoint]) -> Vec<W
     lifted
         .chain(new.iter().filter(is_granted).map(Widening::Granted))
         .collect()
+}
+
+/// A quota of either kind. A higher limit allows more, and `u64::MAX` is none.
+pub(crate) struct QuotaLimits {
+    /// As `quorate quota` takes it.
+    pattern: String,
+    limits: [u64; 4],
+}
+
+impl QuotaLimits {
+    fn new(pattern: String, limits: [Option<u64>; 4]) -> Self {
+        let limits = limits.map(|limit| limit.unwrap_or(u64::MAX));
+        Self { pattern, limits }
+    }
+
+    pub(crate) fn of_principals(quota: &QuotaPoint) -> Self {
+        let connections = quota.connections.map(u64::from);
+        Self::new(
+            quota.principals.clone(),
+            [quota.publish, quota.deliver, connections, None],
+        )
+    }
+
+    pub(crate) fn of_topics(quota: &TopicQuotaPoint) -> Self {
+        let limits = [
+            quota.bytes,
+            quota.topics.map(u64::from),
+            quota.partitions.map(u64::from),
+            quota.min_replicas.map(|min| u64::MAX - u64::from(min)),
+        ];
+        Self::new(format!("topic:{}", quota.pattern), limits)
+    }
+}
+
+/// What happens to each of the `old` quotas that lets clients do more under the `new` ones, which
+/// are of the same kind. Like [`widenings`], it may name one whose effect another cancels.
+pub(crate) fn quota_widenings(old: &[QuotaLimits], new: &[QuotaLimits]) -> Vec<String> {
+    let mut found = Vec::new();
+    for quota in old.iter().filter(|quota| quota.limits != [u64::MAX; 4]) {
+        let name = &quota.pattern;
+        match new.iter().find(|other| other.pattern == *name) {
+            None => found.push(format!("the quota {name} is removed")),
+            Some(same)
+                if same
+                    .limits
+                    .iter()
+                    .zip(quota.limits)
+                    .any(|(new, old)| *new > old) =>
+            {
+                found.push(format!("the quota {name} allows more"));
+            }
+            Some(_) => {}
+        }
+        // Only the quota with the longest pattern applies.
+        let exceptions = new.iter().map(|other| &other.pattern).filter(|pattern| {
+            covers(name, pattern) && old.iter().all(|known| known.pattern != **pattern)
+        });
+        found.extend(exceptions.map(|other| format!("the quota {name} stops applying to {other}")));
+    }
+    found
 }
 
 /// The rules that apply to `topic`, as rules for the topic `name` alone.
@@ -158,6 +218,35 @@ mod tests {
             }
         };
         text.split_terminator(';').map(rule).collect()
+    }
+
+    #[test]
+    fn only_quotas_that_let_a_client_do_more_are_named() {
+        let quota = |pattern: &str, bytes, min_replicas| {
+            QuotaLimits::of_topics(&TopicQuotaPoint {
+                pattern: pattern.to_owned(),
+                bytes,
+                min_replicas,
+                ..TopicQuotaPoint::default()
+            })
+        };
+        let same = || quota("a.*", Some(5), Some(2));
+        let more = "the quota topic:a.* allows more";
+        for (new, named) in [
+            (vec![same(), quota("b", None, None)], ""),
+            (vec![quota("a.*", Some(4), Some(3))], ""),
+            (vec![quota("a.*", Some(6), Some(2))], more),
+            (vec![quota("a.*", None, Some(2))], more),
+            (vec![quota("a.*", Some(5), Some(1))], more),
+            (vec![], "the quota topic:a.* is removed"),
+            (
+                vec![same(), quota("a.b", None, None)],
+                "the quota topic:a.* stops applying to topic:a.b",
+            ),
+        ] {
+            let old = [same(), quota("a.exempt", None, None)];
+            assert_eq!(quota_widenings(&old, &new).join(", "), named);
+        }
     }
 
     #[test]

@@ -829,6 +829,80 @@ async fn mirror_changes_own_groups_and_rules_only_after_a_yes() {
 }
 
 #[quorate_tests::test]
+async fn mirror_lifts_own_quotas_only_after_a_yes() {
+    let pair = Pair::start(1).await;
+    let (operator, adopt) = (&pair.operator, format!("{ONCE} --adopt --rules"));
+    pair.all_ok(&[
+        "topic create orders",
+        "quota set client/app --publish 2MiB/s",
+        "topic create own --context standby",
+        "quota set topic:own --bytes 1GiB --context standby",
+        "quota set client/web --publish 1MiB/s --context standby",
+        "quota set client/app --publish 1MiB/s --context standby",
+    ])
+    .await;
+    let listed = [
+        "quota topic:own is removed",
+        "quota client/web is removed",
+        "quota client/app allows more",
+    ];
+    operator.expect(&adopt, 2, &listed).await;
+    let quotas = "quota list --context standby";
+    operator
+        .expect(quotas, 0, &["topic:own", "client/web"])
+        .await;
+    operator.expect(&format!("{adopt} --yes"), 0, &listed).await;
+    assert!(!operator.ok(quotas).await.contains("client/web"));
+    operator.ok(&adopt).await;
+}
+
+#[quorate_tests::test]
+async fn own_group_gets_positions_only_after_a_yes() {
+    let pair = Pair::start(1).await;
+    let (operator, adopt) = (&pair.operator, format!("{ONCE} --adopt"));
+    let consume = "sub orders --group billing --count 1";
+    let position = async || {
+        let copies = pair.target.copies();
+        let copy = copies.list().await.unwrap().remove(0);
+        let partition = copies.partition(&copy.name, copy.id, 0);
+        let positions = partition.state_with_positions().await.unwrap().positions;
+        positions.get("billing").map(|at| at.next().get())
+    };
+    pair.all_ok(&[
+        "topic create orders --partitions 1",
+        "pub orders --sequence --count 5",
+        "topic create own --context standby",
+        "pub own entry --context standby",
+        "sub own --group billing --count 1 --context standby",
+        &adopt,
+        consume,
+    ])
+    .await;
+    let listed = ["billing of `standby` gets the positions"];
+    operator.expect(&adopt, 2, &listed).await;
+    operator
+        .expect(ONCE, 3, &["does not get the positions", "--once --adopt"])
+        .await;
+    assert_eq!(position().await, None);
+    operator.expect(&format!("{adopt} --yes"), 0, &listed).await;
+    assert_eq!(position().await, Some(1));
+    pair.all_ok(&[consume, ONCE]).await;
+    assert_eq!(position().await, Some(2));
+
+    pair.all_ok(&[consume, "group set billing retry_attempts_max=2 --yes"])
+        .await;
+    operator
+        .expect(ONCE, 3, &["does not get retry_attempts_max=2"])
+        .await;
+    assert_eq!(position().await, Some(2));
+    operator.ok("group delete billing --yes").await;
+    operator
+        .expect(ONCE, 0, &["loses its positions in the copies"])
+        .await;
+    assert_eq!(position().await, None);
+}
+
+#[quorate_tests::test]
 async fn revocations_reach_the_standby_during_a_long_round() {
     let pair = Pair::start(1).await;
     let operator = &pair.operator;

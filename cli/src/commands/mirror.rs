@@ -51,7 +51,7 @@ pub(crate) struct Arguments {
     /// Make a cluster that has topics of its own the standby. Later runs know it by its copies
     #[arg(long, requires = "once")]
     adopt: bool,
-    /// Do not ask before --adopt changes groups of the standby, or widens its rules
+    /// Do not ask before --adopt changes the standby's groups, or widens rules or quotas
     #[arg(short, long, requires = "adopt")]
     yes: bool,
     /// Give new copies this many replicas, not as many as their source has
@@ -196,7 +196,7 @@ fn confirm_adoption(
     output: &Output,
 ) -> Result<(), Failure> {
     for change in changes {
-        output.remark(change, "this also applies to the cluster's own topics");
+        output.remark(change, "this affects the cluster's own clients");
     }
     let to = &arguments.to;
     if arguments.yes
@@ -204,8 +204,9 @@ fn confirm_adoption(
     {
         return Ok(());
     }
-    let message =
-        format!("--adopt would change groups or widen rules of `{to}`; nothing was changed");
+    let message = format!(
+        "--adopt would change groups, or widen rules or quotas of `{to}`; nothing was changed"
+    );
     let failure = Failure::new(ErrorCode::PRECONDITION_FAILED, Exit::Usage, message);
     Err(failure.with_help("check --from and --to; to accept the changes, add --yes"))
 }

@@ -271,3 +271,69 @@ async fn readers_that_expiry_overtakes_say_so_and_go_on() {
     }
     desk.run(&restore("c")).await.says(0, "log start 1, end 2");
 }
+
+#[quorate_tests::test]
+async fn advice_names_what_only_damaged_points_have() {
+    let desk = Desk::open().await;
+    desk.grow(0..1).await;
+    desk.damage("/topics/");
+    desk.site.json(0, "topic create lost").await;
+    desk.site.publish("lost", 1, 0..3).await;
+    desk.create("").await.says(0, "point 2");
+    desk.site.json(0, "topic delete lost -y").await;
+    desk.create("--anew orders").await.says(0, "point 3");
+    let verified = desk.run(&desk.verify).await;
+    verified.says(
+        1,
+        "only damaged points have lost; restore what you need first",
+    );
+    verified.says(1, "also their intact topics");
+    let restore = verified.suggested("quorate backup restore");
+    desk.run(&restore).await.says(0, "restored 1 topic");
+    let prune = verified.suggested("quorate backup prune");
+    desk.run(&prune).await.says(0, "deleted 2 points");
+    assert_eq!(desk.site.records("lost").await.len(), 3);
+}
+
+#[quorate_tests::test]
+async fn suggested_anew_works_after_a_damaged_topic_was_deleted() {
+    let desk = Desk::open().await;
+    desk.site.json(0, "topic create gone").await;
+    desk.site.publish("gone", 1, 0..1).await;
+    desk.grow(0..1).await;
+    for topic in desk.site.client.copies().topics().await.unwrap() {
+        desk.damage(&format!("/topics/{}/", topic.id));
+    }
+    desk.site.json(0, "topic delete gone -y").await;
+    let anew = desk.run(&desk.verify).await.suggested("--anew");
+    assert_eq!(anew, "--anew gone,orders");
+    desk.create(&anew)
+        .await
+        .says(0, "gone is not in the cluster any more");
+    desk.run(&desk.verify)
+        .await
+        .says(1, "the newest point is intact");
+    assert_eq!(desk.restored(&desk.restore, "again").await, 1);
+}
+
+#[quorate_tests::test]
+async fn advice_fits_no_key_a_partial_copy_and_a_refused_read() {
+    let desk = Desk::open().await;
+    desk.grow(0..2).await;
+    let whole = desk.mock.state.lock().objects.clone();
+    let last = whole.keys().rfind(|name| name.contains("/topics/"));
+    desk.mock.state.lock().objects.remove(last.unwrap());
+    let (keyless, key) = desk.verify.split_once(" --identity ").unwrap();
+    let verified = desk.run(keyless).await;
+    verified.says(1, "repeat the copy");
+    let restore = verified.suggested("quorate backup restore");
+    assert_eq!(desk.restored(&restore.replace("FILE", key), "a").await, 1);
+    desk.mock.state.lock().objects = whole;
+    desk.run(keyless).await.says(0, "last good point 2");
+
+    desk.mock
+        .hook(|request, _| request.target.contains("/topics/").then_some(403));
+    let refused = desk.run(keyless).await;
+    refused.says(1, "permits the access");
+    assert!(!refused.stderr.contains("prune"), "{refused:?}");
+}

@@ -53,6 +53,10 @@ pub struct Verification {
     /// Set if there is damage, all points before this one are damaged, and all others intact.
     #[doc(hidden)]
     pub first_good: Option<u64>,
+    /// The topics that only points before `first_good` have, by the last point that has them
+    /// intact.
+    #[doc(hidden)]
+    pub last_copies: BTreeMap<u64, Vec<String>>,
     /// The topics of which the newest point needs a damaged file.
     #[doc(hidden)]
     pub damaged_topics: Vec<String>,
@@ -428,7 +432,7 @@ impl Verifier<'_> {
             self.found.damaged_topics = damaged.map(|topic| topic.name).collect();
             last_good = self.last_good_before(next_bad).await?;
         } else if !self.damaged.is_empty() {
-            self.found.first_good = self.first_good().await?;
+            self.find_first_good().await?;
         }
         if let Some((point, notes)) = last_good {
             (self.found.last_good, self.found.notes) = (Some(point), notes);
@@ -453,21 +457,34 @@ impl Verifier<'_> {
         Ok(last_good)
     }
 
-    /// The first good point, unless a later one is damaged.
-    async fn first_good(&self) -> Result<Option<u64>> {
+    /// Notes the first good point and what only earlier ones have, unless a later one is damaged.
+    async fn find_first_good(&mut self) -> Result<()> {
         let all = self.oldest..self.backup.head.newest_point + 1;
         let (mut points, mut first_good) = (self.backup.points_in(all), None);
+        let mut last_copies = BTreeMap::new();
         while let Some(point) = points.next().await {
             match point {
                 Ok((point, _)) if self.is_good(&point) => {
-                    first_good = first_good.or(Some(point.number))
+                    first_good = first_good.or(Some(point.number));
+                    for topic in &point.topics {
+                        last_copies.remove(&topic.id);
+                    }
                 }
-                Ok(_) | Err(Error::Damaged { .. }) if first_good.is_some() => return Ok(None),
-                Ok(_) | Err(Error::Damaged { .. }) => {}
+                Ok(_) | Err(Error::Damaged { .. }) if first_good.is_some() => return Ok(()),
+                Ok((point, _)) => {
+                    let topics = point.topics.into_iter();
+                    let intact = topics.filter(|topic| !self.needs_damaged_file(topic));
+                    last_copies.extend(intact.map(|topic| (topic.id, (point.number, topic.name))));
+                }
+                Err(Error::Damaged { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(first_good.filter(|first| *first > self.oldest))
+        self.found.first_good = first_good.filter(|first| *first > self.oldest);
+        for (point, name) in last_copies.into_values() {
+            self.found.last_copies.entry(point).or_default().push(name);
+        }
+        Ok(())
     }
 
     fn is_good(&self, point: &Point) -> bool {

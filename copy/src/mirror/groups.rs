@@ -25,7 +25,7 @@ enum Relation<'a> {
     Equal,
     /// It is missing, or is a copy with other settings.
     Outdated,
-    /// It is not, or not only, a copy, and differs.
+    /// It is not, or not only, a copy, and differs; or it is no copy, and would get positions.
     Own(&'a GroupPoint),
 }
 
@@ -61,22 +61,32 @@ impl<'a> TargetGroups<'a> {
     }
 
     /// What [`Self::write`] would change in a group of the target's own, if it may.
-    pub(super) async fn own_change(&self, group: &GroupPoint) -> Result<Option<String>> {
-        Ok(match self.relation(group).await? {
+    pub(super) async fn own_change(
+        &self,
+        group: &GroupPoint,
+        adds_positions: bool,
+    ) -> Result<Option<String>> {
+        Ok(match self.relation(group, adds_positions).await? {
             Relation::Own(own) if own.starts_like(group) => Some(format!(
                 "the group {} of {} gets {}",
                 group.name,
                 self.route.target_name,
-                differences(group, own)
+                self.changes(group, own, adds_positions)
             )),
             _ => None,
         })
     }
 
-    /// Makes the target have a group that can take the positions of `group`.
-    pub(super) async fn write(&self, group: &GroupPoint, may_change_own: bool) -> Result<()> {
+    /// Makes the target have a group that can take the positions of `group`. With
+    /// `adds_positions`, these are its first ones in the copies.
+    pub(super) async fn write(
+        &self,
+        group: &GroupPoint,
+        adds_positions: bool,
+        may_change_own: bool,
+    ) -> Result<()> {
         let target = &self.route.target_name;
-        match self.relation(group).await? {
+        match self.relation(group, adds_positions).await? {
             Relation::Equal => Ok(()),
             Relation::Own(own) if !own.starts_like(group) => Err(Error::refused(
                 format!("{target} has another group of this name, with another order or start"),
@@ -85,10 +95,11 @@ impl<'a> TargetGroups<'a> {
             Relation::Own(own) if !may_change_own => Err(Error::refused(
                 format!(
                     "{target} may use it for its own topics, so it does not get {}",
-                    differences(group, own)
+                    self.changes(group, own, adds_positions)
                 ),
                 "to accept that, run one round with --once --adopt",
             )),
+            Relation::Own(own) if own.settings == group.settings => Ok(()),
             Relation::Outdated | Relation::Own(_) => {
                 self.route
                     .target
@@ -98,10 +109,29 @@ impl<'a> TargetGroups<'a> {
         }
     }
 
-    async fn relation(&self, group: &GroupPoint) -> Result<Relation<'_>> {
+    /// Whether the target may have groups that the mirror did not create.
+    pub(super) const fn may_have_own(&self) -> bool {
+        !self.own_topics.is_empty()
+    }
+
+    fn changes(&self, group: &GroupPoint, own: &GroupPoint, adds_positions: bool) -> String {
+        let mut changes = differences(group, own);
+        if adds_positions && !own.is_same_group(group) {
+            changes.push(format!(
+                "the positions of the group in {}, which later rounds move and remove",
+                self.route.source_name
+            ));
+        }
+        changes.join(", ")
+    }
+
+    async fn relation(&self, group: &GroupPoint, adds_positions: bool) -> Result<Relation<'_>> {
         let Some(own) = self.present.get(&group.name) else {
             return Ok(Relation::Outdated);
         };
+        if adds_positions && !own.is_same_group(group) {
+            return Ok(Relation::Own(own));
+        }
         let is_equal = own.settings == group.settings && own.starts_like(group);
         if is_equal && own.authors == group.authors {
             return Ok(Relation::Equal);
@@ -141,7 +171,7 @@ impl<'a> TargetGroups<'a> {
 }
 
 /// The settings of `group` that `own` lacks.
-fn differences(group: &GroupPoint, own: &GroupPoint) -> String {
+fn differences(group: &GroupPoint, own: &GroupPoint) -> Vec<String> {
     let changed = group
         .settings
         .iter()
@@ -152,5 +182,5 @@ fn differences(group: &GroupPoint, own: &GroupPoint) -> String {
         }
         _ => format!("{name}={value}"),
     });
-    texts.collect::<Vec<_>>().join(", ")
+    texts.collect()
 }

@@ -64,8 +64,8 @@ pub struct MirrorRound {
     pub notes: Vec<String>,
     /// Whether the source has a topic that the patterns choose.
     pub has_chosen: bool,
-    /// The round has written nothing, because an adoption would change groups or widen rules of
-    /// the target. `lacks` lists these changes.
+    /// The round has written nothing, because an adoption would change groups, or widen rules or
+    /// quotas of the target. `lacks` lists these changes.
     #[doc(hidden)]
     pub needs_confirmation: bool,
 }
@@ -192,7 +192,7 @@ impl Mirror {
         };
         let own_topics = target.own_topics(&source);
         round.lacks = self
-            .changes_to_confirm(&point, &standby, &own_topics)
+            .changes_to_confirm(&point, &census, &standby, &own_topics)
             .await?;
         if !round.lacks.is_empty() {
             round.needs_confirmation = true;
@@ -220,6 +220,7 @@ impl Mirror {
     async fn changes_to_confirm(
         &self,
         point: &Point,
+        census: &Census,
         standby: &Standby,
         own_topics: &OwnTopics,
     ) -> Result<Vec<String>> {
@@ -228,14 +229,27 @@ impl Mirror {
             return Ok(changes);
         }
         let present = TargetGroups::read(&self.route, own_topics).await?;
+        let used = groups_with_positions(point);
         for group in self.chosen_groups(point) {
-            changes.extend(present.own_change(&group).await?);
+            changes.extend(
+                present
+                    .own_change(&group, used.contains(&group.name))
+                    .await?,
+            );
         }
         if let Some(access) = &point.access
             && self.copies_rules
-            && *standby == Standby::Passive
+            && matches!(standby, Standby::Passive | Standby::Former)
         {
-            changes.extend(self.route.widenings(access).await?);
+            // A failback has its own check of the rules.
+            if *standby == Standby::Passive {
+                changes.extend(self.route.widenings(access).await?);
+            }
+            changes.extend(
+                self.route
+                    .quota_widenings(access, &census.topic_quotas)
+                    .await?,
+            );
         }
         Ok(changes)
     }
@@ -313,7 +327,10 @@ impl Mirror {
             Positions::Wait => result
                 .add("the positions of all groups wait until no topic lacks records".to_owned()),
             Positions::Follow => {
-                unfinished = self.copy_groups(&mut point, &groups, &mut result).await
+                if groups.may_have_own() {
+                    round.notes.extend(self.deleted_groups(&point));
+                }
+                unfinished = self.copy_groups(&mut point, &groups, &mut result).await;
             }
         }
         let mut complete = self.copy_positions(&point, positions, &mut result).await;
@@ -377,16 +394,36 @@ impl Mirror {
 
     /// All groups, or with patterns those that have a position in a chosen topic.
     fn chosen_groups(&self, point: &Point) -> Vec<GroupPoint> {
-        let partitions = point.topics.iter().flat_map(|topic| &topic.partitions);
-        let positions = partitions.flat_map(|partition| &partition.positions);
-        let used: BTreeSet<_> = positions.map(|position| &position.group).collect();
+        let used = groups_with_positions(point);
         let is_chosen =
             |group: &&GroupPoint| self.pairing.patterns.is_none() || used.contains(&group.name);
         point.groups.iter().filter(is_chosen).cloned().collect()
     }
 
-    /// Writes the groups that differ from the `present` ones. Removes the positions of groups that
-    /// cannot be written from `point`, and returns the topics that had one.
+    /// The groups that have a position in a copy. Only a mirror writes such a position, so for a
+    /// group of the target's own it shows that an operator has accepted this.
+    fn followed_groups(&self) -> BTreeSet<&String> {
+        self.topics
+            .values()
+            .flat_map(MirroredTopic::groups)
+            .collect()
+    }
+
+    /// One sentence for each group that loses its positions because the source has deleted it.
+    fn deleted_groups(&self, point: &Point) -> Vec<String> {
+        let (source, target) = (&self.route.source_name, &self.route.target_name);
+        let mut deleted = self.followed_groups();
+        for group in &point.groups {
+            deleted.remove(&group.name);
+        }
+        let notes = deleted.into_iter().map(|name| {
+            format!("the group {name} is not in {source} any more, so that of {target} loses its positions in the copies")
+        });
+        notes.collect()
+    }
+
+    /// Writes the groups that differ from the `present` ones. A group that cannot be written keeps
+    /// the positions that it has in the copies; returns the topics that this concerns.
     async fn copy_groups(
         &self,
         point: &mut Point,
@@ -394,15 +431,18 @@ impl Mirror {
         result: &mut Completeness,
     ) -> BTreeSet<TopicId> {
         let mut unfinished = BTreeSet::new();
+        let (used, followed) = (groups_with_positions(point), self.followed_groups());
         for group in self.chosen_groups(point) {
-            if let Err(error) = present.write(&group, self.is_confirmed).await {
+            let adds_positions = used.contains(&group.name) && !followed.contains(&group.name);
+            if let Err(error) = present
+                .write(&group, adds_positions, self.is_confirmed)
+                .await
+            {
                 result.add(lack(&format!("the group {}", group.name), &error));
                 for topic in &mut point.topics {
-                    for partition in &mut topic.partitions {
-                        let removed = partition
-                            .positions
-                            .extract_if(.., |position| position.group == group.name);
-                        unfinished.extend(removed.map(|_| topic.id));
+                    let mirrored = self.topics.get(&topic.id);
+                    if mirrored.is_some_and(|copy| copy.keep_positions(topic, &group.name)) {
+                        unfinished.insert(topic.id);
                     }
                 }
             }
@@ -442,6 +482,12 @@ impl Mirror {
         }
         complete
     }
+}
+
+fn groups_with_positions(point: &Point) -> BTreeSet<String> {
+    let partitions = point.topics.iter().flat_map(|topic| &topic.partitions);
+    let positions = partitions.flat_map(|partition| &partition.positions);
+    positions.map(|position| position.group.clone()).collect()
 }
 
 /// Returns why topics have failed.

@@ -9,7 +9,7 @@ use crate::mirror::standby::{OwnTopics, Standby};
 use crate::point::{AccessPoint, TopicQuotaPoint};
 use crate::source::SourceCluster;
 use crate::target::TargetCluster;
-use crate::widening::{Widening, of_topic, widenings};
+use crate::widening::{QuotaLimits, Widening, of_topic, quota_widenings, widenings};
 
 /// How often revocations are copied during a long round. The first round of a large cluster takes
 /// hours.
@@ -126,6 +126,37 @@ impl MirrorRoute {
             .map(|widening| {
                 format!("unlike the present rules of {target}, its new ones {widening}")
             })
+            .collect())
+    }
+
+    /// As [`Self::widenings`], for the quotas.
+    pub(super) async fn quota_widenings(
+        &self,
+        access: &AccessPoint,
+        topic_quotas: &[TopicQuotaPoint],
+    ) -> Result<Vec<String>> {
+        let client = self.target.client();
+        let present = AccessPoint::of(client).await?.quotas;
+        let [old, new] = [&present, &access.quotas].map(|quotas| {
+            quotas
+                .iter()
+                .map(QuotaLimits::of_principals)
+                .collect::<Vec<_>>()
+        });
+        let mut all = quota_widenings(&old, &new);
+        let present = client.admin().quotas().await?.topic_quotas.into_iter();
+        let present: Vec<_> = present.map(TopicQuotaPoint::from).collect();
+        let [old, new] = [present.as_slice(), topic_quotas].map(|quotas| {
+            quotas
+                .iter()
+                .map(QuotaLimits::of_topics)
+                .collect::<Vec<_>>()
+        });
+        all.extend(quota_widenings(&old, &new));
+        let target = &self.target_name;
+        Ok(all
+            .iter()
+            .map(|change| format!("in {target}, {change}"))
             .collect())
     }
 

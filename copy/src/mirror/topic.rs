@@ -41,6 +41,31 @@ impl MirroredTopic {
         open.or_else(|| self.stopped.as_ref().map(|(id, _)| *id)) == Some(copy)
     }
 
+    /// The groups that have a position in the copy.
+    pub(super) fn groups(&self) -> impl Iterator<Item = &String> {
+        let partitions = self.open.iter().flat_map(|open| &open.written);
+        partitions
+            .flat_map(|partition| &partition.positions)
+            .map(|position| &position.group)
+    }
+
+    /// Gives `group` the positions in `topic` that it has in the copy, so that they stay as they
+    /// are. Returns whether it has a position in either.
+    pub(super) fn keep_positions(&self, topic: &mut TopicPoint, group: &str) -> bool {
+        let mut written = self.open.iter().flat_map(|open| &open.written);
+        let mut has_position = false;
+        for PartitionPoint { positions, .. } in &mut topic.partitions {
+            has_position |= positions.extract_if(.., |new| new.group == group).count() > 0;
+            let mut held = written.next().into_iter().flat_map(|held| &held.positions);
+            if let Some(old) = held.find(|old| old.group == group) {
+                let at = positions.partition_point(|other| other.group < old.group);
+                positions.insert(at, old.clone());
+                has_position = true;
+            }
+        }
+        has_position
+    }
+
     /// Creates or changes the copy, which is `present`, and writes the records that it lacks.
     /// Afterwards, `topic` says what it holds.
     pub(super) async fn copy_records(

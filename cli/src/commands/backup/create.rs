@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use quorate::{Client, ErrorCode};
-use quorate_copy::{BackupJob, CopyProgress, Error, Expiry, SourceCluster, Store};
+use quorate_copy::{Backup, BackupJob, CopyProgress, Error, Expiry, SourceCluster, Store};
 use quorate_protocol::matches_pattern;
 
 use crate::client::settings::{self, PrivateKey, Target};
@@ -167,7 +167,19 @@ async fn open(
         check_any_matches(client, &arguments.topics).await?;
     }
     for pattern in arguments.anew.chunks(1) {
-        check_any_matches(client, pattern).await?;
+        match check_any_matches(client, pattern).await {
+            // `verify` has no cluster, so it also names topics that were deleted since.
+            Err(failure)
+                if failure.code() == ErrorCode::UNKNOWN_TOPIC
+                    && Box::pin(is_in_newest_point(&store, &pattern[0])).await =>
+            {
+                output.remark(
+                    &format!("{} is not in the cluster any more", pattern[0]),
+                    "the new point leaves it out; only earlier points have its records",
+                );
+            }
+            checked => checked?,
+        }
     }
     let (anew, keep) = (
         patterns(&arguments.anew)?,
@@ -183,6 +195,18 @@ async fn open(
         }
     }
     Ok(opened?.with_keep(keep).with_anew(anew))
+}
+
+/// Also `false` if there is no such point, or it cannot be read: the name is then refused.
+async fn is_in_newest_point(store: &Store, pattern: &str) -> bool {
+    let newest = async {
+        let backup = Backup::open(store.clone().without_decryption()).await?;
+        backup.point(*backup.points().end()).await
+    };
+    newest.await.is_ok_and(|point| {
+        let mut topics = point.topics.iter();
+        topics.any(|topic| matches_pattern(pattern, &topic.name))
+    })
 }
 
 async fn check_any_matches(client: &Client, patterns: &[String]) -> Result<(), Failure> {

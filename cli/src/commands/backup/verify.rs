@@ -75,7 +75,10 @@ pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failur
                 counted(found.damaged, "problem")
             );
             let failure = Failure::local(message).with_code(ErrorCode::CORRUPT_BATCH);
-            return Err(failure.with_help(repair(&found, &backup, &arguments.identities)));
+            return Err(failure.with_help(format!(
+                "if these files were copied from another place, repeat the copy; otherwise: {}",
+                repair(&found, &backup, &arguments.identities)
+            )));
         }
         let Some(point) = &found.last_good else {
             return Err(failed("the backup has no point".to_owned()).with_help(SEE_LOG));
@@ -131,11 +134,30 @@ fn check_copy_age(topic: &str, age: Duration, max: Duration) -> Result<(), Failu
 /// What to do about a damaged backup. No step costs a good point.
 fn repair(found: &Verification, backup: &Backup, identities: &Identities) -> String {
     let place = backup.arguments();
+    let (key, key_hint) = if backup.is_opaque() {
+        (" --identity FILE".to_owned(), " (FILE has the private key)")
+    } else {
+        (identities.words(), "")
+    };
+    let restore = format!("quorate backup restore {place}{key}");
     let anew = if backup.damage().is_some() {
         "keep this backup, and start one in an empty destination".to_owned()
     } else if let Some(point) = found.first_good {
+        let prune = format!(
+            "`quorate backup prune {place} --before {point}` deletes the damaged points, also their intact topics"
+        );
+        if found.last_copies.is_empty() {
+            return format!("the newest point is intact; {prune}, which later points have too");
+        }
+        let steps = found.last_copies.iter().map(|(point, topics)| {
+            let topics = shell_word(topics.join(","));
+            format!("`{restore} --point {point} --topics {topics}`")
+        });
+        let topics: Vec<_> = found.last_copies.values().flatten().cloned().collect();
         return format!(
-            "the newest point is intact; `quorate backup prune {place} --before {point}` deletes the damaged points, and no others"
+            "the newest point is intact, but only damaged points have {}; restore what you need first, with {}{key_hint}; after that, {prune}",
+            topics.join(", "),
+            steps.collect::<Vec<_>>().join(" and ")
         );
     } else if found.good_since_us.is_some() {
         return "the newest point is intact; keep all files, which earlier points may need, until --keep has deleted the damaged ones".to_owned();
@@ -148,8 +170,7 @@ fn repair(found: &Verification, backup: &Backup, identities: &Identities) -> Str
     };
     match &found.last_good {
         Some(point) => format!(
-            "{anew}; `quorate backup restore {place}{} --point {}` works",
-            identities.words(),
+            "{anew}; `{restore} --point {}` works{key_hint}",
             point.number
         ),
         None => format!("{anew}; --topics may still restore intact topics"),
