@@ -261,7 +261,7 @@ impl Follower {
         loop {
             let failure = self.follow().await.err();
             self.source.subscription.close();
-            match self.load_again(failure).await {
+            match Self::load_again(&self.table, failure).await {
                 Ok(source) => self.source = source,
                 Err(closed) => return closed,
             }
@@ -292,7 +292,7 @@ impl Follower {
     }
 
     /// Reads the topic as soon as that is possible. Fails only if the client is closed.
-    async fn load_again(&mut self, mut failure: Option<Error>) -> Result<TableSource> {
+    async fn load_again(table: &TableInner, mut failure: Option<Error>) -> Result<TableSource> {
         let mut backoff = Backoff::new(RELOAD_WAIT_MIN, RELOAD_WAIT_MAX);
         loop {
             if let Some(error) = failure {
@@ -300,16 +300,16 @@ impl Follower {
                     return Err(error);
                 }
                 if !error.is_retryable() {
-                    if self.table.failure.read().is_none() {
-                        let topic = &self.table.topic;
+                    if table.failure.read().is_none() {
+                        let topic = &table.topic;
                         tracing::warn!(topic, %error, "a table cannot follow its topic; will retry");
                     }
-                    self.table.fail(error);
+                    table.fail(error);
                 }
                 tokio::time::sleep(backoff.next_wait()).await;
-                self.table.handle.core.pool.connected().await;
+                table.handle.core.pool.connected().await;
             }
-            match self.table.load().await {
+            match table.load().await {
                 Ok(source) => return Ok(source),
                 Err(error) => failure = Some(error),
             }

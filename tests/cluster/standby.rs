@@ -709,17 +709,11 @@ async fn mirror_writes_only_into_the_standby_of_its_source() {
     let before = access("prod").await;
     operator.expect(swapped, 3, &["has rules of its own"]).await;
     operator.ok("topic create orders").await;
-    operator
-        .expect(swapped, 2, &["`prod` is not the standby of `standby`"])
-        .await;
+    let refusal = ["`prod` is not the standby of `standby`"];
+    operator.expect(swapped, 2, &refusal).await;
     operator.ok("topic create local --context standby").await;
-    operator
-        .expect(
-            ONCE,
-            2,
-            &["such as local", "fence --context standby`", "--adopt"],
-        )
-        .await;
+    let refusal = ["such as local", "fence --context standby`", "--adopt"];
+    operator.expect(ONCE, 2, &refusal).await;
     assert!(!access("standby").await.contains("laptop"));
     pair.all_ok(&[&format!("{ONCE} --adopt"), ONCE]).await;
     let copied = access("standby").await;
@@ -735,16 +729,11 @@ async fn mirror_writes_only_into_the_standby_of_its_source() {
         "acl allow client/visitor all * --trial 1h",
     ])
     .await;
-    operator
-        .expect(
-            &rules,
-            0,
-            &[
-                "client/laptop is banned in `standby`",
-                "--undo --context standby`",
-            ],
-        )
-        .await;
+    let notes = [
+        "client/laptop is banned in `standby`",
+        "--undo --context standby`",
+    ];
+    operator.expect(&rules, 0, &notes).await;
     let live = access("standby").await;
     assert!(
         live.contains("laptop") && live.contains("guest") && !live.contains("visitor"),

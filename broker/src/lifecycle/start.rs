@@ -95,9 +95,8 @@ async fn start(
     let client = bind(CLIENTS, config.listeners.client, &environment)?;
     let peer = bind(PEERS, config.listeners.peer, &environment)?;
     let starting_point = starting_point(&config, mode, fresh, &environment)?;
-    let stop = CancellationToken::new();
+    let (stop, transport) = (CancellationToken::new(), TaskTracker::new());
     let certificates = load_certificates(&config, &environment)?;
-    let transport = TaskTracker::new();
     let quic = quic_threads::start(config.node.threads, &transport, &stop);
     let startup = Startup {
         quic: quic.map_err(StartError::Threads)?,

@@ -78,11 +78,9 @@ impl Metadata {
         environment: Environment,
     ) -> Result<Self, MetadataStartError> {
         let origin = load_origin(&config, &environment).await?;
-        let newest_level = *config.feature_levels.end();
-        let applied = Arc::new(AppliedMetadata::new(
-            *config.feature_levels.start(),
-            environment.registry.fence(),
-        ));
+        let (first_level, newest_level) = config.feature_levels.clone().into_inner();
+        let fence = environment.registry.fence();
+        let applied = Arc::new(AppliedMetadata::new(first_level, fence));
         let proposer = open_metadata_group(&config, &environment, origin, &applied).await?;
         let registry = environment.registry.clone();
         registry.follow_feature_level(applied.watch_feature_level());

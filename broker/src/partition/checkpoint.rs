@@ -290,7 +290,7 @@ mod tests {
 
     fn largest_cursors() -> Cursors {
         let mut cursors = Cursors::default();
-        let groups = (0..CURSORS_MAX as u32).map(ConsumerGroupId::new);
+        let groups = (0..u32::try_from(CURSORS_MAX).unwrap()).map(ConsumerGroupId::new);
         for group in groups.clone() {
             let changes: Vec<_> = entries_of_one_cursor().map(|one| (group, one)).collect();
             cursors.apply(&encode_changes(&changes)).unwrap();

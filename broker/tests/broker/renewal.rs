@@ -207,6 +207,27 @@ fn client_of(broker: &Broker, dir: &Path) -> ClientBuilder {
         .key_file(dir.join("key.pem"))
 }
 
+#[cfg(target_os = "linux")]
+#[quorate_tests::test]
+async fn certificate_is_renewed_if_the_ca_cannot_be_stored() {
+    let (site, other) = (site(), Site::new());
+    let dir = issue(&site, (Role::Client, "till"), (DAY, DAY * 10));
+    let before = not_after(&dir.join("cert.pem"));
+    let cas = [&site, &other].map(|one| one.authorities().join("peer-ca.pem"));
+    let both = cas.each_ref().map(|file| fs::read(file).unwrap()).concat();
+    fs::write(&cas[0], both).unwrap();
+    let broker = site.start().await;
+    // Root may replace a read-only file, but not one that has no directory.
+    let ca = fs::File::open(dir.join("ca.pem")).unwrap();
+    fs::remove_file(dir.join("ca.pem")).unwrap();
+    let client = client_of(&broker, &dir)
+        .ca_file(format!("/dev/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&ca)));
+    let client = client.await.unwrap();
+    let error = client.renew_certificate().await.unwrap_err();
+    assert!(error.to_string().contains("was renewed, but"), "{error}");
+    assert!(not_after(&dir.join("cert.pem")) > before);
+}
+
 #[quorate_tests::test]
 async fn closing_finishes_a_renewal_that_is_due() {
     let site = site();

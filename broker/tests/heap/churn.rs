@@ -207,13 +207,17 @@ impl Churn {
         }
     }
 
+    #[expect(
+        clippy::print_stderr,
+        reason = "a test that hangs shows what is not freed"
+    )]
     async fn until(&self, most: Resources, is_reached: impl Fn(Resources) -> bool) {
         let mut samples = 0;
         eventually_every(SAMPLE_INTERVAL, &format!("at most {most:?}"), async || {
             let now = self.resources();
             samples += 1;
             if is_reached(now) || samples % FIRST_SAMPLES == 0 {
-                println!("{now:?}");
+                eprintln!("{now:?}");
             }
             is_reached(now).then_some(())
         })

@@ -346,3 +346,34 @@ fn group_names_are_reserved_listed_and_applied() {
     let longest = |bytes| home.run(&["acl", "allow", "*", "see", "--group", &"g".repeat(bytes)]);
     assert_eq!((longest(122).code, longest(123).code), (0, 2));
 }
+
+#[quorate_tests::test]
+fn pattern_deletes_the_groups_that_a_client_may_delete() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let run = |home: &Home, line: &str| home.run(&line.split(' ').collect::<Vec<_>>());
+    let team = joined(&home, "a");
+    for (who, line) in [
+        (&home, "acl allow client/a all a.*"),
+        (&home, "acl remove 1"),
+        (&home, "topic create a.t"),
+        (&home, "topic create b.t"),
+        (&home, "pub a.t x"),
+        (&home, "pub b.t x"),
+        (&home, "sub a.t b.t --group pod-0 --count 2"),
+        (&team, "sub a.t --group pod-1 --count 1"),
+    ] {
+        let ran = run(who, line);
+        assert_eq!(ran.code, 0, "{line}: {}", ran.stderr);
+    }
+    let deleted = run(&team, "group delete pod-* -y");
+    assert!(
+        deleted.stderr.contains("1 of 2 groups"),
+        "{}",
+        deleted.stderr
+    );
+    assert_eq!(deleted.code, 3);
+    let left = home.json(&["group", "list"]);
+    assert_eq!(left["groups"].as_array().unwrap().len(), 1);
+    assert_eq!(left["groups"][0]["name"], "pod-0");
+}

@@ -167,6 +167,8 @@ fn forge(path: &Path, format: u32, change: impl Fn(&str) -> String) {
     std::fs::write(path, forged).expect("written");
 }
 
+type Change<'a> = &'a dyn Fn(&str) -> String;
+
 #[tokio::test]
 async fn encrypted_part_fits_only_its_own_file() {
     let [dir, plain] = [(); 2].map(|()| tempfile::tempdir().unwrap());
@@ -183,7 +185,7 @@ async fn encrypted_part_fits_only_its_own_file() {
     let sealed = |text: &str| text.find(r#","sealed""#).unwrap();
     let first = String::from_utf8(good["points/000000000001.json"].clone()).unwrap();
     let of_first = &first[sealed(&first)..first.len() - 1];
-    let changes: [(u32, &dyn Fn(&str) -> String); 5] = [
+    let changes: [(u32, Change<'_>); 5] = [
         (3, &|text| text.replace("orders", "others")),
         (3, &|text| format!("{}{of_first}", &text[..sealed(text)])),
         (3, &|text| format!("{}}}", &text[..sealed(text)])),

@@ -83,8 +83,12 @@ impl ProducerCache {
                 }
                 // The topic may have been deleted in the meantime, and perhaps created again.
                 self.open.lock().topics.remove(key);
-                let producer = self.open(key, ack).await?;
-                return Ok(resend(&producer, messages, results).await);
+                return match self.open(key, ack).await {
+                    Ok(producer) => Ok(resend(&producer, messages, results).await),
+                    Err(error) if results.iter().all(was_outdated) => Err(error),
+                    // Some messages may be stored, and the others have their own errors.
+                    Err(_) => Ok(results),
+                };
             }
         };
         Ok(send(&producer, messages).await)

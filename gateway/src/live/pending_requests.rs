@@ -144,12 +144,8 @@ impl PendingRequests {
             }
             Request::Join(request) => {
                 for topic in &request.topics {
-                    app.authorize_stream(
-                        caller,
-                        Access::to(Permission::Subscribe)
-                            .on(topic)
-                            .in_group(&request.group),
-                    )?;
+                    let access = Access::to(Permission::Subscribe).on(topic);
+                    app.authorize_stream(caller, access.in_group(&request.group))?;
                 }
                 subscribers.groups.check_new(&request.group)?;
                 Box::pin(join(app.client_for(caller), request))

@@ -65,7 +65,8 @@ impl CertificateFile {
     pub(crate) fn install(self, renewed: &CertificateRenewed) -> Result<Duration> {
         let not_after = self.check(renewed.certificate.as_str())?;
         // First the CA: with the old certificate, both old and new brokers are accepted then.
-        add_ca(&self.ca, renewed.peer_ca.as_str())?;
+        // If that fails, the certificate must be renewed all the same, or it would expire.
+        let added = add_ca(&self.ca, renewed.peer_ca.as_str());
         let certificate = renewed.certificate.as_str();
         match self.place {
             Place::Disk {
@@ -77,7 +78,14 @@ impl CertificateFile {
             }
             Place::Memory(text) => text.replace(certificate),
         }
-        Ok(not_after)
+        added.map(|()| not_after).map_err(|error| {
+            let message = format!(
+                "the certificate was renewed, but the new CA of the brokers was not stored: {error}"
+            );
+            Error::new(error.code(), message).with_help(
+                "replace this client's CA file with peer-ca.pem from the brokers' authority.dir",
+            )
+        })
     }
 
     /// Checks that the certificate has this client's name and key.

@@ -270,10 +270,7 @@ impl Command {
                 encode_seeds(writer, seeds);
             }
             Self::SetClusterId(id) => writer.u128(id.get()),
-            Self::RegisterBroker { id, registration } => {
-                writer.u16(id.get());
-                encode_registration(writer, registration);
-            }
+            Self::RegisterBroker { id, registration } => encode_register(writer, *id, registration),
             Self::CreateTopic {
                 id,
                 name,
@@ -474,6 +471,11 @@ pub(crate) fn decode_level(reader: &mut Reader<'_>) -> Result<u16, CodecError> {
         level if FEATURE_LEVELS.contains(&level) => Ok(level),
         level => Err(CodecError::Level(level)),
     }
+}
+
+fn encode_register(writer: &mut Writer, id: BrokerId, registration: &Registration) {
+    writer.u16(id.get());
+    encode_registration(writer, registration);
 }
 
 #[cfg(test)]

@@ -15,8 +15,8 @@ use crate::metadata::state::limits::{DELETED_MAX, PARTITIONS_TOTAL_MAX, REPLICAS
 use crate::metadata::state::topology::{AssignedReplica, Assignment, PlannedMove, Topic};
 
 /// For the tables that this test leaves empty. The 50,000 named producers take 8 MB, the ranges of
-/// producer ids and the revocations 4 MB each, and any other table has at most 2,000 entries of
-/// less than 1,200 bytes.
+/// producer ids and the revocations 4 MB each, and what level 5 adds 9 MB. Any other table has at
+/// most 2,000 entries of less than 1,200 bytes.
 const OTHER_TABLES_BYTES: u64 = 48 << 20;
 
 fn name(number: usize) -> String {
@@ -30,10 +30,12 @@ fn largest_metadata_fits_into_a_checkpoint() {
         replica: ReplicaId::new(number.into()),
         created: true,
     };
-    let replicas: Vec<_> = (0..2 * REPLICAS_MAX as u16).map(replica).collect();
+    let replicas: Vec<_> = (0..2 * u16::try_from(REPLICAS_MAX).unwrap())
+        .map(replica)
+        .collect();
     let (now, planned) = replicas.split_at(REPLICAS_MAX as usize);
     let assignment = |number: usize| Assignment {
-        group: GroupId::new(number as u32 + 1),
+        group: GroupId::new(u32::try_from(number).unwrap() + 1),
         tag: GroupTag::new(1),
         initial_voters: now.iter().map(|one| one.replica).collect(),
         replicas: now.to_vec(),
@@ -61,10 +63,12 @@ fn largest_metadata_fits_into_a_checkpoint() {
         });
     }
     for number in 0..CONSUMER_GROUPS_MAX {
-        let mut settings = GroupSettings::default();
-        settings.dead_letter = Text::clipped(&name(number));
+        let settings = GroupSettings {
+            dead_letter: Text::clipped(&name(number)),
+            ..GroupSettings::default()
+        };
         topology.put_consumer_group(Arc::new(ConsumerGroup {
-            id: ConsumerGroupId::new(number as u32),
+            id: ConsumerGroupId::new(u32::try_from(number).unwrap()),
             name: name(number),
             created_us: 1,
             settings,
@@ -79,7 +83,7 @@ fn largest_metadata_fits_into_a_checkpoint() {
             .map(|one| (one.broker, one.replica))
             .collect(),
     };
-    let groups = (0..DELETED_MAX as u32).map(GroupId::new);
+    let groups = (0..u32::try_from(DELETED_MAX).unwrap()).map(GroupId::new);
     state.deleted = groups.map(|group| (group, deleted.clone())).collect();
     let bytes = checkpoint::encode(&state).len() as u64;
     assert!(

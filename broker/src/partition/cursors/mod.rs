@@ -495,7 +495,7 @@ mod tests {
         let mut cursors = Cursors::default();
         let begin = || [CursorChange::Begin { next: Offset::ZERO }].into_iter();
         let full = Evictable::Reasons.total_max() / details::REASONS_MAX;
-        for number in 0..full as u32 {
+        for number in 0..u32::try_from(full).unwrap() {
             let parked = (0..details::REASONS_MAX as u64).map(park);
             apply_all(&mut cursors, number, begin().chain(parked));
         }
@@ -503,9 +503,10 @@ mod tests {
             let cursor = cursors.get(group(number)).unwrap();
             cursor.park_reason(Offset::new(offset)).is_some()
         };
-        assert!((0..full as u32).all(|number| has_reason(&cursors, number, 0)));
+        assert!((0..u32::try_from(full).unwrap()).all(|number| has_reason(&cursors, number, 0)));
         apply_all(&mut cursors, 99, begin().chain([park(0)]));
-        let evicted = (0..full as u32).filter(|number| !has_reason(&cursors, *number, 0));
+        let evicted =
+            (0..u32::try_from(full).unwrap()).filter(|number| !has_reason(&cursors, *number, 0));
         let evicted: Vec<_> = evicted.collect();
         assert_eq!(evicted.len(), 1);
         assert!(has_reason(&cursors, evicted[0], 4_095) && has_reason(&cursors, 99, 0));

@@ -56,8 +56,6 @@ pub(super) struct PacedFollower {
     pub(super) quiet_since: u64,
     /// It has replied to a heartbeat in this turn, which the engine has not acted on.
     pub(super) has_replied: bool,
-    /// When it was last sent a heartbeat.
-    pub(super) heartbeat_at: u64,
     /// How much to read from the disk for its next append.
     pub(super) read_bytes: usize,
 }
@@ -73,7 +71,6 @@ impl PacedFollower {
             has_lost: false,
             quiet_since: 0,
             has_replied: false,
-            heartbeat_at: 0,
             read_bytes,
         }
     }

@@ -37,6 +37,8 @@ struct Destination {
     /// A follower may have left its place: its replica has the last word.
     queue: BTreeMap<QueuePlace, (GroupId, ReplicaId)>,
     large_grants: u64,
+    /// When one of its followers last answered an append.
+    answered_at: u64,
 }
 
 impl Destination {
@@ -102,6 +104,7 @@ impl Pacing {
             window: SendWindow::new(bounds),
             queue: BTreeMap::new(),
             large_grants: 0,
+            answered_at: 0,
         })
     }
 
@@ -162,7 +165,7 @@ impl<M: StateMachine> Replica<M> {
         self.count_answers(pacing);
         let waits = |action: &mut Action<M>| match action {
             Action::Send(message) => {
-                !self.admit_heartbeat(pacing.now, message) || !self.admit_append(pacing, message)
+                self.skips_heartbeat(pacing.now, message) || !self.admit_append(pacing, message)
             }
             _ => false,
         };
@@ -193,8 +196,9 @@ impl<M: StateMachine> Replica<M> {
         let raft = &mut self.raw.raft;
         for follower in &mut self.followers.all {
             for answered in follower.answers.drain(..) {
-                let window = &mut pacing.destination(follower.broker).window;
-                window.arrive(answered, now);
+                let destination = pacing.destination(follower.broker);
+                destination.window.arrive(answered, now);
+                destination.answered_at = now;
                 follower.quiet_since = now;
             }
             if follower.has_lost {
@@ -204,24 +208,21 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether a message is no heartbeat that can be left out. With the default timeouts, a
-    /// follower that no publisher or reader waits for gets every second one while it is in the
-    /// queue: those of 200 groups would take 112 kB/s of the link that it is waiting for.
-    fn admit_heartbeat(&mut self, now: u64, message: &PeerMessage) -> bool {
+    /// Whether a message is a heartbeat that is left out. A follower that no publisher or reader
+    /// waits for gets every second one while it is in the queue: those of 200 groups would take
+    /// 112 kB/s of the link that it is waiting for.
+    fn skips_heartbeat(&self, now: u64, message: &PeerMessage) -> bool {
         let PeerBody::Heartbeat { context: 0, .. } = message.body else {
-            return true;
-        };
-        // Even after the loss of one, the next heartbeat comes before an election begins.
-        let interval = self.raw.raft.election_timeout() as u64 * 2 / 5;
-        let Some(follower) = self.followers.get_mut(message.to) else {
-            return true;
-        };
-        let is_queued = matches!(follower.gate, Gate::Held(Some(place)) if place.urgency == Urgency::Background);
-        if is_queued && now - follower.heartbeat_at < interval {
             return false;
-        }
-        follower.heartbeat_at = now;
-        true
+        };
+        let raft = &self.raw.raft;
+        // Even after the loss of another one, a heartbeat comes before an election begins.
+        let has_time = 5 * raft.heartbeat_timeout() <= raft.election_timeout();
+        let is_second = (now / raft.heartbeat_timeout() as u64) % 2 == 1;
+        let is_queued = self.followers.get(message.to).is_some_and(|follower| {
+            matches!(follower.gate, Gate::Held(Some(place)) if place.urgency == Urgency::Background)
+        });
+        has_time && is_second && is_queued && self.is_active(message.to)
     }
 
     /// Whether a message may be sent. An append may be cut short.
@@ -354,8 +355,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// The empty append for a follower that replies to heartbeats, and has owed an answer or been
-    /// held for long. A held one gets it because the window may be full of appends that others have
-    /// dropped.
+    /// held for long. A held one gets it only while no follower on its broker answers: the window
+    /// may then be full of appends that others have dropped.
     fn empty_append(
         &self,
         pacing: &mut Pacing,
@@ -368,6 +369,10 @@ impl<M: StateMachine> Replica<M> {
             && progress.state != ProgressState::Snapshot
             && progress.matched < self.last_index().get();
         if !is_due {
+            return None;
+        }
+        let is_moving = now - pacing.destination(follower.broker).answered_at < ANSWER_TICKS;
+        if is_moving && follower.is_held() && follower.unanswered.bytes() == 0 {
             return None;
         }
         follower.quiet_since = now;

@@ -242,7 +242,7 @@ pub(super) fn add_census(
     let listed: BTreeSet<_> = list.topics.iter().map(|topic| topic.id).collect();
     let now = session.service().topology();
     let after = page.map_or("", |page| page.after.as_str());
-    let last = page.and(list.topics.get(ListTopicPage::TOPICS - 1));
+    let last = page.and_then(|_| list.topics.get(ListTopicPage::TOPICS - 1));
     let omitted = before
         .topics()
         .skip_while(|topic| topic.name.as_str() <= after)

@@ -102,12 +102,19 @@ async fn delete(
         return Err(Failure::silent(Exit::Failed));
     }
     let deleted = !arguments.dry_run;
-    for (done, group) in names.iter().enumerate() {
+    let (mut done, mut refused) = (0, 0);
+    for group in &names {
         if deleted
             && let Err(error) = admin.delete_group(group).await
             // A matching group may have been deleted since the preview.
             && !(error.code() == ErrorCode::UNKNOWN_GROUP && is_pattern(&arguments.name))
         {
+            // The other groups may need other permissions.
+            if error.code() == ErrorCode::AUTHORIZATION_FAILED && names.len() > 1 {
+                output.failure(&Failure::from(error));
+                refused += 1;
+                continue;
+            }
             if done == 0 {
                 return Err(error.into());
             }
@@ -118,11 +125,23 @@ async fn delete(
             ));
             return Ok(Exit::Partly);
         }
+        done += 1;
         if output.is_json() {
             output.object(&DeletedGroup { group, deleted })?;
         } else if deleted {
             output.line(format_args!("group {group} deleted"))?;
         }
+    }
+    if refused > 0 {
+        let all = names.len();
+        output.note(format_args!(
+            "{done} of {all} groups were deleted; an administrator can delete the others"
+        ));
+        return Ok(if done == 0 {
+            Exit::Failed
+        } else {
+            Exit::Partly
+        });
     }
     if arguments.dry_run {
         let groups = counted(names.len(), "group");

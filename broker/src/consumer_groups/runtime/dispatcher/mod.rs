@@ -286,6 +286,20 @@ impl Dispatcher {
         self.groups.shared.parts.partitions.get(topic, partition)
     }
 
+    fn settle(&mut self, now: Duration, stream: StreamNumber, settle: &Settle) {
+        let partitions = &self.groups.shared.parts.partitions;
+        // The owner of a partition may read it from a follower; a work queue is served by the
+        // leader.
+        let is_queue = self.group.settings.order != GroupOrder::Partition;
+        let high_watermark =
+            |(topic, partition): PartitionKey| match partitions.get(topic, partition) {
+                Some(partition) if is_queue => *partition.high_watermark().borrow(),
+                Some(partition) => partition.deliverable_end(),
+                None => Offset::ZERO,
+            };
+        self.strategy.settle(now, stream, settle, &high_watermark);
+    }
+
     fn handle(&mut self, input: Input) {
         let now = self.now();
         if input.is_use() {
@@ -320,20 +334,7 @@ impl Dispatcher {
                 self.refresh();
                 self.counting.push((now + COUNT_TIME_MAX, answer));
             }
-            Input::Settle(stream, settle) => {
-                let partitions = &self.groups.shared.parts.partitions;
-                // The owner of a partition may read it from a follower; a work queue is served by
-                // the leader.
-                let is_queue = self.group.settings.order != GroupOrder::Partition;
-                let high_watermark = |(topic, partition): PartitionKey| {
-                    let partition = partitions.get(topic, partition);
-                    partition.map_or(Offset::ZERO, |partition| match is_queue {
-                        true => *partition.high_watermark().borrow(),
-                        false => partition.deliverable_end(),
-                    })
-                };
-                self.strategy.settle(now, stream, &settle, &high_watermark);
-            }
+            Input::Settle(stream, settle) => self.settle(now, stream, &settle),
             Input::Queue(event) => self.strategy.take_event(now, event),
             Input::Closed { stream, finished } => {
                 self.forget_stream(stream);
