@@ -38,10 +38,13 @@ async fn group_is_listed_and_described_over_http() {
     let client = client(&server).await;
     let group = billing(&mut admin, &client).await;
     let active = json!({"name":"billing","state":"active","members":1,"topics":["orders"],"lag":2});
-    assert_eq!(
-        admin.get("/v1/groups").await.json(),
-        json!({"groups":[active]})
-    );
+    let mut listed = admin.get("/v1/groups").await.json();
+    let last_used = listed["groups"][0]
+        .as_object_mut()
+        .unwrap()
+        .remove("last_used");
+    assert!(last_used.unwrap().is_string());
+    assert_eq!(listed, json!({"groups":[active]}));
     let described = admin.get("/v1/groups/billing").await.json();
     let position = &described["partitions"][0];
     for (name, expected) in [("committed", 3), ("tail", 5), ("lag", 2), ("aside", 1)] {
