@@ -29,7 +29,8 @@ def test_table_follows_its_topic(topic: str) -> None:
                 with pytest.raises(quorate.UnknownTopicError):  # noqa: PT012
                     while True:
                         await prices.changed(timeout=30)
-                assert "apples" in prices
+                with pytest.raises(quorate.UnknownTopicError):
+                    prices.get("apples")
             with pytest.raises(quorate.ClosedError):
                 prices.get("apples")
 

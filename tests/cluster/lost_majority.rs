@@ -306,28 +306,39 @@ async fn interrupt_recovery(operator: &Operator, line: &str, topic: &Path, file:
         ));
         assert!(!limited.output().await.unwrap().status.success());
     }
-    let stored = fs::read_dir(into.join(topic)).into_iter().flatten();
-    let next = stored
-        .filter(|entry| entry.as_ref().unwrap().path().extension().is_none())
-        .count();
-    let partial = into.join(match file {
-        0 => "backup.partial".into(),
-        1 | 2 => topic.join(format!("{:012}.partial", next + file - 1)),
-        _ => "points/000000000001.partial".into(),
-    });
-    // A directory in the place of the temporary file stops the command there.
-    if partial.exists() {
-        fs::remove_file(&partial).unwrap();
-    }
-    fs::create_dir_all(&partial).unwrap();
-    let finished = operator.run(line).await;
-    assert!(
-        finished.code != Some(0) && finished.stderr.contains("cannot write"),
-        "{finished:?}"
+    // Temporary names are random, so the command runs to its end, and its later writes are undone.
+    let (head, point) = (
+        into.join("backup.json"),
+        into.join("points/000000000001.json"),
     );
-    fs::remove_dir(&partial).unwrap();
-    fs::write(&partial, "torn").unwrap();
-    into.join("points/000000000001.json").exists()
+    fs::create_dir_all(&into).unwrap();
+    let before = files(&into);
+    operator.ok(line).await;
+    let after = files(&into);
+    let is_new_data =
+        |path: &&PathBuf| path.starts_with(into.join(topic)) && !before.contains_key(*path);
+    let mut written: Vec<_> = after.keys().filter(is_new_data).chain([&point]).collect();
+    assert_eq!(written.len(), 3, "{written:?}");
+    written.push(&head);
+    let complete = match file {
+        0 if before.contains_key(&head) => 3,
+        0 => 0,
+        _ => file - 1,
+    };
+    let torn = if file == 0 { &head } else { written[complete] };
+    let torn = (
+        torn.with_extension(format!("{:016x}.partial", before.len())),
+        b"torn".to_vec(),
+    );
+    let kept = written[..complete]
+        .iter()
+        .map(|path| ((*path).clone(), after[*path].clone()));
+    fs::remove_dir_all(&into).unwrap();
+    for (path, bytes) in before.clone().into_iter().chain(kept).chain([torn]) {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, bytes).unwrap();
+    }
+    point.exists()
 }
 
 #[quorate_tests::test]

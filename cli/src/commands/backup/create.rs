@@ -166,15 +166,15 @@ async fn open(
     if !arguments.follow && !arguments.topics.is_empty() {
         check_any_matches(client, &arguments.topics).await?;
     }
-    for pattern in arguments.anew.chunks(1) {
-        match check_any_matches(client, pattern).await {
+    for pattern in &arguments.anew {
+        match check_any_matches(client, std::slice::from_ref(pattern)).await {
             // `verify` has no cluster, so it also names topics that were deleted since.
             Err(failure)
                 if failure.code() == ErrorCode::UNKNOWN_TOPIC
-                    && Box::pin(is_in_newest_point(&store, &pattern[0])).await =>
+                    && Box::pin(is_in_newest_point(&store, pattern)).await =>
             {
                 output.remark(
-                    &format!("{} is not in the cluster any more", pattern[0]),
+                    &format!("{pattern} is not in the cluster any more"),
                     "the new point leaves it out; only earlier points have its records",
                 );
             }
