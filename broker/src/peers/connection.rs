@@ -29,6 +29,15 @@ pub(crate) enum Disconnect {
     Unaccepted(Rejection),
 }
 
+impl Disconnect {
+    pub(crate) fn text(&self) -> String {
+        match self {
+            Self::Lost(reason) => reason.clone(),
+            Self::Refused(rejection) | Self::Unaccepted(rejection) => rejection.to_string(),
+        }
+    }
+}
+
 impl From<ConnectionLost> for Disconnect {
     fn from(lost: ConnectionLost) -> Self {
         match lost {

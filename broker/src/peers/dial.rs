@@ -1,6 +1,7 @@
 //! Keeps a connection to each peer: dials, exchanges greetings, and retries until the peer is
 //! removed.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ use crate::transport::{CertificateChanges, FrameReceiver, FrameSender, PeerConne
 const RESTART_AFTER: Duration = Duration::from_millis(100);
 /// Above the priority of every lane.
 const CONTROL_PRIORITY: i32 = 7;
+/// The text with which a dialled connection is closed.
+const RECONNECTS: &str = "the dialling broker reconnects";
 
 /// Keeps the connection until the peer is removed.
 pub(crate) async fn run(hub: Arc<Hub>, peer: Arc<Peer>) {
@@ -37,12 +40,15 @@ async fn keep_connected(hub: &Arc<Hub>, peer: &Arc<Peer>) {
     let mut certificate = hub.endpoint.certificate_changes();
     loop {
         certificate.mark_unchanged();
-        let disconnect = match attempt(hub, peer).await {
-            Ok(dialled) => {
-                backoff.reset();
-                serve(hub, peer, dialled, &mut certificate).await
+        let mut connected = attempt(hub, peer).await;
+        let disconnect = loop {
+            match connected {
+                Ok(dialled) => {
+                    backoff.reset();
+                    connected = serve_until_replaced(hub, peer, dialled, &mut certificate).await;
+                }
+                Err(disconnect) => break disconnect,
             }
-            Err(disconnect) => disconnect,
         };
         handle_disconnect(hub, peer, disconnect, &mut backoff);
         let wait = backoff.equal_jitter((hub.environment.entropy)());
@@ -174,14 +180,55 @@ async fn greet(
     }
 }
 
-/// Sends messages and requests on a connection until it ends, or until this broker has another
-/// certificate: the peer closes connections whose certificate has expired.
-async fn serve(
+/// Serves a connection until it ends, or returns its successor. One is needed when this broker has
+/// another certificate, because the peer closes connections whose certificate has expired. The old
+/// connection is used until the peer has accepted the new one.
+async fn serve_until_replaced(
     hub: &Arc<Hub>,
     peer: &Arc<Peer>,
     dialled: DialledConnection,
     certificate: &mut CertificateChanges,
-) -> Disconnect {
+) -> Result<DialledConnection, Disconnect> {
+    let connection = dialled.connection.clone();
+    let mut serving = pin!(serve(hub, peer, dialled));
+    let mut has_failed = false;
+    loop {
+        tokio::select! {
+            biased;
+            end = &mut serving => return Err(end),
+            Ok(()) = certificate.changed() => has_failed = false,
+            () = tokio::time::sleep(hub.config.timings.retry_max), if has_failed => {}
+        }
+        let mut connecting = Box::pin(connect(hub, peer, PeerPurpose::RAFT));
+        let successor = tokio::select! {
+            biased;
+            successor = &mut connecting => successor,
+            // The peer closes the old connection when it accepts the new one.
+            _ = &mut serving => {
+                peer.health.lock().set_reconnects(true);
+                return connecting.await;
+            }
+        };
+        match successor {
+            Ok(successor) => {
+                peer.health.lock().set_reconnects(true);
+                connection.close(ErrorCode::OK, RECONNECTS);
+                serving.await;
+                return Ok(successor);
+            }
+            Err(why) if !has_failed => tracing::warn!(
+                broker = %peer.id,
+                "cannot connect to broker with the new certificate; the old connection stays; will retry: {}",
+                why.text()
+            ),
+            Err(_) => {}
+        }
+        has_failed = true;
+    }
+}
+
+/// Sends messages and requests on a connection until it ends.
+async fn serve(hub: &Arc<Hub>, peer: &Arc<Peer>, dialled: DialledConnection) -> Disconnect {
     let connection = dialled.connection.clone();
     let token = peer.removed.child_token();
     *peer.dialled.lock() = Some(connection.downgrade());
@@ -192,21 +239,14 @@ async fn serve(
     let lanes = lanes::open(hub, peer, &connection, &token);
     let opened = tokio::time::timeout(hub.config.timings.greeting, lanes).await;
     let end = match opened {
-        Ok(Ok(())) => tokio::select! {
-            end = control::run(hub, peer, dialled, &token) => end,
-            Ok(()) = certificate.changed() => {
-                peer.health.lock().set_reconnects(true);
-                peer.redial.notify_one();
-                Disconnect::Lost("this broker reconnects with its new certificate".to_owned())
-            }
-        },
+        Ok(Ok(())) => control::run(hub, peer, dialled, &token).await,
         Ok(Err(lost)) => lost.into(),
         Err(_) => Disconnect::Lost("the peer does not allow the streams for messages".to_owned()),
     };
     // A stream that ends with its connection does not say why; the connection does.
     let end = connection.lost().map_or(end, Disconnect::from);
     // Closed before its streams end, because their unsent data could delay the close.
-    connection.close(ErrorCode::OK, "the dialling broker reconnects");
+    connection.close(ErrorCode::OK, RECONNECTS);
     token.cancel();
     peer.close();
     peer.health.lock().handle_connection(hub.now(), false);

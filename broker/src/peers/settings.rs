@@ -81,7 +81,7 @@ impl fmt::Debug for Environment {
 /// Timeouts and intervals.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// Timeout of the QUIC handshake when this broker dials.
+    /// Timeout of the QUIC handshake with one address when this broker dials, after the lookup.
     pub dial: Duration,
     /// Timeout of the greeting that follows the handshake.
     pub greeting: Duration,

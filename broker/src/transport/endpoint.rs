@@ -56,6 +56,7 @@ pub(crate) struct BoundEndpoint {
     pub(crate) closing: EndpointClosing,
     pub(crate) address: SocketAddr,
     pub(crate) configs: AcceptConfigs,
+    pub(crate) runtime: Arc<TrackedRuntime>,
 }
 
 /// The plane, certificates and limits of an endpoint.
@@ -159,12 +160,13 @@ pub(crate) fn bind(spec: &EndpointSpec<'_>, parts: EndpointParts) -> io::Result<
         endpoint_config,
         Some(network),
         Arc::new(socket),
-        runtime,
+        runtime.clone(),
     )?;
     Ok(BoundEndpoint {
         endpoint,
         closing,
         address,
         configs,
+        runtime,
     })
 }

@@ -1,15 +1,17 @@
-//! The peer plane's endpoint: brokers listen and dial on one socket, and both sides authenticate.
+//! The peer plane's endpoint: brokers listen and usually dial on one socket, and both sides
+//! authenticate.
 //!
 //! Invariant: the endpoint returns a connection only if the other side's certificate comes from the
 //! peer CA and names a broker of this cluster. A dialled connection must name the broker
 //! that was dialled.
 
-use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use quinn::{ConnectionError, Endpoint, TransportErrorCode};
+use quorate_net::{Cause, DialFailure, Routes, Unreached};
 use quorate_protocol::ErrorCode;
 use rustls::AlertDescription;
 use thiserror::Error;
@@ -22,7 +24,7 @@ use crate::transport::broker_tls::{BrokerTls, TlsSet};
 use crate::transport::congestion::EndpointClosing;
 use crate::transport::connection_lost::{ConnectionLost, close_reason, to_varint};
 use crate::transport::endpoint::{BindError, EndpointParts, EndpointSpec, bind};
-use crate::transport::handshake::{Handshaker, identity_of};
+use crate::transport::handshake::Handshaker;
 use crate::transport::metrics::PlaneMetrics;
 use crate::transport::peer_connection::PeerConnection;
 use crate::transport::plane::Plane;
@@ -31,6 +33,9 @@ use crate::transport::quic::Path;
 use crate::transport::refusal_log::RefusalLog;
 use crate::transport::settings::{Limits, LinkSettings, Timings};
 use crate::transport::shared_connection::AuthenticatedConnection;
+use crate::transport::socket::Socket;
+use crate::transport::source_ports::{BindSocket, SourcePorts};
+use crate::transport::tls::{certificate_chain, public_key};
 
 /// The server name in the TLS handshake. It identifies no broker: the principal of the certificate
 /// does.
@@ -74,6 +79,15 @@ pub enum DialError {
         /// The resolved address.
         address: SocketAddr,
     },
+    /// No address of the name has answered, and more is known than that.
+    #[error("no answer from {address}: {reason}")]
+    #[non_exhaustive]
+    Unreached {
+        /// The configured address.
+        address: String,
+        /// The cause for each resolved address.
+        reason: String,
+    },
     /// The handshake failed.
     #[error("the handshake with {address} failed: {lost}")]
     Handshake {
@@ -111,7 +125,8 @@ pub(crate) type CertificateChanges = watch::Receiver<Arc<TlsSet>>;
 /// Its tasks run on the tracker in [`EndpointParts`]; they end once the endpoint is closed and
 /// dropped.
 pub struct PeerEndpoint {
-    endpoint: Endpoint,
+    ports: SourcePorts,
+    routes: Routes,
     closing: EndpointClosing,
     address: SocketAddr,
     tls: Arc<BrokerTls>,
@@ -133,20 +148,23 @@ impl fmt::Debug for PeerEndpoint {
 }
 
 impl PeerEndpoint {
-    /// Listens on a bound socket. Must be called within a tokio runtime.
+    /// Listens on a bound socket, and dials only from it. Must be called within a tokio runtime.
     ///
     /// # Errors
     /// The certificates or the socket cannot be used.
     pub fn bind(config: PeerConfig, parts: EndpointParts) -> Result<Self, BindError> {
-        Self::bind_with(config, LinkSettings::default(), parts)
+        let no_sockets = |_| Err(io::Error::other("this endpoint has only one socket"));
+        Self::bind_with(config, LinkSettings::default(), Arc::new(no_sockets), parts)
     }
 
-    /// Like [`Self::bind`], with settings for long links.
+    /// Like [`Self::bind`], with settings for long links, and further sockets to dial from.
     pub(crate) fn bind_with(
         config: PeerConfig,
         links: LinkSettings,
+        sockets: BindSocket,
         parts: EndpointParts,
     ) -> Result<Self, BindError> {
+        let routes = Routes::new(matches!(parts.socket, Socket::Machine(_)));
         let tracker = parts.tracker.clone();
         let clock = parts.clock.clone();
         let metrics = Arc::new(PlaneMetrics::new(Plane::Peer, Arc::clone(&parts.metrics)));
@@ -178,7 +196,8 @@ impl PeerEndpoint {
         };
         tracker.spawn(acceptor.run());
         Ok(Self {
-            endpoint: bound.endpoint,
+            ports: SourcePorts::new(bound.endpoint, bound.address.ip(), sockets, bound.runtime),
+            routes,
             closing: bound.closing,
             address: bound.address,
             tls: config.tls,
@@ -203,6 +222,11 @@ impl PeerEndpoint {
         self.tls.name()
     }
 
+    /// The public key in this broker's own certificate.
+    pub(crate) fn public_key(&self) -> Option<Vec<u8>> {
+        public_key(&self.tls.current().own_chain)
+    }
+
     /// The settings for long links.
     pub(crate) const fn links(&self) -> LinkSettings {
         self.links
@@ -220,8 +244,9 @@ impl PeerEndpoint {
         Some(self.connection(authenticated))
     }
 
-    /// Connects to the broker `expected` at an address such as `host:port`. The look-up of the name
-    /// and the handshake may take up to `timeout` each. Dropping the future ends the attempt.
+    /// Connects to the broker `expected` at an address such as `host:port`. The handshake with each
+    /// address of the name may take up to `timeout`; the lookup takes as long as the system's
+    /// resolver does. Dropping the future ends the attempt.
     ///
     /// # Errors
     /// The broker cannot be reached, or the address belongs to another broker or program.
@@ -232,13 +257,24 @@ impl PeerEndpoint {
         traffic: Traffic,
         timeout: Duration,
     ) -> Result<PeerConnection, DialError> {
-        let resolving = tokio::time::timeout(timeout, self.resolve(address));
-        let address = resolving.await.unwrap_or_else(|_| {
-            Err(DialError::Address {
-                address: address.to_owned(),
-                reason: "the DNS lookup timed out".to_owned(),
-            })
-        })?;
+        let connect = |to: SocketAddr, port| {
+            let endpoint = self.ports.endpoint(to.ip(), port)?;
+            Ok(self.handshake(endpoint, to, expected, traffic))
+        };
+        let dialled = self.routes.dial(address, timeout, connect).await;
+        dialled.map_err(|failure| match failure {
+            DialFailure::Attempt(error) => error,
+            DialFailure::Unreached(why) => unreached(address, &why),
+        })
+    }
+
+    async fn handshake(
+        &self,
+        endpoint: Endpoint,
+        address: SocketAddr,
+        expected: &str,
+        traffic: Traffic,
+    ) -> Result<PeerConnection, DialError> {
         let profile = quic::dialled_profile(match traffic {
             Traffic::Replication => self.links.peer_window,
             Traffic::Snapshots => self.links.peer_window.max(quic::SNAPSHOT_WINDOW_MIN),
@@ -252,14 +288,13 @@ impl PeerEndpoint {
         let tls = Arc::clone(&self.tls.current().dial);
         let closing = self.closing.clone();
         let config = quic::client_config(profile, tls, path, closing);
-        let connecting = self.endpoint.connect_with(config, address, SERVER_NAME);
+        let connecting = endpoint.connect_with(config, address, SERVER_NAME);
         let connecting = connecting.map_err(|error| DialError::Address {
             address: address.to_string(),
             reason: error.to_string(),
         })?;
-        let quinn = tokio::time::timeout(timeout, connecting)
+        let quinn = connecting
             .await
-            .map_err(|_| DialError::Timeout { address })?
             .map_err(|error| handshake_error(address, error))?;
         self.authenticate(quinn, expected)
     }
@@ -268,7 +303,9 @@ impl PeerEndpoint {
     pub fn close(&self, code: ErrorCode, text: &str) {
         let code = to_varint(code);
         let reason = close_reason(text);
-        self.closing.close(&self.endpoint, code, reason);
+        for endpoint in self.ports.take_all() {
+            self.closing.close(&endpoint, code, reason);
+        }
     }
 
     /// Closes the connection unless the certificate names the expected broker.
@@ -282,20 +319,28 @@ impl PeerEndpoint {
             expected: expected.to_owned(),
             found,
         };
-        let identified = identity_of(&quinn, &self.tls);
-        let error = match identified.map(|(found, certificate)| (found.principal, certificate)) {
-            Ok((found, certificate)) if Plane::Peer.admits(&found) && found.name() == expected => {
+        let chain = certificate_chain(&quinn).unwrap_or_default();
+        let checked = self
+            .tls
+            .check_chain(&chain, Plane::Peer, quorate_net::Purpose::Server);
+        let error = match checked
+            .map(|trusted| (trusted.verdict(), trusted.principal, trusted.certificate))
+        {
+            Ok((verdict, found, certificate))
+                if Plane::Peer.admits(&found) && found.name() == expected =>
+            {
                 return Ok(self.connection(AuthenticatedConnection {
                     quinn,
                     principal: found,
                     certificate,
+                    verdict,
                     origin: None,
                     slot: None,
                     open: Arc::clone(self.tls.open_connections(Plane::Peer)),
                     metrics: self.metrics.connection_opens(),
                 }));
             }
-            Ok((found, _)) => wrong_identity(format!("its certificate names {found}")),
+            Ok((_, found, _)) => wrong_identity(format!("its certificate names {found}")),
             Err(error) => wrong_identity(error.to_string()),
         };
         let text = error.to_string();
@@ -311,19 +356,14 @@ impl PeerEndpoint {
             self.links.peer_window,
         )
     }
+}
 
-    /// The first address that this socket can send to.
-    async fn resolve(&self, address: &str) -> Result<SocketAddr, DialError> {
-        let unusable = |reason: String| DialError::Address {
-            address: address.to_owned(),
-            reason,
-        };
-        let found = tokio::net::lookup_host(address)
-            .await
-            .map_err(|error| unusable(error.to_string()))?;
-        let mut reachable = found.filter(|to| can_reach(self.address.ip(), to.ip()));
-        let none = || unusable("it has no address of this socket's family".to_owned());
-        reachable.next().ok_or_else(none)
+fn unreached(name: &str, why: &Unreached) -> DialError {
+    let (address, reason) = (name.to_owned(), why.to_string());
+    match (why.addresses.as_slice(), &why.lookup_failure) {
+        ([], _) => DialError::Address { address, reason },
+        (&[(address, Cause::Silence)], None) => DialError::Timeout { address },
+        _ => DialError::Unreached { address, reason },
     }
 }
 
@@ -338,12 +378,5 @@ fn handshake_error(address: SocketAddr, error: ConnectionError) -> DialError {
             address,
             lost: other.into(),
         },
-    }
-}
-
-const fn can_reach(from: IpAddr, to: IpAddr) -> bool {
-    match from {
-        IpAddr::V4(_) => to.is_ipv4(),
-        IpAddr::V6(from) => to.is_ipv6() || from.is_unspecified(),
     }
 }

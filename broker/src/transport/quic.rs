@@ -59,8 +59,6 @@ pub(crate) struct ConnectionProfile {
     send_window: u64,
     /// The largest datagram that is sent on loopback.
     mtu_loopback: u16,
-    /// Whether the other side may change its address.
-    migration: bool,
     keep_alive: Option<Duration>,
     /// How often the other side acknowledges packets.
     acknowledgements: fn() -> AckFrequencyConfig,
@@ -86,7 +84,6 @@ const CLIENT: ConnectionProfile = ConnectionProfile {
     stream_window: 4 * MIB,
     send_window: 8 * MIB as u64,
     mtu_loopback: MTU_LOOPBACK_CLIENT,
-    migration: true,
     keep_alive: None,
     acknowledgements: quorate_net::client_acknowledgements,
     initial_rtt: Duration::from_millis(333),
@@ -104,7 +101,6 @@ pub(crate) fn dialled_profile(stream_window: u32) -> ConnectionProfile {
         // Bytes that wait for a full lane must leave room for the other lanes.
         send_window: connection_window.max(20 * u64::from(MIB)),
         mtu_loopback: MTU_LOOPBACK,
-        migration: false,
         keep_alive: Some(Duration::from_secs(3)),
         acknowledgements: quorate_net::acknowledgements,
         initial_rtt: Duration::from_millis(50),
@@ -195,7 +191,8 @@ pub(crate) fn server_config(
     let mut config = ServerConfig::with_crypto(tls);
     config
         .transport_config(Arc::new(transport))
-        .migration(profile.migration)
+        // A NAT may give a client or another broker a new address or port.
+        .migration(true)
         .max_incoming(profile.incoming_max)
         .incoming_buffer_size(INCOMING_BYTES_EACH)
         .incoming_buffer_size_total(profile.incoming_bytes_total)

@@ -47,6 +47,14 @@ impl Socket {
         }
     }
 
+    /// The same without a warning, for a socket beside a listener's, which has had one.
+    pub(crate) fn enlarge_buffers_quietly(&self) -> io::Result<()> {
+        if let Self::Machine(socket) = self {
+            quorate_net::platform::enlarge_buffers(socket, BUFFER_BYTES)?;
+        }
+        Ok(())
+    }
+
     /// Converts the socket for quinn.
     pub(crate) fn open(self, runtime: &impl Runtime) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         match self {

@@ -31,6 +31,8 @@ pub(crate) struct Brokers {
     clocks: BTreeMap<u16, Arc<dyn Clock>>,
     /// The newest feature levels of brokers that run an earlier version.
     levels: BTreeMap<u16, u16>,
+    /// The addresses for other brokers that are not those of the listeners.
+    advertised: BTreeMap<u16, SocketAddr>,
     /// Settings of every broker besides its identity.
     settings: BrokerSettings,
 }
@@ -51,6 +53,7 @@ impl Brokers {
             sockets: (0..count).map(|_| BrokerSockets::bind().unwrap()).collect(),
             clocks: BTreeMap::new(),
             levels: BTreeMap::new(),
+            advertised: BTreeMap::new(),
             settings: BrokerSettings::new(),
         }
     }
@@ -68,6 +71,11 @@ impl Brokers {
     /// Sets the newest feature level that a broker supports, from its next start on.
     pub(crate) fn set_newest_level(&mut self, id: u16, level: u16) {
         self.levels.insert(id, level);
+    }
+
+    /// Sets the address at which the others dial a broker, from the next start on.
+    pub(crate) fn advertise_peer(&mut self, id: u16, address: SocketAddr) {
+        self.advertised.insert(id, address);
     }
 
     /// Gives every broker addresses that no broker had before. All of them must be stopped.
@@ -109,10 +117,19 @@ impl Brokers {
     }
 
     pub(crate) fn config(&self, id: u16, seeds: &[u16]) -> Config {
-        let peer = |seed: &u16| (*seed, self.peer_address(*seed).to_string());
+        let peer = |seed: &u16| {
+            let address = self
+                .advertised
+                .get(seed)
+                .unwrap_or(&self.sockets(*seed).peer);
+            (*seed, address.to_string())
+        };
         let peers: Vec<_> = seeds.iter().map(peer).collect();
         let mut settings = self.sockets(id).settings();
         settings.extend(self.settings.clone());
+        if let Some(address) = self.advertised.get(&id) {
+            settings.insert("listeners.advertise_peer".to_owned(), address.to_string());
+        }
         self.files.config(id, &peers, &settings).unwrap()
     }
 
@@ -161,12 +178,29 @@ impl Brokers {
         connect(runs, &issued.unwrap()).await
     }
 
+    /// The files with which a broker starts, and which its gateway would use.
+    pub(crate) fn certificate_of(&self, id: u16) -> Issued {
+        self.files.certificates.brokers[usize::from(id) - 1].clone()
+    }
+
+    /// A connection with the certificate of broker `id`.
+    pub(crate) async fn client_as(&self, id: u16, run: &BrokerRun) -> Client {
+        let mut certificates = self.files.certificates.clone();
+        certificates.admin = self.certificate_of(id);
+        Client::connect(tls_of(&certificates), run.client).await
+    }
+
+    /// The files of a broker that is no member.
+    pub(crate) fn certificate_of_stranger(&self) -> Issued {
+        self.files.issue(Role::Broker, "stranger", |_| ()).unwrap()
+    }
+
     pub(crate) async fn client(&self, run: &BrokerRun) -> Client {
         Client::connect(tls_of(&self.files.certificates), run.client).await
     }
 }
 
-async fn connect(runs: &[BrokerRun], identity: &Issued) -> quorate::Client {
+pub(crate) async fn connect(runs: &[BrokerRun], identity: &Issued) -> quorate::Client {
     let addresses: Vec<_> = runs.iter().map(|run| run.client.to_string()).collect();
     client_builder(identity, &addresses.join(","))
         .await

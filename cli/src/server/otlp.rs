@@ -11,6 +11,7 @@ use std::time::Duration;
 use std::{io, mem};
 
 use quorate_broker::metrics::{Span, SpanSink};
+use quorate_net::{DialFailure, Routes};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -24,7 +25,7 @@ const WAITING_MAX: usize = 4_096;
 const BATCH_MAX: usize = 512;
 /// Time between two requests.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The time limit of a request.
+/// The time limit of a connection to one address, and that of a request on it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The path for traces, below that of the endpoint.
 const TRACES: &str = "/v1/traces";
@@ -54,6 +55,7 @@ struct Collector {
     path: String,
     /// The fallback path, tried if the collector answers 404.
     other_path: Option<String>,
+    routes: Arc<Routes>,
     broker: String,
 }
 
@@ -67,6 +69,7 @@ pub(crate) fn start(endpoint: &str, broker: &str) -> Arc<dyn SpanSink> {
         host: host.to_owned(),
         path,
         other_path,
+        routes: Arc::new(Routes::new(false)),
         broker: broker.to_owned(),
     };
     let (waiting, spans) = mpsc::channel(WAITING_MAX);
@@ -95,10 +98,7 @@ impl Collector {
         let mut batch = Vec::new();
         let mut reached = true;
         while spans.recv_many(&mut batch, BATCH_MAX).await > 0 {
-            let sent = match timeout(REQUEST_TIMEOUT, self.send(&batch)).await {
-                Ok(sent) => sent,
-                Err(_) => Err(io::ErrorKind::TimedOut.into()),
-            };
+            let sent = self.send(&batch).await;
             let dropped = dropped.swap(0, Ordering::Relaxed);
             match &sent {
                 // Log the first failure only, and the next one after a success.
@@ -135,6 +135,16 @@ impl Collector {
 
     /// Sends a request and returns the first line of the response.
     async fn post(&self, body: &[u8]) -> io::Result<String> {
+        let connect = |address, _| Ok(TcpStream::connect(address));
+        let dialled = self.routes.dial(&self.host, REQUEST_TIMEOUT, connect).await;
+        let stream = dialled.map_err(|failure| match failure {
+            DialFailure::Attempt(error) => error,
+            DialFailure::Unreached(why) => io::Error::other(why.to_string()),
+        })?;
+        timeout(REQUEST_TIMEOUT, self.exchange(stream, body)).await?
+    }
+
+    async fn exchange(&self, mut stream: TcpStream, body: &[u8]) -> io::Result<String> {
         let head = format!(
             "POST {} HTTP/1.1\r\nHost: {}\r\nContent-Type: application/json\r\n\
              Content-Length: {}\r\nConnection: close\r\n\r\n",
@@ -142,7 +152,6 @@ impl Collector {
             self.host,
             body.len()
         );
-        let mut stream = TcpStream::connect(&self.host).await?;
         stream.write_all(head.as_bytes()).await?;
         stream.write_all(body).await?;
         let mut answer = vec![0; ANSWER_BYTES_MAX];

@@ -20,6 +20,9 @@ use crate::store::s3_options::{S3Credentials, S3Options};
 
 /// How long one request may take: a file of 8 MiB at 70 KiB/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the lookup and the connection may take. Each silent name server costs 5 s, and the
+/// system's resolver asks up to three of them twice.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(35);
 const RETRIES: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(100),
@@ -64,6 +67,7 @@ impl Bucket {
         let http = |certificates: bool| {
             ClientOptions::new()
                 .with_timeout(REQUEST_TIMEOUT)
+                .with_connect_timeout(CONNECT_TIMEOUT)
                 .with_no_system_certificates(!certificates)
                 .with_allow_http(plain)
         };

@@ -12,6 +12,10 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
+/// After this many failed receives in a row, the error is the socket's. A single one concerns a
+/// datagram that was sent earlier, which QUIC treats as lost.
+const FAILED_RECEIVES_MAX: usize = 1_000;
+
 /// Registers a bound socket with the current tokio runtime.
 ///
 /// # Errors
@@ -67,7 +71,12 @@ impl AsyncUdpSocket for MachineSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let send = || self.state.send((&self.socket).into(), transmit);
+        // Some paths drop datagrams with ECN marks, and quinn stops marking only after an answer.
+        let unmarked = Transmit {
+            ecn: None,
+            ..*transmit
+        };
+        let send = || self.state.send((&self.socket).into(), &unmarked);
         self.socket.try_io(Interest::WRITABLE, send)
     }
 
@@ -78,6 +87,7 @@ impl AsyncUdpSocket for MachineSocket {
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         let capacity = buffers.len().min(BATCH_SIZE);
+        let mut failures = 0;
         loop {
             ready!(self.socket.poll_recv_ready(context))?;
             let mut received = 0;
@@ -90,11 +100,18 @@ impl AsyncUdpSocket for MachineSocket {
                     false => Ok(()),
                 }
             };
-            // Other errors concern single datagrams that were sent earlier, which QUIC treats as
-            // lost.
-            drop(self.socket.try_io(Interest::READABLE, receive));
+            let result = self.socket.try_io(Interest::READABLE, receive);
             if received > 0 {
                 return Poll::Ready(Ok(received));
+            }
+            if let Err(error) = result
+                && error.kind() != io::ErrorKind::WouldBlock
+            {
+                failures += 1;
+                if failures == FAILED_RECEIVES_MAX {
+                    // Of another kind, because quinn would retry a reset for ever.
+                    return Poll::Ready(Err(io::Error::other(error)));
+                }
             }
         }
     }
@@ -121,6 +138,40 @@ mod tests {
     use std::future::poll_fn;
 
     use super::*;
+
+    async fn receive_one(socket: &dyn AsyncUdpSocket) -> io::Result<RecvMeta> {
+        let (mut space, mut meta) = ([0; 16], [RecvMeta::default()]);
+        let mut buffers = [IoSliceMut::new(&mut space)];
+        poll_fn(|context| socket.poll_recv(context, &mut buffers, &mut meta)).await?;
+        Ok(meta[0])
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn lasting_error_is_returned() {
+        // A TCP socket without a connection is always readable, and every receive fails.
+        let broken = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None);
+        let socket = machine_socket(broken.unwrap().into()).unwrap();
+        let error = receive_one(socket.as_ref()).await.unwrap_err();
+        assert!(error.to_string().contains("not connected"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn datagrams_have_no_ecn_mark() {
+        let socket = machine_socket(std::net::UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
+        let mut poller = Arc::clone(&socket).create_io_poller();
+        let writable = poll_fn(|context| poller.as_mut().poll_writable(context));
+        writable.await.unwrap();
+        let marked = Transmit {
+            destination: socket.local_addr().unwrap(),
+            ecn: Some(quinn::udp::EcnCodepoint::Ect0),
+            contents: b"x",
+            segment_size: None,
+            src_ip: None,
+        };
+        socket.try_send(&marked).unwrap();
+        assert_eq!(receive_one(socket.as_ref()).await.unwrap().ecn, None);
+    }
 
     #[tokio::test]
     async fn every_datagram_arrives_after_full_and_short_batches() {

@@ -18,6 +18,18 @@ pub fn is_linux() -> bool {
     cfg!(target_os = "linux") && !(cfg!(debug_assertions) && *PORTABLE)
 }
 
+/// Whether this is `EMSGSIZE`, for which the standard library has no kind.
+pub(crate) fn is_too_large(error: &io::Error) -> bool {
+    let code = if cfg!(target_os = "linux") {
+        90
+    } else if cfg!(windows) {
+        10_040
+    } else {
+        40
+    };
+    error.raw_os_error() == Some(code)
+}
+
 /// Halves `wanted` until `set` accepts it, and returns that value.
 ///
 /// # Errors

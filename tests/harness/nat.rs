@@ -1,0 +1,120 @@
+//! A NAT on loopback in front of one UDP address, whose flows can die or change their ports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::net::UdpSocket;
+use tokio::task::JoinSet;
+
+/// The bit of a QUIC packet's first byte that only the packets of a handshake have.
+const LONG_HEADER: u8 = 0x80;
+
+/// Forwards datagrams from a port of its own for each sender. It stops when this is dropped.
+#[derive(Debug)]
+pub struct Nat {
+    address: SocketAddr,
+    table: Arc<Mutex<FlowTable>>,
+    _forwarding: JoinSet<()>,
+}
+
+#[derive(Debug, Default)]
+struct FlowTable {
+    /// For each sender, its inner socket and the task that passes the answers back.
+    flows: BTreeMap<SocketAddr, (Arc<UdpSocket>, JoinSet<()>)>,
+    dead: BTreeSet<SocketAddr>,
+    /// The senders whose handshakes were dropped; `None` while handshakes pass.
+    blocked: Option<BTreeSet<SocketAddr>>,
+}
+
+impl Nat {
+    /// Starts a NAT in front of `target`.
+    pub async fn start(target: SocketAddr) -> Self {
+        let outer = bind().await;
+        let table = Arc::<Mutex<FlowTable>>::default();
+        let address = outer.local_addr().unwrap();
+        let mut forwarding = JoinSet::new();
+        forwarding.spawn(forward(outer, target, Arc::clone(&table)));
+        Self {
+            address,
+            table,
+            _forwarding: forwarding,
+        }
+    }
+
+    /// The address that leads to the target.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// From now on, drops all datagrams of this sender.
+    pub fn kill_flow_of(&self, sender: SocketAddr) {
+        self.table.lock().dead.insert(sender);
+    }
+
+    /// From now on, drops all datagrams of the senders so far.
+    pub fn kill_flows(&self) {
+        let table = &mut *self.table.lock();
+        table.dead.extend(std::mem::take(&mut table.flows).keys());
+    }
+
+    /// Gives every sender another port.
+    pub fn rebind(&self) {
+        self.table.lock().flows.clear();
+    }
+
+    /// Lets only established connections pass, or new ones too.
+    pub fn block_handshakes(&self, blocks: bool) {
+        self.table.lock().blocked = blocks.then(BTreeSet::new);
+    }
+
+    /// How many senders have tried a handshake since those are blocked. Dead flows do not count.
+    #[must_use]
+    pub fn blocked_senders(&self) -> usize {
+        self.table.lock().blocked.as_ref().map_or(0, BTreeSet::len)
+    }
+}
+
+async fn bind() -> Arc<UdpSocket> {
+    Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap())
+}
+
+async fn forward(outer: Arc<UdpSocket>, target: SocketAddr, table: Arc<Mutex<FlowTable>>) {
+    let (mut buffer, mut unused) = (vec![0; 1 << 16], bind().await);
+    loop {
+        let (length, sender) = outer.recv_from(&mut buffer).await.unwrap();
+        let (datagram, _) = buffer.split_at(length);
+        let inner = {
+            let mut table = table.lock();
+            if table.dead.contains(&sender) {
+                continue;
+            }
+            let is_handshake = datagram.first().is_some_and(|byte| byte & LONG_HEADER != 0);
+            if let Some(blocked) = table.blocked.as_mut().filter(|_| is_handshake) {
+                blocked.insert(sender);
+                continue;
+            }
+            let (inner, _) = table.flows.entry(sender).or_insert_with(|| {
+                let mut answering = JoinSet::new();
+                answering.spawn(answer(Arc::clone(&unused), Arc::clone(&outer), sender));
+                (Arc::clone(&unused), answering)
+            });
+            Arc::clone(inner)
+        };
+        if Arc::ptr_eq(&inner, &unused) {
+            unused = bind().await;
+        }
+        inner.send_to(datagram, target).await.unwrap();
+    }
+}
+
+async fn answer(inner: Arc<UdpSocket>, outer: Arc<UdpSocket>, sender: SocketAddr) {
+    let mut buffer = vec![0; 1 << 16];
+    loop {
+        let length = inner.recv(&mut buffer).await.unwrap();
+        let (datagram, _) = buffer.split_at(length);
+        outer.send_to(datagram, sender).await.unwrap();
+    }
+}
