@@ -60,8 +60,10 @@ async fn copy_of_a_running_broker_is_refused() {
     fs::rename(&data, &newest).unwrap();
     fs::rename(&copy, &data).unwrap();
     for _ in 0..2 {
-        let refused = "copied before its broker had shut down";
-        brokers.expect_rejected(victim, &[], refused).await;
+        let refused = brokers.expect_failed_start(victim, &[]).await;
+        assert_eq!(refused.code, Some(1), "{refused:?}");
+        let why = "copied before its broker had shut down";
+        assert!(refused.stderr.contains(why), "{refused:?}");
     }
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&newest, &data).unwrap();
