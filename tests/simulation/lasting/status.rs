@@ -1,7 +1,7 @@
 //! Watches the status of the cluster while the faults last.
 //!
 //! L6: a Raft group has at most [`ELECTIONS_MAX`] elections. L7: what is stuck for [`STUCK`] makes
-//! the status not `ok`, and the status names the broker.
+//! the status not `ok`, and the status names the broker; a hung disk is named as such.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -132,12 +132,15 @@ impl Watcher {
     /// named by its state.
     async fn check(&self, stuck: BrokerId, why: &str) {
         self.checked.fetch_add(1, Relaxed);
+        let has_hung_disk = stuck == self.victim && matches!(self.condition, Condition::HungDisk);
         for asked in self.healthy.iter().chain([&self.victim]) {
             let status = self.admin.cluster_status_at(*asked).await;
             let wrong = match &status {
                 Ok(status) if status.health == ClusterHealth::Ok => "says `ok`".to_owned(),
                 _ if *asked == self.victim => continue,
-                Ok(status) if names(status, stuck) => continue,
+                // A hung disk soon raises other alarms too, but their advice does not help.
+                Ok(status) if has_hung_disk && names_disk(status, stuck) => continue,
+                Ok(status) if !has_hung_disk && names(status, stuck) => continue,
                 Ok(status) => format!("has no alarm for it, only {:?}", status.alarms),
                 Err(error) => format!("gives no status: {error}"),
             };
@@ -146,6 +149,11 @@ impl Watcher {
             ));
         }
     }
+}
+
+fn names_disk(status: &ClusterStatus, broker: BrokerId) -> bool {
+    let mut alarms = status.alarms.iter();
+    alarms.any(|alarm| alarm.broker == Some(broker) && alarm.code == "disk_stalled")
 }
 
 pub(super) fn names(status: &ClusterStatus, broker: BrokerId) -> bool {
