@@ -166,7 +166,8 @@ pub use producer_names::{
 pub use quota::{ChangeQuota, ListQuotas, QUOTAS_MAX, QuotaInfo, QuotaList, QuotaText, Throttled};
 #[doc(hidden)]
 pub use quota::{
-    ChangeTopicQuota, TOPIC_QUOTA_PREFIX, TopicLimits, TopicQuotaInfo, TopicQuotaList,
+    ChangeTopicQuota, REDRIVE_TOPIC_PREFIX, TOPIC_QUOTA_PREFIX, TopicLimits, TopicQuotaInfo,
+    TopicQuotaList,
 };
 pub use range_set::RangeSet;
 pub use revocation::{

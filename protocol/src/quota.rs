@@ -11,6 +11,10 @@ pub const QUOTAS_MAX: usize = 1_000;
 /// Precedes the pattern of a topic quota in its name. No principal begins with it.
 pub const TOPIC_QUOTA_PREFIX: &str = "topic:";
 
+/// Followed by the name of a dead-letter topic, names the topic that stores its redrive positions.
+/// So each team has its own, which counts towards its quota.
+pub const REDRIVE_TOPIC_PREFIX: &str = "quorate.redrives.";
+
 /// The limits that the principals of a pattern share on each broker. 0 = no limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaText {

@@ -26,7 +26,7 @@ use crate::partition::progress::{Leadership, Progress};
 use crate::partition::receipt::{Receipt, Refusal};
 use crate::partition::recent_keys::RecentKeys;
 use crate::partition::rules::Rules;
-use crate::quotas::StorageGate;
+use crate::quotas::{StorageGate, counted_bytes_max};
 use crate::replication::{
     Admission, Applied, EntrySlot, Halt, RaftRole, RestoreError, StateMachine,
 };
@@ -85,6 +85,8 @@ pub struct PartitionMachine {
     /// Of a compacted topic, while this replica leads.
     recent_keys: RecentKeys,
     quota: Option<StorageGate>,
+    /// Once it is open.
+    log: Option<LogReader>,
 }
 
 /// The log entry that a batch becomes if it is appended.
@@ -112,6 +114,7 @@ impl PartitionMachine {
             cache,
             recent_keys: RecentKeys::default(),
             quota: None,
+            log: None,
         }
     }
 
@@ -133,7 +136,12 @@ impl PartitionMachine {
         let Some(gate) = &mut self.quota else {
             return Ok(());
         };
-        gate.admit(draft.len(), || self.rules.only_deletes_keys(draft))
+        let below_retention = || {
+            let kept = counted_bytes_max(&self.rules.settings().get())?;
+            Some(kept.saturating_sub(self.log.as_ref()?.bytes().get()))
+        };
+        let frees_space = || self.rules.only_deletes_keys(draft);
+        gate.admit(draft.len(), below_retention, frees_space)
             .map_err(|detail| Refusal::new(ErrorCode::QUOTA_EXCEEDED, detail))
     }
 
@@ -547,6 +555,7 @@ impl StateMachine for PartitionMachine {
 
     fn attach(&mut self, log: &LogReader) -> Result<(), OpenError> {
         self.filed_ids.attach(log, &mut self.dedup.window)?;
+        self.log = Some(log.clone());
         self.report_window();
         Ok(())
     }

@@ -21,9 +21,11 @@ mod topic_table;
 mod usage;
 
 pub(crate) use crate::quotas::fairness::Fairness;
-pub(crate) use crate::quotas::storage::{StorageAccount, StorageAccounts, StorageGate};
+pub(crate) use crate::quotas::storage::{
+    StorageAccount, StorageAccounts, StorageGate, counted_bytes_max,
+};
 pub(crate) use crate::quotas::table::RATE_MIN;
 pub use crate::quotas::table::{Direction, Quota, QuotaTable};
 pub use crate::quotas::throttle::{Delay, Throttle};
-pub(crate) use crate::quotas::topic_table::{TopicQuota, TopicQuotaTable, topic_quota_name};
+pub(crate) use crate::quotas::topic_table::{TopicQuota, TopicQuotaTable, owner, topic_quota_name};
 pub use crate::quotas::usage::{CountedConnection, QuotaRefusal, Quotas};

@@ -3,17 +3,26 @@
 //!
 //! The count is the last measurement of the whole cluster, plus the batches that this broker has
 //! admitted since.
+//!
+//! A partition counts with at most its `retention_bytes`. Retention removes a segment only after
+//! enough records have followed it, so a quota that counted the surplus would refuse the very
+//! records that free it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
-use quorate_protocol::TopicName;
 use quorate_protocol::quantity::rounded_size;
+use quorate_protocol::{TopicName, TopicSettings};
 
 use crate::metrics::Counter;
-use crate::quotas::topic_table::longest_match;
+use crate::quotas::topic_table::owner;
+
+/// The most that one partition of a topic counts towards its quota, if its retention limits that.
+pub(crate) fn counted_bytes_max(settings: &TopicSettings) -> Option<u64> {
+    Some(settings.retention_bytes).filter(|bytes| *bytes > 0 && !settings.is_compacted())
+}
 
 /// The bytes of one topic quota.
 #[derive(Debug)]
@@ -38,7 +47,7 @@ impl StorageAccount {
     fn refuse(&self) -> String {
         self.refused.increment();
         format!(
-            "quota `{}` allows {}, and its topics store {}: delete records or topics, lower their retention time, or ask \
+            "quota `{}` allows {}, and its topics store {}: delete records or topics, lower their retention, or ask \
              an administrator to raise the quota",
             self.name,
             rounded_size(self.limit),
@@ -63,7 +72,7 @@ impl StorageAccounts {
 
     fn of(&self, topic: &TopicName) -> Option<Arc<StorageAccount>> {
         let by_pattern = self.by_pattern.read();
-        longest_match(&by_pattern, topic.as_str()).map(|(_, account)| Arc::clone(account))
+        owner(&by_pattern, topic.as_str()).map(|(_, account)| Arc::clone(account))
     }
 
     /// Whether the quota of a topic refuses new records.
@@ -92,22 +101,28 @@ impl StorageGate {
         }
     }
 
-    /// Counts a batch, or says why it is refused. `frees_space` is asked only if the quota is full.
+    /// Counts a batch, or says why it is refused. `below_retention` gives the bytes that the log
+    /// lacks of [`counted_bytes_max`], and is asked only if there is a quota. `frees_space` is
+    /// asked only if the quota is full.
     #[inline]
     pub(crate) fn admit(
         &mut self,
         bytes: usize,
+        below_retention: impl FnOnce() -> Option<u64>,
         frees_space: impl FnOnce() -> bool,
     ) -> Result<(), String> {
         let version = self.accounts.version.load(Ordering::Acquire);
         if version != self.version {
             (self.version, self.account) = (version, self.accounts.of(&self.topic));
         }
-        match &self.account {
-            Some(account) if account.is_full() && !frees_space() => return Err(account.refuse()),
-            Some(account) => drop(account.stored.fetch_add(bytes as u64, Ordering::Relaxed)),
-            None => {}
+        let Some(account) = &self.account else {
+            return Ok(());
+        };
+        let growth = below_retention().unwrap_or(u64::MAX).min(bytes as u64);
+        if growth > 0 && account.is_full() && !frees_space() {
+            return Err(account.refuse());
         }
+        account.stored.fetch_add(growth, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -122,7 +137,7 @@ mod tests {
         let gate =
             |topic| StorageGate::new(Arc::clone(&accounts), TopicName::try_from(topic).unwrap());
         let (mut one, mut other) = (gate("a.one"), gate("a.other"));
-        one.admit(500, || false).unwrap();
+        one.admit(500, || None, || false).unwrap();
         let account = Arc::new(StorageAccount {
             name: "topic:a.*".to_owned(),
             limit: 100,
@@ -130,13 +145,15 @@ mod tests {
             refused: Counter::default(),
         });
         accounts.replace([("a.*".to_owned(), Arc::clone(&account))].into());
-        one.admit(9, || false).unwrap();
-        other.admit(1, || false).unwrap();
-        one.admit(1, || false).unwrap_err();
-        one.admit(5, || true).unwrap();
-        gate("b").admit(500, || false).unwrap();
-        assert_eq!((account.stored(), account.refused.get()), (105, 1));
+        one.admit(9, || None, || false).unwrap();
+        other.admit(1, || None, || false).unwrap();
+        one.admit(1, || None, || false).unwrap_err();
+        one.admit(5, || None, || true).unwrap();
+        gate("b").admit(500, || None, || false).unwrap();
+        one.admit(500, || Some(0), || false).unwrap();
+        one.admit(500, || Some(1), || false).unwrap_err();
+        assert_eq!((account.stored(), account.refused.get()), (105, 2));
         accounts.replace(BTreeMap::new());
-        one.admit(500, || false).unwrap();
+        one.admit(500, || None, || false).unwrap();
     }
 }

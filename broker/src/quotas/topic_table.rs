@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_protocol::quantity::counted;
-use quorate_protocol::{TOPIC_QUOTA_PREFIX, TopicLimits};
+use quorate_protocol::{REDRIVE_TOPIC_PREFIX, TOPIC_QUOTA_PREFIX, TopicLimits};
 
 /// The limits of a pattern, with the topics and partitions that count against them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -19,6 +19,9 @@ pub(crate) struct TopicQuotaTable {
     /// Incremented on each change of the limits.
     pub(crate) version: u64,
     pub(crate) by_pattern: BTreeMap<String, TopicQuota>,
+    /// Whether topics are counted as their bytes are, by [`owner`]. All replicas of the metadata
+    /// must count alike, so this follows from the feature level.
+    pub(crate) counts_by_owner: bool,
 }
 
 /// The name of a topic quota in commands, errors and metrics.
@@ -27,7 +30,7 @@ pub(crate) fn topic_quota_name(pattern: &str) -> String {
 }
 
 /// The entry with the name of a topic, or else with its longest prefix before a `*`.
-pub(super) fn longest_match<'a, T>(
+fn longest_match<'a, T>(
     by_pattern: &'a BTreeMap<String, T>,
     topic: &str,
 ) -> Option<(&'a String, &'a T)> {
@@ -47,10 +50,30 @@ pub(super) fn longest_match<'a, T>(
     })
 }
 
+/// The entry that the bytes of a topic count towards. For a redrive topic it is that of its
+/// dead-letter topic, unless an entry was made for redrive topics.
+pub(crate) fn owner<'a, T>(
+    by_pattern: &'a BTreeMap<String, T>,
+    topic: &str,
+) -> Option<(&'a String, &'a T)> {
+    let by_name = longest_match(by_pattern, topic);
+    if by_name.is_some_and(|(pattern, _)| pattern.starts_with(REDRIVE_TOPIC_PREFIX)) {
+        return by_name;
+    }
+    let dead_letters = topic.strip_prefix(REDRIVE_TOPIC_PREFIX);
+    dead_letters
+        .and_then(|name| longest_match(by_pattern, name))
+        .or(by_name)
+}
+
 impl TopicQuotaTable {
-    /// The quota of a topic, with its pattern.
+    /// The quota that a topic and its partitions count towards, with its pattern.
     pub(crate) fn of(&self, topic: &str) -> Option<(&String, &TopicQuota)> {
-        longest_match(&self.by_pattern, topic)
+        if self.counts_by_owner {
+            owner(&self.by_pattern, topic)
+        } else {
+            longest_match(&self.by_pattern, topic)
+        }
     }
 
     /// The patterns of the quotas that can apply to `topics`, which is a name or a prefix with `*`.
@@ -148,6 +171,7 @@ mod tests {
         let patterns = ["*", "a", "a*", "a.*", "a.b.*", "b.*"];
         TopicQuotaTable {
             version: 1,
+            counts_by_owner: true,
             by_pattern: patterns
                 .map(|pattern| (pattern.to_owned(), TopicQuota::default()))
                 .into(),

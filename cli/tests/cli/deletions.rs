@@ -97,14 +97,11 @@ fn lower_retention_counts_the_newest_segment() {
 
 #[quorate_tests::test]
 #[expect(clippy::disallowed_methods, reason = "the pause between two checks")]
-fn size_limit_under_a_full_quota_says_what_frees_space() {
+fn lower_size_limit_frees_a_full_quota() {
     let home = Home::new();
     let _dev = cluster(&home);
     fill(&home, "large", 100, 20_000);
     let lower = "topic set large --retention-bytes 100KiB --yes";
-    let advice = "quota is full: to free the space";
-    let without_quota = run(&home, &format!("{lower} --dry-run")).stdout;
-    assert!(!without_quota.contains(advice), "{without_quota}");
     run(&home, "quota set topic:large --bytes 1MiB");
     let publish_until = |code| loop {
         let ran = home.run(&["pub", "large", "x"]);
@@ -113,9 +110,8 @@ fn size_limit_under_a_full_quota_says_what_frees_space() {
         }
         std::thread::sleep(Duration::from_millis(500));
     };
-    assert_says(&publish_until(1).stderr, "lower their retention time");
-    assert_says(&run(&home, lower).stdout, advice);
-    run(&home, "topic delete-records large --before latest --yes");
+    assert_says(&publish_until(1).stderr, "lower their retention");
+    run(&home, lower);
     publish_until(0);
 }
 

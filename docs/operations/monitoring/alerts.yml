@@ -86,7 +86,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The topics of {{ $labels.quota }} store {{ $value | humanizePercentage }} of their quota"
-          description: "At 100 % they refuse new records. Delete records or topics, lower their retention time, or raise the quota with quorate quota set."
+          description: "At 100 % they refuse new records. Delete records or topics, lower their retention, or raise the quota with quorate quota set."
       - alert: QuorateTableFilling
         expr: max by (job, table) (quorate_table_used_ratio) >= 0.8
         labels: {severity: warning}

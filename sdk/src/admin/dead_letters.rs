@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use quorate_protocol::internal::micros_of;
 use quorate_protocol::quantity::counted;
-use quorate_protocol::{ErrorCode, Offset, TopicInfo, TopicName};
+use quorate_protocol::{ErrorCode, Offset, REDRIVE_TOPIC_PREFIX, TopicInfo, TopicName};
 
 use crate::admin::group_changes::partly;
 use crate::admin::{Admin, RecordAddress};
@@ -29,9 +29,6 @@ use crate::producer::{Delivery, Producer, ProducerBuilder};
 use crate::reader::Read;
 use crate::record::Record;
 
-/// Followed by the name of a dead-letter topic, names the topic that stores its redrive positions.
-/// So each team has its own.
-const POSITIONS_PREFIX: &str = "quorate.redrives.";
 /// How many dead letters are published between two stored positions.
 const PAGE: u32 = 500;
 /// For [`Record::derived_id`]: applications count from 0.
@@ -395,7 +392,7 @@ impl RedriveDeadLetters {
 
 /// Dead-letter topics whose long names begin alike may share it: the keys have their ids.
 fn positions_topic(letters: &TopicInfo) -> String {
-    let name = POSITIONS_PREFIX
+    let name = REDRIVE_TOPIC_PREFIX
         .chars()
         .chain(letters.name.as_str().chars());
     name.take(TopicName::LEN_MAX).collect()

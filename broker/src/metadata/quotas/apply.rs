@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::{ChangeTopicQuota, ErrorCode, QUOTAS_MAX, TopicLimits, TopicName};
+use quorate_protocol::{
+    ChangeTopicQuota, ErrorCode, QUOTAS_MAX, REDRIVE_TOPIC_PREFIX, TopicLimits, TopicName,
+};
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::quotas::state::QuotaCommand;
@@ -15,6 +17,8 @@ use crate::quotas::{TopicQuotaTable, topic_quota_name};
 
 /// The feature level from which brokers know topic quotas.
 pub(super) const TOPIC_QUOTA_LEVEL: u16 = 4;
+/// The feature level from which a redrive topic counts as a topic of its dead-letter topic's quota.
+pub(in crate::metadata) const REDRIVE_QUOTA_LEVEL: u16 = 5;
 
 impl State {
     pub(crate) fn change_quota(&mut self, change: &QuotaCommand) -> Result<Effect, MetadataError> {
@@ -32,11 +36,13 @@ impl State {
         }
         let pattern = change.pattern.as_str();
         let mut table = TopicQuotaTable::clone(&self.topology.topic_quotas);
+        // This differs only for the first quota, before which nothing was counted.
+        table.counts_by_owner = self.feature_level >= REDRIVE_QUOTA_LEVEL;
         // Only a quota that comes or goes moves topics from one quota to another.
-        let is_regrouping = change.remove || !table.by_pattern.contains_key(pattern);
-        let regrouped: Vec<_> = match is_regrouping {
-            true => self.topology.partition_counts(pattern).collect(),
-            false => Vec::new(),
+        let regrouped: Vec<_> = if change.remove || !table.by_pattern.contains_key(pattern) {
+            self.topology.partition_counts(pattern).collect()
+        } else {
+            Vec::new()
         };
         for (name, partitions) in &regrouped {
             table.subtract(name, *partitions);
@@ -47,6 +53,24 @@ impl State {
         }
         let epoch = self.update_topology(|topology| topology.topic_quotas = Arc::new(table));
         Ok(Effect::Applied { epoch })
+    }
+
+    /// Moves the redrive topics to the quotas of their teams, once the feature level allows it.
+    pub(in crate::metadata) fn upgrade_topic_quotas(&mut self) {
+        let old = &self.topology.topic_quotas;
+        if old.version == 0 || old.counts_by_owner || self.feature_level < REDRIVE_QUOTA_LEVEL {
+            return;
+        }
+        let mut table = TopicQuotaTable::clone(old);
+        let topics: Vec<_> = self.topology.partition_counts("*").collect();
+        for (name, partitions) in &topics {
+            table.subtract(name, *partitions);
+        }
+        table.counts_by_owner = true;
+        for (name, partitions) in topics {
+            table.add(name, partitions);
+        }
+        self.update_topology(|topology| topology.topic_quotas = Arc::new(table));
     }
 
     /// Checks a new topic against its quota. Returns `replicas`, where 0 stands for the default, or
@@ -105,12 +129,20 @@ impl Topology {
         quotas.map(|(pattern, quota)| (pattern.as_str(), quota.limits))
     }
 
-    /// The name and the number of partitions of each topic that matches a pattern.
+    /// The topics that can count towards the quotas with these patterns.
+    pub(super) fn topics_of_quotas(&self, patterns: &[&str]) -> Vec<&Arc<Topic>> {
+        let redrives = |pattern| format!("{REDRIVE_TOPIC_PREFIX}{pattern}");
+        let redrives: Vec<_> = patterns.iter().map(redrives).collect();
+        let redrives = redrives.iter().map(String::as_str);
+        self.topics_matching(redrives.chain(patterns.iter().copied()))
+    }
+
+    /// The name and the number of partitions of each topic that can count towards a quota.
     pub(in crate::metadata) fn partition_counts(
         &self,
         pattern: &str,
     ) -> impl Iterator<Item = (&str, u32)> {
-        let matching = self.topics_matching([pattern]).into_iter();
+        let matching = self.topics_of_quotas(&[pattern]).into_iter();
         matching.map(|topic| (topic.name.as_str(), partition_count(topic)))
     }
 

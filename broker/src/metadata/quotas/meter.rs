@@ -17,7 +17,9 @@ use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::settings::Environment;
 use crate::metadata::state::topology::{Topic, Topology};
 use crate::metrics::{Metrics, float};
-use crate::quotas::{StorageAccount, TopicQuota, TopicQuotaTable, topic_quota_name};
+use crate::quotas::{
+    StorageAccount, TopicQuota, TopicQuotaTable, counted_bytes_max, owner, topic_quota_name,
+};
 
 /// Leaders report their sizes at this interval.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -43,10 +45,16 @@ struct Measurement {
 struct MeteredQuota {
     quota: TopicQuota,
     account: Arc<StorageAccount>,
-    /// The bytes of each partition. One without a leader keeps its last size.
-    sizes: BTreeMap<GroupId, u64>,
+    sizes: BTreeMap<GroupId, MeteredPartition>,
     /// Its limits or topics have changed since the last measurement.
     is_changed: bool,
+}
+
+#[derive(Debug)]
+struct MeteredPartition {
+    /// One without a leader keeps its last size.
+    bytes: u64,
+    counted_max: u64,
 }
 
 impl StorageMeter {
@@ -108,10 +116,11 @@ impl StorageMeter {
             if !std::mem::take(&mut metered.is_changed) && !is_resized {
                 continue;
             }
-            for (group, bytes) in &mut metered.sizes {
-                *bytes = self.leaders.size_of(*group).unwrap_or(*bytes);
+            let mut stored = 0u64;
+            for (group, size) in &mut metered.sizes {
+                size.bytes = self.leaders.size_of(*group).unwrap_or(size.bytes);
+                stored = stored.saturating_add(size.bytes.min(size.counted_max));
             }
-            let stored = metered.sizes.values().copied().fold(0, u64::saturating_add);
             metered.account.stored.store(stored, Ordering::Relaxed);
             self.set_gauges(metered);
         }
@@ -142,7 +151,7 @@ impl StorageMeter {
             .filter(|pattern| !old.by_pattern.contains_key(*pattern));
         let patterns: Vec<_> = removed.chain(added).map(String::as_str).collect();
         let [mut leaving, mut joining] =
-            [earlier, now].map(|topology| topology.topics_matching(patterns.iter().copied()));
+            [earlier, now].map(|topology| topology.topics_of_quotas(&patterns));
         for difference in now.topics.differences(&earlier.topics) {
             leaving.extend(difference.earlier);
             joining.extend(difference.now);
@@ -157,10 +166,12 @@ impl StorageMeter {
         self.adopt_limits(by_pattern, new);
         for topic in joining {
             if let Some(metered) = metered_of(by_pattern, new, topic) {
-                let groups = topic.partitions.iter().map(|assignment| assignment.group);
-                metered
-                    .sizes
-                    .extend(groups.map(|group| (group, known.get(&group).copied().unwrap_or(0))));
+                let counted_max = counted_bytes_max(&topic.settings).unwrap_or(u64::MAX);
+                for group in topic.partitions.iter().map(|assignment| assignment.group) {
+                    let bytes = known.get(&group).map_or(0, |size| size.bytes);
+                    let size = MeteredPartition { bytes, counted_max };
+                    metered.sizes.insert(group, size);
+                }
             }
         }
     }
@@ -261,7 +272,7 @@ fn metered_of<'a>(
     table: &TopicQuotaTable,
     topic: &Topic,
 ) -> Option<&'a mut MeteredQuota> {
-    let metered = by_pattern.get_mut(table.of(topic.name.as_str())?.0)?;
+    let metered = by_pattern.get_mut(owner(&table.by_pattern, topic.name.as_str())?.0)?;
     metered.is_changed = true;
     Some(metered)
 }

@@ -2,6 +2,7 @@
 
 use quorate_protocol::{ChangeTopicQuota, QUOTAS_MAX, Text, TopicLimits};
 
+use crate::metadata::quotas::apply::REDRIVE_QUOTA_LEVEL;
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::quotas::{TopicQuota, TopicQuotaTable};
 
@@ -51,10 +52,12 @@ pub(crate) fn encode_topic_quotas(writer: &mut Writer, table: &TopicQuotaTable) 
 /// `topics` has the name and the number of partitions of each topic.
 pub(crate) fn decode_topic_quotas<'a>(
     reader: &mut Reader<'_>,
+    feature_level: u16,
     topics: impl Iterator<Item = (&'a str, u32)>,
 ) -> Result<TopicQuotaTable, CodecError> {
     let mut table = TopicQuotaTable {
         version: reader.u64()?,
+        counts_by_owner: feature_level >= REDRIVE_QUOTA_LEVEL,
         ..TopicQuotaTable::default()
     };
     if table.version == 0 {

@@ -210,6 +210,7 @@ impl State {
         self.enable_balancing(level);
         self.feature_level = self.feature_level.max(level);
         self.upgrade_groups();
+        self.upgrade_topic_quotas();
         self.unchanged()
     }
 

@@ -377,7 +377,8 @@ fn decode_later_parts(
         part = reader.u8()?;
     }
     if part == TOPIC_QUOTAS {
-        let quotas = decode_topic_quotas(reader, state.topology.partition_counts("*"))?;
+        let topics = state.topology.partition_counts("*");
+        let quotas = decode_topic_quotas(reader, state.feature_level, topics)?;
         Arc::make_mut(&mut state.topology).topic_quotas = Arc::new(quotas);
         part = reader.u8()?;
     }

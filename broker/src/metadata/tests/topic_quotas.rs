@@ -172,6 +172,28 @@ fn copy_counts_against_its_quota_and_is_not_refused() {
 }
 
 #[test]
+fn redrive_topic_counts_towards_its_team_from_level_5() {
+    let mut cluster = Cluster::of(1);
+    cluster.limit("a.*", |quota| quota.topics = Some(2));
+    cluster.limit("*", |quota| quota.topics = Some(2));
+    for name in ["a.failed", "quorate.redrives.a.failed", "other"] {
+        cluster.create(name, 1, 0).unwrap();
+    }
+    let (team, rest) = ("`topic:a.*` allows 2", "`topic:*` allows 2");
+    assert_refused(cluster.create("quorate.redrives.a.x", 1, 0), rest);
+    cluster.apply(Command::RaiseLevel { level: 5 }).unwrap();
+    assert_refused(cluster.create("quorate.redrives.a.x", 1, 0), team);
+    cluster.create("quorate.redrives.other", 1, 0).unwrap();
+    assert_refused(cluster.create("quorate.redrives.b", 1, 0), rest);
+    cluster.limit("a.failed", |quota| quota.topics = Some(2));
+    cluster.create("quorate.redrives.a.x", 1, 0).unwrap();
+    cluster.limit("a.failed", |quota| quota.remove = true);
+    assert_refused(cluster.create("a.y", 1, 0), "allows 2 topics and has 3");
+    cluster.limit("quorate.redrives.*", |quota| quota.topics = Some(9));
+    cluster.create("a.y", 1, 0).unwrap();
+}
+
+#[test]
 fn topic_quota_beyond_the_maximum_is_refused() {
     let Cluster(mut state) = Cluster::of(1);
     let mut set = |number: usize| {
@@ -287,6 +309,36 @@ fn full_quota_refuses_new_records_until_space_is_freed() {
         );
         broker.shutdown().await;
     });
+}
+
+/// The largest retention that fits the quota, with segments that are larger than the quota.
+#[test]
+fn topic_that_retains_no_more_than_its_quota_is_never_refused() {
+    for partitions in [1, 4] {
+        run(async move {
+            let broker = machine().start().await;
+            limit_bytes(&broker).await;
+            let mut request = create("a.logs", partitions);
+            request.settings.retention_bytes = MIB / u64::from(partitions);
+            let topic = broker.metadata.create_topic(&request).await.unwrap().id;
+            for number in 0..8 {
+                for at in 0..partitions {
+                    let partition = broker.partition(topic, at);
+                    assert_eq!(send(&partition, number).await, Ok(false));
+                    broker.registry.retain(broker.clock.now_micros()).await;
+                    let stored = partition.log().bytes().get();
+                    assert!(stored < 4 * MIB, "{stored}");
+                    measure(&broker);
+                }
+            }
+            let listed = broker.metadata.shared.storage_meter.list(|_| true);
+            assert_eq!(listed[0].bytes, MIB);
+            let redrives = broker.create("quorate.redrives.a.logs", 1).await.id;
+            let refused = send(&broker.partition(redrives, 0), 0).await;
+            assert_eq!(refused, Err(ErrorCode::QUOTA_EXCEEDED));
+            broker.shutdown().await;
+        });
+    }
 }
 
 #[test]

@@ -26,11 +26,6 @@ use crate::partition::needs_smaller_segments;
 /// Timeout for a broker to report how many records its partitions would lose.
 const EXPIRED_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The size limit keeps at least its bytes, so it removes a segment only after enough records have
-/// followed.
-const WAITS_FOR_QUOTA: &str = "no new records arrive while the topic's quota is full: to free the space of the records \
-    that wait for them, use `quorate topic delete-records` or --retention-time";
-
 /// Brokers of this feature level keep older message ids in files.
 const ID_FILES_LEVEL: u16 = 3;
 
@@ -261,15 +256,7 @@ impl Metadata {
             return vec![effect.to_owned()];
         }
         let answered = self.expiring_records(&request).await;
-        let mut effects = describe_deletions(&request, &answered, topic.partitions.len());
-        let some_remain = answered.iter().any(|answer| answer.later_records > 0);
-        if request.retention_bytes > 0
-            && some_remain
-            && self.registry().quotas().is_full(&topic.name)
-        {
-            effects.push(WAITS_FOR_QUOTA.to_owned());
-        }
-        effects
+        describe_deletions(&request, &answered, topic.partitions.len())
     }
 
     /// The answers of the leaders, one for each partition. A broker of version 0.3 gives none.
