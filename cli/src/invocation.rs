@@ -30,14 +30,15 @@ impl Invocation {
         let [ca, cert, key] =
             [ca.as_ref(), cert.as_ref(), key].map(|path| Some(path?.display().to_string()));
         // Other settings may hold secrets.
-        let set = self
-            .overrides
-            .iter()
-            .rfind(|(name, _)| name == "client.servers");
+        let set = |key: &str| {
+            let (_, value) = self.overrides.iter().rfind(|(name, _)| name == key)?;
+            Some(format!("{key}={value}"))
+        };
         let options = [
             ("--context", context),
             ("--servers", servers),
-            ("--set", set.map(|(name, value)| format!("{name}={value}"))),
+            ("--set", set("client.servers")),
+            ("--set", set("client.tunnel")),
             ("--ca-file", ca),
             ("--cert-file", cert),
             ("--key-file", key),

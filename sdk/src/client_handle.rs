@@ -35,6 +35,10 @@ impl ClientHandle {
 
     /// A client that has no connection yet.
     pub(crate) fn create(options: Options, environment: Environment) -> Result<Arc<Self>> {
+        if let Some(option) = options.client.option_without_tunnel() {
+            let error = Error::invalid(format!("option `{option}` needs `client.tunnel`"));
+            return Err(error.with_help("set client.tunnel to the address of a gateway"));
+        }
         if tokio::runtime::Handle::try_current().is_err() {
             return Err(Error::invalid(
                 "connect within a tokio runtime, which then runs the client; after that, any thread may use it",

@@ -43,6 +43,8 @@ pub struct LinkStats {
     pub packets_sent: u64,
     /// Those of them that were lost.
     pub packets_lost: u64,
+    /// Whether the connection goes through `client.tunnel`.
+    pub tunnelled: bool,
 }
 
 /// The results of the accepted messages while a client or a producer was being closed.

@@ -35,7 +35,11 @@ const HOMES: [(&[&str], &[&str]); 19] = [
     (&["axum", "hyper", "hyper_util"], &["gateway/src/"]),
     (
         &["tokio_rustls"],
-        &["gateway/src/", "bench/src/target/rabbitmq"],
+        &[
+            "gateway/src/",
+            "sdk/src/connection/tunnel/",
+            "bench/src/target/rabbitmq",
+        ],
     ),
     (&["amqprs"], &["bench/src/target/rabbitmq_queue.rs"]),
     (

@@ -15,6 +15,8 @@ use crate::process::signals::Stop;
 
 /// The sections of client settings.
 const SECTIONS: [&str; 6] = ["client", "producer", "spool", "subscribe", "read", "topic"];
+/// The settings of a tunnel.
+pub(crate) const TUNNEL_KEYS: [&str; 3] = ["client.tunnel", "client.transport", "client.proxy"];
 /// How to choose a cluster.
 pub(crate) const NO_SERVERS_HELP: &str =
     "start a cluster with `quorate dev`, select one with `quorate ctx use NAME`, or use --servers";
@@ -348,8 +350,16 @@ impl Settings {
         }
     }
 
+    /// Whether the settings name brokers or a tunnel.
+    pub(crate) fn has_target(&self) -> bool {
+        let tunnel = self
+            .get("client.tunnel")
+            .filter(|address| !address.is_empty());
+        tunnel.or_else(|| self.get("client.servers")).is_some()
+    }
+
     fn check_target(&self) -> Result<(), Failure> {
-        if self.get("client.servers").is_some() {
+        if self.has_target() {
             return Ok(());
         }
         let failure = match &self.context {

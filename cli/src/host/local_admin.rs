@@ -3,9 +3,10 @@
 //! A container has no context and no writable directory. A user that can read the CA keys can issue
 //! any certificate, so a short-lived one in memory grants no additional privilege.
 
-use std::env;
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{env, io};
 
 use quorate::{Client, ClientBuilder};
 use quorate_certs::{Authority, Role, SigningRequest};
@@ -14,7 +15,7 @@ use crate::client::settings::{NO_SERVERS_HELP, PrivateKey, Settings, Target};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::process::clock;
-use crate::server::config::{DEFAULT_FILE, read_config};
+use crate::server::config::{DEFAULT_FILE, local_addresses, read_config};
 
 /// The audit log names the user `admin/local`.
 const NAME: &str = "local";
@@ -58,9 +59,7 @@ impl AdminOptions {
         }
         let settings = invocation.settings(self.target.clone(), Some(self.private_key.clone()));
         let has_target = match &settings {
-            Ok(settings) => {
-                settings.context().is_some() || settings.get("client.servers").is_some()
-            }
+            Ok(settings) => settings.context().is_some() || settings.has_target(),
             // Without a directory for contexts, the settings cannot be read.
             Err(_) => {
                 let target = self.target.clone().or(&invocation.target);
@@ -69,6 +68,7 @@ impl AdminOptions {
                     || has_context_directory()
                     || is_set("QUORATE_CONTEXT")
                     || is_set("QUORATE_CLIENT__SERVERS")
+                    || is_set("QUORATE_CLIENT__TUNNEL")
             }
         };
         if has_target {
@@ -125,13 +125,15 @@ async fn connect_locally(file: &Path, builder: ClientBuilder) -> Result<Client, 
         .map_err(|error| refused(error.to_string()))?;
     let cas = config.tls.read_authorities();
     let (peer_cas, _) = cas.map_err(|error| refused(error.to_string()))?;
-    let listeners = &config.listeners;
-    let own = listeners.advertise_client.clone();
+    let listener = config.listeners.client;
+    let own = config.listeners.advertise_client.clone();
+    let own = own.unwrap_or_else(|| listener.to_string());
+    let mut builder = builder.identity_pem(peer_cas, issued.certificate, request.key);
+    // Another container with the same files has only the advertised address.
+    if UdpSocket::bind(listener).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
+        builder = builder.resolve(&own, local_addresses(listener));
+    }
     let mut settings = Settings::default();
-    settings.flag(
-        "client.servers",
-        own.unwrap_or_else(|| listeners.client.to_string()),
-    );
-    let builder = builder.identity_pem(peer_cas, issued.certificate, request.key);
+    settings.flag("client.servers", own);
     settings.connect_with(builder).await
 }

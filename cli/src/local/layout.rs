@@ -274,6 +274,7 @@ impl Layout {
                 ("listen", address(listen)),
                 ("tokens_file", text(&self.tokens_file())),
                 ("login_dir", text(&self.login_dir())),
+                ("tunnel", Value::Boolean(true)),
             ]);
             config.insert("gateway".to_owned(), gateway);
         }

@@ -61,7 +61,8 @@ class Client(BaseClient):
         settings: options of any section, such as `{"producer.linger_us": 500}`.
         options: other options of the section `client`, such as `connect_timeout_ms=2000`. With
             `connect="lazy"`, opening waits for no broker. `ca_pem`, `cert_pem` and `key_pem` take
-            the text of the three files.
+            the text of the three files. `tunnel="host:4750"` reaches all brokers through one TCP
+            address, and can replace `servers`.
     """
 
     def __init__(

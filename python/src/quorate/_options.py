@@ -119,7 +119,7 @@ def config(options: Mapping[str, Value]) -> Iterator[Config]:
 def client_config(context: str | None, options: Mapping[str, Value]) -> Iterator[Config]:
     """Options on top of a context and the environment, which are not read if they are complete."""
     with config({}) as created:
-        named = {key.replace("_pem", "_file") for key in options}
+        named = {key.replace("_pem", "_file").replace(".tunnel", ".servers") for key in options}
         if context is not None or not all(f"client.{key}" in named for key in IDENTITY):
             created.load(context)
         created.set(options)

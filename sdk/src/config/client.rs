@@ -10,13 +10,17 @@ use quorate_net::without_secrets;
 use quorate_protocol::ClusterId;
 use quorate_protocol::{ZONE_NAME_FORM, is_zone_name};
 
+use crate::config::address::with_port;
 use crate::config::identity_text::{IdentityText, PemSource};
 use crate::config::option_key::OptionKey;
+use crate::config::proxy::HttpProxy;
 use crate::parse;
 use crate::parse::MILLISECOND;
 
 /// The port of a server without a port in its address.
 const PORT_DEFAULT: u16 = 4747;
+/// The same for the gateway in `client.tunnel`.
+const GATEWAY_PORT_DEFAULT: u16 = 4750;
 
 /// Says why a verified chain of DER certificates is not that of a broker.
 pub(crate) type ChainCheck = dyn Fn(&[&[u8]]) -> Result<(), String> + Send + Sync;
@@ -45,6 +49,14 @@ impl fmt::Debug for BrokerCheck {
 pub(crate) struct ClientOptions {
     /// `host:port` of each server to connect to first.
     pub(crate) servers: Vec<String>,
+    /// `host:port` of a gateway that relays to all brokers.
+    pub(crate) tunnel: Option<String>,
+    /// Whether every connection takes the tunnel.
+    pub(crate) tcp_only: bool,
+    /// The proxy through which the tunnel is opened.
+    pub(crate) proxy: Option<HttpProxy>,
+    /// A `host:port` that is reached at these addresses, without a lookup.
+    pub(crate) fixed_addresses: Option<(String, Vec<std::net::SocketAddr>)>,
     /// The certificates of the CAs that brokers are verified with.
     pub(crate) ca: Option<PemSource>,
     pub(crate) cert: Option<PemSource>,
@@ -77,6 +89,10 @@ impl Default for ClientOptions {
     fn default() -> Self {
         Self {
             servers: Vec::new(),
+            tunnel: None,
+            tcp_only: false,
+            proxy: None,
+            fixed_addresses: None,
             ca: None,
             cert: None,
             key: None,
@@ -105,6 +121,21 @@ impl ClientOptions {
             "servers",
             "",
             "brokers to connect to first: `quorate://a:4747,b:4747`; the client finds the others",
+        ),
+        OptionKey::new(
+            "tunnel",
+            "",
+            "`host:4750` of a gateway with `gateway.tunnel`, or of a TCP load balancer before such gateways: all brokers are reached through it where UDP does not work; it can replace `servers`",
+        ),
+        OptionKey::new(
+            "transport",
+            "auto",
+            "`auto`: each connection tries UDP, and after 300 ms `tunnel` too; `tcp`: it uses only `tunnel`",
+        ),
+        OptionKey::new(
+            "proxy",
+            "",
+            "an HTTP proxy through which `tunnel` is reached: `http://USER:PASSWORD@HOST:PORT`, or without user and password",
         ),
         OptionKey::new(
             "ca_file",
@@ -157,7 +188,7 @@ impl ClientOptions {
         OptionKey::new(
             "connect_timeout_ms",
             "5000",
-            "how long one attempt to connect may take",
+            "how long one attempt to connect to an address may take; a DNS lookup does not count",
         ),
         OptionKey::new(
             "request_timeout_ms",
@@ -193,8 +224,12 @@ impl ClientOptions {
 
     pub(super) fn set(&mut self, key: &str, text: &str) -> Result<bool, String> {
         let wait = |min| parse::duration_from(text, MILLISECOND, Duration::from_millis(min));
+        let given = Some(text).filter(|text| !text.is_empty());
         match key {
             "servers" => self.servers = servers(text)?,
+            "tunnel" => self.tunnel = given.map(tunnel).transpose()?,
+            "transport" => self.tcp_only = parse::word(text, &[("auto", false), ("tcp", true)])?,
+            "proxy" => self.proxy = given.map(HttpProxy::parse).transpose()?,
             "ca_file" | "cert_file" | "key_file" => self.set_file(key, PathBuf::from(text))?,
             "ca_pem" | "cert_pem" | "key_pem" => self.set_text(key, text.into()),
             "cluster" => self.cluster = cluster(text)?,
@@ -205,7 +240,7 @@ impl ClientOptions {
                 };
             }
             "cluster_id" => {
-                let id = Some(text).filter(|text| !text.is_empty()).map(str::parse);
+                let id = given.map(str::parse);
                 self.cluster_id = id
                     .transpose()
                     .map_err(|_| "it takes the UUID that `quorate doctor` shows".to_owned())?;
@@ -233,6 +268,21 @@ impl ClientOptions {
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    /// The addresses to connect to first.
+    pub(crate) fn seeds(&self) -> &[String] {
+        if self.tcp_only || self.servers.is_empty() {
+            return self.tunnel.as_slice();
+        }
+        &self.servers
+    }
+
+    /// The option that has no effect without `client.tunnel`, if that is missing.
+    pub(crate) fn option_without_tunnel(&self) -> Option<&'static str> {
+        let transport = self.tcp_only.then_some("client.transport");
+        let proxy = self.proxy.as_ref().map(|_| "client.proxy");
+        transport.or(proxy).filter(|_| self.tunnel.is_none())
     }
 
     /// Sets one of the identity files: `ca_file`, `cert_file` or `key_file`.
@@ -273,6 +323,13 @@ fn cluster(text: &str) -> Result<Option<String>, String> {
         );
     }
     Ok((!text.is_empty()).then(|| text.to_owned()))
+}
+
+fn tunnel(text: &str) -> Result<String, String> {
+    with_port(text, GATEWAY_PORT_DEFAULT).ok_or_else(|| {
+        let shown = without_secrets(text);
+        format!("`{shown}` is not the address of one gateway; write `host:4750`")
+    })
 }
 
 /// Reads `quorate://a:4747,b:4747`. Scheme and ports may be omitted.

@@ -40,9 +40,9 @@ impl fmt::Debug for IdentityText {
 }
 
 /// Whether the value of an option must not be shown. The text of a certificate may have the private
-/// key too.
+/// key too, and the address of a proxy its password.
 #[doc(hidden)]
 #[must_use]
 pub fn is_secret_option(option: &str) -> bool {
-    option.ends_with("_pem")
+    option.ends_with("_pem") || option == "client.proxy"
 }

@@ -3,12 +3,14 @@
 //! Invariant: an unknown name or an invalid value is refused with an error that has the name.
 //! Nothing is ignored.
 
+mod address;
 mod client;
 mod group;
 mod identity_text;
 mod keys;
 mod option_key;
 mod producer;
+mod proxy;
 mod read;
 mod spool;
 mod subscribe;
@@ -19,6 +21,7 @@ pub(crate) use client::{BrokerCheck, ClientOptions};
 pub(crate) use group::GroupOptions;
 pub(crate) use identity_text::{IdentityText, PemSource};
 pub(crate) use producer::ProducerOptions;
+pub(crate) use proxy::HttpProxy;
 pub(crate) use read::ReadOptions;
 pub(crate) use spool::{OpenLockFile, SpoolOptions};
 pub(crate) use subscribe::SubscribeOptions;
@@ -110,7 +113,7 @@ impl Options {
             let client = &self.client;
             let parts = [&client.ca, &client.cert, &client.key];
             (
-                client.servers.is_empty(),
+                client.servers.is_empty() && client.tunnel.is_none(),
                 parts.iter().all(|part| part.is_none()),
             )
         };
@@ -126,6 +129,15 @@ impl Options {
             if needs_servers && option == "client.servers" {
                 self.set(option, value)?;
                 context.known.extend(&mut self.client.servers);
+            }
+            let is_missing = match option.as_str() {
+                "client.tunnel" => true,
+                "client.transport" => !self.client.tcp_only,
+                "client.proxy" => self.client.proxy.is_none(),
+                _ => false,
+            };
+            if needs_servers && is_missing {
+                self.set(option, value)?;
             }
             if needs_identity && option == "client.cluster_id" && self.client.cluster_id.is_none() {
                 self.set(option, value)?;
@@ -156,7 +168,7 @@ impl Options {
 
 fn is_identity_part(option: &str) -> bool {
     ["client.ca_file", "client.cert_file", "client.key_file"].contains(&option)
-        || is_secret_option(option)
+        || option.ends_with("_pem")
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ impl Control {
                 () = self.link.ended.cancelled() => Err(self.link.end_error()),
             };
             if let Err(error) = step {
-                break error;
+                break self.link.explain(error);
             }
         };
         self.link.close("control stream ended");

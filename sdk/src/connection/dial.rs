@@ -1,15 +1,13 @@
 //! Connects to a broker: QUIC handshake, Hello, and the broker's answer to it.
 
-use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
+use quorate_net::{DialFailure, Lookup, Routes, SourcePort, system_lookup};
 use quorate_protocol::{
-    Bounded, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
+    Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
     FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_QUOTAS,
     FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, InstanceId, Kind,
     Limits, Message, PROTOCOL_VERSION, TaggedReply, Text,
@@ -22,21 +20,22 @@ use crate::clock::Clock;
 use crate::config::{ClientOptions, PemSource};
 use crate::connection::cluster_pin::ClusterPin;
 use crate::connection::control::Control;
-use crate::connection::endpoint::Endpoints;
+use crate::connection::endpoint::{Endpoints, host_of};
 use crate::connection::environment::Environment;
-use crate::connection::failure::{connection_error, no_answer, refused_connection};
+use crate::connection::failure::{
+    advertised, connection_error, refused_connection, unreached, unresolved, wrong_broker,
+};
 use crate::connection::frames::{FrameReceiver, FrameSender};
 use crate::connection::identity::Identity;
 use crate::connection::link::{BATCH_BYTES_MAX, Link, RECEIVED, REQUESTS_MAX};
 use crate::connection::renewal::CertificateFile;
+use crate::connection::tunnel::{OpenTunnel, Tunnels, udp_or_tunnel};
 use crate::connection::validity::renewal_help;
 use crate::error::{Error, Result};
 use crate::event::EventBus;
 use crate::topology::Topology;
 
 const SDK: &str = concat!("quorate-rust/", env!("CARGO_PKG_VERSION"));
-/// How long the first address of a host may take before the next one is tried too.
-const STAGGER: Duration = Duration::from_millis(100);
 const KEEPALIVE_MIN: Duration = Duration::from_secs(1);
 
 /// Every frame kind that this client knows. The version of each is 1.
@@ -69,9 +68,6 @@ const KINDS: &[Kind] = &[
     Kind::READ_END,
 ];
 
-/// A handshake in progress.
-type Dialling<'a> = Pin<Box<dyn Future<Output = Result<Dialled>> + Send + 'a>>;
-
 /// Opens connections.
 #[derive(Debug)]
 pub(crate) struct Dialer {
@@ -79,6 +75,8 @@ pub(crate) struct Dialer {
     crypto: Arc<CryptoProvider>,
     clock: Clock,
     endpoints: Endpoints,
+    routes: Routes,
+    tunnels: Option<Tunnels>,
     executor: Handle,
     instance: InstanceId,
     cluster: ClusterPin,
@@ -108,11 +106,24 @@ impl Dialer {
         topology: Arc<Topology>,
         events: EventBus,
     ) -> Self {
+        let fixed = options.fixed_addresses.clone();
+        let resolver = move |name: String| -> Lookup {
+            match &fixed {
+                Some((server, addresses)) if *server == name => {
+                    Box::pin(std::future::ready(Ok(addresses.clone())))
+                }
+                _ => system_lookup(name),
+            }
+        };
+        let routes = Routes::new(environment.has_machine_sockets());
+        let routes = routes.with_resolver(Arc::new(resolver));
         Self {
             cluster: ClusterPin::new(&options),
+            tunnels: Tunnels::new(&options, &environment),
             options,
             crypto: Arc::clone(&environment.crypto),
             clock: Clock::start(environment.wall),
+            routes,
             endpoints: Endpoints::new(environment),
             executor: Handle::current(),
             instance,
@@ -146,10 +157,33 @@ impl Dialer {
         CertificateFile::open(identity, cert.clone(), ca.clone())
     }
 
+    /// Waits until an address of `host:port` is known, or its lookup has failed. Cancel-safe.
+    pub(crate) async fn look_up(&self, server: &str) {
+        // A tunnel needs no address of a broker.
+        if self.tunnels.is_none() {
+            self.routes.prepare(server).await;
+        }
+    }
+
+    /// Says that the first lookup of `host:port` has not ended, if that is so.
+    pub(crate) fn pending_lookup(&self, server: &str) -> Option<Error> {
+        let pending = || unresolved(server, "no name server has answered yet");
+        (self.tunnels.is_none() && self.routes.awaits_lookup(server)).then(pending)
+    }
+
     /// Connects to `host:port` with this identity. Returns when the broker has accepted this
-    /// client.
-    pub(crate) async fn dial(&self, server: &str, identity: &Identity) -> Result<Dialled> {
-        let dialled = self.dial_in_time(server, identity).await;
+    /// client. With `expected`, `server` is the address that this broker advertises, and no other
+    /// broker will do.
+    pub(crate) async fn dial(
+        &self,
+        server: &str,
+        expected: Option<BrokerId>,
+        identity: &Identity,
+    ) -> Result<Dialled> {
+        let dialled = match &self.tunnels {
+            Some(tunnels) => Box::pin(self.dial_either(tunnels, server, expected, identity)).await,
+            None => self.dial_udp(server, expected, identity).await,
+        };
         dialled.map_err(|error| self.with_origin(self.with_validity(error, server, identity)))
     }
 
@@ -198,82 +232,119 @@ impl Dialer {
             .with_outcome(error.outcome())
     }
 
-    async fn dial_in_time(&self, server: &str, identity: &Identity) -> Result<Dialled> {
-        let limit = self.options.connect_timeout;
-        match tokio::time::timeout(limit, self.try_addresses(server, identity)).await {
-            Ok(dialled) => dialled,
-            Err(_) => Err(no_answer(
-                server,
-                &format!("no answer over UDP within {limit:?}"),
-            )),
+    /// Takes the ways that `client.transport` allows.
+    async fn dial_either(
+        &self,
+        tunnels: &Tunnels,
+        server: &str,
+        expected: Option<BrokerId>,
+        identity: &Identity,
+    ) -> Result<Dialled> {
+        let tunnelled = async {
+            let tunnel = tunnels.open(expected, identity).await?;
+            self.dial_through(tunnels, tunnel, identity).await
+        };
+        if self.options.tcp_only {
+            return tunnelled.await;
         }
+        if expected.is_some() || !self.options.servers.is_empty() {
+            return udp_or_tunnel(self.dial_udp(server, expected, identity), tunnelled).await;
+        }
+        // Only the gateway knows an address for UDP.
+        let tunnel = tunnels.open(None, identity).await?;
+        let server = tunnel.advertised.clone();
+        let udp = self.dial_udp(&server, Some(tunnel.broker), identity);
+        udp_or_tunnel(udp, self.dial_through(tunnels, tunnel, identity)).await
     }
 
-    async fn try_addresses(&self, server: &str, identity: &Identity) -> Result<Dialled> {
-        let unresolved = |why: String| {
-            Error::new(
-                ErrorCode::CONNECT,
-                format!("cannot resolve {server}: {why}"),
-            )
-            .with_help(
-                "this machine must be able to resolve the names in client.servers, and those that brokers \
-                 name in listeners.advertise_client",
-            )
+    async fn dial_through(
+        &self,
+        tunnels: &Tunnels,
+        tunnel: OpenTunnel,
+        identity: &Identity,
+    ) -> Result<Dialled> {
+        let (server, broker) = (tunnel.advertised.clone(), tunnel.broker);
+        let (connecting, socket) = tunnels.connect(tunnel, identity, &self.options)?;
+        let greeting = async {
+            let connection = connecting.await;
+            let connection = connection.map_err(|reason| connection_error(&server, &reason))?;
+            self.greet(&server, Some(broker), &connection, identity)
+                .await
         };
-        let addresses = tokio::net::lookup_host(server)
+        let limit = self.options.connect_timeout;
+        let greeted = tokio::time::timeout(limit, greeting)
             .await
-            .map_err(|error| unresolved(error.to_string()))?;
-        let mut addresses = addresses.peekable();
-        let mut dials: Vec<Dialling<'_>> = Vec::new();
-        let mut last = unresolved("it has no address".to_owned());
-        loop {
-            match addresses.next() {
-                Some(address) => dials.push(Box::pin(self.handshake(server, address, identity))),
-                None if dials.is_empty() => return Err(last),
-                None => {}
-            }
-            // One of several addresses may not answer.
-            let more = addresses.peek().is_some();
-            tokio::select! {
-                dialled = poll_fn(|context| poll_first(&mut dials, context)) => match dialled {
-                    Ok(dialled) => return Ok(dialled),
-                    Err(error) => last = error,
-                },
-                () = tokio::time::sleep(STAGGER), if more => {}
-            }
-        }
+            .unwrap_or_else(|_| {
+                let gateway = tunnels.address();
+                let message = format!("{server}: no answer through {gateway} within {limit:?}");
+                Err(Error::new(ErrorCode::CONNECT, message))
+            });
+        let dialled = greeted.map_err(|error| socket.explain(error))?;
+        dialled.link.set_tunnel(socket);
+        Ok(dialled)
+    }
+
+    /// Tries every address of `server`. Dropping the future ends the attempts.
+    async fn dial_udp(
+        &self,
+        server: &str,
+        expected: Option<BrokerId>,
+        identity: &Identity,
+    ) -> Result<Dialled> {
+        let limit = self.options.connect_timeout;
+        let connect = |address, port| {
+            // The tunnel would always win before a dead usual port is given up.
+            let port = self.tunnels.as_ref().map_or(port, |_| SourcePort::New);
+            let endpoint = self.endpoints.endpoint(address, port)?;
+            Ok(self.handshake(endpoint, address, server, expected, identity))
+        };
+        let dialled = self.routes.dial(server, limit, connect).await;
+        dialled.map_err(|failure| match (failure, expected) {
+            (DialFailure::Attempt(error), _) => error,
+            (DialFailure::Unreached(why), None) => unreached(server, limit, &why),
+            (DialFailure::Unreached(why), Some(_)) => advertised(unreached(server, limit, &why)),
+        })
     }
 
     async fn handshake(
         &self,
-        server: &str,
+        endpoint: quinn::Endpoint,
         address: SocketAddr,
+        server: &str,
+        expected: Option<BrokerId>,
         identity: &Identity,
     ) -> Result<Dialled> {
-        let host = server
-            .rsplit_once(':')
-            .map_or(server, |(host, _)| host)
-            .trim_start_matches('[')
-            .trim_end_matches(']');
+        let host = host_of(server);
         let connection = self
             .endpoints
-            .connect(
-                (address, host),
-                identity,
-                self.options.datagram_bytes_max,
-                self.options.congestion,
-            )
+            .connect(&endpoint, address, host, identity, &self.options)
             .map_err(|error| error.at(server))?
             .await
             .map_err(|reason| connection_error(server, &reason))?;
-        let greeted = self.greet(server, &connection, identity).await;
-        if let Err(error) = &greeted {
-            connection.close(quinn::VarInt::from_u32(0), error.code().name().as_bytes());
-        }
-        greeted
+        self.greet(server, expected, &connection, identity).await
     }
 
+    /// Closes the connection unless the expected broker accepts this client.
     async fn greet(
+        &self,
+        server: &str,
+        expected: Option<BrokerId>,
+        connection: &quinn::Connection,
+        identity: &Identity,
+    ) -> Result<Dialled> {
+        let greeted = self.exchange_hello(server, connection, identity).await;
+        let error = match greeted {
+            Ok(dialled) if expected.is_none_or(|id| id == dialled.link.broker) => {
+                return Ok(dialled);
+            }
+            Ok(other) => wrong_broker(server, other.link.broker),
+            Err(error) => error,
+        };
+        connection.close(quinn::VarInt::from_u32(0), error.code().name().as_bytes());
+        Err(error)
+    }
+
+    async fn exchange_hello(
         &self,
         server: &str,
         connection: &quinn::Connection,
@@ -355,19 +426,10 @@ impl Dialer {
     /// Closes every connection, and waits until the brokers know.
     pub(crate) async fn close(&self) {
         self.endpoints.close(&self.executor).await;
-    }
-}
-
-/// Removes the first handshake that is done, and returns its result.
-fn poll_first(dials: &mut Vec<Dialling<'_>>, context: &mut Context<'_>) -> Poll<Result<Dialled>> {
-    for at in 0..dials.len() {
-        let polled = dials.get_mut(at).map(|dial| dial.as_mut().poll(context));
-        if let Some(Poll::Ready(dialled)) = polled {
-            drop(dials.swap_remove(at));
-            return Poll::Ready(dialled);
+        if let Some(tunnels) = &self.tunnels {
+            tunnels.close(&self.executor).await;
         }
     }
-    Poll::Pending
 }
 
 fn hello_rejected(server: &str, reject: &HelloReject) -> Error {

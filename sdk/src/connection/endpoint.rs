@@ -13,7 +13,7 @@ use quinn::{
     ClientConfig, Endpoint, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TokioRuntime,
     TransportConfig, VarInt,
 };
-use quorate_net::{CappedSocket, Congestion, payload_bytes_max};
+use quorate_net::{CappedSocket, Congestion, SourcePort, payload_bytes_max};
 use quorate_protocol::ErrorCode;
 use rustls::CipherSuite;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -22,9 +22,10 @@ use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
 use tokio::runtime::Handle;
 
+use crate::config::ClientOptions;
 use crate::connection::environment::Environment;
 use crate::connection::identity::Identity;
-use crate::connection::verifier::BrokerVerifier;
+use crate::connection::verifier::{BrokerVerifier, NameCheck};
 use crate::error::{Error, Result};
 use crate::timers::Timers;
 
@@ -38,14 +39,14 @@ const KEEP_ALIVE: Duration = Duration::from_secs(11);
 const IDLE_TIMEOUT_MS: u32 = 30_000;
 /// How long closed connections keep answering late packets. Without this limit, a slow path would
 /// make closing take longer. A broker that missed the close detects it by timeout.
-const LINGER: Duration = Duration::from_secs(1);
+pub(super) const LINGER: Duration = Duration::from_secs(1);
 /// The first packet is sent again after three times this, and then at growing intervals. A short
 /// interval finds a broker that is just starting.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 const MTU_LOOPBACK: u16 = 16_384;
-const MTU_NETWORK: u16 = 1_452;
+pub(super) const MTU_NETWORK: u16 = 1_452;
 /// Every path carries datagrams of this size. Discovery begins here.
-const MTU_FLOOR: u16 = 1_200;
+pub(super) const MTU_FLOOR: u16 = 1_200;
 
 /// The kind of an address. Loopback addresses have their own socket, because they carry larger
 /// datagrams.
@@ -82,11 +83,13 @@ impl Reach {
     }
 }
 
-/// The UDP sockets of one client: at most one per kind of address, opened at first use.
+/// The UDP sockets of one client. Connections share one per kind of address, opened at first use. A
+/// connection from a new port has its own.
 #[derive(Debug)]
 pub(super) struct Endpoints {
     environment: Environment,
-    open: Mutex<Vec<(Reach, Endpoint)>>,
+    /// With the kind of address, if it is shared.
+    open: Mutex<Vec<(Option<Reach>, Endpoint)>>,
 }
 
 impl Endpoints {
@@ -97,39 +100,45 @@ impl Endpoints {
         }
     }
 
-    /// Starts a handshake with an address. The broker's certificate must name `host`. No datagram
-    /// is larger than `datagram_bytes_max`.
+    /// Starts a handshake with an address. The broker's certificate must name `host`.
     pub(super) fn connect(
         &self,
-        (address, host): (SocketAddr, &str),
+        endpoint: &Endpoint,
+        address: SocketAddr,
+        host: &str,
         identity: &Identity,
-        datagram_bytes_max: u16,
-        congestion: Congestion,
+        options: &ClientOptions,
     ) -> Result<quinn::Connecting> {
         let reach = Reach::of(address.ip());
-        let endpoint = self.endpoint(reach)?;
-        let datagram_bytes_max = reach.mtu().min(datagram_bytes_max);
-        let config = client_config(identity, &self.environment, datagram_bytes_max, congestion)?;
-        endpoint
-            .connect_with(config, address, host)
-            .map_err(|error| {
-                Error::new(
-                    ErrorCode::CONNECT,
-                    format!("cannot start connecting: {error}"),
-                )
-            })
+        let mtu = reach.mtu().min(options.datagram_bytes_max);
+        let config = client_config(identity, &self.environment, mtu, options.congestion)?;
+        let connecting = endpoint.connect_with(config, address, host);
+        connecting.map_err(|error| {
+            if error == quinn::ConnectError::EndpointStopping {
+                // The socket has failed. The next attempt opens another one.
+                self.open.lock().retain(|(kind, _)| *kind != Some(reach));
+            }
+            let message = format!("cannot start connecting: {error}");
+            Error::new(ErrorCode::CONNECT, message)
+        })
     }
 
-    fn endpoint(&self, reach: Reach) -> Result<Endpoint> {
+    /// The socket for a connection to `address`.
+    pub(super) fn endpoint(&self, address: SocketAddr, port: SourcePort) -> io::Result<Endpoint> {
+        let reach = Reach::of(address.ip());
+        let shared = (port == SourcePort::Usual).then_some(reach);
         let mut open = self.open.lock();
-        if let Some((_, endpoint)) = open.iter().find(|(known, _)| *known == reach) {
+        open.retain(|(kind, endpoint)| kind.is_some() || endpoint.open_connections() > 0);
+        let fits = |(kind, _): &&(Option<Reach>, Endpoint)| kind.is_some() && *kind == shared;
+        if let Some((_, endpoint)) = open.iter().find(fits) {
             return Ok(endpoint.clone());
         }
         let endpoint = bind(reach, &self.environment).map_err(|error| {
-            let message = format!("cannot open a UDP socket on {}: {error}", reach.local());
-            Error::new(ErrorCode::CONNECT, message)
+            tracing::debug!(%address, %error, "cannot open a UDP socket");
+            let local = reach.local();
+            io::Error::other(format!("cannot open a UDP socket on {local}: {error}"))
         })?;
-        open.push((reach, endpoint.clone()));
+        open.push((shared, endpoint.clone()));
         Ok(endpoint)
     }
 
@@ -148,6 +157,12 @@ impl Endpoints {
     }
 }
 
+/// The host of `host:port`, as certificates name it.
+pub(super) fn host_of(server: &str) -> &str {
+    let host = server.rsplit_once(':').map_or(server, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
 fn bind(reach: Reach, environment: &Environment) -> io::Result<Endpoint> {
     let payload_max = payload_bytes_max(reach.mtu());
     let mut config = EndpointConfig::default();
@@ -159,13 +174,14 @@ fn bind(reach: Reach, environment: &Environment) -> io::Result<Endpoint> {
     Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
 }
 
-fn client_config(
+pub(super) fn client_config(
     identity: &Identity,
     environment: &Environment,
     mtu: u16,
     congestion: Congestion,
 ) -> Result<ClientConfig> {
-    let tls = tls_config(identity, environment).map_err(|error| unusable(&error))?;
+    let tls =
+        tls_config(identity, environment, NameCheck::Always).map_err(|error| unusable(&error))?;
     let crypto = QuicClientConfig::try_from(tls)
         .map_err(|error| Error::new(ErrorCode::INTERNAL, error.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
@@ -173,22 +189,23 @@ fn client_config(
     Ok(config)
 }
 
-fn unusable(error: &rustls::Error) -> Error {
+pub(super) fn unusable(error: &rustls::Error) -> Error {
     let message = format!("the identity files cannot be used for TLS: {error}");
     Error::new(ErrorCode::IDENTITY_FILES, message)
         .with_help("use the ca.pem, cert.pem and key.pem of one identity: quorate doctor")
 }
 
-fn tls_config(
+pub(super) fn tls_config(
     identity: &Identity,
     environment: &Environment,
+    name: NameCheck,
 ) -> std::result::Result<rustls::ClientConfig, rustls::Error> {
     let provider = preferred(CryptoProvider::clone(&environment.crypto));
     let roots = Arc::new(identity.roots.clone());
     let webpki = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
         .build()
         .map_err(|error| rustls::Error::General(error.to_string()))?;
-    let verifier = BrokerVerifier::new(webpki, identity, environment.wall);
+    let verifier = BrokerVerifier::new(webpki, identity, environment, name);
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
         .dangerous()

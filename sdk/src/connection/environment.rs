@@ -1,7 +1,7 @@
 //! What a client takes from its environment: UDP sockets, cryptography, and the wall clock.
 
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::{fmt, io};
 
 use quinn::AsyncUdpSocket;
@@ -12,6 +12,8 @@ const SOCKET_BUFFER_BYTES: u64 = 4 << 20;
 /// Binds a UDP socket.
 pub(crate) type Sockets =
     Arc<dyn Fn(SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> + Send + Sync>;
+
+static MACHINE_SOCKETS: LazyLock<Sockets> = LazyLock::new(|| Arc::new(bind));
 
 /// The sockets, cryptography and clock of a client.
 #[derive(Clone)]
@@ -24,11 +26,18 @@ pub struct Environment {
     pub wall: Option<fn() -> u64>,
 }
 
+impl Environment {
+    /// Whether the sockets are those of this machine, and not of a simulated network.
+    pub(super) fn has_machine_sockets(&self) -> bool {
+        Arc::ptr_eq(&self.sockets, &MACHINE_SOCKETS)
+    }
+}
+
 impl Default for Environment {
     /// The sockets and the clock of this machine.
     fn default() -> Self {
         Self {
-            sockets: Arc::new(bind),
+            sockets: Arc::clone(&MACHINE_SOCKETS),
             crypto: Arc::new(provider()),
             wall: None,
         }

@@ -4,10 +4,12 @@
 //! refusal therefore arrives as the close reason of the connection; errors of its streams do not
 //! contain it.
 
+use std::time::Duration;
+
 use quinn::ConnectionError;
 use quinn_proto::TransportErrorCode;
-use quorate_net::chain_cause;
-use quorate_protocol::{ErrorCode, Outcome};
+use quorate_net::{Cause, Unreached, chain_cause};
+use quorate_protocol::{BrokerId, ErrorCode, Outcome};
 
 use crate::connection::validity::{Explanation, explain_rejection};
 use crate::error::Error;
@@ -52,8 +54,69 @@ pub(super) fn no_answer(address: &str, what: &str) -> Error {
     let port = address.rsplit(':').next().unwrap_or(address);
     Error::new(ErrorCode::CONNECT, format!("{address}: {what}")).with_help(format!(
         "check that a broker listens on UDP port {port} of that host and that no firewall blocks \
-         UDP"
+         UDP; where only TCP is possible, set client.tunnel to the address of a gateway"
     ))
+}
+
+/// The error for a name without an address.
+pub(super) fn unresolved(server: &str, why: &str) -> Error {
+    let message = format!("cannot resolve {server}: {why}");
+    Error::new(ErrorCode::CONNECT, message).with_help(
+        "check the name, and the DNS servers of this machine: it must be able to resolve the names \
+         in client.servers, and those that brokers name in listeners.advertise_client",
+    )
+}
+
+/// The error for a server of which no address has answered within `limit`.
+pub(super) fn unreached(server: &str, limit: Duration, why: &Unreached) -> Error {
+    // A name often has addresses of a family that this machine lacks. Those say the least.
+    let causes = why.addresses.iter().map(|(_, cause)| cause);
+    let is_local = |cause: &&Cause| matches!(cause, Cause::NoRoute | Cause::Socket(_));
+    let Some(cause) = causes.min_by_key(is_local) else {
+        return unresolved(server, &why.to_string());
+    };
+    let what = match cause {
+        Cause::Silence if server.parse::<std::net::SocketAddr>().is_ok() => {
+            format!("no answer over UDP within {limit:?}")
+        }
+        Cause::Silence => format!("no answer over UDP within {limit:?}: {why}"),
+        _ => format!("no answer: {why}"),
+    };
+    let error = no_answer(server, &what);
+    match cause {
+        Cause::Silence | Cause::ClosedPort | Cause::Rejected => error,
+        Cause::NoRoute => {
+            error.with_help("check the address, and the network or VPN of this machine")
+        }
+        Cause::LocalFirewall => {
+            error.with_help("allow outgoing UDP to that port on this machine, or set client.tunnel")
+        }
+        Cause::SmallMtu => error.with_help(
+            "QUIC needs an MTU of 1,228 bytes; raise that of the link or VPN, or set client.tunnel",
+        ),
+        Cause::Socket(_) => {
+            error.with_help("check this machine's network, and its limit of open files")
+        }
+    }
+}
+
+/// Adds that the address is the cluster's choice: the user may never have seen it.
+pub(super) fn advertised(error: Error) -> Error {
+    let help = format!(
+        "{}; the broker advertises this address in listeners.advertise_client, and every client \
+         must be able to reach it",
+        error.help().unwrap_or_default()
+    );
+    error.with_help(help)
+}
+
+/// The error for an advertised address at which another broker answers.
+pub(super) fn wrong_broker(server: &str, found: BrokerId) -> Error {
+    let message = format!("broker {found} answers at {server} instead");
+    Error::new(ErrorCode::CONNECT, message).with_help(
+        "each broker needs an address of its own in listeners.advertise_client, which leads to no \
+         other broker; check forwarded ports, load balancers and DNS",
+    )
 }
 
 fn lost(address: &str, why: &str) -> Error {
@@ -63,13 +126,19 @@ fn lost(address: &str, why: &str) -> Error {
     )
 }
 
+/// A text from the network, without control characters.
+pub(super) fn printable(text: &[u8]) -> String {
+    String::from_utf8_lossy(text).replace(char::is_control, "")
+}
+
+/// The error for a TLS alert that has arrived outside QUIC.
+pub(super) fn refused_by_alert(address: &str, alert: u8) -> Error {
+    by_broker(address, CRYPTO_ERRORS.start + u64::from(alert), b"")
+}
+
 /// The broker closed the connection with an error code of Quorate.
 fn closed_with(address: &str, code: ErrorCode, reason: &[u8]) -> Error {
-    let reason: String = String::from_utf8_lossy(reason)
-        .chars()
-        .filter(|c| !c.is_control())
-        .take(256)
-        .collect();
+    let reason: String = printable(reason).chars().take(256).collect();
     if code == ErrorCode::OK {
         return lost(address, "the broker closed it");
     }
@@ -154,11 +223,16 @@ pub(super) fn refused_connection(address: &str, code: ErrorCode, cause: &str) ->
 /// This client ended the connection because of an error, usually in the certificate of the broker.
 fn by_us(address: &str, error: &quinn_proto::TransportError) -> Error {
     if CRYPTO_ERRORS.contains(&u64::from(error.code)) {
-        let (why, help) = unaccepted(&error.reason);
-        let message = format!("the certificate of {address} was not accepted: {why}");
-        return Error::new(ErrorCode::TLS, message).with_help(help);
+        return unaccepted_certificate(address, &error.reason);
     }
     lost(address, &error.to_string())
+}
+
+/// The error for a certificate that this client refuses with this message of the TLS library.
+pub(super) fn unaccepted_certificate(address: &str, reason: &str) -> Error {
+    let (why, help) = unaccepted(reason);
+    let message = format!("the certificate of {address} was not accepted: {why}");
+    Error::new(ErrorCode::TLS, message).with_help(help)
 }
 
 /// Explains the most frequent messages of the TLS library.
@@ -237,6 +311,45 @@ mod tests {
         assert_eq!(error.code(), ErrorCode::CONNECT);
         let help = error.help().unwrap();
         assert!(help.contains("4747") && help.contains("UDP"), "{help}");
+        assert!(help.contains("client.tunnel"), "{help}");
+    }
+
+    #[test]
+    fn error_and_help_name_the_cause_of_silence() {
+        let error = |causes: &[Cause]| {
+            let address = |cause: &Cause| ("192.0.2.1:4747".parse().unwrap(), cause.clone());
+            let why = Unreached {
+                addresses: causes.iter().map(address).collect(),
+                lookup_failure: causes.is_empty().then(|| "try again".to_owned()),
+            };
+            unreached("b:4747", Duration::from_secs(5), &why)
+        };
+        for (causes, message, help) in [
+            (&[][..], "cannot resolve b:4747: try again", "DNS"),
+            (
+                &[Cause::Silence],
+                "no answer over UDP within 5s",
+                "UDP port 4747",
+            ),
+            (&[Cause::NoRoute], "no route to 192.0.2.1", "VPN"),
+            (
+                &[Cause::NoRoute, Cause::Silence],
+                "no route",
+                "UDP port 4747",
+            ),
+            (
+                &[Cause::LocalFirewall],
+                "firewall on this machine",
+                "outgoing",
+            ),
+            (&[Cause::ClosedPort], "nothing listens", "UDP port 4747"),
+            (&[Cause::Rejected], "ICMP", "firewall"),
+            (&[Cause::SmallMtu], "MTU", "1,228"),
+        ] {
+            let error = error(causes);
+            assert!(error.to_string().contains(message), "{error}");
+            assert!(error.help().unwrap().contains(help), "{error:?}");
+        }
     }
 
     #[test]

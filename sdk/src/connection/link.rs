@@ -1,8 +1,8 @@
 //! An established connection to a broker: sends requests on the control stream, and opens other
 //! streams.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,6 +22,7 @@ use crate::connection::failure::connection_error;
 use crate::connection::frames::{Frame, FrameReceiver, FrameSender};
 use crate::connection::identity::Identity;
 use crate::connection::liveness::{Traffic, acknowledged_frames};
+use crate::connection::tunnel::TunnelSocket;
 use crate::error::{Error, Result};
 use crate::stats::LinkStats;
 use crate::timers::Timers;
@@ -42,6 +43,8 @@ pub(super) struct Call {
 #[derive(Debug)]
 pub(crate) struct Link {
     connection: quinn::Connection,
+    /// Set before the link is used, if it goes through a tunnel.
+    tunnel: OnceLock<Arc<TunnelSocket>>,
     /// `host:port` as dialled.
     pub(crate) address: Arc<str>,
     pub(crate) broker: BrokerId,
@@ -185,6 +188,7 @@ impl Link {
             + Duration::from_millis(ack.session_deadline_ms);
         Self {
             connection,
+            tunnel: OnceLock::new(),
             address,
             broker: ack.broker,
             name,
@@ -261,6 +265,7 @@ impl Link {
         Traffic {
             sent: acknowledged_frames(&stats.frame_tx),
             received: stats.udp_rx.datagrams,
+            blocked: self.tunnel.get().is_some_and(|tunnel| tunnel.is_blocked()),
         }
     }
 
@@ -333,7 +338,17 @@ impl Link {
             rtt_min: path.min_rtt,
             packets_sent: path.sent_packets,
             packets_lost: path.lost_packets,
+            tunnelled: self.tunnel.get().is_some(),
         }
+    }
+
+    /// The address of the broker, and the largest datagram that is known to arrive, in bytes.
+    pub(crate) fn path(&self) -> (std::net::SocketAddr, u16) {
+        let connection = &self.connection;
+        (
+            connection.remote_address(),
+            connection.stats().path.current_mtu,
+        )
     }
 
     /// Opens a stream and waits until the broker accepts it.
@@ -407,6 +422,19 @@ impl Link {
             sender.send(open).await?;
         }
         Ok((sender, receiver))
+    }
+
+    /// Notes that the connection goes through this tunnel.
+    pub(super) fn set_tunnel(&self, tunnel: Arc<TunnelSocket>) {
+        self.tunnel.get_or_init(|| tunnel).set_established();
+    }
+
+    /// The error that has ended the connection, or its cause if that lies in the tunnel.
+    pub(super) fn explain(&self, error: Error) -> Error {
+        match self.tunnel.get() {
+            Some(tunnel) => tunnel.explain(error),
+            None => error,
+        }
     }
 
     /// Why the connection ended or is ending.

@@ -27,6 +27,8 @@ pub(super) struct Traffic {
     pub(super) sent: u64,
     /// Datagrams of any kind.
     pub(super) received: u64,
+    /// Whether a tunnel takes no more. Then nothing is repeated, though answers are due.
+    pub(super) blocked: bool,
 }
 
 /// How many of these frames the receiver must acknowledge. Only kinds that a client sends after the
@@ -122,7 +124,7 @@ impl LivenessCheck {
     /// Compares the current traffic with that of the last check.
     pub(super) fn check(&mut self, now: Traffic) -> Liveness {
         if let CheckReason::Frames(quiet) = self.reason {
-            self.reason = match now == self.last_received {
+            self.reason = match now == self.last_received && !now.blocked {
                 true if quiet + 1 == CHECKS_QUIET => CheckReason::None,
                 true => CheckReason::Frames(quiet + 1),
                 false => CheckReason::Frames(0),
@@ -133,7 +135,7 @@ impl LivenessCheck {
             self.checks = 0;
             return Liveness::Alive;
         }
-        if now.sent > self.last_received.sent {
+        if now.sent > self.last_received.sent || now.blocked {
             self.checks += 1;
         }
         match self.checks {
@@ -148,9 +150,29 @@ impl LivenessCheck {
 mod tests {
     use super::*;
 
+    fn unblocked(sent: u64, received: u64) -> Traffic {
+        Traffic {
+            sent,
+            received,
+            blocked: false,
+        }
+    }
+
+    #[test]
+    fn broker_is_gone_when_a_full_tunnel_brings_nothing() {
+        let mut liveness = LivenessCheck::default();
+        liveness.frame_sent();
+        let full = Traffic {
+            blocked: true,
+            ..unblocked(7, 7)
+        };
+        let gone = (0..100).position(|_| liveness.check(full) == Liveness::Gone);
+        assert_eq!((gone, liveness.is_running()), (Some(6), true));
+    }
+
     fn checks(traffic: impl Iterator<Item = (u64, u64)>) -> Option<usize> {
         let mut silence = LivenessCheck::default();
-        let mut checks = traffic.map(|(sent, received)| silence.check(Traffic { sent, received }));
+        let mut checks = traffic.map(|(sent, received)| silence.check(unblocked(sent, received)));
         checks.position(|last_received| last_received == Liveness::Gone)
     }
 
@@ -164,7 +186,7 @@ mod tests {
         let mut liveness = LivenessCheck::default();
         liveness.frame_sent();
         let mut runs_after = |sent, received| {
-            liveness.check(Traffic { sent, received });
+            liveness.check(unblocked(sent, received));
             liveness.is_running()
         };
         let unanswered = [runs_after(1, 0), runs_after(1, 0), runs_after(1, 0)];

@@ -13,6 +13,7 @@ mod identity;
 mod link;
 mod liveness;
 mod renewal;
+mod tunnel;
 mod validity;
 mod verifier;
 

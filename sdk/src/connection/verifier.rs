@@ -4,18 +4,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, SignatureScheme};
+use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::config::BrokerCheck;
+use crate::connection::environment::Environment;
 use crate::connection::identity::{Identity, spiffe_name};
+
+/// When a certificate must name the host that was dialled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NameCheck {
+    Always,
+    /// Only if nothing else shows that it is a broker's. A tunnel may end at any broker, and its
+    /// address is often that of a forwarded port.
+    UnlessBroker,
+}
 
 /// Checks chain, validity and host name, then what `client.verify` asks for.
 #[derive(Debug)]
 pub(super) struct BrokerVerifier {
     webpki: Arc<WebPkiServerVerifier>,
+    /// Verifies the chain alone, if the host name is not checked.
+    without_name: Option<(RootCertStore, WebPkiSupportedAlgorithms)>,
     cluster: Option<String>,
     check: BrokerCheck,
     /// Replaces the wall clock: returns microseconds since the Unix epoch.
@@ -26,13 +40,18 @@ impl BrokerVerifier {
     pub(super) fn new(
         webpki: Arc<WebPkiServerVerifier>,
         identity: &Identity,
-        wall: Option<fn() -> u64>,
+        environment: &Environment,
+        name: NameCheck,
     ) -> Self {
+        let skips_name =
+            name == NameCheck::UnlessBroker && !matches!(identity.verify, BrokerCheck::Host);
+        let algorithms = environment.crypto.signature_verification_algorithms;
         Self {
             webpki,
+            without_name: skips_name.then(|| (identity.roots.clone(), algorithms)),
             cluster: identity.cluster.clone(),
             check: identity.verify.clone(),
-            wall,
+            wall: environment.wall,
         }
     }
 
@@ -69,13 +88,21 @@ impl ServerCertVerifier for BrokerVerifier {
         let now = self.wall.map_or(now, |wall| {
             UnixTime::since_unix_epoch(Duration::from_micros(wall()))
         });
-        let verified = self.webpki.verify_server_cert(
-            end_entity,
-            intermediates,
-            server_name,
-            ocsp_response,
-            now,
-        )?;
+        let verified = match &self.without_name {
+            Some((roots, algorithms)) => {
+                let leaf = ParsedCertificate::try_from(end_entity)?;
+                let all = algorithms.all;
+                verify_server_cert_signed_by_trust_anchor(&leaf, roots, intermediates, now, all)?;
+                ServerCertVerified::assertion()
+            }
+            None => self.webpki.verify_server_cert(
+                end_entity,
+                intermediates,
+                server_name,
+                ocsp_response,
+                now,
+            )?,
+        };
         let checked = match &self.check {
             BrokerCheck::Uri => self.check_uri(end_entity),
             BrokerCheck::Host => Ok(()),

@@ -187,8 +187,8 @@ impl Contexts {
     #[must_use]
     pub fn known(&self, name: &str) -> KnownCluster {
         let settings = self.all.get(name).into_iter().flatten();
-        let decisive =
-            settings.filter(|(key, _)| key == "client.servers" || key == "client.ca_file");
+        let keys = ["client.servers", "client.tunnel", "client.ca_file"];
+        let decisive = settings.filter(|(key, _)| keys.contains(&key.as_str()));
         let mut values: Vec<_> = decisive.filter_map(|(_, value)| value.as_deref()).collect();
         values.sort_unstable();
         KnownCluster::read(&self.known_file(name), &values.join(" "))

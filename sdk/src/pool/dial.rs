@@ -26,6 +26,15 @@ const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The time between two reads of the identity files, in the last minute of a certificate.
 const IDENTITY_CHECK: Duration = Duration::from_secs(1);
 
+/// Where to connect.
+#[derive(Debug)]
+struct Destination {
+    /// `host:port`.
+    address: String,
+    /// The broker that must answer there; `None`: any will do.
+    broker: Option<BrokerId>,
+}
+
 impl Pool {
     /// Tries every server once.
     pub(crate) async fn connect_once(self: &Arc<Self>) -> Result<Arc<Link>> {
@@ -35,7 +44,7 @@ impl Pool {
 
     /// Checks the options that no retry can repair, and lets the maintenance task connect.
     pub(crate) async fn connect_in_background(&self) -> Result<()> {
-        if self.options.servers.is_empty() {
+        if self.options.seeds().is_empty() {
             return Err(DialFailures::default().into_error());
         }
         self.dialer.identity().await?;
@@ -119,18 +128,37 @@ impl Pool {
         self.dial_broker(broker).await
     }
 
+    /// Waits for the first lookup of a broker's address, at most for the request timeout. A caller
+    /// that gives a broker little time to answer calls this before: a lookup may take seconds.
+    pub(crate) async fn look_up(&self, broker: BrokerId) {
+        let address = self.links.lock().address_of(broker);
+        if let Some(address) = address.filter(|_| self.usable(Some(broker)).is_none()) {
+            let lookup = self.dialer.look_up(&address);
+            // The dial that follows reports a lookup that has failed or not ended.
+            let _ended = self
+                .executor
+                .timeout(self.request_timeout(), lookup)
+                .await
+                .is_ok();
+        }
+    }
+
     pub(super) fn dial_lock(&self, broker: BrokerId) -> Arc<tokio::sync::Mutex<()>> {
         Arc::clone(self.links.lock().dials.entry(broker).or_default())
     }
 
     /// Connects to the address that the cluster advertises for this broker.
-    pub(super) async fn dial_broker(self: &Arc<Self>, broker: BrokerId) -> Result<Arc<Link>> {
+    pub(crate) async fn dial_broker(self: &Arc<Self>, broker: BrokerId) -> Result<Arc<Link>> {
         let known = self.links.lock().brokers.get(&broker).cloned();
         let Some(known) = known else {
             let message = format!("the address of broker {broker} is not known");
             return Err(Error::new(ErrorCode::STALE_TOPOLOGY, message));
         };
-        let dialled = self.race(vec![known.client_address.into_string()]).await;
+        let destination = Destination {
+            address: known.client_address.into_string(),
+            broker: Some(broker),
+        };
+        let dialled = self.race(vec![destination]).await;
         dialled.map_err(|error| match error.code() {
             ErrorCode::CLOSED | ErrorCode::IDENTITY_FILES => error,
             _ => error.at(format_args!("broker {broker}")),
@@ -139,8 +167,18 @@ impl Pool {
 
     /// Tries every known address once.
     async fn attempt(self: &Arc<Self>) -> Result<Arc<Link>> {
-        let addresses = self.links.lock().addresses(&self.options.servers);
-        let connected = self.race(addresses).await;
+        let addresses = self.links.lock().addresses(self.options.seeds());
+        // A tunnel leads to ids, not to addresses.
+        let named = self.options.tunnel.as_ref().map(|_| self.brokers());
+        let any_broker = |address: String| {
+            let mut named = named.iter().flatten();
+            let there = named.find(|broker| broker.client_address.as_str() == address);
+            let broker = there.map(|broker| broker.id);
+            Destination { address, broker }
+        };
+        let connected = self
+            .race(addresses.into_iter().map(any_broker).collect())
+            .await;
         if let Err(error) = &connected
             && error.code() != ErrorCode::CLOSED
         {
@@ -189,30 +227,30 @@ impl Pool {
 
     /// Connects to a broker that has no connection yet.
     pub(super) async fn connect_another(self: &Arc<Self>) -> Result<Arc<Link>> {
-        let addresses = self.links.lock().addresses_elsewhere();
-        self.race(addresses).await
+        let destinations = self.links.lock().destinations_elsewhere();
+        self.race(destinations).await
     }
 
     /// Connects to the addresses in this order. While one does not answer, the next one is tried
     /// too. Returns the first connection.
-    async fn race(self: &Arc<Self>, addresses: Vec<String>) -> Result<Arc<Link>> {
+    async fn race(self: &Arc<Self>, destinations: Vec<Destination>) -> Result<Arc<Link>> {
         if self.cancel.is_cancelled() {
             return Err(self.closed());
         }
-        if addresses.is_empty() {
+        if destinations.is_empty() {
             return Err(DialFailures::default().into_error());
         }
         let identity = Arc::new(self.dialer.identity().await?);
-        let mut addresses = addresses.into_iter();
+        let mut destinations = destinations.into_iter();
         let mut dials = JoinSet::new();
         let mut failures = DialFailures::default();
         let mut more = true;
         loop {
-            if let Some(address) = addresses.next().filter(|_| more) {
+            if let Some(destination) = destinations.next().filter(|_| more) {
                 let pool = Arc::clone(self);
                 let identity = Arc::clone(&identity);
                 dials.spawn_on(
-                    async move { pool.dial(&address, &identity).await },
+                    async move { pool.dial(&destination, &identity).await },
                     &self.executor,
                 );
             } else {
@@ -238,7 +276,8 @@ impl Pool {
     }
 
     /// Connects to one address, unless its broker has refused the same identity a moment ago.
-    async fn dial(&self, address: &str, identity: &Identity) -> Result<Dialled> {
+    async fn dial(&self, destination: &Destination, identity: &Identity) -> Result<Dialled> {
+        let Destination { address, broker } = destination;
         let fingerprint = identity.fingerprint;
         let now = self.clock.monotonic();
         let refusal = {
@@ -248,7 +287,7 @@ impl Pool {
         if let Some(error) = refusal {
             return Err(error);
         }
-        let dialled = self.dialer.dial(address, identity).await;
+        let dialled = self.dialer.dial(address, *broker, identity).await;
         let mut links = self.links.lock();
         match &dialled {
             Ok(_) => links.note_accepted(address),
@@ -346,10 +385,18 @@ impl PoolState {
         self.in_order(all)
     }
 
-    /// The addresses of brokers without a connection, in the same order.
-    fn addresses_elsewhere(&self) -> Vec<String> {
-        let others = self.unconnected().filter_map(|id| self.address_of(id));
-        self.in_order(others.collect())
+    /// The brokers without a connection, in the same order.
+    fn destinations_elsewhere(&self) -> Vec<Destination> {
+        let destination = |id| {
+            Some(Destination {
+                address: self.address_of(id)?,
+                broker: Some(id),
+            })
+        };
+        let mut others: Vec<_> = self.unconnected().filter_map(destination).collect();
+        let order = self.in_order(others.iter().map(|other| other.address.clone()).collect());
+        others.sort_by_key(|other| order.iter().position(|address| *address == other.address));
+        others
     }
 
     /// The address at which the cluster's clients reach a broker.

@@ -209,7 +209,12 @@ impl Pool {
     /// The error of a request that has found no broker within the request timeout.
     pub(crate) fn no_answer(&self) -> Error {
         let message = format!("no broker answered within {:?}", self.request_timeout());
-        let error = Error::new(ErrorCode::TIMEOUT, message).because(self.no_broker());
+        let lookup = || {
+            let mut servers = self.options.servers.iter();
+            servers.find_map(|server| self.dialer.pending_lookup(server))
+        };
+        let reason = self.no_broker().or_else(lookup);
+        let error = Error::new(ErrorCode::TIMEOUT, message).because(reason);
         error.with_outcome(Outcome::NotApplied)
     }
 
@@ -226,8 +231,14 @@ impl Pool {
             return None;
         }
         let address = links.address_of(broker)?;
-        let message = format!("broker {broker}: {address} has not answered yet");
-        Some(Error::new(ErrorCode::CONNECT, message))
+        let silent = || {
+            Error::new(
+                ErrorCode::CONNECT,
+                format!("{address} has not answered yet"),
+            )
+        };
+        let error = self.dialer.pending_lookup(&address).unwrap_or_else(silent);
+        Some(error.at(format_args!("broker {broker}")))
     }
 
     /// Whether a producer or subscription may still succeed after this error: one broker and this

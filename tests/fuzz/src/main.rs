@@ -11,6 +11,7 @@ mod log;
 mod messages;
 mod peers;
 mod state;
+mod tunnel;
 
 use std::alloc::System;
 use std::sync::LazyLock;
@@ -29,7 +30,7 @@ struct FuzzTarget {
     heap: (usize, usize),
 }
 
-static TARGETS: [FuzzTarget; 5] = [
+static TARGETS: [FuzzTarget; 6] = [
     FuzzTarget {
         name: "messages",
         run: messages::run,
@@ -54,6 +55,11 @@ static TARGETS: [FuzzTarget; 5] = [
         name: "state",
         run: state::run,
         heap: (64, 4 << 20),
+    },
+    FuzzTarget {
+        name: "tunnel",
+        run: tunnel::run,
+        heap: (16, 256 << 10),
     },
 ];
 

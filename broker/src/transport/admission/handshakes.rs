@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quorate_protocol::internal::TokenRate;
+use quorate_net::{RecentSources, SourceKey};
+use quorate_protocol::internal::{TokenBucket, TokenRate};
 
-use crate::transport::admission::sources::{SourceKey, SourceRates};
 use crate::transport::settings::Limits;
 
 /// What to do with a connection attempt.
@@ -44,7 +44,7 @@ impl Drop for HandshakeGuard {
 #[derive(Debug)]
 pub(crate) struct HandshakeLimiter {
     limits: Limits,
-    sources: SourceRates,
+    sources: RecentSources<TokenBucket>,
     in_flight: Arc<AtomicUsize>,
 }
 
@@ -52,7 +52,7 @@ impl HandshakeLimiter {
     pub(crate) fn new(limits: Limits) -> Self {
         Self {
             limits,
-            sources: SourceRates::default(),
+            sources: RecentSources::default(),
             in_flight: Arc::default(),
         }
     }
@@ -85,7 +85,8 @@ impl HandshakeLimiter {
             self.limits.handshakes_per_second,
             self.limits.handshakes_burst,
         );
-        let bucket = self.sources.bucket(SourceKey::of(source), now, rate);
+        let full = TokenBucket::full(now, rate);
+        let bucket = self.sources.get_or_insert(SourceKey::of(source), full);
         if peek {
             bucket.has_token(now, rate)
         } else {

@@ -2,7 +2,6 @@
 
 mod connections;
 mod handshakes;
-mod sources;
 mod stream_rate;
 
 pub(crate) use crate::transport::admission::connections::{

@@ -20,9 +20,9 @@ pub(crate) struct Arguments {
     /// Name of the new context
     name: String,
     /// Addresses of brokers, such as b1.example.com:4747,b2.example.com:4747; the client finds the
-    /// others
+    /// others. Optional with --set client.tunnel=HOST:PORT
     #[arg(long, value_name = "A:P,B:P")]
-    servers: String,
+    servers: Option<String>,
     /// CA certificate (PEM) that verifies the brokers
     #[arg(long, value_name = "FILE")]
     ca_file: PathBuf,
@@ -82,14 +82,18 @@ impl Arguments {
                     format!("`{key}` is not a client setting, so a context cannot store it");
                 return Err(Failure::usage(message));
             }
-            if quorate::is_secret_option(key) {
+            if key.ends_with("_pem") {
                 let message = format!("a context stores the paths of files, not `{key}`");
                 let help = "use --ca-file, --cert-file and --key-file";
                 return Err(Failure::usage(message).with_help(help));
             }
             settings.flag(key, value);
         }
-        settings.flag("client.servers", &self.servers);
+        settings.flag_if("client.servers", self.servers.as_ref());
+        if !settings.has_target() {
+            let message = "a context needs --servers, or --set client.tunnel=HOST:PORT";
+            return Err(Failure::usage(message));
+        }
         let files = [
             ("client.ca_file", &self.ca_file),
             ("client.cert_file", &self.cert_file),

@@ -178,7 +178,8 @@ fn show(contexts: &Contexts, name: Option<String>, invocation: &Invocation) -> R
     let known = contexts.known_cluster(&name).content;
     let mut settings: BTreeMap<_, _> = contexts.settings(&name)?.into_iter().collect();
     for (key, value) in &mut settings {
-        if quorate::is_secret_option(key) || value.contains("-----BEGIN ") {
+        let is_plain_proxy = key == "client.proxy" && !value.contains('@');
+        if quorate::is_secret_option(key) && !is_plain_proxy || value.contains("-----BEGIN ") {
             "(not shown)".clone_into(value);
         }
     }

@@ -27,6 +27,7 @@ pub(super) struct BenchCluster {
 
 impl BenchCluster {
     /// Creates the brokers' files. Overrides that are not client settings go to the brokers.
+    /// With `client.transport=tcp`, clients use the gateway of the first broker.
     pub(super) fn prepare(
         nodes: u16,
         overrides: &[(String, String)],
@@ -37,8 +38,12 @@ impl BenchCluster {
             nodes: Some(nodes),
             zones: None,
             base_port: Some(0),
-            gateways: false,
+            gateways: overrides.contains(&("client.transport".to_owned(), "tcp".to_owned())),
         };
+        if options.gateways && links.client_rtt.is_some() {
+            let failure = Failure::usage("--client-rtt delays only UDP, so not a tunnel");
+            return Err(failure.with_help("leave out --client-rtt or --set client.transport=tcp"));
+        }
         let layout = Layout::prepare(None, options)?;
         let links = match Links::open(layout.ports(), links, mtu.unwrap_or(NETWORK_DATAGRAM_BYTES))
         {
@@ -66,6 +71,7 @@ impl BenchCluster {
     pub(super) fn settings(&self, overrides: &[(String, String)]) -> Settings {
         let admin = self.layout.admin();
         let mut settings = Settings::default();
+        settings.flag_if("client.tunnel", self.layout.ports().gateway_address(1));
         for (key, value) in overrides {
             if settings::is_client_setting(key) {
                 settings.flag(key, value.clone());

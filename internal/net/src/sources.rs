@@ -1,20 +1,19 @@
-//! The handshake rate limit of each source address, in bounded memory.
+//! What is remembered about each source address, such as its handshake rate, in bounded memory.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::time::Duration;
-
-use quorate_protocol::internal::{TokenBucket, TokenRate};
 
 /// Maximum number of sources in each of the two generations.
 const GENERATION_MAX: usize = 32 * 1024;
 
 /// The unverified source of a packet: an IPv4 address, or the upper 64 bits of an IPv6 address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct SourceKey(u64);
+pub struct SourceKey(u64);
 
 impl SourceKey {
-    pub(crate) fn of(address: IpAddr) -> Self {
+    /// The source that an address belongs to.
+    #[must_use]
+    pub fn of(address: IpAddr) -> Self {
         match address.to_canonical() {
             IpAddr::V4(v4) => Self(u64::from(u32::from(v4))),
             // The highest bit is set for IPv6 only, so no network has the key of an IPv4 address.
@@ -27,29 +26,31 @@ impl SourceKey {
     }
 }
 
-/// The token buckets of the sources seen last. A full generation replaces the older one, whose
+/// A value for each of the sources seen last. A full generation replaces the older one, whose
 /// sources are forgotten.
-#[derive(Debug, Default)]
-pub(crate) struct SourceRates {
-    recent: HashMap<SourceKey, TokenBucket>,
-    older: HashMap<SourceKey, TokenBucket>,
+#[derive(Debug)]
+pub struct RecentSources<T> {
+    recent: HashMap<SourceKey, T>,
+    older: HashMap<SourceKey, T>,
 }
 
-impl SourceRates {
-    /// The source's bucket. It is full if the source is new or was forgotten.
-    pub(crate) fn bucket(
-        &mut self,
-        source: SourceKey,
-        now: Duration,
-        rate: TokenRate,
-    ) -> &mut TokenBucket {
+impl<T> Default for RecentSources<T> {
+    fn default() -> Self {
+        Self {
+            recent: HashMap::new(),
+            older: HashMap::new(),
+        }
+    }
+}
+
+impl<T> RecentSources<T> {
+    /// The source's value. It is `new` if the source is new or was forgotten.
+    pub fn get_or_insert(&mut self, source: SourceKey, new: T) -> &mut T {
         if self.recent.len() >= GENERATION_MAX && !self.recent.contains_key(&source) {
             self.older = std::mem::take(&mut self.recent);
         }
-        let remembered = self.older.remove(&source);
-        self.recent
-            .entry(source)
-            .or_insert_with(|| remembered.unwrap_or_else(|| TokenBucket::full(now, rate)))
+        let value = self.older.remove(&source).unwrap_or(new);
+        self.recent.entry(source).or_insert(value)
     }
 }
 
@@ -61,20 +62,14 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_and_active_sources_are_kept() {
-        let mut sources = SourceRates::default();
-        let rate = TokenRate::new(0, 1);
+        let mut sources = RecentSources::default();
         let honest = SourceKey::of(Ipv4Addr::new(10, 0, 0, 1).into());
-        assert!(
-            sources
-                .bucket(honest, Duration::ZERO, rate)
-                .try_take(Duration::ZERO, rate)
-        );
+        sources.get_or_insert(honest, 1);
         for address in 0..200_000_u32 {
             let key = SourceKey::of(Ipv4Addr::from(0x0b00_0000 + address).into());
-            sources.bucket(key, Duration::ZERO, rate);
+            sources.get_or_insert(key, 0);
             if address % 10_000 == 0 {
-                let bucket = sources.bucket(honest, Duration::ZERO, rate);
-                assert!(!bucket.try_take(Duration::ZERO, rate), "{address}");
+                assert_eq!(*sources.get_or_insert(honest, 0), 1, "{address}");
             }
             assert!(sources.recent.len() + sources.older.len() <= 2 * GENERATION_MAX);
         }
