@@ -29,13 +29,15 @@ pub mod salvage;
 pub mod session;
 pub mod transport;
 
+#[doc(hidden)]
+pub use crate::certificates::gateway::check_gateway_certificate;
 pub use crate::certificates::renewal::{
     RenewalError, host_without_certificate, prepare_certificate,
 };
 pub use crate::environment::{Environment, Sockets};
 pub use crate::lifecycle::broker::Broker;
 pub use crate::lifecycle::checks::{
-    check_certificates, check_data_dir, check_listeners, check_tls,
+    check_certificates, check_data_dir, check_listeners, TlsWarning, check_tls,
 };
 pub use crate::lifecycle::data_dir::{InitMode, format};
 pub use crate::lifecycle::error::StartError;

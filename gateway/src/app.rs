@@ -25,6 +25,8 @@ use crate::response::page_slots::PageSlots;
 /// Timers do not follow the wall clock when it is set.
 const EXPIRY_CHECK_MIN: Duration = Duration::from_millis(10);
 const EXPIRY_CHECK_MAX: Duration = Duration::from_secs(30);
+/// Follows the reason why a JWT is revoked.
+const JWT_AFTER_REVOCATION: &str = "; a JWT counts as issued a minute before its `iat`";
 
 /// The state of the router; clones share it.
 #[derive(Clone, Debug)]
@@ -267,7 +269,8 @@ impl App {
         Err(Problem::unauthorized(reason))
     }
 
-    /// Refuses a caller whose credentials have expired or were revoked, or that has logged out.
+    /// Refuses a caller whose credentials are no longer trusted. Every request asks this, and every
+    /// stream again after [`Self::access_changed`].
     pub(crate) fn check_credentials(&self, caller: &Caller) -> Result<(), Problem> {
         let mapped = caller.check_chain(self.host());
         mapped.map_err(Problem::unauthorized)?;
@@ -281,19 +284,26 @@ impl App {
             self.check_jwt(caller, claims)?;
         }
         let checked = self.host().check_revocation(caller);
-        checked.map_err(|revoked| Problem::of(ErrorCode::REVOKED, revoked))?;
-        if caller
-            .stored_token()
-            .is_some_and(|hash| self.host().stored_token(hash).is_none())
-        {
+        checked.map_err(|revoked| {
+            let hint = caller.jwt().map_or("", |_| JWT_AFTER_REVOCATION);
+            Problem::of(ErrorCode::REVOKED, revoked + hint)
+        })?;
+        let is_known =
+            |hash| self.tokens().lists(hash, caller) || self.host().stored_token(hash).is_some();
+        if !caller.token().is_none_or(is_known) {
             return Err(Problem::of(
                 ErrorCode::REVOKED,
                 "this token was withdrawn, or has expired",
             ));
         }
-        let has_ended = |login| match self.host().login_has_ended(login) {
-            true => Ok(true),
-            false => self.logouts().contains(login),
+        let has_ended = |login| {
+            let is_removed = caller
+                .link()
+                .is_some_and(|link| !self.host().has_login(link));
+            if is_removed || self.host().login_has_ended(login) {
+                return Ok(true);
+            }
+            self.logouts().contains(login)
         };
         match caller.login().map(has_ended) {
             None | Some(Ok(false)) => Ok(()),
@@ -306,14 +316,12 @@ impl App {
         }
     }
 
-    /// Resolves at the next change of access rules, revocations, logouts or keys, and when the
-    /// caller's credentials may have expired.
+    /// Resolves at the next change of the host's trust and rules, of logouts, tokens or keys, and
+    /// when the caller's credentials may have expired.
     pub(crate) fn access_changed(&self, caller: &Caller) -> AccessChange {
         let (of_host, mut logouts) = (self.host().access_changed(), self.logouts().watch());
-        let keys = caller
-            .jwt()
-            .and_then(|_| self.jwt())
-            .map(JwtVerifier::watch);
+        let keys = caller.jwt().and(self.jwt()).map(JwtVerifier::watch);
+        let file = keys.or_else(|| caller.token().map(|_| self.tokens().watch()));
         let left = caller
             .until()
             .map(|until| until.saturating_sub(self.clock().wall()));
@@ -322,7 +330,7 @@ impl App {
             tokio::select! {
                 () = of_host => {}
                 Ok(()) = logouts.changed() => {}
-                Some(()) = async { keys?.changed().await.ok() } => {}
+                Some(()) = async { file?.changed().await.ok() } => {}
                 Some(()) = async {
                     tokio::time::sleep(expiry?).await;
                     Some(())

@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,6 +15,8 @@ use quorate::{BrokerId, QuotaLimit};
 use quorate_net::RevocationLists;
 use quorate_protocol::{Access, PeerClients, Permission};
 use serde::Serialize;
+
+use crate::tunnel_host::TunnelHost;
 
 /// The authenticated principal that sent a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -23,16 +27,32 @@ pub struct Caller {
     issued: Option<Duration>,
     serial: Option<Arc<str>>,
     login: Option<Arc<str>>,
-    stored_token: Option<Arc<str>>,
+    link: Option<Arc<str>>,
+    token: Option<Arc<str>>,
     origin: Option<Arc<[String; 2]>>,
-    chain: Option<MappedChain>,
+    chain: Option<Arc<MappedChain>>,
 }
 
-/// The certificates of a caller, and the version of the identity rules that gave its principal.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct MappedChain {
-    pub(crate) version: u64,
-    pub(crate) chain: Arc<[Vec<u8>]>,
+/// The certificates of a caller.
+#[derive(Debug)]
+struct MappedChain {
+    /// The newest [`Host::identity_version`] at which they have named this caller.
+    version: AtomicU64,
+    chain: Arc<[Vec<u8>]>,
+}
+
+impl PartialEq for MappedChain {
+    fn eq(&self, other: &Self) -> bool {
+        self.chain == other.chain
+    }
+}
+
+impl Eq for MappedChain {}
+
+impl Hash for MappedChain {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.chain.hash(state);
+    }
 }
 
 impl Caller {
@@ -47,7 +67,8 @@ impl Caller {
             issued: None,
             serial: None,
             login: None,
-            stored_token: None,
+            link: None,
+            token: None,
             origin: None,
             chain: None,
         }
@@ -81,47 +102,64 @@ impl Caller {
         self.origin.as_deref()
     }
 
-    /// The same caller with the certificates that it has presented.
-    pub(crate) fn with_chain(self, chain: MappedChain) -> Self {
-        let chain = Some(chain);
+    /// The same caller with the certificates that have named it at this
+    /// [`Host::identity_version`].
+    pub(crate) fn with_chain(self, chain: Arc<[Vec<u8>]>, version: u64) -> Self {
+        let version = AtomicU64::new(version);
+        let chain = Some(Arc::new(MappedChain { version, chain }));
         Self { chain, ..self }
     }
 
-    /// Refuses a caller whose certificate names another principal, or none, since the host's
-    /// identity rules have changed.
+    /// Refuses a caller whose certificates the host no longer trusts as it did.
     pub(crate) fn check_chain(&self, host: &dyn Host) -> Result<(), String> {
-        let mapped = self.chain.as_ref();
-        let Some(outdated) = mapped.filter(|mapped| mapped.version != host.identity_version())
-        else {
+        let version = host.identity_version();
+        let is_outdated = |known: &&MappedChain| known.version.load(Ordering::Relaxed) != version;
+        let Some(outdated) = self.chain.as_deref().filter(is_outdated) else {
             return Ok(());
         };
         let now = host.identify_chain(&outdated.chain)?;
-        match now.principal == self.principal {
-            true => Ok(()),
-            false => Err(format!(
+        if now.principal != self.principal {
+            return Err(format!(
                 "the identity rules have changed: the certificate names {now}"
-            )),
+            ));
         }
+        if self.outlasts(&now) {
+            return Err("the CAs of the certificate have changed; connect again".to_owned());
+        }
+        outdated.version.store(version, Ordering::Relaxed);
+        Ok(())
     }
 
-    /// The same caller with what identifies the login of its browser.
-    pub(crate) fn with_login(self, login: &str) -> Self {
-        let login = Some(login.into());
-        Self { login, ..self }
+    /// Whether its credentials expire later than those of `other`.
+    pub(crate) fn outlasts(&self, other: &Self) -> bool {
+        self.until.unwrap_or(Duration::MAX) > other.until.unwrap_or(Duration::MAX)
     }
 
-    /// The same caller with the SHA-256 of its token, which the host stores.
-    pub(crate) fn with_stored_token(self, hash: &str) -> Self {
-        let stored_token = Some(hash.into());
+    /// The same caller with what identifies the login of its browser, and with the SHA-256 of its
+    /// link if the host stores the login.
+    pub(crate) fn with_login(self, login: &str, link: Option<&str>) -> Self {
+        let (login, link) = (Some(login.into()), link.map(Arc::from));
         Self {
-            stored_token,
+            login,
+            link,
             ..self
         }
     }
 
-    /// The SHA-256 of the caller's token, if the host stores it.
-    pub(crate) fn stored_token(&self) -> Option<&str> {
-        self.stored_token.as_deref()
+    /// The SHA-256 of the link of the caller's login, if the host stores that login.
+    pub(crate) fn link(&self) -> Option<&str> {
+        self.link.as_deref()
+    }
+
+    /// The same caller with the SHA-256 of its bearer token.
+    pub(crate) fn with_token(self, hash: &str) -> Self {
+        let token = Some(hash.into());
+        Self { token, ..self }
+    }
+
+    /// The SHA-256 of the caller's token, if that is in the token file or stored by the host.
+    pub(crate) fn token(&self) -> Option<&str> {
+        self.token.as_deref()
     }
 
     /// What identifies the caller's login; `None`: it has a token or a certificate.
@@ -306,8 +344,9 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// Why the certificate names no permitted caller, as a sentence.
     fn identify(&self, certificate: &[u8]) -> Result<Caller, String>;
 
-    /// Like [`identify`](Self::identify), for the certificate and the intermediate CAs after it. A
-    /// host without identity rules need not implement this, nor the next method.
+    /// Like [`identify`](Self::identify), for the certificate and the intermediate CAs after it. It
+    /// is asked again for open connections, when the chain may no longer be trusted. A host whose
+    /// CAs and identity rules never change need not implement this, nor the next method.
     ///
     /// # Errors
     /// Why the certificate names no permitted caller, as a sentence.
@@ -347,6 +386,19 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// Whether [`end_login`](Self::end_login) has ended this login.
     fn login_has_ended(&self, _login: &str) -> bool {
         false
+    }
+
+    /// Whether the login that [`use_login_link`](Self::use_login_link) has begun with this SHA-256
+    /// lasts. A host that stores no logins need not implement this, nor the next method.
+    #[doc(hidden)]
+    fn has_login(&self, _link: &str) -> bool {
+        true
+    }
+
+    /// Ends such a login.
+    #[doc(hidden)]
+    fn remove_login<'a>(&'a self, _link: &'a str) -> StoreFuture<'a, ()> {
+        Box::pin(async { Ok(()) })
     }
 
     /// Which JSON Web Tokens the gateway accepts. A host without single sign-on need not implement
@@ -495,6 +547,12 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn revocation_lists(&self) -> RevocationLists {
         RevocationLists::default()
+    }
+
+    /// What the relay of tunnels needs; `None`: the gateway accepts no tunnels.
+    #[doc(hidden)]
+    fn tunnels(&self) -> Option<Arc<dyn TunnelHost>> {
+        None
     }
 
     /// The health of the broker.

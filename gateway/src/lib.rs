@@ -25,6 +25,7 @@ mod response;
 mod rest;
 mod router;
 mod routes;
+mod tunnel_host;
 
 use std::convert::Infallible;
 use std::io;
@@ -50,12 +51,12 @@ use crate::clients::queue_members::QueueMembers;
 use crate::clients::totals_cache::TotalsCache;
 use crate::clock::GatewayClock;
 use crate::feeds::topic_feeds::TopicFeeds;
-use crate::listener::{Acceptor, ConnectionHandler, GatewayTls};
+use crate::listener::{Acceptor, ConnectionHandler, GatewayTls, TunnelRelay};
 use crate::request::body::BodyBudget;
 use crate::response::page_slots::PageSlots;
 
 #[doc(hidden)]
-pub use crate::access::{JwtKeysError, check_jwt_keys};
+pub use crate::access::{FILE_CHECK_INTERVAL, JwtKeysError, check_jwt_keys};
 pub use crate::access::{TokensError, add_token, check_tokens, make_link, new_token};
 pub use crate::config::{Config, Limits};
 pub use crate::host::{
@@ -65,6 +66,8 @@ pub use crate::host::{
 #[doc(hidden)]
 pub use crate::host::{ClientsFuture, JwtClaims, JwtSettings};
 pub use crate::listener::{GatewayCertificate, TlsConfigError};
+#[doc(hidden)]
+pub use crate::tunnel_host::{DistrustFuture, TunnelHost, TunnelLimits, TunnelRefusal, TunnelTarget};
 /// The name of [`Permission`] in version 0.2.
 pub use quorate_protocol::Permission as Operation;
 pub use quorate_protocol::{Access, Permission};
@@ -148,7 +151,7 @@ impl Gateway {
             producers: ProducerCache::new(Arc::clone(&clients), Arc::clone(&host), clock),
             queue_members: QueueMembers::new(Arc::clone(&clients), clock),
             clients,
-            host,
+            host: Arc::clone(&host),
             rate_limiter: RateLimiter::new(config.limits.requests_per_second_max),
             cluster: config.cluster,
             limits: config.limits,
@@ -169,6 +172,8 @@ impl Gateway {
         let handler = ConnectionHandler {
             router: router::router(app, AllowedOrigins::new(config.cors_origins, tls.clone())),
             tls: tls.clone(),
+            relay: host.tunnels().map(|host| TunnelRelay::new(host, clock)),
+            host,
             tracker: tracker.clone(),
             stop: stop.clone(),
         };

@@ -355,7 +355,14 @@ fn status_and_name(code: ErrorCode) -> (StatusCode, &'static str) {
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        let (status, name) = status_and_name(error.code());
+        let (mut status, mut name) = status_and_name(error.code());
+        let mut retry_after = error.retry_after();
+        // The brokers have refused the certificate of this gateway, as after the removal of its
+        // broker. The caller's credentials work at another one.
+        if status == StatusCode::UNAUTHORIZED {
+            (status, name) = (StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE");
+            retry_after = Some(Duration::from_secs(1));
+        }
         let detail = match (error.outcome(), error.help()) {
             // Only the caller can find out whether the work was done, so the response says how.
             (Outcome::Unknown, Some(help)) => format!("{error} ({help})"),
@@ -368,7 +375,7 @@ impl From<Error> for Problem {
             code: error.code(),
             detail: shortened(detail),
             outcome: error.outcome(),
-            retry_after: error.retry_after(),
+            retry_after,
         }
     }
 }

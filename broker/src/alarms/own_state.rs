@@ -12,6 +12,8 @@ use crate::alarms::AlarmKind;
 #[derive(Debug, Default)]
 pub(crate) struct OwnState {
     alarms: Mutex<BTreeMap<AlarmKind, String>>,
+    /// The broker's own certificate may have alarms of the same kinds.
+    of_gateway_certificate: Mutex<Vec<(AlarmKind, String)>>,
     about_others: Mutex<Vec<Alarm>>,
     unreported: Mutex<Vec<Alarm>>,
     facts: Mutex<PeerFacts>,
@@ -25,6 +27,11 @@ impl OwnState {
             Some(text) => alarms.insert(kind, text),
             None => alarms.remove(&kind),
         };
+    }
+
+    /// Replaces the alarms about the gateway's own certificate.
+    pub(crate) fn set_certificate_alarms_of_gateway(&self, alarms: Vec<(AlarmKind, String)>) {
+        *self.of_gateway_certificate.lock() = alarms;
     }
 
     /// Replaces the alarms about other brokers.
@@ -51,8 +58,11 @@ impl OwnState {
 
     pub(crate) fn alarms(&self, own_id: BrokerId) -> Vec<Alarm> {
         let alarms = self.alarms.lock();
-        let alarms = alarms.iter();
+        let of_gateway = self.of_gateway_certificate.lock();
+        let of_gateway = of_gateway.iter().map(|(kind, text)| (kind, text));
         alarms
+            .iter()
+            .chain(of_gateway)
             .map(|(kind, text)| kind.of_broker(own_id, text))
             .collect()
     }

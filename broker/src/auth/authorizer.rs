@@ -12,7 +12,7 @@ use quorate_protocol::{Access, ErrorCode, Permission, SessionId};
 use crate::audit::{Audit, AuditEvent, AuditedAction, CredentialOrigin};
 use crate::auth::access_rules::{AccessDenied, AccessRules};
 use crate::auth::announced_origins::AnnouncedOrigins;
-use crate::auth::identity::{Principal, stable_hash};
+use crate::auth::identity::{Principal, Role, stable_hash};
 use crate::auth::refusal_sampler::RefusalSampler;
 use crate::auth::revocations::{Credential, Revocations, Revoked};
 use crate::auth::used_access::AccessRecorder;
@@ -31,6 +31,8 @@ pub(crate) trait Policy: Send + Sync {
     fn rules(&self) -> Arc<AccessRules>;
 
     fn revocations(&self) -> Arc<Revocations>;
+
+    fn has_join_token(&self, id: u64) -> bool;
 
     fn feature_level(&self) -> u16;
 
@@ -125,11 +127,21 @@ impl Authorizer {
         self.policy.changed()
     }
 
-    /// Refuses credentials that were revoked.
+    /// Whether this is the holder of a join token that this broker does not have: it was withdrawn,
+    /// or the broker has not applied its creation yet.
+    pub(crate) fn lacks_join_token(&self, principal: &Principal) -> bool {
+        let is_known = |id| self.policy.has_join_token(id);
+        principal.role() == Role::Join && !principal.join_token().is_some_and(is_known)
+    }
+
+    /// Refuses credentials that were revoked, and join tokens that were withdrawn.
     ///
     /// # Errors
     /// The credentials were revoked, with the reason.
     pub fn check_revocation(&self, credential: Credential<'_>) -> Result<(), Revoked> {
+        if self.lacks_join_token(credential.principal) {
+            return Err(Revoked::join_token());
+        }
         self.policy.revocations().check(credential)
     }
 

@@ -12,7 +12,7 @@ pub fn permits(principal: &Principal, permission: Permission) -> bool {
         (role, Permission::Join) => role == Role::Join,
         (Role::Admin, _) => true,
         (role, Permission::Backup) => role == Role::Client,
-        // A broker connects as the HTTP gateway in its process.
+        // A broker connects as the HTTP gateway in its process. Only members get a session.
         (Role::Client | Role::Broker, _) => permission != Permission::ManageCluster,
         (Role::Gateway | Role::Join, _) => false,
     }

@@ -41,11 +41,19 @@ pub struct Credential<'a> {
 
 /// A credential was revoked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the {what} of {name} {reason}")]
+#[error("the {what} {reason}")]
 pub struct Revoked {
-    what: &'static str,
-    name: String,
+    what: String,
     reason: &'static str,
+}
+
+impl Revoked {
+    pub(super) fn join_token() -> Self {
+        Self {
+            what: "join token".to_owned(),
+            reason: "was withdrawn: ask an administrator for a new one",
+        }
+    }
 }
 
 impl Revocations {
@@ -83,7 +91,8 @@ impl Revocations {
             "" => "login or token",
             _ => "certificate",
         };
-        Err(Revoked { what, name, reason })
+        let what = format!("{what} of {name}");
+        Err(Revoked { what, reason })
     }
 }
 

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use crate::alarms::{AlarmKind, OwnState};
 use crate::auth::CertificateAuthority;
 use crate::certificates::crl_file::{CrlWatch, LoadedCrl};
-use crate::certificates::renewal::{CertificateRenewal, host_without_certificate};
+use crate::certificates::renewal::{CertificateRenewal, advertised_host, host_without_certificate};
 use crate::clock::Clock;
 use crate::config::{ChangedFiles, Config, FileChange, TlsMaterial};
 use crate::metadata::LocalStatus;
@@ -73,21 +73,17 @@ impl CertificateFiles {
     ) {
         let mut changed = ChangedFiles::new(self.in_use);
         let mut pause = FileChange::None.next_look();
-        let mut replaced = false;
         let mut crl = CrlWatch::new(self.crl, Arc::clone(&own_state), clock);
-        // A handshake that has passed the earlier lists may be incomplete for up to a whole
-        // interval.
-        let mut has_new_lists = false;
         // A program that embeds the broker may have started it with files that `quorate serve`
         // refuses.
         let must_fit = check_listeners_fit(&self.config).is_ok();
         let config = Arc::new(self.config);
         let mut unfinished = None;
         loop {
-            let waited_interval = tokio::select! {
-                () = reload.notified() => false,
-                () = tokio::time::sleep(pause) => pause == FileChange::None.next_look(),
-            };
+            tokio::select! {
+                () = reload.notified() => {}
+                () = tokio::time::sleep(pause) => {}
+            }
             let mut reading = unfinished.take().unwrap_or_else(|| {
                 let config = Arc::clone(&config);
                 read_on(&*threads, move || config.tls.read())
@@ -98,7 +94,7 @@ impl CertificateFiles {
                     if must_fit {
                         check_listeners_fit(&config)?;
                     }
-                    self.tls.replace(content)
+                    self.tls.use_certificates(content)
                 }),
                 Ok(Err(_)) => FileChange::Incomplete,
                 Err(_) => {
@@ -110,14 +106,6 @@ impl CertificateFiles {
             let revoked = self.tls.is_revoked().then(|| REVOKED.to_owned());
             own_state.set_alarm(AlarmKind::CertificateRevoked, revoked);
             pause = change.next_look().min(of_lists.next_look());
-            if has_new_lists || of_lists == FileChange::Used {
-                self.tls.close_revoked();
-                has_new_lists = of_lists == FileChange::Used || !waited_interval;
-            }
-            if std::mem::replace(&mut replaced, change == FileChange::Used) {
-                // Handshakes that had begun with the earlier certificates are complete.
-                self.tls.close_untrusted();
-            }
             if let Some(refused) = report(change) {
                 local_status.send_modify(|status| status.certificate_files_refused = refused);
             }
@@ -135,7 +123,9 @@ pub(crate) fn check_listeners_fit(config: &Config) -> Result<(), TlsConfigError>
     {
         return Err(TlsConfigError::DevelopmentCa);
     }
-    match host_without_certificate(config) {
+    // The gateway verifies its own broker for this host.
+    let missing = host_without_certificate(config);
+    match missing.filter(|host| advertised_host(config).as_ref() == Some(host)) {
         Some(host) if config.gateway.is_some() => Err(TlsConfigError::HostMissing { host }),
         _ => Ok(()),
     }

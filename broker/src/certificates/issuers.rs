@@ -16,8 +16,8 @@ pub(crate) fn trusted_issuers(tls: &BrokerTls, has_tokens_file: bool) -> Vec<Iss
     of_authorities(&tls.current().client_ca).unwrap_or_else(|| vec![IssuerValidity::UNKNOWN])
 }
 
-/// `None` unless `quorate cert init` has created all CAs in this PEM text. The certificates of
-/// another CA are accepted even after its own end.
+/// `None` unless `quorate cert init` has created all CAs in this PEM text. Another CA can be
+/// renewed with its key, and its certificates then outlast its present end.
 fn of_authorities(pem: &[u8]) -> Option<Vec<IssuerValidity>> {
     let validity = |der: &[u8]| {
         let authority = Certificate::parse(der).ok()?;

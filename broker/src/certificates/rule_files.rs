@@ -31,12 +31,8 @@ pub(crate) fn watch_rules(
                 own_state.set_identity_rules(rules.borrow_and_update().hash());
                 tracing::info!("reloaded the identity rules");
                 own_state.set_alarm(AlarmKind::TlsReload, None);
-                last = FileChange::Used;
+                last = FileChange::None;
                 continue;
-            }
-            if last == FileChange::Used {
-                // Handshakes that had begun with the earlier rules are complete.
-                tls.close_untrusted();
             }
             let (tls, own_state) = (Arc::clone(&tls), Arc::clone(&own_state));
             let polled = read_on(&*threads, move || poll(&tls, &own_state, &last));

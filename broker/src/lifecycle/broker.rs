@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::alarms::{AlarmKind, OwnState};
+use crate::certificates;
 use crate::config::{Config, ReloadReport};
 use crate::environment::Environment;
 use crate::lifecycle::crash_loop::RunningFile;
@@ -130,6 +131,14 @@ impl Broker {
         }
     }
 
+    /// A function that raises the alarm about brokers that the gateway cannot reach, with this
+    /// text, or clears it.
+    #[doc(hidden)]
+    pub fn gateway_reach_alarm(&self) -> impl Fn(Option<String>) + Send + Sync + use<> {
+        let own_state = Arc::clone(&self.own_state);
+        move |text| own_state.set_alarm(AlarmKind::GatewayCannotReach, text)
+    }
+
     /// A function that raises or clears the alarm about the keys with which the gateway verifies
     /// JWTs.
     #[doc(hidden)]
@@ -138,6 +147,18 @@ impl Broker {
         move |refused| {
             let text = "the changed gateway.jwt.keys_file cannot be used: see this broker's log";
             own_state.set_alarm(AlarmKind::JwtKeysReload, refused.then(|| text.to_owned()));
+        }
+    }
+
+    /// A function that raises or clears the alarms about the gateway's own certificate. It takes
+    /// the PEM text in use, and whether the changed files are refused.
+    #[doc(hidden)]
+    pub fn gateway_certificate_alarms(&self) -> impl Fn(&[u8], bool) + Send + Sync + use<> {
+        let own_state = Arc::clone(&self.own_state);
+        let clock = Arc::clone(&self.environment.clock);
+        move |in_use, is_refused| {
+            let now = Duration::from_micros(clock.now_micros());
+            certificates::gateway::report(&own_state, in_use, is_refused, now);
         }
     }
 

@@ -382,7 +382,7 @@ impl Startup {
             peers: lower.peers.clone(),
             service: Arc::clone(service),
             groups: lower.groups.clone(),
-            identity_rules: self.tls.rules().clone(),
+            tls: Arc::clone(&self.tls),
             client: bound.client,
             peer: bound.peer,
         };
@@ -404,6 +404,7 @@ impl Startup {
         let certificate =
             CertificateWatch::new(tls, clock, status, Arc::clone(&self.own_state), metrics);
         self.tracker.spawn(certificate.run(self.stop.clone()));
+        self.spawn_until_stopped(Arc::clone(&self.tls).follow_trust(self.clock()));
         let status = Arc::clone(&self.local_status);
         let reload = Arc::clone(&self.reload);
         let renewal = files.renewal(self.clock(), &reload, self.environment.random_u64());
@@ -432,7 +433,8 @@ impl Startup {
             timings: transport::Timings::of_peers(),
         };
         let endpoint = self.bind_endpoint(socket, |parts| {
-            PeerEndpoint::bind_with(config, self.links(), parts)
+            let sockets = Arc::clone(&self.environment.sockets);
+            PeerEndpoint::bind_with(config, self.links(), sockets, parts)
         });
         let endpoint = endpoint.map_err(StartError::PeerListen)?;
         let node = &self.config.node;
@@ -616,7 +618,7 @@ impl Startup {
     fn listen(&self, socket: Socket) -> Result<Listener, StartError> {
         let config = transport::ListenerConfig {
             tls: Arc::clone(&self.tls),
-            limits: transport::Limits::from(&self.config.limits),
+            limits: transport::Limits::of_clients(&self.config),
             timings: transport::Timings::default(),
         };
         Ok(self.bind_endpoint(socket, |parts| {

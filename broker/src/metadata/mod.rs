@@ -54,6 +54,7 @@ pub(crate) use reports::consumers::TopicConsumers;
 pub use reports::describe;
 pub use reports::leaders::Leaders;
 pub(crate) use revocations::issuers::IssuerValidity;
+pub(crate) use reports::cluster_status::certificate_warning_s;
 pub use settings::{
     CertificateState, Config, Entropy, Environment, FirstStart, LocalStatus, MetadataStartError,
 };

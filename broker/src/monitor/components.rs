@@ -16,7 +16,7 @@ use crate::monitor::raft_groups::RaftGroups;
 use crate::partition::Partition;
 use crate::peers::{PeerState, Peers, Reach};
 use crate::session::Service;
-use crate::transport::{CurrentRules, dropped_packets};
+use crate::transport::{BrokerTls, dropped_packets};
 
 /// How long other brokers may take to return their metrics.
 pub(super) const PEER_METRICS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -28,7 +28,7 @@ pub(crate) struct Components {
     pub(crate) peers: Peers,
     pub(crate) service: Arc<Service>,
     pub(crate) groups: RaftGroups,
-    pub(crate) identity_rules: CurrentRules,
+    pub(crate) tls: Arc<BrokerTls>,
     pub(crate) client: SocketAddr,
     pub(crate) peer: SocketAddr,
 }

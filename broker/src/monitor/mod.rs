@@ -34,7 +34,7 @@ use crate::metrics::Metrics;
 use crate::monitor::components::{Components, PEER_METRICS_TIMEOUT};
 use crate::monitor::raft_groups::RaftGroups;
 use crate::quotas::Quotas;
-use crate::transport::CurrentRules;
+use crate::transport::Trust;
 
 /// Time between two heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -63,7 +63,7 @@ pub struct Monitor(Arc<MonitorState>);
 
 struct MonitorState {
     authorizer: Arc<Authorizer>,
-    identity_rules: CurrentRules,
+    trust: Trust,
     quotas: Arc<Quotas>,
     metrics: Arc<Metrics>,
     /// `metrics.enabled`.
@@ -92,9 +92,10 @@ impl Monitor {
         clock: Arc<dyn Clock>,
         components: Components,
     ) -> Self {
+        let authorizer = components.service.authorizer();
         Self(Arc::new(MonitorState {
-            authorizer: Arc::clone(components.service.authorizer()),
-            identity_rules: components.identity_rules.clone(),
+            authorizer: Arc::clone(authorizer),
+            trust: Trust::new(Arc::clone(&components.tls), Arc::clone(authorizer)),
             quotas: Arc::clone(components.service.quotas()),
             last_heartbeat: AtomicU64::new(micros(clock.monotonic())),
             was_in_sync: AtomicBool::new(false),
@@ -115,18 +116,21 @@ impl Monitor {
     #[doc(hidden)]
     #[must_use]
     pub fn identity_rules(&self) -> Arc<IdentityRules> {
-        Arc::clone(&self.0.identity_rules.borrow())
+        Arc::clone(&self.0.trust.tls().rules().borrow())
     }
 
-    /// Resolves at the next change of the `[[identity]]` rules.
+    /// Decides on the certificates of the gateway's callers.
     #[doc(hidden)]
-    pub fn identity_rules_changed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut rules = self.0.identity_rules.subscribe();
-        async move {
-            if rules.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        }
+    #[must_use]
+    pub fn trust(&self) -> &Trust {
+        &self.0.trust
+    }
+
+    /// The metrics themselves, for the gateway to count in.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn catalogue(&self) -> &Metrics {
+        &self.0.metrics
     }
 
     /// The quotas that apply to callers of the gateway.

@@ -171,6 +171,7 @@ fn admit(
     if peer.history.lock().admit(identity) {
         peer.end_process();
     }
+    *peer.key.lock() = connection.public_key().map(|key| (identity.storage, key));
     let token = peer.process();
     let admitted = Admitted {
         connection: connection.downgrade(),

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::{Blob, BrokerId, ErrorCode, Message, Op, PeerMessage, Request};
+use quorate_protocol::{Blob, BrokerId, ErrorCode, Message, Op, PeerMessage, Request, StorageId};
 use tokio::sync::watch;
 use tokio::time::Interval;
 
@@ -85,6 +85,16 @@ impl Peers {
             let member = peer.member.lock();
             member.replica.is_some() && member.storage.is_none()
         })
+    }
+
+    /// The data directory and the public key of the process that acts as a broker, which may be
+    /// this one; `None` until it has connected.
+    pub(crate) fn key_of(&self, broker: BrokerId) -> Option<(StorageId, Vec<u8>)> {
+        let hub = &self.0;
+        if broker == hub.config.me {
+            return Some((hub.config.storage, hub.endpoint.public_key()?));
+        }
+        hub.peer(broker)?.key.lock().clone()
     }
 
     /// Sets the cluster's feature level: brokers that do not support it are refused from now on.

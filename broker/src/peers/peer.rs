@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_protocol::{BrokerId, Envelope, ErrorCode, PeerMessage};
+use quorate_protocol::{BrokerId, Envelope, ErrorCode, PeerMessage, StorageId};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -72,6 +72,8 @@ pub(crate) struct Peer {
     pub(crate) dialled: Mutex<Option<WeakPeerConnection>>,
     /// The connection that the peer dialled, except those for snapshots.
     pub(crate) admitted: Mutex<Option<Admitted>>,
+    /// The data directory and the public key with which the peer was last admitted.
+    pub(crate) key: Mutex<Option<(StorageId, Vec<u8>)>>,
     pub(crate) snapshots: SnapshotSlot,
     /// Ends the tasks that serve the peer's current process.
     process: Mutex<CancellationToken>,
@@ -97,6 +99,7 @@ impl Peer {
             redial: Notify::new(),
             dialled: Mutex::default(),
             admitted: Mutex::default(),
+            key: Mutex::default(),
             snapshots: SnapshotSlot::default(),
             control: Queue::closed(CONTROL_BYTES_MAX),
             urgent: Queue::closed(LANE_BYTES_MAX),

@@ -33,6 +33,8 @@ pub struct BrokerTls {
     first_key: Vec<u8>,
     current: watch::Sender<Arc<TlsSet>>,
     lists: RevocationLists,
+    /// Increases with each change of the CAs, the revocation lists or the rules.
+    trust_version: watch::Sender<u64>,
     clients: Arc<OpenConnections>,
     peers: Arc<OpenConnections>,
 }
@@ -43,7 +45,7 @@ pub(crate) struct TlsSet {
     peer: AcceptTls,
     pub(crate) dial: Arc<QuicClientConfig>,
     validity: RangeInclusive<Duration>,
-    own_chain: Vec<CertificateDer<'static>>,
+    pub(crate) own_chain: Vec<CertificateDer<'static>>,
     /// The validity of the CA that ends first, in the file of peer CAs and in that of client CAs.
     pub(crate) first_ending_cas: [Option<RangeInclusive<Duration>>; 2],
     /// The CAs of clients, as PEM.
@@ -53,6 +55,8 @@ pub(crate) struct TlsSet {
 /// The TLS configuration and the verifier of one port.
 pub(crate) struct AcceptTls {
     pub(crate) config: Arc<QuicServerConfig>,
+    /// The gateway accepts tunnels with that of the client port.
+    pub(crate) tunnel: Arc<rustls::ServerConfig>,
     pub(crate) verifier: Arc<ClientVerifier>,
 }
 
@@ -99,6 +103,7 @@ impl BrokerTls {
             clock,
             current,
             lists,
+            trust_version: watch::Sender::new(0),
             clients: Arc::default(),
             peers: Arc::default(),
         })
@@ -110,6 +115,13 @@ impl BrokerTls {
     /// # Errors
     /// The certificates cannot be used, or name another broker. The present ones stay in use.
     pub fn replace(&self, material: &TlsMaterial) -> Result<(), TlsConfigError> {
+        self.use_certificates(material)?;
+        self.close_untrusted();
+        Ok(())
+    }
+
+    /// Like [`Self::replace`], but leaves the open connections to [`Self::follow_trust`].
+    pub(crate) fn use_certificates(&self, material: &TlsMaterial) -> Result<(), TlsConfigError> {
         let identity = BrokerIdentity::load(
             material,
             &self.rules,
@@ -125,13 +137,12 @@ impl BrokerTls {
         }
         let set = Arc::new(TlsSet::new(&identity, material)?);
         self.current.send_replace(set);
-        self.close_untrusted();
+        self.note_trust_change();
         Ok(())
     }
 
     /// Uses these identity rules, or with `None` the present ones, with the CAs that their files
-    /// have now. Closes the open connections whose principal changes. After an error, nothing has
-    /// changed.
+    /// have now. After an error, nothing has changed.
     pub(crate) fn replace_rules(&self, new: Option<&[IdentityRule]>) -> Result<(), TlsConfigError> {
         let _replacing = self.replacing_rules.lock();
         let old = Arc::clone(&self.rules.borrow());
@@ -155,37 +166,40 @@ impl BrokerTls {
             is_changed
         });
         if is_changed {
-            self.close_untrusted();
+            self.note_trust_change();
         }
         Ok(())
     }
 
-    /// Closes the open connections whose certificates are no longer accepted.
-    pub(crate) fn close_untrusted(&self) {
-        let set = self.current();
-        let now = UnixTime::since_unix_epoch(Duration::from_micros(self.clock.now_micros()));
-        for plane in [Plane::Client, Plane::Peer] {
-            let verifier = &set.accept(plane).verifier;
-            self.open_connections(plane)
-                .close_untrusted(verifier, &self.rules, now, plane);
+    /// Has every open connection of QUIC and HTTP checked again.
+    pub(crate) fn note_trust_change(&self) {
+        self.trust_version.send_modify(|version| *version += 1);
+    }
+
+    pub(crate) fn trust_version(&self) -> u64 {
+        *self.trust_version.borrow()
+    }
+
+    /// Resolves at the next call of [`Self::note_trust_change`].
+    pub(crate) fn trust_changed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut version = self.trust_version.subscribe();
+        async move {
+            if version.changed().await.is_err() {
+                // The broker has stopped.
+                std::future::pending::<()>().await;
+            }
         }
     }
 
-    /// Closes the open connections whose certificates the revocation lists refuse.
-    pub(crate) fn close_revoked(&self) {
-        let (set, lists) = (self.current(), self.lists.current());
-        let now = UnixTime::since_unix_epoch(Duration::from_micros(self.clock.now_micros()));
-        for plane in [Plane::Client, Plane::Peer] {
-            let verifier = &set.accept(plane).verifier;
-            self.open_connections(plane)
-                .close_revoked(&lists, verifier, now);
-        }
+    /// The Unix time by which certificates are verified.
+    pub(crate) fn wall_time(&self) -> Duration {
+        Duration::from_micros(self.clock.now_micros())
     }
 
     /// Whether the revocation lists refuse this broker's own certificate.
     pub(crate) fn is_revoked(&self) -> bool {
         let set = self.current();
-        let now = UnixTime::since_unix_epoch(Duration::from_micros(self.clock.now_micros()));
+        let now = UnixTime::since_unix_epoch(self.wall_time());
         let verifier = &set.peer.verifier.chains;
         self.lists.current().concerns(&set.own_chain)
             && set.own_chain.split_first().is_some_and(|(leaf, issuers)| {
@@ -248,14 +262,18 @@ impl TlsSet {
     fn new(identity: &BrokerIdentity, material: &TlsMaterial) -> Result<Self, TlsConfigError> {
         let accept = |plane| {
             let verifier = Arc::new(identity.client_verifier(plane, material)?);
-            let config = Arc::new(tls::server_config(plane, identity, Arc::clone(&verifier))?);
-            Ok(AcceptTls { config, verifier })
+            let (quic, tunnel) = tls::server_config(plane, identity, Arc::clone(&verifier))?;
+            Ok(AcceptTls {
+                config: Arc::new(quic),
+                tunnel: Arc::new(tunnel),
+                verifier,
+            })
         };
         Ok(Self {
             client: accept(Plane::Client)?,
             peer: accept(Plane::Peer)?,
             dial: Arc::new(tls::dial_config(identity, material)?),
-            validity: identity.validity(),
+            validity: tls::chain_validity(identity.chain()),
             own_chain: identity.chain().to_vec(),
             first_ending_cas: [&material.peer_ca, &material.client_ca].map(|pem| first_ending(pem)),
             client_ca: material.client_ca.clone(),

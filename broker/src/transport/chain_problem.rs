@@ -65,6 +65,16 @@ impl ChainProblem {
                 "use the CA certificates that belong to it",
             ),
             E::RequiredEkuNotFoundContext(_) | E::EmptyEkuExtension => usage(&parsed, purpose),
+            E::CertExpired { not_after, .. }
+                if !parsed
+                    .iter()
+                    .any(|link| is_at(link.not_after_s, *not_after)) =>
+            {
+                Self::new(
+                    format!("a CA above it in {setting} has expired"),
+                    "put the renewed certificate of that CA into the file, or use another CA",
+                )
+            }
             E::CertExpired { not_after, .. } => Self::new(
                 format!(
                     "{} has expired",

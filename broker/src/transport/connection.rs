@@ -20,7 +20,7 @@ use crate::transport::settings::Timings;
 use crate::transport::shared_connection::{
     AuthenticatedConnection, ConnectionStats, SharedConnection,
 };
-use crate::transport::tls::certificate_chain;
+use crate::transport::tls::{certificate_chain, public_key};
 
 /// A client whose certificate was verified and names a principal that may connect.
 ///
@@ -98,10 +98,22 @@ impl Connection {
         chain.first().map(|leaf| leaf.to_vec()).unwrap_or_default()
     }
 
+    /// The public key in the client's certificate.
+    pub(crate) fn public_key(&self) -> Option<Vec<u8>> {
+        public_key(&certificate_chain(&self.shared.quinn)?)
+    }
+
+    /// The last Unix time at which the client's certificate and all CAs above it are valid.
+    pub(crate) fn trusted_until(&self) -> Duration {
+        self.shared.verdict.lock().until
+    }
+
     /// The client's current address; it may change during the connection.
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
-        self.shared.quinn.remote_address()
+        // A listener on `[::]` reports IPv4 clients with mapped addresses.
+        let address = self.shared.quinn.remote_address();
+        SocketAddr::new(address.ip().to_canonical(), address.port())
     }
 
     /// The last moment the client's certificate is valid, since the Unix epoch.

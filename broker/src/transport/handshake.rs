@@ -4,14 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quinn::{Incoming, ServerConfig};
+use quorate_net::Purpose;
 
-use crate::auth::{Certificate, Identified};
 use crate::clock::Clock;
 use crate::transport::admission::ConnectionLimiter;
 use crate::transport::broker_tls::BrokerTls;
 use crate::transport::connection_lost::{close_reason, to_varint};
 use crate::transport::handshake_error::HandshakeError;
-use crate::transport::identity_rules::identify;
 use crate::transport::metrics::PlaneMetrics;
 use crate::transport::plane::Plane;
 use crate::transport::refusal_log::RefusalLog;
@@ -68,9 +67,9 @@ impl Handshaker {
         &self,
         quinn: quinn::Connection,
     ) -> Result<AuthenticatedConnection, HandshakeError> {
-        let (found, certificate) = identity_of(&quinn, &self.tls)?;
-        let origin = found.origin(&certificate).map(Box::new);
-        let principal = found.principal;
+        let chain = certificate_chain(&quinn).unwrap_or_default();
+        let trusted = self.tls.check_chain(&chain, self.plane, Purpose::Client)?;
+        let (verdict, principal) = (trusted.verdict(), trusted.principal);
         if !self.plane.admits(&principal) {
             return Err(HandshakeError::Role(principal, self.plane));
         }
@@ -79,19 +78,12 @@ impl Handshaker {
         Ok(AuthenticatedConnection {
             quinn,
             principal,
-            certificate,
-            origin,
+            certificate: trusted.certificate,
+            origin: trusted.origin.map(Box::new),
+            verdict,
             slot: Some(slot),
             open: Arc::clone(self.tls.open_connections(self.plane)),
             metrics: self.metrics.connection_opens(),
         })
     }
-}
-
-/// The principal in the certificate of a connection whose chain was verified, and the certificate.
-pub(crate) fn identity_of(
-    quinn: &quinn::Connection,
-    tls: &BrokerTls,
-) -> Result<(Identified, Certificate), HandshakeError> {
-    identify(tls.rules(), &certificate_chain(quinn).unwrap_or_default())
 }

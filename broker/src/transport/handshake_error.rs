@@ -24,10 +24,17 @@ pub(crate) enum HandshakeError {
     Certificate(#[from] CertificateError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    #[error("the certificate is no longer accepted: {0}")]
+    Chain(webpki::Error),
     #[error("{} may not connect to the {} port", .0, .1.name())]
     Role(Principal, Plane),
     #[error(transparent)]
     LimitReached(#[from] ConnectionLimitReached),
+    #[error(
+        "this address begins handshakes too fast; for clients, `limits.handshakes_per_second_max` \
+         sets the rate of one IPv4 address or IPv6 /64 network"
+    )]
+    Rate,
 }
 
 /// The first of the 256 QUIC transport error codes that carry a TLS alert.
@@ -51,11 +58,11 @@ impl HandshakeError {
     /// The `reason` label of a failed authentication; `None` if the failure has another cause.
     pub(crate) const fn auth_failure(&self) -> Option<&'static str> {
         match self {
-            Self::Tls(_) => Some("tls"),
+            Self::Tls(_) | Self::Chain(_) => Some("tls"),
             Self::NoCertificate | Self::Certificate(_) => Some("certificate"),
             Self::Identity(_) => Some("identity"),
             Self::Role(..) => Some("role"),
-            Self::Quic(_) | Self::Timeout | Self::LimitReached(_) => None,
+            Self::Quic(_) | Self::Timeout | Self::LimitReached(_) | Self::Rate => None,
         }
     }
 
@@ -63,7 +70,7 @@ impl HandshakeError {
     pub(crate) fn close_message(&self, plane: Plane) -> Option<(ErrorCode, String)> {
         let help = plane.certificate_help();
         match self {
-            Self::Quic(_) | Self::Tls(_) | Self::Timeout => None,
+            Self::Quic(_) | Self::Tls(_) | Self::Timeout | Self::Rate => None,
             Self::LimitReached(_) => Some((ErrorCode::TOO_MANY_CONNECTIONS, self.to_string())),
             Self::Identity(IdentityError::ForeignDomain { .. }) => Some((
                 ErrorCode::IDENTITY_REJECTED,
@@ -79,7 +86,16 @@ impl HandshakeError {
                 );
                 Some((ErrorCode::IDENTITY_REJECTED, text))
             }
-            Self::NoCertificate | Self::Certificate(_) | Self::Role(..) => {
+            Self::Chain(webpki::Error::CertRevoked) => Some((
+                ErrorCode::REVOKED,
+                "the certificate was revoked by a list of its CA; get a new one from that CA"
+                    .to_owned(),
+            )),
+            Self::Chain(webpki::Error::CertExpired { .. }) => Some((
+                ErrorCode::CERTIFICATE_EXPIRED,
+                format!("the certificate or a CA above it has expired; {help}"),
+            )),
+            Self::NoCertificate | Self::Certificate(_) | Self::Chain(_) | Self::Role(..) => {
                 Some((ErrorCode::IDENTITY_REJECTED, format!("{self}; {help}")))
             }
         }

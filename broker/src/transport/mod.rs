@@ -34,9 +34,12 @@ mod sender;
 mod settings;
 mod shared_connection;
 mod socket;
+mod source_ports;
 mod stateless_reset;
 mod timer;
 mod tls;
+mod trust;
+mod trusted_cas;
 mod verifier;
 
 #[doc(hidden)]
@@ -47,15 +50,16 @@ pub use crate::transport::broker_tls::BrokerTls;
 pub use crate::transport::chain_problem::{ChainProblem, check_client_chain, order_problem};
 pub use crate::transport::connection::Connection;
 pub use crate::transport::connection_lost::ConnectionLost;
-pub(crate) use crate::transport::crl::CrlText;
+pub(crate) use crate::transport::crl::{CrlText, ListsInForce, decode_lists};
 pub use crate::transport::dropped_packets::dropped_packets;
 pub use crate::transport::endpoint::{BindError, EndpointParts};
 pub use crate::transport::frame_assembler::ReceivedFrame;
-pub(crate) use crate::transport::identity_rules::CurrentRules;
 pub use crate::transport::listener::{Listener, ListenerConfig};
 pub use crate::transport::peer_connection::{PeerConnection, WeakPeerConnection};
 pub(crate) use crate::transport::peer_endpoint::CertificateChanges;
 pub use crate::transport::peer_endpoint::{DialError, PeerConfig, PeerEndpoint, Traffic};
+#[doc(hidden)]
+pub use crate::transport::plane::Plane;
 pub(crate) use crate::transport::quic::PEER_BATCH_BYTES_MAX;
 pub use crate::transport::receiver::{FrameReceiver, ReceiveError};
 pub use crate::transport::sampler::Sampler;
@@ -64,4 +68,7 @@ pub(crate) use crate::transport::settings::LinkSettings;
 pub use crate::transport::settings::{Limits, Timings};
 pub use crate::transport::shared_connection::ConnectionStats;
 pub use crate::transport::socket::Socket;
+pub(crate) use crate::transport::tls::chain_validity;
 pub use crate::transport::tls::{Crypto, TlsConfigError};
+#[doc(hidden)]
+pub use crate::transport::trust::{Distrust, EXPIRY_DELAY_MAX, Trust, TrustedChain};

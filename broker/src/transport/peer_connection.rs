@@ -16,6 +16,7 @@ use crate::transport::settings::Timings;
 use crate::transport::shared_connection::{
     AuthenticatedConnection, ConnectionStats, SharedConnection,
 };
+use crate::transport::tls::{certificate_chain, public_key};
 
 /// A connection to a broker of this cluster, whose certificate was verified.
 ///
@@ -53,6 +54,11 @@ impl PeerConnection {
         batch_bytes_max: quic::PEER_BATCH_BYTES_MAX,
         established: true,
     };
+
+    /// The public key in the other broker's certificate.
+    pub(crate) fn public_key(&self) -> Option<Vec<u8>> {
+        public_key(&certificate_chain(&self.shared.quinn)?)
+    }
 
     pub(crate) fn new(
         authenticated: AuthenticatedConnection,

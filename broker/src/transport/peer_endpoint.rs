@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use quinn::{ConnectionError, Endpoint, TransportErrorCode};
-use quorate_net::{Cause, DialFailure, Routes, Unreached};
+use quorate_net::{Cause, DialFailure, NameDialer, Unreached};
 use quorate_protocol::ErrorCode;
 use rustls::AlertDescription;
 use thiserror::Error;
@@ -126,7 +126,7 @@ pub(crate) type CertificateChanges = watch::Receiver<Arc<TlsSet>>;
 /// dropped.
 pub struct PeerEndpoint {
     ports: SourcePorts,
-    routes: Routes,
+    routes: NameDialer,
     closing: EndpointClosing,
     address: SocketAddr,
     tls: Arc<BrokerTls>,
@@ -164,7 +164,7 @@ impl PeerEndpoint {
         sockets: BindSocket,
         parts: EndpointParts,
     ) -> Result<Self, BindError> {
-        let routes = Routes::new(matches!(parts.socket, Socket::Machine(_)));
+        let routes = NameDialer::new(matches!(parts.socket, Socket::Machine(_)));
         let tracker = parts.tracker.clone();
         let clock = parts.clock.clone();
         let metrics = Arc::new(PlaneMetrics::new(Plane::Peer, Arc::clone(&parts.metrics)));

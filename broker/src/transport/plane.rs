@@ -4,7 +4,7 @@ use crate::auth::{Permission, Principal, Role, permits};
 
 /// What an endpoint is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Plane {
+pub enum Plane {
     /// Applications and administrators.
     Client,
     /// The other brokers of the cluster.

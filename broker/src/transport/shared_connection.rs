@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_protocol::ErrorCode;
 
 use crate::audit::CredentialOrigin;
@@ -15,7 +16,7 @@ use crate::transport::admission::ConnectionSlot;
 use crate::transport::congestion;
 use crate::transport::connection_lost::{close_reason, to_varint};
 use crate::transport::metrics::ConnectionMetrics;
-use crate::transport::open_connections::OpenConnections;
+use crate::transport::open_connections::{ChainVerdict, OpenConnections};
 use crate::transport::settings::Timings;
 
 /// Stalled writes in a row after which the connection is closed.
@@ -27,6 +28,7 @@ pub(crate) struct AuthenticatedConnection {
     pub(crate) principal: Principal,
     pub(crate) certificate: Certificate,
     pub(crate) origin: Option<Box<CredentialOrigin>>,
+    pub(crate) verdict: ChainVerdict,
     /// `None` where this side dialled.
     pub(crate) slot: Option<ConnectionSlot>,
     pub(crate) open: Arc<OpenConnections>,
@@ -39,6 +41,7 @@ pub(crate) struct SharedConnection {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) timings: Timings,
     pub(crate) principal: PrincipalKey,
+    pub(crate) verdict: Mutex<ChainVerdict>,
     pub(crate) quinn: quinn::Connection,
     /// `None` where this side dialled.
     pub(crate) slot: Option<ConnectionSlot>,
@@ -59,6 +62,7 @@ impl SharedConnection {
             clock,
             timings,
             principal: authenticated.principal.key(),
+            verdict: Mutex::new(authenticated.verdict),
             quinn: authenticated.quinn,
             slot: authenticated.slot,
             open: authenticated.open,

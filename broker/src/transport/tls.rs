@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quorate_net::{ChainVerifier, Purpose, RevocationLists};
+use quorate_net::{Purpose, RevocationLists};
 use quorate_pem::PemError;
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
 use rustls::{CipherSuite, ClientConfig, NamedGroup, ServerConfig};
@@ -25,6 +25,7 @@ use crate::transport::chain_problem::ChainProblem;
 use crate::transport::identity_rules::{CurrentRules, RuleLoader};
 use crate::transport::plane::Plane;
 use crate::transport::runtime::WallTime;
+use crate::transport::trusted_cas::TrustedCas;
 use crate::transport::verifier::{BrokerAuthority, BrokerVerifier, ClientVerifier};
 
 /// The longest certificate chain in bytes: it must fit the handshake buffer of the other side.
@@ -239,39 +240,35 @@ impl BrokerIdentity {
         })
     }
 
-    /// When the certificate and the intermediate CAs after it are valid, since the Unix epoch.
-    pub(crate) fn validity(&self) -> RangeInclusive<Duration> {
-        let parsed = self
-            .chain
-            .iter()
-            .filter_map(|der| Certificate::parse(der).ok());
-        // Verifiers do not check the validity of a root.
-        let counted = parsed
-            .enumerate()
-            .filter(|(place, certificate)| *place == 0 || !certificate.is_self_issued());
-        let always = Duration::ZERO..=Duration::MAX;
-        counted.fold(always, |valid, (_, certificate)| {
-            (*valid.start()).max(certificate.not_before())
-                ..=(*valid.end()).min(certificate.not_after())
-        })
-    }
-
     fn time(&self) -> Arc<WallTime> {
         Arc::new(WallTime(self.clock.clone()))
     }
 
-    fn verifier(&self, key: &'static str, pem: &[u8]) -> Result<ChainVerifier, TlsConfigError> {
-        let algorithms = self.crypto.0.signature_verification_algorithms;
-        Ok(ChainVerifier::new(anchors(key, pem)?, algorithms).with_lists(&self.lists))
+    fn verifier(&self, key: &'static str, pem: &[u8]) -> Result<TrustedCas, TlsConfigError> {
+        trusted_cas(key, pem, &self.crypto, &self.lists)
     }
 }
 
+/// When a certificate and the intermediate CAs after it are valid, since the Unix epoch.
+pub(crate) fn chain_validity(chain: &[CertificateDer<'_>]) -> RangeInclusive<Duration> {
+    let parsed = chain.iter().filter_map(|der| Certificate::parse(der).ok());
+    // Verifiers go by their own copy of a root.
+    let counted = parsed
+        .enumerate()
+        .filter(|(place, certificate)| *place == 0 || !certificate.is_self_issued());
+    let always = Duration::ZERO..=Duration::MAX;
+    counted.fold(always, |valid, (_, certificate)| {
+        (*valid.start()).max(certificate.not_before())..=(*valid.end()).min(certificate.not_after())
+    })
+}
+
 /// The TLS configuration of the accepting side.
+/// The second is the same for tunnels over TCP.
 pub(crate) fn server_config(
     plane: Plane,
     identity: &BrokerIdentity,
     verifier: Arc<ClientVerifier>,
-) -> Result<QuicServerConfig, TlsConfigError> {
+) -> Result<(QuicServerConfig, ServerConfig), TlsConfigError> {
     let mut config = ServerConfig::builder_with_details(identity.crypto.0.clone(), identity.time())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| provider_error(&error))?
@@ -284,9 +281,12 @@ pub(crate) fn server_config(
     config.send_half_rtt_data = false;
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
-    QuicServerConfig::try_from(config).map_err(|error| TlsConfigError::Provider {
+    let mut tunnel = config.clone();
+    tunnel.alpn_protocols = vec![quorate_net::tunnel::ALPN.to_vec()];
+    let quic = QuicServerConfig::try_from(config).map_err(|error| TlsConfigError::Provider {
         reason: error.to_string(),
-    })
+    })?;
+    Ok((quic, tunnel))
 }
 
 /// The TLS configuration of the dialling side of the peer plane.
@@ -328,11 +328,7 @@ fn check_own(
         return Err(unusable("the file is empty"));
     };
     let now = UnixTime::since_unix_epoch(Duration::from_micros(clock.now_micros()));
-    let issuers = ChainVerifier::new(
-        anchors("peer_ca_file", &material.peer_ca)?,
-        crypto.0.signature_verification_algorithms,
-    )
-    .with_lists(lists);
+    let issuers = trusted_cas("peer_ca_file", &material.peer_ca, crypto, lists)?;
     for purpose in [Purpose::Server, Purpose::Client] {
         issuers
             .verify(leaf, intermediates, now, purpose)
@@ -372,6 +368,12 @@ pub(crate) fn certificate_chain(quinn: &quinn::Connection) -> Option<Vec<Certifi
     Some(*chain)
 }
 
+/// The public key of the holder of a chain.
+pub(crate) fn public_key(chain: &[CertificateDer<'_>]) -> Option<Vec<u8>> {
+    let parsed = webpki::anchor_from_trusted_cert(chain.first()?).ok()?;
+    Some(parsed.subject_public_key_info.to_vec())
+}
+
 fn certificates(
     key: &'static str,
     pem: &[u8],
@@ -387,19 +389,20 @@ fn unreadable(key: &'static str, what: &'static str, error: PemError) -> TlsConf
     }
 }
 
-fn anchors(key: &'static str, pem: &[u8]) -> Result<Vec<TrustAnchor<'static>>, TlsConfigError> {
+fn trusted_cas(
+    key: &'static str,
+    pem: &[u8],
+    crypto: &Crypto,
+    lists: &RevocationLists,
+) -> Result<TrustedCas, TlsConfigError> {
     let found =
         quorate_pem::authorities(pem).map_err(|error| unreadable(key, "CA bundle", error))?;
-    let anchor = |certificate: &CertificateDer<'static>| {
-        webpki::anchor_from_trusted_cert(certificate)
-            .map(|anchor| anchor.to_owned())
-            .map_err(|error| TlsConfigError::Pem {
-                key,
-                what: "authority certificate",
-                reason: error.to_string(),
-            })
-    };
-    found.iter().map(anchor).collect()
+    let algorithms = crypto.0.signature_verification_algorithms;
+    TrustedCas::new(&found, algorithms, lists).map_err(|error| TlsConfigError::Pem {
+        key,
+        what: "authority certificate",
+        reason: error.to_string(),
+    })
 }
 
 fn unusable(reason: impl ToString) -> TlsConfigError {

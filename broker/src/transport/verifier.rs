@@ -4,7 +4,7 @@
 //! The principal in the certificate is checked after the handshake, when the close can carry a
 //! text.
 
-use quorate_net::{ChainVerifier, Purpose, refuse_tls12};
+use quorate_net::{Purpose, refuse_tls12};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -12,12 +12,13 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use crate::auth::Role;
 use crate::transport::identity_rules::{CurrentRules, identify};
+use crate::transport::trusted_cas::TrustedCas;
 
 /// The verifier of the accepting side: every connection needs a certificate of the right CA.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     /// The CA of the plane.
-    pub(crate) chains: ChainVerifier,
+    pub(crate) chains: TrustedCas,
     /// On the client plane, the CA of brokers: their HTTP gateways connect there.
     pub(crate) brokers: Option<BrokerAuthority>,
 }
@@ -26,22 +27,24 @@ pub(crate) struct ClientVerifier {
 #[derive(Debug)]
 pub(crate) struct BrokerAuthority {
     pub(crate) rules: CurrentRules,
-    pub(crate) chains: ChainVerifier,
+    pub(crate) chains: TrustedCas,
 }
 
 impl ClientVerifier {
     /// The CA that must have issued this certificate. It depends on the role in the
     /// certificate, so that the CA of clients cannot issue certificates of brokers, and the
     /// other way round.
-    fn authority(
-        &self,
-        leaf: &CertificateDer<'_>,
-        issuers: &[CertificateDer<'_>],
-    ) -> &ChainVerifier {
+    fn authority(&self, leaf: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> &TrustedCas {
         match &self.brokers {
             Some(brokers) if brokers.must_have_issued(leaf, issuers) => &brokers.chains,
             _ => &self.chains,
         }
+    }
+
+    /// The same for a certificate whose role is known.
+    pub(crate) fn cas_of(&self, role: Role) -> &TrustedCas {
+        let brokers = self.brokers.as_ref().filter(|_| role == Role::Broker);
+        brokers.map_or(&self.chains, |brokers| &brokers.chains)
     }
 }
 
@@ -93,18 +96,18 @@ impl ClientCertVerifier for ClientVerifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_signature(message, leaf, signature)
+        self.chains.all.verify_signature(message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_schemes()
+        self.chains.all.supported_schemes()
     }
 }
 
 /// The verifier of the dialling side of the peer plane. It accepts any certificate of the peer CA,
 /// at any address. The name of the broker is checked after the handshake.
 #[derive(Debug)]
-pub(crate) struct BrokerVerifier(pub(crate) ChainVerifier);
+pub(crate) struct BrokerVerifier(pub(crate) TrustedCas);
 
 impl ServerCertVerifier for BrokerVerifier {
     fn verify_server_cert(
@@ -136,11 +139,11 @@ impl ServerCertVerifier for BrokerVerifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_signature(message, leaf, signature)
+        self.0.all.verify_signature(message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
+        self.0.all.supported_schemes()
     }
 }
 

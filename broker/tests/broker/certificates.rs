@@ -48,6 +48,7 @@ async fn broker_with_an_expired_certificate_leads_nothing() {
         .create_topic_with("orders", 3, TopicSettings::default())
         .await;
     status_when(&mut client, |status| leaderships(status) == [1, 1, 1]).await;
+    // The time of records follows only after half a minute, so the connections stay open.
     clock.shift(2 * DAY);
     let given_up = |status: &ClusterStatus| {
         let led = leaderships(status);

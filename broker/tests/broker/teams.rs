@@ -6,7 +6,7 @@ use quorate_broker::InitMode;
 use quorate_certs::Role;
 
 use crate::access::assert_denied;
-use crate::brokers::{BrokerRun, Brokers};
+use crate::brokers::{BrokerRun, Brokers, connect};
 use crate::release::eventually;
 
 /// Team A has the topics `a.*`, team B has `b.*`, and `report` may consume those of A.
@@ -424,10 +424,7 @@ async fn groups_need_all_topics_until_an_upgrade_is_finalized() {
 #[quorate_tests::test]
 async fn broker_decides_for_the_caller_that_a_gateway_names() {
     let teams = Teams::start(Brokers::new(1), 1).await;
-    let gateway = teams
-        .brokers
-        .application_of(&teams.runs, Role::Broker, "gateway")
-        .await;
+    let gateway = connect(&teams.runs, &teams.brokers.certificate_of(1)).await;
     let caller = gateway.on_behalf_of("client/a/one");
     caller.publish("a.jobs", "x").await.unwrap();
     let refusals = [

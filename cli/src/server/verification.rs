@@ -22,11 +22,18 @@ pub(super) fn findings(config: &Config, mode: InitMode) -> Vec<Finding> {
     let environment = Environment::machine();
     let plain = |name, checked: Result<(), Failure>| (name, checked.map(|()| None));
     let files = check_files(config);
-    let of_lists = files.as_ref().ok().cloned().flatten();
+    let warnings = files.as_ref().cloned().unwrap_or_default();
     let mut found = vec![(CERTIFICATE, files.map(|_| uncovered_host(config)))];
-    found.extend(of_lists.map(|warning| ("revocation lists", Ok(Some(warning)))));
+    found.extend(
+        warnings
+            .into_iter()
+            .map(|(subject, warning)| (subject, Ok(Some(warning)))),
+    );
     if config.gateway.is_some() {
-        found.push(plain("gateway", gateway::check(config)));
+        found.push(("gateway", gateway::check(config)));
+    }
+    if let Some((_, _, keys)) = config.gateway_jwt() {
+        found.push(("keys for JWTs", gateway::check_jwt_keys(keys)));
     }
     if config.metrics.otlp_endpoint.is_some() {
         found.push(plain("traces", traces::check(config)));

@@ -86,6 +86,58 @@ async fn link_works_once_in_the_whole_cluster() {
 }
 
 #[quorate_tests::test]
+async fn login_is_listed_and_ends_with_its_author() {
+    let machine = BrokerMachine::create("");
+    let (home, bob) = (&machine.home, Home::new());
+    let joining = home.json(&["cert", "token", "--role", "admin", "--name", "bob"]);
+    bob.json(&["join", text(&joining["token"])]);
+    let log_in = async |author: &Home, principal: &[&str]| {
+        let link = author.json(&[&["gateway", "login"], principal].concat());
+        let cookie = machine.caller_of(&machine).log_in(text(&link["url"])).await;
+        machine.caller_of(&machine).with_header(&cookie.unwrap())
+    };
+    let browsers = [
+        log_in(&bob, &[]).await,
+        log_in(&bob, &["admin/admin"]).await,
+        log_in(home, &["anna"]).await,
+        log_in(home, &[]).await,
+    ];
+    let accepted = async || {
+        let mut found = Vec::new();
+        for browser in &browsers {
+            found.push(browser.request("GET /v1/topics", "").await.0);
+        }
+        found
+    };
+    let list = || {
+        let listed = home.json(&["gateway", "token", "--list"]);
+        listed["tokens"].as_array().unwrap().clone()
+    };
+    let logins = list();
+    let row = |login: &Value| {
+        ["kind", "principal", "author"]
+            .map(|key| text(&login[key]))
+            .join(" ")
+    };
+    assert_eq!(
+        Vec::from_iter(logins.iter().map(row)),
+        [
+            "login admin/bob admin/bob",
+            "login admin/admin admin/bob",
+            "login client/anna admin/admin",
+            "login admin/admin admin/admin"
+        ]
+    );
+    assert_eq!(accepted().await, [200; 4]);
+    home.json(&["cert", "revoke", "admin/bob"]);
+    assert_eq!(accepted().await, [401, 401, 200, 200]);
+    home.json(&["gateway", "token", "--withdraw", text(&logins[2]["id"])]);
+    assert_eq!(accepted().await, [401, 401, 401, 200]);
+    assert_eq!(browsers[3].request("POST /logout", "").await.0, 204);
+    assert_eq!(list(), Vec::<Value>::new());
+}
+
+#[quorate_tests::test]
 async fn only_administrators_create_tokens_and_are_audited() {
     let mut machine = BrokerMachine::create("[logging]\naudit_file = \"audit.log\"");
     let (program, container) = (Home::new(), Home::new());

@@ -22,9 +22,7 @@ use crate::clock::unix_time;
 /// # Errors
 /// The file cannot be written, or other users can access it.
 pub fn add_token(file: &Path, principal: &str, until: Option<Duration>) -> io::Result<String> {
-    // The token contains its issue time, so that tokens issued after a revocation of the principal
-    // are valid.
-    let token = format!("{:x}.{}", unix_time().as_secs(), secret()?);
+    let token = dated_secret()?;
     let until = until.map_or_else(String::new, |until| format!(" {}", until.as_secs()));
     let line = format!("{} {principal}{until}\n", hex(&hash(&token)));
     files::append_secret(file, &line)?;
@@ -38,7 +36,7 @@ pub fn add_token(file: &Path, principal: &str, until: Option<Duration>) -> io::R
 /// # Errors
 /// The directory of links cannot be created or written.
 pub fn make_link(dir: &Path, principal: &str, until: Duration) -> io::Result<String> {
-    let token = secret()?;
+    let token = dated_secret()?;
     files::make_private_dir(dir)?;
     let text = format!("{principal} {}\n", until.as_secs());
     files::append_secret(&dir.join(hex(&hash(&token))), &text)?;
@@ -55,6 +53,11 @@ pub fn new_token() -> io::Result<(String, String)> {
     let token = format!("qrt_{}", secret()?);
     let hash = hex(&hash(&token));
     Ok((token, hash))
+}
+
+/// A secret with its time of issue, so that a revocation refuses only the earlier ones.
+fn dated_secret() -> io::Result<String> {
+    Ok(format!("{:x}.{}", unix_time().as_secs(), secret()?))
 }
 
 /// 256 random bits in base64.

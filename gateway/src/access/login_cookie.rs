@@ -3,8 +3,8 @@
 //! Browsers do not separate cookies by port, so the name of the cookie depends on the signing key:
 //! a login at one gateway does not replace that at another one on the same host.
 //!
-//! The gateway stores only logouts. The signing key is derived from the gateway's private key, so a
-//! login survives a restart and ends when that key is replaced.
+//! The signing key is derived from the gateway's private key, so a login survives a restart and
+//! ends when that key is replaced.
 
 use std::time::Duration;
 
@@ -22,6 +22,9 @@ use crate::host::{Caller, Host};
 const COOKIE: &str = "__Host-quorate";
 /// How long a browser stays logged in.
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// Follows the link of a login that is valid only while the host stores it. Earlier versions
+/// ignore it.
+const STORED: &str = "-stored";
 const PURPOSE: &[u8] = b"quorate gateway session 1";
 const NAME_PURPOSE: &[u8] = b"cookie name";
 /// How many bytes of a hash distinguish the cookies of different gateways.
@@ -49,10 +52,18 @@ impl LoginCookies {
 
     /// The value of `Set-Cookie` that logs a browser in. `now` is the Unix time. `link` is the
     /// token of the link that was redeemed: it distinguishes logins within the same second.
-    pub(crate) fn cookie(&self, principal: &str, link: &str, now: Duration) -> String {
+    /// `is_stored`: the host has redeemed it.
+    pub(crate) fn cookie(
+        &self,
+        principal: &str,
+        link: &str,
+        is_stored: bool,
+        now: Duration,
+    ) -> String {
         let until = (now + LIFETIME).as_secs();
         let link = hex(&hash(link));
-        let claim = format!("{until}-{link}.{principal}");
+        let stored = if is_stored { STORED } else { "" };
+        let claim = format!("{until}-{link}{stored}.{principal}");
         let signature = hmac::sign(&self.key, claim.as_bytes());
         let claim = URL_SAFE_NO_PAD.encode(claim);
         let signature = URL_SAFE_NO_PAD.encode(signature.as_ref());
@@ -87,7 +98,7 @@ impl LoginCookies {
         let claim = String::from_utf8(claim).ok()?;
         let (until, principal) = claim.split_once('.')?;
         // Cookies of version 0.2 name no link.
-        let until = until.split_once('-').map_or(until, |(until, _)| until);
+        let (until, link) = until.split_once('-').unwrap_or((until, ""));
         let login = format!("{until}-{}", hex(&hash(&claim)));
         let until = Duration::from_secs(until.parse().ok()?);
         let caller = host.named(principal).ok()?;
@@ -95,7 +106,7 @@ impl LoginCookies {
         Some(
             Caller::new(caller.principal(), Some(until))
                 .issued_at(issued)
-                .with_login(&login),
+                .with_login(&login, link.strip_suffix(STORED)),
         )
     }
 }

@@ -12,17 +12,17 @@ mod origins;
 mod rate_limiter;
 mod tokens;
 
-pub(crate) use crate::access::jwt::{JwtVerifier, is_jwt};
+pub(crate) use crate::access::jwt::{JwtVerifier, TOLERANCE as JWT_TOLERANCE, is_jwt};
 pub(crate) use crate::access::login_cookie::LoginCookies;
 pub(crate) use crate::access::login_links::LoginLinks;
 pub(crate) use crate::access::logouts::Logouts;
 pub(crate) use crate::access::origins::{AllowedOrigins, check_origin};
 pub(crate) use crate::access::rate_limiter::RateLimiter;
-pub(crate) use crate::access::tokens::{Tokens, hash};
+pub(crate) use crate::access::tokens::{Tokens, hash, issue_time};
 
 pub use crate::access::issue::{add_token, make_link, new_token};
 pub use crate::access::jwt_keys::{JwtKeysError, check_jwt_keys};
-pub use crate::access::tokens::{TokensError, check_tokens};
+pub use crate::access::tokens::{CHECK_INTERVAL as FILE_CHECK_INTERVAL, TokensError, check_tokens};
 
 #[cfg(test)]
 mod tests {

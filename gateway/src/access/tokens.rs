@@ -17,7 +17,7 @@ use crate::access::files::{FileVersion, read_secret, read_shared};
 use crate::host::{Caller, Host};
 
 /// How often the file is checked for changes.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a token file cannot be used.
 #[derive(Debug, Error)]
@@ -51,6 +51,7 @@ type Callers = BTreeMap<Hash, Caller>;
 pub(crate) struct Tokens {
     path: Option<PathBuf>,
     loaded: Mutex<LoadedTokens>,
+    changed: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
@@ -71,6 +72,7 @@ impl Tokens {
         Ok(Self {
             path,
             loaded: Mutex::new(loaded),
+            changed: watch::Sender::new(()),
         })
     }
 
@@ -80,6 +82,18 @@ impl Tokens {
         caller.map(|caller| caller.issued_at(issue_time(token)))
     }
 
+    /// Whether the file still has the token with this SHA-256, for this caller and for as long.
+    pub(crate) fn lists(&self, hash: &str, caller: &Caller) -> bool {
+        let loaded = self.loaded.lock();
+        let listed = unhex(hash).and_then(|hash| loaded.callers.get(&hash));
+        listed.is_some_and(|now| now.principal() == caller.principal() && !caller.outlasts(now))
+    }
+
+    /// Changes whenever the tokens do.
+    pub(crate) fn watch(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
     /// Reads the file whenever it has changed, and reports whether it was refused. Returns only if
     /// no file is configured.
     pub(crate) async fn keep_loaded(&self, host: &dyn Host, refused: watch::Sender<bool>) {
@@ -87,7 +101,11 @@ impl Tokens {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let mut loaded = self.loaded.lock();
+            let before = (loaded.version, loaded.callers.len());
             loaded.refresh(path, host);
+            if before != (loaded.version, loaded.callers.len()) {
+                self.changed.send_replace(());
+            }
             refused.send_replace(loaded.refusal.is_some());
         }
     }
@@ -196,9 +214,9 @@ fn unhex(text: &str) -> Option<Hash> {
     Some(hash)
 }
 
-/// When a token was issued, since the Unix epoch. It begins with the seconds, in hexadecimal, and a
-/// dot; those of version 0.1 do not.
-fn issue_time(token: &str) -> Option<Duration> {
+/// When a token or link of a file was issued, since the Unix epoch. It begins with the seconds, in
+/// hexadecimal, and a dot; tokens of version 0.1 and links before 0.5 do not.
+pub(crate) fn issue_time(token: &str) -> Option<Duration> {
     let (seconds, _) = token.split_once('.')?;
     u64::from_str_radix(seconds, 16)
         .ok()

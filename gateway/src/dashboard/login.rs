@@ -9,7 +9,7 @@ use quorate::ErrorCode;
 use quorate_protocol::internal::hex;
 use serde::Deserialize;
 
-use crate::access::hash;
+use crate::access::{hash, issue_time};
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
@@ -69,23 +69,29 @@ async fn login(
         redeemed = redeem(&app, &link.token).await?;
     }
     let now = app.clock().wall();
-    let known = redeemed.and_then(|principal| app.host().named(&principal).ok());
-    let caller = known.ok_or_else(|| {
+    let known = redeemed
+        .and_then(|(principal, is_stored)| Some((app.host().named(&principal).ok()?, is_stored)));
+    let (caller, is_stored) = known.ok_or_else(|| {
         Problem::unauthorized(
             "this login link was used or has expired; run `quorate gateway login` for a new one",
         )
     })?;
+    // A revocation removes the links of the cluster, but no file.
+    if !is_stored {
+        app.check_credentials(&caller.clone().issued_at(issue_time(&link.token)))?;
+    }
     tracing::info!(%caller, "browser logged in");
     let cookie = app
         .login_cookies()
-        .cookie(caller.principal(), &link.token, now);
+        .cookie(caller.principal(), &link.token, is_stored, now);
     let cookie =
         HeaderValue::from_str(&cookie).map_err(|error| Problem::internal(error.to_string()))?;
     Ok(([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response())
 }
 
-/// Redeems a link of the cluster or of `gateway.login_dir`, and returns its principal.
-async fn redeem(app: &App, token: &str) -> Result<Option<String>, Problem> {
+/// Redeems a link of the cluster or of `gateway.login_dir`, and returns its principal and whether
+/// the cluster stores the login.
+async fn redeem(app: &App, token: &str) -> Result<Option<(String, bool)>, Problem> {
     let stored = app.host().use_login_link(&hex(&hash(token))).await;
     let unconfirmed = |reason| {
         let detail =
@@ -93,9 +99,10 @@ async fn redeem(app: &App, token: &str) -> Result<Option<String>, Problem> {
         Problem::of(ErrorCode::LEADER_UNKNOWN, detail)
     };
     if let Some(principal) = stored.map_err(unconfirmed)? {
-        return Ok(Some(principal));
+        return Ok(Some((principal, true)));
     }
     let redeemed = app.login_links().redeem(token, app.clock().wall());
+    let redeemed = redeemed.map(|found| found.map(|principal| (principal, false)));
     redeemed.map_err(|error| {
         tracing::warn!(%error, "cannot read the login link");
         Problem::internal("the login link cannot be read; the broker's log has the reason")
@@ -135,6 +142,11 @@ async fn logout(State(app): State<App>, caller: Caller) -> Result<Response, Prob
         return Err(Problem::internal(format!(
             "cannot store the logout, neither in the cluster ({of_cluster}) nor in gateway.login_dir ({of_directory})"
         )));
+    }
+    if let Some(link) = caller.link()
+        && let Err(reason) = app.host().remove_login(link).await
+    {
+        tracing::warn!(%caller, reason, "cannot remove an ended login; it stays in the list until it expires");
     }
     tracing::info!(%caller, "browser logged out");
     let removal = [(header::SET_COOKIE, app.login_cookies().removal())];

@@ -1,4 +1,5 @@
-//! Serves one connection: TLS handshake, client certificate, then HTTP requests one after another.
+//! Serves one connection: TLS handshake, client certificate, then HTTP requests one after another
+//! or a tunnel.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -11,19 +12,22 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use rustls::server::Acceptor;
 use tokio::net::TcpStream;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::host::Host;
 use crate::listener::client_certificate::ClientCertificate;
 use crate::listener::lingering_close::{LingeringStream, RequestBody, UnreadInput};
 use crate::listener::plain_http;
-use crate::listener::revocable_stream::RevocableStream;
 use crate::listener::tls::GatewayTls;
+use crate::listener::tunnel::{RequestedTunnel, TunnelRelay};
 use crate::listener::write_timeout::WriteTimeout;
 
-/// How long a TLS handshake may take.
+/// How long a TLS handshake may take, with the request of a tunnel.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the headers of a request may take to arrive; also the longest idle time between
 /// requests.
@@ -43,9 +47,18 @@ pub(crate) struct ConnectionInfo {
 /// Serves accepted connections; shared by all of them.
 pub(crate) struct ConnectionHandler {
     pub(crate) tls: GatewayTls,
+    pub(crate) host: Arc<dyn Host>,
+    /// `None`: tunnels are refused like any unknown protocol.
+    pub(crate) relay: Option<TunnelRelay>,
     pub(crate) router: Router,
     pub(crate) tracker: TaskTracker,
     pub(crate) stop: CancellationToken,
+}
+
+/// A connection after its handshake.
+enum AcceptedStream<'a> {
+    Http(TlsStream<TcpStream>),
+    Tunnel(&'a TunnelRelay, RequestedTunnel),
 }
 
 impl ConnectionHandler {
@@ -54,21 +67,43 @@ impl ConnectionHandler {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%address, %error, "cannot set TCP_NODELAY");
         }
-        match tokio::time::timeout(HANDSHAKE_TIMEOUT, self.accept(stream)).await {
-            Ok(Ok(Some(stream))) => self.serve_requests(stream, address).await,
-            Ok(Ok(None)) => tracing::debug!(%address, "refused a request without TLS"),
+        // Boxed, so that its size does not count for the whole life of a connection.
+        let accepting = Box::pin(self.accept(stream, address));
+        match tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await {
+            Ok(Ok(Some(AcceptedStream::Http(stream)))) => {
+                self.serve_requests(stream, address).await
+            }
+            Ok(Ok(Some(AcceptedStream::Tunnel(relay, tunnel)))) => {
+                if let Err(error) = Box::pin(relay.serve(tunnel, &self.stop)).await {
+                    tracing::debug!(%address, %error, "cannot answer the request for a tunnel");
+                }
+            }
+            Ok(Ok(None)) => {}
             Ok(Err(error)) => tracing::debug!(%address, %error, "TLS handshake failed"),
             Err(_) => tracing::debug!(%address, "TLS handshake timed out"),
         }
     }
 
-    /// Performs the TLS handshake; `None` if the client sent HTTP without TLS.
-    async fn accept(&self, stream: TcpStream) -> io::Result<Option<TlsStream<TcpStream>>> {
+    /// Performs the TLS handshake; `None` if the client was refused.
+    async fn accept(
+        &self,
+        stream: TcpStream,
+        address: SocketAddr,
+    ) -> io::Result<Option<AcceptedStream<'_>>> {
         if plain_http::is_next(&stream).await? {
             plain_http::refuse(stream).await?;
+            tracing::debug!(%address, "refused a request without TLS");
             return Ok(None);
         }
-        self.tls.acceptor().accept(stream).await.map(Some)
+        let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        if let Some(relay) = &self.relay
+            && TunnelRelay::is_asked_for(&hello)
+        {
+            let tunnel = relay.accept(hello, address).await?;
+            return Ok(tunnel.map(|tunnel| AcceptedStream::Tunnel(relay, tunnel)));
+        }
+        let tls = Arc::clone(self.tls.acceptor().config());
+        Ok(Some(AcceptedStream::Http(hello.into_stream(tls).await?)))
     }
 
     fn connection_info(stream: &TlsStream<TcpStream>, address: SocketAddr) -> ConnectionInfo {
@@ -84,9 +119,13 @@ impl ConnectionHandler {
         let info = Self::connection_info(&stream, address);
         let router = TowerToHyperService::new(self.router.clone());
         let unread = UnreadInput::default();
-        let chain = stream.get_ref().1.peer_certificates();
-        let revocation = chain.map(|chain| self.tls.revocation(chain.to_vec()));
-        let stream = RevocableStream::new(stream, revocation);
+        let certificate = info.certificate.clone();
+        // Requests and streams are refused by themselves. Closing lets the client present another
+        // certificate.
+        let lapsed = async {
+            certificate?.lapsed(self.host.as_ref()).await;
+            Some(())
+        };
         let stream = LingeringStream::new(WriteTimeout::new(stream), unread.clone());
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(info.clone());
@@ -100,11 +139,15 @@ impl ConnectionHandler {
             .with_upgrades();
         let mut connection = std::pin::pin!(connection);
         let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
-            () = self.stop.cancelled() => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
-            }
+            ended = connection.as_mut() => Some(ended),
+            () = self.stop.cancelled() => None,
+            Some(()) = lapsed => None,
+        };
+        let ended = if let Some(ended) = ended {
+            ended
+        } else {
+            connection.as_mut().graceful_shutdown();
+            connection.await
         };
         if let Err(error) = ended {
             tracing::debug!(%address, %error, "HTTP connection ended with an error");

@@ -6,13 +6,14 @@ mod client_certificate;
 mod connection;
 mod lingering_close;
 mod plain_http;
-mod revocable_stream;
 mod tls;
+mod tunnel;
 mod verifier;
 mod write_timeout;
 
 pub(crate) use crate::listener::acceptor::Acceptor;
 pub(crate) use crate::listener::connection::{ConnectionHandler, ConnectionInfo};
 pub(crate) use crate::listener::tls::GatewayTls;
+pub(crate) use crate::listener::tunnel::TunnelRelay;
 
 pub use crate::listener::tls::{GatewayCertificate, TlsConfigError};

@@ -12,15 +12,13 @@ use quorate_net::RevocationLists;
 use quorate_pem::PemError;
 use rustls::crypto::aws_lc_rs;
 use rustls::server::NoServerSessionStorage;
-use rustls::server::danger::ClientCertVerifier;
 use rustls::version::TLS13;
 use rustls::{RootCertStore, ServerConfig};
-use rustls_pki_types::{CertificateDer, UnixTime};
+use rustls_pki_types::CertificateDer;
 use thiserror::Error;
 use tokio_rustls::TlsAcceptor;
 
 use crate::listener::certificate_names::CertificateNames;
-use crate::listener::revocable_stream::RevocationWait;
 use crate::listener::verifier::CallerVerifier;
 
 /// Why the certificates or the key cannot be used.
@@ -69,7 +67,6 @@ pub(crate) struct GatewayTls(Arc<RwLock<AcceptTls>>);
 struct AcceptTls {
     acceptor: TlsAcceptor,
     names: CertificateNames,
-    verifier: Arc<CallerVerifier>,
     lists: RevocationLists,
 }
 
@@ -97,32 +94,6 @@ impl GatewayTls {
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
         self.0.read().acceptor.clone()
-    }
-
-    /// Resolves when the revocation lists refuse this chain, which a handshake has accepted.
-    pub(super) fn revocation(&self, chain: Vec<CertificateDer<'static>>) -> RevocationWait {
-        let tls = self.clone();
-        let mut changes = self.0.read().lists.changes();
-        Box::pin(async move {
-            // The first check is for lists that have changed during the handshake.
-            while !tls.is_revoked(&chain) {
-                if changes.changed().await.is_err() {
-                    unreachable!("the configuration keeps the lists");
-                }
-            }
-            tracing::info!("disconnecting: a revocation list names the certificate");
-        })
-    }
-
-    fn is_revoked(&self, chain: &[CertificateDer<'_>]) -> bool {
-        let tls = self.0.read();
-        let is_refused = |(leaf, issuers)| {
-            let verified = tls
-                .verifier
-                .verify_client_cert(leaf, issuers, UnixTime::now());
-            verified.is_err()
-        };
-        tls.lists.current().concerns(chain) && chain.split_first().is_some_and(is_refused)
     }
 
     /// Whether the certificate is valid for this host.
@@ -158,7 +129,7 @@ fn accept_tls(
     let mut tls = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
         .map_err(mismatch)?
-        .with_client_cert_verifier(verifier.clone())
+        .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key)
         .map_err(mismatch)?;
     tls.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -169,7 +140,6 @@ fn accept_tls(
     Ok(AcceptTls {
         acceptor,
         names,
-        verifier,
         lists,
     })
 }

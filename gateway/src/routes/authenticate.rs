@@ -5,7 +5,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use quorate_protocol::internal::hex;
 
-use crate::access::{hash, is_jwt};
+use crate::access::{JWT_TOLERANCE, hash, is_jwt};
 use crate::app::App;
 use crate::host::Caller;
 use crate::listener::ConnectionInfo;
@@ -26,7 +26,16 @@ pub(crate) async fn authenticate(parts: &Parts, app: &App) -> Result<Caller, Pro
     let caller = match bearer(&parts.headers)? {
         Some(token) => by_token(token, app).await.map_err(refused)?,
         None => match app.login_cookies().caller(&parts.headers, app.host()) {
-            Some(caller) => caller,
+            Some(caller) => {
+                // The browser may have logged in at another gateway a moment ago.
+                if caller
+                    .link()
+                    .is_some_and(|link| !app.host().has_login(link))
+                {
+                    app.catch_up_before("this login is unknown").await?;
+                }
+                caller
+            }
             None => by_certificate(remote, app).map_err(refused)?,
         },
     };
@@ -70,11 +79,13 @@ fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
 
 async fn by_token(token: &str, app: &App) -> Result<Caller, Problem> {
     const UNKNOWN: &str = "this token is unknown";
-    let stored = || {
-        let hash = hex(&hash(token));
-        Some(app.host().stored_token(&hash)?.with_stored_token(&hash))
-    };
-    match app.tokens().caller(token).or_else(stored) {
+    let hash = hex(&hash(token));
+    let stored = || Some(app.host().stored_token(&hash)?.with_token(&hash));
+    let listed = app.tokens().caller(token);
+    match listed
+        .map(|caller| caller.with_token(&hash))
+        .or_else(stored)
+    {
         Some(caller) => Ok(caller),
         None if is_jwt(token) => by_jwt(token, app)
             .map_err(|reason| Problem::unauthorized(format!("this JWT is refused: {reason}"))),
@@ -90,7 +101,10 @@ fn by_jwt(token: &str, app: &App) -> Result<Caller, String> {
         .jwt()
         .ok_or("this broker's configuration has no [gateway.jwt]")?;
     let claims = verifier.verify(token, app.clock().wall())?;
-    Ok(app.host().identify_jwt(&claims)?.with_jwt(claims))
+    let caller = app.host().identify_jwt(&claims)?.with_jwt(claims);
+    // The issuer's clock may be ahead, and a token from before a revocation must not outlast it.
+    let earliest = caller.issued().map(|iat| iat.saturating_sub(JWT_TOLERANCE));
+    Ok(caller.issued_at(earliest))
 }
 
 fn by_certificate(remote: Option<&ConnectionInfo>, app: &App) -> Result<Caller, Problem> {

@@ -12,6 +12,9 @@ use crate::admin::{Admin, LostAnswer, Repeat, if_unknown};
 use crate::clock::time_of;
 use crate::error::{Error, Result};
 
+/// The id of a login begins with this. That of a token or a link has only digits.
+const LOGIN_ID_PREFIX: &str = "login-";
+
 /// What the secret of a gateway token is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -20,13 +23,15 @@ pub enum GatewayTokenKind {
     Bearer,
     /// A browser logs in once with the link `https://GATEWAY/login?token=TOKEN`.
     Login,
+    /// A browser has used such a link, and is logged in. Only a gateway creates this kind.
+    Browser,
 }
 
-/// A bearer token or a login link, without its secret.
+/// A bearer token, a login link or a login, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GatewayTokenSummary {
-    /// Identifies it: the first 16 digits of its SHA-256.
+    /// Identifies it: the first 16 digits of its SHA-256; for a login, `login-` and 10 digits.
     pub id: String,
     /// What it is used for.
     pub kind: GatewayTokenKind,
@@ -44,9 +49,12 @@ impl From<&GatewayTokenInfo> for GatewayTokenSummary {
     fn from(info: &GatewayTokenInfo) -> Self {
         Self {
             id: info.id.to_string(),
-            kind: match info.login {
-                true => GatewayTokenKind::Login,
-                false => GatewayTokenKind::Bearer,
+            kind: if info.id.as_str().starts_with(LOGIN_ID_PREFIX) {
+                GatewayTokenKind::Browser
+            } else if info.login {
+                GatewayTokenKind::Login
+            } else {
+                GatewayTokenKind::Bearer
             },
             principal: info.principal.to_string(),
             author: info.author.to_string(),
@@ -86,6 +94,10 @@ impl Admin {
         hash: &str,
         valid_for: Option<Duration>,
     ) -> Result<NewGatewayToken> {
+        if kind == GatewayTokenKind::Browser {
+            let detail = "a browser logs in with a link: use `GatewayTokenKind::Login`";
+            return Err(Error::invalid(detail));
+        }
         let request = CreateGatewayToken {
             hash: text("the hash of a token", hash)?,
             principal: text("the principal of a token", principal)?,
@@ -119,8 +131,8 @@ impl Admin {
         })
     }
 
-    /// Returns the valid bearer tokens and login links of a principal, the oldest first; all for an
-    /// empty text.
+    /// Returns the valid bearer tokens, login links and logins of a principal, the oldest first;
+    /// all for an empty text.
     ///
     /// If this future is dropped, the request is cancelled.
     ///
@@ -137,8 +149,8 @@ impl Admin {
         Ok(list.tokens.iter().map(GatewayTokenSummary::from).collect())
     }
 
-    /// Makes a bearer token or a login link invalid at every gateway, and returns it. Streams that
-    /// were opened with the token end.
+    /// Makes a bearer token, a login link or a login invalid at every gateway, and returns it.
+    /// Streams that were opened with it end.
     ///
     /// If this future is dropped, the token may or may not be withdrawn.
     ///

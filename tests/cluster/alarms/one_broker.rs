@@ -129,6 +129,9 @@ pub(super) async fn passing_time(walk: &Walk) {
     let mut lab = Lab::of(1);
     lab.host(1).newest_level -= 1;
     renew(&lab, DAY);
+    // The connection of the administrator ends with its certificate.
+    let lasting = |request: &mut quorate_certs::IssueRequest| request.ttl = Some(25 * DAY);
+    lab.files.certificates.admin = lab.files.issue(Role::Admin, "lasting", lasting).unwrap();
     lab.start(&[1]).await;
     let client = lab.client().await;
     // A cluster without topics finishes its upgrade by itself.

@@ -35,6 +35,7 @@ impl Metadata {
         AppliedPolicy {
             topology: self.watch(),
             changes: self.watch_policy(),
+            join_tokens: self.shared.applied.join_tokens.subscribe(),
             feature_level: self.watch_feature_level(),
         }
     }
@@ -129,6 +130,7 @@ impl Metadata {
 struct AppliedPolicy {
     topology: watch::Receiver<Arc<Topology>>,
     changes: watch::Receiver<RuleChange>,
+    join_tokens: watch::Receiver<Vec<u64>>,
     feature_level: watch::Receiver<u16>,
 }
 
@@ -139,6 +141,10 @@ impl Policy for AppliedPolicy {
 
     fn revocations(&self) -> Arc<Revocations> {
         Arc::clone(self.topology.borrow().revocations())
+    }
+
+    fn has_join_token(&self, id: u64) -> bool {
+        self.join_tokens.borrow().contains(&id)
     }
 
     fn feature_level(&self) -> u16 {

@@ -3,6 +3,7 @@
 mod apply;
 pub(super) mod cancel_removal;
 pub(super) mod command;
+mod membership;
 mod moves;
 pub(super) mod reload;
 pub(super) mod reload_slot;

@@ -1,4 +1,8 @@
-//! Creates, finds and withdraws the tokens and login links of HTTP gateways, and stores logouts.
+//! Creates, finds and withdraws the tokens and login links of HTTP gateways, and stores logins
+//! and logouts.
+//!
+//! A login is stored as a link under a key that is no hash, so no secret redeems it. Every version
+//! therefore removes it when its holder or its author is revoked.
 
 use std::time::Duration;
 
@@ -18,6 +22,10 @@ use crate::metadata::state::command::Command;
 const HASH_DIGITS: usize = 64;
 /// The longest lifetime of a token that expires: 100 years.
 const VALID_MS_MAX: u64 = 36_500 * 24 * 3_600_000;
+/// As long as the cookie of a login: 12 hours.
+const LOGIN_US: u64 = 12 * 3_600_000_000;
+/// Clients tell a login from a link by this start of its id.
+const LOGIN_ID_PREFIX: &str = "login-";
 
 impl Metadata {
     /// The bearer token with this SHA-256, as far as this broker has applied the metadata. It may
@@ -31,8 +39,8 @@ impl Metadata {
         self.topology().gateway_tokens.tokens.get(hash).cloned()
     }
 
-    /// Uses up the login link with this SHA-256, for the whole cluster. `None`: it is unknown, used
-    /// or expired.
+    /// Uses up the login link with this SHA-256, for the whole cluster, and stores its login.
+    /// `None`: it is unknown, used or expired.
     ///
     /// # Errors
     /// The use was not committed. The link may be used up nevertheless.
@@ -43,12 +51,53 @@ impl Metadata {
         let Some(link) = link.filter(|link| link.login && link.is_valid(now_us)) else {
             return Ok(None);
         };
-        let hash = hash.to_owned();
-        match self.change_gateway(GatewayCommand::Remove { hash }).await {
-            Ok(()) => Ok(Some(link)),
-            Err(error) if error.code == ErrorCode::INVALID_ARGUMENT => Ok(None),
-            Err(error) => Err(error),
+        // The login is stored first, so that a revocation finds either it or the link.
+        let login = GatewayCommand::Create {
+            hash: login_key(hash),
+            token: GatewayToken {
+                created_us: now_us,
+                expires_us: Some(now_us + LOGIN_US),
+                ..link.clone()
+            },
+        };
+        if !self.try_gateway_change(login).await? {
+            return Ok(None);
         }
+        let used = GatewayCommand::Remove {
+            hash: hash.to_owned(),
+        };
+        if self.try_gateway_change(used).await? {
+            return Ok(Some(link));
+        }
+        self.remove_login(hash).await?;
+        Ok(None)
+    }
+
+    /// Whether the login that was made with the link of this SHA-256 lasts.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_login(&self, link: &str) -> bool {
+        // A revocation that was restored or mirrored has removed no login.
+        let revocations = self.revocations();
+        self.gateway_token(&login_key(link)).is_some_and(|login| {
+            !revocations.list.iter().any(|revocation| {
+                revocation.principal == login.author
+                    && login.author != login.principal
+                    && (revocation.banned || login.created_us <= revocation.issued_until_us)
+                    && revocation.serial.is_empty()
+            })
+        })
+    }
+
+    /// Ends the login that was made with the link of this SHA-256, if there is one.
+    ///
+    /// # Errors
+    /// The change was not committed.
+    #[doc(hidden)]
+    pub async fn remove_login(&self, link: &str) -> Result<(), MetadataError> {
+        let hash = login_key(link);
+        let removed = self.try_gateway_change(GatewayCommand::Remove { hash });
+        removed.await.map(drop)
     }
 
     /// Invalidates a login at all gateways. `expires` is the Unix time at which its cookie expires.
@@ -113,7 +162,7 @@ impl Metadata {
         })
     }
 
-    /// The valid tokens and links of a principal; all for an empty text.
+    /// The valid tokens, links and logins of a principal; all for an empty text.
     pub(crate) fn list_gateway_tokens(&self, principal: &str) -> GatewayTokenList {
         let topology = self.topology();
         let now_us = self.shared.clock.now_micros();
@@ -131,7 +180,7 @@ impl Metadata {
         }
     }
 
-    /// Makes a token or a link invalid, and returns it.
+    /// Makes a token, a link or a login invalid, and returns it.
     pub(crate) async fn withdraw_gateway_token(
         &self,
         id: &str,
@@ -151,6 +200,18 @@ impl Metadata {
         self.require_feature_level(3).await?;
         self.propose_and_apply(Command::Gateway(command)).await
     }
+
+    /// `false`: another change was first, such as a second use of the same link.
+    async fn try_gateway_change(&self, command: GatewayCommand) -> Result<bool, MetadataError> {
+        match self.change_gateway(command).await {
+            Err(error) if error.code == ErrorCode::INVALID_ARGUMENT => Ok(false),
+            changed => changed.map(|()| true),
+        }
+    }
+}
+
+fn login_key(link: &str) -> String {
+    format!("{LOGIN_ID_PREFIX}{link}")
 }
 
 fn check(wanted: &CreateGatewayToken, cluster: &str) -> Result<(), MetadataError> {

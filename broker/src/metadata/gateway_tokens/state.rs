@@ -9,8 +9,8 @@ use crate::auth::{Revocation, Revocations};
 use crate::metadata::error::MetadataError;
 use crate::partition::codec::{CodecError, Reader, Writer};
 
-/// Maximum number each of bearer tokens, unused login links, and logouts of unexpired cookies in a
-/// cluster.
+/// Maximum number each of bearer tokens, unused links and logins, and logouts of unexpired cookies
+/// in a cluster.
 pub(crate) const PER_KIND_MAX: usize = 1_000;
 /// How many digits of its hash identify a token for administrators.
 pub(crate) const ID_DIGITS: usize = 16;
@@ -36,8 +36,8 @@ impl GatewayToken {
         self.expires_us.is_none_or(|expires_us| now_us < expires_us)
     }
 
-    /// Revoking its author also invalidates a login link, like a join token. A bearer token stays
-    /// valid, like a certificate.
+    /// Revoking its author also invalidates a link or a login, like a join token. A bearer token
+    /// stays valid, like a certificate.
     fn ends_with(&self, revocation: &Revocation) -> bool {
         let is_holder = self.principal == revocation.principal && revocation.serial.is_empty();
         is_holder || (self.login && self.author == revocation.principal)

@@ -178,6 +178,11 @@ impl JoinTokens {
         self.0.is_empty()
     }
 
+    /// The ids, in the order in which the tokens were created.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().map(|token| token.id)
+    }
+
     /// The number of tokens that count against the limit at this time.
     pub(crate) fn kept(&self, now_us: u64) -> usize {
         self.0.iter().filter(|token| token.is_kept(now_us)).count()

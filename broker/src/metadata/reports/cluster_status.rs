@@ -305,6 +305,11 @@ fn health(
     }
 }
 
+/// How many seconds before its end a certificate raises the alarm.
+pub(crate) fn certificate_warning_s(lifetime_s: u64) -> u64 {
+    (CERTIFICATE_DAYS_MIN * DAY_S).min(lifetime_s / CERTIFICATE_SHARE)
+}
+
 /// `state`: the broker's own finding, if it is the local broker.
 fn certificate(
     broker: &BrokerStatus,
@@ -319,7 +324,7 @@ fn certificate(
         let text = format!("its certificate is not valid yet: {CONSEQUENCE}; check its clock");
         return Some(AlarmKind::CertificateNotYetValid.of_broker(id, &text));
     }
-    let warning_s = (CERTIFICATE_DAYS_MIN * DAY_S).min(lifetime_s / CERTIFICATE_SHARE);
+    let warning_s = certificate_warning_s(lifetime_s);
     let text = match left_s.filter(|_| state == CertificateState::Valid) {
         _ if until == 0 => return None,
         Some(left_s) if left_s > warning_s => return None,

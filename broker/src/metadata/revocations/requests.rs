@@ -7,7 +7,7 @@ use quorate_protocol::{
     RevocationText, Text,
 };
 
-use crate::auth::{Principal, Revocation, Revocations, Role, TrustDomain};
+use crate::auth::{Principal, Revocation, Revocations, Role, TrustDomain, spelling_hint};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::join_tokens::state::{JoinToken, JoinTokenCommand};
@@ -197,14 +197,15 @@ impl Metadata {
         match principal.map(|principal| principal.role()) {
             Ok(Role::Client | Role::Admin | Role::Gateway) => Ok(text.to_owned()),
             Ok(Role::Broker) => Err(MetadataError::invalid(
-                "a broker keeps its certificate until `quorate cluster remove`",
+                "a broker keeps its rights until `quorate cluster remove`",
             )),
             Ok(Role::Join) => Err(MetadataError::invalid(
                 "a join token ends with `quorate cert token --withdraw`",
             )),
             Err(_) => Err(MetadataError::invalid(format!(
-                "`{}` is not a principal: write client/NAME, admin/NAME or gateway/NAME",
-                text.escape_debug()
+                "`{}` is not a principal: write client/NAME, admin/NAME or gateway/NAME{}",
+                text.escape_debug(),
+                spelling_hint(text)
             ))),
         }
     }

@@ -71,8 +71,10 @@ pub(crate) struct AppliedMetadata {
     /// The topology of that state.
     pub(crate) topology: watch::Sender<Arc<Topology>>,
     /// The last change of the access rules. It also notifies when revocations, gateway tokens or
-    /// the fence change.
+    /// the fence change, when a broker is removed or replaced, and when a join token ends.
     pub(crate) policy: watch::Sender<RuleChange>,
+    /// The ids of the join tokens of that state.
+    pub(crate) join_tokens: watch::Sender<Vec<u64>>,
     /// The control streams of clients.
     pub(crate) clients: Watchers,
     /// The dispatchers of consumer groups.
@@ -91,6 +93,7 @@ impl AppliedMetadata {
             feature_level: watch::Sender::new(feature_level),
             topology: watch::Sender::new(Arc::default()),
             policy: watch::Sender::default(),
+            join_tokens: watch::Sender::default(),
             clients: Watchers::default(),
             dispatchers: Watchers::default(),
             notices: AtomicUsize::new(0),
@@ -112,6 +115,7 @@ impl AppliedMetadata {
     fn publish(&self) {
         let (level, topology) = {
             let state = self.state.read();
+            self.publish_join_tokens(&state);
             (state.feature_level, Arc::clone(&state.topology))
         };
         self.feature_level.send_if_modified(|shown| {
@@ -130,6 +134,18 @@ impl AppliedMetadata {
             let receivers = self.topology.receiver_count();
             self.notices.fetch_add(receivers, Ordering::Relaxed);
             self.notify_concerned(&earlier, &topology);
+        }
+    }
+
+    fn publish_join_tokens(&self, state: &State) {
+        let ids = || state.join_tokens.ids();
+        if ids().eq(self.join_tokens.borrow().iter().copied()) {
+            return;
+        }
+        let earlier = self.join_tokens.send_replace(ids().collect());
+        // A new token is appended, and concerns no open connection.
+        if !self.join_tokens.borrow().starts_with(&earlier) {
+            self.policy.send_modify(|_| {});
         }
     }
 
@@ -155,7 +171,7 @@ impl AppliedMetadata {
         if earlier.access_rules.version != now.access_rules.version {
             let change = RuleChange::between(&earlier.access_rules, &now.access_rules);
             self.policy.send_replace(change);
-        } else if credentials(earlier) != credentials(now) {
+        } else if credentials(earlier) != credentials(now) || now.lacks_member_of(earlier) {
             self.policy.send_modify(|_| {});
         }
     }

@@ -105,9 +105,9 @@ impl Session {
         }
     }
 
-    /// Resolves when the client's certificate is revoked, or the access rules or a fence forbid
-    /// something that an open stream does. In the second case the client reconnects, and only the
-    /// forbidden streams are refused.
+    /// Resolves when the cluster no longer accepts the client, or the access rules or a fence
+    /// forbid something that an open stream does. In the second case the client reconnects, and
+    /// only the forbidden streams are refused.
     pub(crate) async fn access_withdrawn(&self) -> Refusal {
         let authorizer = self.service().authorizer();
         let last_change = self.service().metadata().watch_policy();
@@ -115,8 +115,9 @@ impl Session {
         loop {
             // Created before the check, so that no change is missed.
             let changed = authorizer.changed();
-            if let Err(revoked) = self.service().check_revocation(self.connection()) {
-                return Refusal::new(ErrorCode::REVOKED, revoked.to_string());
+            let membership = self.params.membership;
+            if let Err(refusal) = self.service().check_holder(self.connection(), membership) {
+                return refusal;
             }
             let rules = authorizer.rules();
             let allowed = |grant: &Grant| {

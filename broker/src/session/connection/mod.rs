@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 mod confirm;
+mod holder;
 pub(super) mod lifetime;
 pub(super) mod open;
 mod throttling;
@@ -12,7 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use quorate_protocol::{Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, ProducerId, SessionId};
+use quorate_protocol::{
+    Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, ProducerId, ReplicaId, SessionId,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -51,6 +54,8 @@ pub(crate) struct SessionParams {
     pub(crate) knows_tagged_fields: bool,
     /// When the connection ends.
     pub(crate) lifetime: Lifetime,
+    /// The membership of the broker whose gateway the client is.
+    pub(crate) membership: Option<ReplicaId>,
 }
 
 /// One established client connection, or the part of a gateway's connection that serves one of its

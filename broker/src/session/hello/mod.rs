@@ -10,7 +10,7 @@ use quorate_protocol::{
     ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
     FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_QUOTAS,
     FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, HybridTime, Limits,
-    Message, TaggedReply, Text,
+    Message, ReplicaId, TaggedReply, Text,
 };
 
 use crate::auth::{Requester, Role};
@@ -63,9 +63,15 @@ impl Service {
             }
             Err(_) => return None,
         };
-        match hello.and_then(|hello| Ok((negotiate(&self, &connection, &hello)?, hello))) {
-            Ok(((agreement, counted), hello)) => {
-                let session = accept(self, connection, &mut stream, &hello, agreement).await?;
+        let negotiated = async {
+            let hello = hello?;
+            let membership = admit(&self, &connection, &hello).await?;
+            Ok((negotiate(&self, &connection, &hello)?, hello, membership))
+        };
+        match negotiated.await {
+            Ok(((agreement, counted), hello, membership)) => {
+                let session =
+                    accept(self, connection, &mut stream, &hello, agreement, membership).await?;
                 Some((
                     Arc::clone(&session),
                     Box::new(Control::new(session, stream)),
@@ -102,11 +108,12 @@ async fn receive_hello(
     ))
 }
 
-fn negotiate(
+/// Refuses a client that this broker must not serve. Returns the membership of a broker.
+async fn admit(
     service: &Service,
     connection: &Connection,
     hello: &Hello,
-) -> Result<(Agreement, CountedConnection), HelloReject> {
+) -> Result<Option<ReplicaId>, HelloReject> {
     if service.is_draining() {
         return Err(negotiation::reject(
             ErrorCode::DRAINING,
@@ -124,12 +131,15 @@ fn negotiate(
         session: None,
     };
     let requester = service.authorizer().about(who, connection.origin());
-    if let Err(revoked) = requester.admit(connection.credential()) {
-        return Err(negotiation::reject(
-            ErrorCode::REVOKED,
-            &revoked.to_string(),
-        ));
-    }
+    let admitted = service.admit_holder(connection, requester).await;
+    admitted.map_err(|refusal| negotiation::reject(refusal.code, &refusal.detail))
+}
+
+fn negotiate(
+    service: &Service,
+    connection: &Connection,
+    hello: &Hello,
+) -> Result<(Agreement, CountedConnection), HelloReject> {
     let batch_bytes_max = service.batch_bytes_max();
     // Brokers renew their own certificates, also those of the gateway in their process.
     let role = connection.principal().role();
@@ -196,12 +206,13 @@ async fn accept(
     stream: &mut Stream,
     hello: &Hello,
     agreement: Agreement,
+    membership: Option<ReplicaId>,
 ) -> Option<Arc<Session>> {
     let now = Duration::from_micros(service.clock().now_micros());
     let age_max = service.limits().session_age_max;
     let lifetime = Lifetime::new(
         now,
-        connection.certificate_not_after(),
+        connection.trusted_until(),
         connection.certificate_lifetime(),
         age_max,
     );
@@ -231,6 +242,7 @@ async fn accept(
             .kinds
             .contains(&(TaggedReply::KIND, TaggedReply::VERSION)),
         lifetime,
+        membership,
     };
     let ack = hello_ack(&service, &connection, agreement, &params);
     connection.raise_limits(service.limits().streams_per_connection_max);

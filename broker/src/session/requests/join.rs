@@ -295,8 +295,7 @@ fn broker_name(id: BrokerId) -> String {
 /// The number of the token that this client has connected with.
 fn token_of(session: &Session) -> Result<u64, Refusal> {
     let identity = session.identity();
-    let id = u64::from_str_radix(identity.name(), 16).ok();
-    id.filter(|_| identity.role() == Role::Join).ok_or_else(|| {
+    identity.join_token().ok_or_else(|| {
         let detail = format!("{identity} has no join token: its certificate is for other requests");
         Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail)
     })

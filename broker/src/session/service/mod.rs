@@ -17,7 +17,7 @@ use quorate_protocol::{BrokerId, ByteSize, GroupId, PartitionId, ProducerId, Ses
 use tokio::sync::watch;
 
 use crate::audit::Audit;
-use crate::auth::{AccessRecorder, Authorizer, CertificateAuthority, PrincipalKey, Revoked};
+use crate::auth::{AccessRecorder, Authorizer, CertificateAuthority, PrincipalKey};
 use crate::clock::Clock;
 use crate::config::LimitsConfig;
 use crate::consumer_groups::ConsumerGroups;
@@ -30,7 +30,6 @@ use crate::session::service::leader_changes::PartitionLeader;
 use crate::session::service::log_limits::LogLimits;
 use crate::session::service::metrics::SessionMetrics;
 use crate::session::stream::credit::CreditBudget;
-use crate::transport::Connection;
 
 /// The dependencies of a [`Service`].
 #[derive(Debug)]
@@ -201,11 +200,6 @@ impl Service {
     /// Sets the limits of clients. Open connections keep the earlier ones.
     pub(crate) fn set_limits(&self, limits: &LimitsConfig) {
         *self.limits.write() = Arc::new(limits.clone());
-    }
-
-    /// Refuses a client whose certificate was revoked.
-    pub(super) fn check_revocation(&self, connection: &Connection) -> Result<(), Revoked> {
-        self.authorizer.check_revocation(connection.credential())
     }
 
     /// Records traces of single batches; `None` if traces are switched off.

@@ -174,6 +174,9 @@ fn print_tokens(report: &RevocationReport, dry_run: bool, output: &Output) -> Re
         output.note(format_args!(
             "programs that have joined with its tokens keep their certificates: quorate cluster history {principal}"
         ));
+        output.note(
+            "bearer tokens that it has created for others stay valid: quorate gateway token --list",
+        );
     }
     Ok(())
 }

@@ -11,15 +11,15 @@ use crate::failure::Failure;
 use crate::host::local_admin::AdminOptions;
 use crate::input::values;
 use crate::invocation::Invocation;
+use crate::local;
 use crate::output::Output;
 
 /// Arguments of `gateway login`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Principal to log in: NAME, client/NAME or admin/NAME
+    /// Principal to log in: NAME, client/NAME or admin/NAME [default: your own]
     #[arg(value_name = "PRINCIPAL", value_parser = credential::principal)]
-    #[arg(default_value = "admin/admin")]
-    principal: String,
+    principal: Option<String>,
     /// URL of the gateway [default: the context's, or else that of a broker]
     #[arg(long, value_name = "URL")]
     url: Option<String>,
@@ -42,7 +42,7 @@ struct LoginOutput {
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
-    let principal = arguments.principal.as_str();
+    let named = arguments.principal.clone();
     let ttl = arguments.ttl;
     let mut context = settings::of_context(&arguments.admin, invocation)?;
     let url = arguments
@@ -56,11 +56,25 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<(), 
             Failure::usage("the selected context has no `gateway.url`")
                 .with_help("set --url to the address of the gateway")
         })?;
-        return print(login_link(&url, &dir, principal, ttl)?, expires, output);
+        // A link in a file needs no connection, so no broker names the principal.
+        let own = || {
+            let report = quorate_certs::inspect(Path::new(context.get("client.cert_file")?));
+            short_name(&report.ok()?.identity?.to_string())
+        };
+        let principal = named
+            .or_else(own)
+            .unwrap_or_else(|| local::ADMIN.to_owned());
+        return print(login_link(&url, &dir, &principal, ttl)?, expires, output);
     }
     stored::with_admin(&arguments.admin, invocation, async |admin| {
+        let principal = if let Some(named) = named {
+            named
+        } else {
+            let own = admin.cluster().await?.principal;
+            short_name(&own).unwrap_or(own)
+        };
         let (token, created) =
-            stored::create(admin, GatewayTokenKind::Login, principal, Some(ttl)).await?;
+            stored::create(admin, GatewayTokenKind::Login, &principal, Some(ttl)).await?;
         let Some(url) = url.as_ref().or_else(|| created.gateways.first()) else {
             admin.withdraw_gateway_token(&created.token.id).await?;
             return Err(Failure::usage("no reachable broker runs a gateway")
@@ -72,6 +86,12 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<(), 
             output,
         )
     })
+}
+
+/// `ROLE/NAME` of `spiffe://CLUSTER/ROLE/NAME`.
+fn short_name(uri: &str) -> Option<String> {
+    let (_, name) = uri.strip_prefix("spiffe://")?.split_once('/')?;
+    Some(name.to_owned())
 }
 
 fn print(url: String, expires: SystemTime, output: &Output) -> Result<(), Failure> {

@@ -27,10 +27,11 @@ pub(crate) struct Arguments {
     /// Time until the token expires, such as 30d [default: never]
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     ttl: Option<Duration>,
-    /// List the tokens and unused login links that the cluster stores, of all principals or of one
+    /// List the tokens, unused links and logins that the cluster stores, of all principals or of
+    /// one
     #[arg(long, conflicts_with_all = ["withdraw", "tokens_file", "ttl"])]
     list: bool,
-    /// Withdraw a token or login link that the cluster stores
+    /// Withdraw a token, link or login that the cluster stores
     #[arg(long, value_name = "ID", conflicts_with_all = ["principal", "tokens_file", "ttl"])]
     withdraw: Option<String>,
     #[command(flatten)]
@@ -67,6 +68,7 @@ impl From<GatewayTokenSummary> for StoredToken {
             id: token.id,
             kind: match token.kind {
                 GatewayTokenKind::Login => "link",
+                GatewayTokenKind::Browser => "login",
                 _ => "token",
             },
             principal: token.principal,

@@ -9,8 +9,8 @@ use quorate::QuotaLimit;
 use quorate_broker::Monitor;
 use quorate_broker::audit::CredentialOrigin;
 use quorate_broker::auth::{
-    AccessDenied, AuditedRequester, Certificate, Credential, Identified, Principal, Requester,
-    Role, TrustDomain,
+    AccessDenied, AuditedRequester, Certificate, Credential, Principal, Requester, Role,
+    TrustDomain,
 };
 use quorate_broker::metadata::Metadata;
 use quorate_broker::quotas::{Direction, QuotaRefusal, Throttle};
@@ -18,6 +18,7 @@ use quorate_broker::transport::RevocationLists;
 use quorate_gateway::{
     Access, AccessChange, BrokerCounters, Caller, ClientsFuture, CountersFuture, Health, Host,
     JwtClaims, JwtSettings, OverQuota, Permission, QuotaConnection, QuotaTurns, StoreFuture,
+    TunnelHost,
 };
 
 /// The broker in this process, as the gateway sees it.
@@ -27,6 +28,7 @@ pub(crate) struct BrokerHost {
     monitor: Monitor,
     jwt: Option<JwtSettings>,
     lists: RevocationLists,
+    tunnels: Option<Arc<dyn TunnelHost>>,
     stopping: Arc<AtomicBool>,
 }
 
@@ -42,7 +44,16 @@ impl BrokerHost {
             cluster,
             monitor,
             lists,
+            tunnels: None,
             stopping: Arc::default(),
+        }
+    }
+
+    /// The same host with a relay of tunnels, or without.
+    pub(super) fn with_tunnels(&self, tunnels: Option<Arc<dyn TunnelHost>>) -> Self {
+        Self {
+            tunnels,
+            ..self.clone()
         }
     }
 
@@ -79,20 +90,15 @@ impl BrokerHost {
         question(principal, requester).map_err(|denied| denied.to_string())
     }
 
-    /// Maps a verified chain with the identity rules in use.
-    fn map(&self, chain: &[impl AsRef<[u8]>]) -> Result<(Identified, Certificate), String> {
+    /// Refuses a verified chain that does not name a broker of this cluster.
+    pub(super) fn check_broker(&self, chain: &[&[u8]]) -> Result<(), String> {
         let leaf = chain.first().ok_or("the chain has no certificate")?;
-        let certificate = Certificate::parse(leaf.as_ref()).map_err(|error| error.to_string())?;
+        let certificate = Certificate::parse(leaf).map_err(|error| error.to_string())?;
         let found = self
             .monitor
             .identity_rules()
             .of_certificate(&certificate, chain);
-        Ok((found.map_err(|error| error.to_string())?, certificate))
-    }
-
-    /// Refuses a verified chain that does not name a broker of this cluster.
-    pub(super) fn check_broker(&self, chain: &[&[u8]]) -> Result<(), String> {
-        let principal = self.map(chain)?.0.principal;
+        let principal = found.map_err(|error| error.to_string())?.principal;
         match principal.role() {
             Role::Broker => Ok(()),
             _ => Err(format!("{principal} is not a broker")),
@@ -160,18 +166,19 @@ impl Host for BrokerHost {
     }
 
     fn identify_chain(&self, chain: &[Vec<u8>]) -> Result<Caller, String> {
-        let (found, certificate) = self.map(chain)?;
-        let caller = caller(&found.principal, Some(certificate.not_after()))?
-            .issued_at(Some(certificate.issued()))
-            .with_serial(certificate.serial());
-        Ok(match found.origin(&certificate) {
+        let trusted = self.monitor.trust().check_chain(chain);
+        let trusted = trusted.map_err(|distrust| distrust.text)?;
+        let caller = caller(&trusted.principal, Some(trusted.until))?
+            .issued_at(Some(trusted.certificate.issued()))
+            .with_serial(trusted.certificate.serial());
+        Ok(match trusted.origin {
             Some(origin) => caller.with_origin(&origin.name, &origin.issuer),
             None => caller,
         })
     }
 
     fn identity_version(&self) -> u64 {
-        self.monitor.identity_rules().hash()
+        self.monitor.trust().version()
     }
 
     fn named(&self, principal: &str) -> Result<Caller, String> {
@@ -222,6 +229,18 @@ impl Host for BrokerHost {
     fn login_has_ended(&self, login: &str) -> bool {
         let metadata = self.monitor.metadata();
         metadata.is_none_or(|metadata| metadata.login_has_ended(login))
+    }
+
+    fn has_login(&self, link: &str) -> bool {
+        let metadata = self.monitor.metadata();
+        metadata.is_some_and(|metadata| metadata.has_login(link))
+    }
+
+    fn remove_login<'a>(&'a self, link: &'a str) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            let removed = self.metadata()?.remove_login(link).await;
+            removed.map_err(|error| error.detail)
+        })
     }
 
     fn check(
@@ -297,13 +316,13 @@ impl Host for BrokerHost {
 
     fn access_changed(&self) -> AccessChange {
         let access = self.monitor.authorizer().changed();
-        let identities = self.monitor.identity_rules_changed();
+        let chains = self.monitor.trust().changed();
         let metadata = self.monitor.metadata();
         let behind = metadata.map(|metadata| metadata.streams_need_check());
         AccessChange::new(async move {
             tokio::select! {
                 () = access => {}
-                () = identities => {}
+                () = chains => {}
                 Some(()) = async { behind?.await; Some(()) } => {}
             }
         })
@@ -341,6 +360,10 @@ impl Host for BrokerHost {
 
     fn revocation_lists(&self) -> RevocationLists {
         self.lists.clone()
+    }
+
+    fn tunnels(&self) -> Option<Arc<dyn TunnelHost>> {
+        self.tunnels.clone()
     }
 
     fn health(&self) -> Health {

@@ -3,9 +3,11 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use quorate_broker::auth::TrustDomain;
-use quorate_broker::config::{Config, GatewayConfig};
+use quorate_broker::config::{Config, GatewayConfig, TlsFiles};
 use quorate_certs::InspectError;
 use quorate_gateway::GatewayCertificate;
 use quorate_protocol::internal::shell_word;
@@ -13,21 +15,23 @@ use rustix::fs::Access;
 
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::process::clock;
 use crate::server::certificate::with_prepared_files;
 use crate::server::gateway::broker_host;
 
 const HELP: &str = "correct [gateway] in the configuration";
+const RENEWAL_HELP: &str = "replace the files of gateway.cert_file and gateway.key_file";
 const ROOT: u32 = 0;
 
 fn refused(error: impl ToString) -> Failure {
     Failure::identity(error.to_string()).with_help(HELP)
 }
 
-/// Checks the gateway's certificate, key, token file, keys for JWTs and address, if a gateway is
-/// configured.
-pub(crate) fn check(config: &Config) -> Result<(), Failure> {
+/// Checks the gateway's certificate, key, token file and address, if a gateway is
+/// configured. Returns a warning about the expiry of the certificate, with its help.
+pub(crate) fn check(config: &Config) -> Result<Option<(String, String)>, Failure> {
     let Some(gateway) = &config.gateway else {
-        return Ok(());
+        return Ok(None);
     };
     with_prepared_files(config, |config| {
         let gateway = config.gateway.as_ref();
@@ -38,13 +42,33 @@ pub(crate) fn check(config: &Config) -> Result<(), Failure> {
         let named = |name: &str| broker_host::named(&cluster, name);
         quorate_gateway::check_tokens(tokens, &named).map_err(refused)?;
     }
-    if let Some((_, _, keys)) = config.gateway_jwt() {
-        quorate_gateway::check_jwt_keys(keys).map_err(refused)?;
-    }
     check_address(
         gateway.listen,
         &[config.listeners.client, config.listeners.peer],
-    )
+    )?;
+    // Only `serve --check` fails: a broker that does not start would lock out its QUIC clients too.
+    let problem = own_validity(gateway, &config.tls).unwrap_or_else(Some);
+    Ok(problem.map(|problem| (problem, RENEWAL_HELP.to_owned())))
+}
+
+/// Whether the gateway has other files than the broker.
+pub(super) fn has_own_certificate(gateway: &GatewayConfig, tls: &TlsFiles) -> bool {
+    (&gateway.cert_file, &gateway.key_file) != (&tls.cert_file, &tls.key_file)
+}
+
+/// Refuses a certificate that is not valid now, and warns about one that expires soon.
+pub(super) fn check_validity(pem: &[u8]) -> Result<Option<String>, String> {
+    let now = clock::wall().duration_since(UNIX_EPOCH).unwrap_or_default();
+    quorate_broker::check_gateway_certificate(pem, now)
+}
+
+/// The same for `gateway.cert_file`, unless that is the broker's certificate.
+fn own_validity(gateway: &GatewayConfig, tls: &TlsFiles) -> Result<Option<String>, String> {
+    if !has_own_certificate(gateway, tls) {
+        return Ok(None);
+    }
+    let files = gateway.read(tls).map_err(|error| error.to_string())?;
+    check_validity(&files.certificate)
 }
 
 fn check_certificate(config: &Config, gateway: &GatewayConfig) -> Result<(), Failure> {
@@ -71,6 +95,20 @@ fn check_certificate(config: &Config, gateway: &GatewayConfig) -> Result<(), Fai
     checked.map_err(refused)
 }
 
+/// Checks the keys for JWTs. Returns a warning about those that are ignored, with its help.
+pub(crate) fn check_jwt_keys(file: &Path) -> Result<Option<(String, String)>, Failure> {
+    let skipped = quorate_gateway::check_jwt_keys(file).map_err(refused)?;
+    Ok((!skipped.is_empty()).then(|| {
+        (
+            format!(
+                "some keys in gateway.jwt.keys_file are ignored: {}",
+                skipped.join("; ")
+            ),
+            "their tokens are refused; have the issuer sign with another key".to_owned(),
+        )
+    }))
+}
+
 /// An address in use is accepted if one of the broker's own is in use too: that means this
 /// broker is already running.
 fn check_address(gateway: SocketAddr, own: &[SocketAddr]) -> Result<(), Failure> {
@@ -86,12 +124,14 @@ fn check_address(gateway: SocketAddr, own: &[SocketAddr]) -> Result<(), Failure>
     }
 }
 
-/// Checks that the owner of the data directory can use the gateway's files. Root can read them all,
-/// but the service may not.
+/// Checks that callers accept the gateway's certificate, and that the owner of the data directory
+/// can use the gateway's files. Root can read them all, but the service may not.
 pub(crate) fn check_for_service(config: &Config, output: &Output) -> Result<(), Failure> {
     let Some(gateway) = &config.gateway else {
         return Ok(());
     };
+    own_validity(gateway, &config.tls)
+        .map_err(|problem| Failure::identity(problem).with_help(RENEWAL_HELP))?;
     let data = config.node.data_dir.metadata().ok();
     let service = data.filter(|data| rustix::process::geteuid().is_root() && data.uid() != ROOT);
     let jwt_keys = config.gateway_jwt().map(|(_, _, keys)| keys.to_owned());

@@ -4,7 +4,9 @@
 mod broker_host;
 mod certificate_files;
 mod checks;
+mod reach;
 mod settings;
+mod tunnels;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,10 +22,12 @@ use tokio::runtime::Builder;
 use tokio::sync::{Notify, oneshot};
 
 use crate::failure::Failure;
+use crate::server::config::local_addresses;
 use crate::server::gateway::broker_host::BrokerHost;
 use crate::server::gateway::certificate_files::GatewayFiles;
+use crate::server::gateway::tunnels::BrokerTunnels;
 
-pub(crate) use crate::server::gateway::checks::{check, check_for_service};
+pub(crate) use crate::server::gateway::checks::{check, check_for_service, check_jwt_keys};
 
 /// Time between two attempts to connect to the broker of this process.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,6 +58,7 @@ impl BrokerGateway {
             tls: config.tls.clone(),
             in_use,
             reload: Arc::clone(&reload),
+            trust: broker.monitor().trust().clone(),
         };
         let cluster = TrustDomain::parse(&config.node.cluster)
             .map_err(|error| Failure::usage(error.to_string()))?;
@@ -61,9 +66,12 @@ impl BrokerGateway {
         let jwt = jwt.map(|(issuer, audience, keys)| JwtSettings::new(issuer, audience, keys));
         let process = BrokerHost::new(cluster, broker.monitor(), jwt, broker.revocation_lists());
         let client = client(config, broker.client_address(), process.clone());
-        let host = process.clone();
+        let host = process.with_tunnels(BrokerTunnels::open(config, broker));
+        let certificate_alarms = broker.gateway_certificate_alarms();
         let token_file_alarm = broker.token_file_alarm();
         let jwt_keys_alarm = broker.jwt_keys_alarm();
+        let (own, topology) = (config.node.id, broker.watch_topology());
+        let reach_alarm = broker.gateway_reach_alarm();
         let (stop, stopped) = oneshot::channel();
         let (ends, ended) = oneshot::channel();
         let (started, starting) = oneshot::channel();
@@ -81,9 +89,10 @@ impl BrokerGateway {
             let within = tokio::select! {
                 // The sender is dropped without sending a timeout if the broker has failed.
                 within = stopped => within.unwrap_or_default() / 2,
-                never = files.watch(&gateway) => match never {},
+                never = files.watch(&gateway, certificate_alarms) => match never {},
                 never = gateway.report_token_file(token_file_alarm) => match never {},
                 never = gateway.follow_jwt_keys(jwt_keys_alarm) => match never {},
+                never = reach::watch(&client, own, topology, reach_alarm) => match never {},
             };
             gateway.close(within).await;
             if let Err(error) = client.close(within).await {
@@ -141,10 +150,12 @@ fn spawn(
 /// The gateway's client, which uses the certificate of the broker.
 fn client(config: &Config, broker: SocketAddr, host: BrokerHost) -> ClientBuilder {
     let advertised = config.listeners.advertise_client.clone();
+    let advertised = advertised.unwrap_or_else(|| broker.to_string());
     let tls = &config.tls;
     let name = &config.node.name;
     Client::builder()
-        .servers(&advertised.unwrap_or_else(|| broker.to_string()))
+        .servers(&advertised)
+        .resolve(&advertised, local_addresses(broker))
         .ca_file(&tls.peer_ca_file)
         .cert_file(&tls.cert_file)
         .key_file(&tls.key_file)
