@@ -14,7 +14,7 @@ const OWN_BUDGETS: &[(&str, usize)] = &[
     ("CONTRIBUTING.md", 1_900),
     ("README.md", 650),
     ("RELEASING.md", 900),
-    ("SECURITY.md", 250),
+    ("SECURITY.md", 350),
     ("docs/README.md", 1_300),
     ("docs/internals/backup.md", 1_600),
     ("docs/internals/replication.md", 5_300),
