@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::admin::Admin;
+use crate::broker_link::BrokerLink;
 use crate::client_handle::ClientHandle;
 use crate::config::{OpenLockFile, Options};
 use crate::connection::Environment;
@@ -59,7 +60,8 @@ impl Client {
     /// the environment.
     ///
     /// Waits until a broker has accepted this client. Tries each server once, at most
-    /// `client.connect_timeout_ms` each. If this future is dropped, the attempt is cancelled.
+    /// `client.connect_timeout_ms` each after its DNS lookup. If this future is dropped, the
+    /// attempt is cancelled.
     ///
     /// If the environment names no certificates, those of the context in use are taken: the one
     /// that `QUORATE_CONTEXT` names, otherwise the one that `quorate dev` or `quorate ctx use`
@@ -259,6 +261,16 @@ impl Client {
         self.handle.core.pool.link_stats()
     }
 
+    /// Opens a new connection to a broker, as work with that broker would. If this future is
+    /// dropped, the attempt is cancelled. Not part of the stable interface.
+    ///
+    /// # Errors
+    /// Why this client cannot reach the broker at the address that it advertises.
+    #[doc(hidden)]
+    pub async fn connect_to(&self, broker: quorate_protocol::BrokerId) -> Result<BrokerLink> {
+        BrokerLink::open(&self.handle.core, broker).await
+    }
+
     /// Replaces `client.cert_file` with a new certificate for the same name and private key. Await
     /// the returned builder.
     ///
@@ -397,6 +409,14 @@ impl ClientBuilder {
         self
     }
 
+    /// Reaches `server` at these addresses, without a lookup. The certificate must still name its
+    /// host. Not part of the stable interface.
+    #[doc(hidden)]
+    pub fn resolve(mut self, server: &str, addresses: Vec<std::net::SocketAddr>) -> Self {
+        self.options.client.fixed_addresses = Some((server.to_owned(), addresses));
+        self
+    }
+
     fn file(mut self, key: &str, path: PathBuf) -> Self {
         if let Err(problem) = self.options.client.set_file(key, path) {
             let error = Error::invalid(format!("option `client.{key}`: {problem}"));
@@ -419,7 +439,7 @@ impl ClientBuilder {
         self
     }
 
-    /// How long one attempt to connect may take.
+    /// How long one attempt to connect to an address may take. A DNS lookup does not count.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.options.client.connect_timeout = timeout;
         self

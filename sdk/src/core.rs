@@ -413,11 +413,7 @@ impl Core {
 
     /// Asks a broker which brokers there are.
     pub(crate) async fn refresh_brokers(&self) -> Result<()> {
-        // The answer has all brokers, whatever the topic. No topic has this name.
-        let request = MetadataRequest {
-            topics: Bounded::clipped([Text::clipped("__brokers")]),
-            create: false,
-        };
+        let request = brokers_request();
         let reply = self
             .own()
             .ask(rpc::METADATA, &request, Hedging::IfLate)
@@ -570,4 +566,13 @@ enum Hedging {
 /// A random number that identifies this client in all its connections.
 fn instance() -> InstanceId {
     InstanceId::new(random_id())
+}
+
+/// A request for the list of brokers.
+pub(crate) fn brokers_request() -> MetadataRequest {
+    // The answer has all brokers, whatever the topic. No topic has this name.
+    MetadataRequest {
+        topics: Bounded::clipped([Text::clipped("__brokers")]),
+        create: false,
+    }
 }

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod broker_link;
 mod budget;
 mod client;
 mod client_handle;
@@ -63,6 +64,8 @@ pub use admin::{
     SetBalancing, SetQuota, SetTopicQuota, TopicDescription, TopicQuota, TopicQuotaUse,
     TopicSummary, UsedAccess, UsedAccessReport, ZoneStatus,
 };
+#[doc(hidden)]
+pub use broker_link::BrokerLink;
 pub use client::{Client, ClientBuilder};
 #[doc(hidden)]
 pub use config::is_secret_option;

@@ -1,8 +1,10 @@
 //! Network partitions between brokers, in both directions or in one.
 
-use quorate_tests::{Brokers, ClusterPlan, Network, could_not_run};
+use quorate::BrokerId;
+use quorate_tests::{Brokers, ClusterPlan, Network, could_not_run, eventually};
 
 use crate::failover::Traffic;
+use crate::operator::Operator;
 
 const RECEIPTS: usize = 200;
 
@@ -91,4 +93,33 @@ async fn publishing_continues_when_one_link_is_cut() {
         brokers.network().heal();
     }
     heal_and_check(brokers, traffic, "one link cut").await;
+}
+
+#[quorate_tests::test]
+async fn doctor_finds_leaders_that_a_broker_cannot_see() {
+    let network = match Network::build(3) {
+        Ok(network) => network,
+        Err(why) => return could_not_run("doctor_finds_leaders_that_a_broker_cannot_see", &why),
+    };
+    let brokers = ClusterPlan::in_network(network, 3).start().await;
+    let (operator, client) = (Operator::new(), brokers.client().await);
+    operator.add_context("lab", &brokers).await;
+    operator
+        .ok("topic create one --partitions 3 --replicas 1")
+        .await;
+    brokers.network().isolate(1);
+    eventually("every broker misses a leader", async || {
+        for id in [1, 2, 3].map(BrokerId::new) {
+            let status = client.admin().cluster_status_at(id).await.ok()?;
+            (status.partitions.leaderless > 0).then_some(())?;
+        }
+        Some(())
+    })
+    .await;
+    eventually("doctor finds all leaders", async || {
+        let report = operator.run("doctor").await.stdout;
+        let names_the_cut = report.contains("broker-1 to broker-2");
+        (names_the_cut && report.contains("3 partitions, 0 without a leader")).then_some(())
+    })
+    .await;
 }

@@ -50,6 +50,7 @@ kinds! {
     FeatureLevel = "feature_level",
     Fenced = "fenced",
     FewReplicas = "few_replicas",
+    GatewayCannotReach = "gateway_cannot_reach",
     IdentityDiffers = "identity_differs",
     JwtKeysReload = "jwt_keys_reload",
     MetadataBehind = "metadata_behind",

@@ -86,7 +86,7 @@ pub fn prepare_certificate(
         .as_ref()
         .is_some_and(|own| own.not_after() <= now);
     let is_early = certificate.is_some_and(|own| own.not_before() > now);
-    let added = Vec::from_iter(host_without_certificate(config));
+    let added = hosts_without_certificate(config);
     if has_expired {
         renew(&authority, tls, &added, now)?;
     } else if (is_early || !added.is_empty())
@@ -97,24 +97,36 @@ pub fn prepare_certificate(
         if is_early {
             tracing::warn!(%error, "cannot replace the certificate of this broker, which is not valid yet");
         } else {
-            tracing::warn!(%error, host = added.concat(), "cannot add the host of this broker to its certificate");
+            tracing::warn!(%error, host = added.join(","), "cannot add the host of this broker to its certificate");
         }
     }
     Ok(Some(Arc::new(authority)))
 }
 
-/// The host at which clients reach the broker, if `tls.cert_file` can be read and does not name it.
+/// A host at which clients reach the broker, if `tls.cert_file` can be read and does not name it.
 /// Other brokers check only the identity in a certificate.
 #[must_use]
 pub fn host_without_certificate(config: &Config) -> Option<String> {
-    let report = quorate_certs::inspect(&config.tls.cert_file).ok()?;
-    let bound = config.listeners.client.ip();
-    let host = match &config.listeners.advertise_client {
-        Some(address) => address.rsplit_once(':')?.0.to_owned(),
-        None if bound.is_unspecified() => return None,
-        None => bound.to_string(),
+    hosts_without_certificate(config).into_iter().next()
+}
+
+/// All such hosts: first the advertised one, then those in `tls.extra_hosts`.
+fn hosts_without_certificate(config: &Config) -> Vec<String> {
+    let Ok(report) = quorate_certs::inspect(&config.tls.cert_file) else {
+        return Vec::new();
     };
-    (!report.names_host(&host)).then_some(host)
+    let hosts = advertised_host(config).into_iter();
+    let hosts = hosts.chain(config.extra_hosts());
+    hosts.filter(|host| !report.names_host(host)).collect()
+}
+
+/// The host that this broker names to clients.
+pub(crate) fn advertised_host(config: &Config) -> Option<String> {
+    let bound = config.listeners.client.ip();
+    match &config.listeners.advertise_client {
+        Some(address) => Some(address.rsplit_once(':')?.0.to_owned()),
+        None => (!bound.is_unspecified()).then(|| bound.to_string()),
+    }
 }
 
 /// The hosts at which clients and other brokers reach this one.
@@ -128,6 +140,7 @@ fn hosts(config: &Config) -> Vec<String> {
     let bound = [listeners.client.ip(), listeners.peer.ip()];
     let bound = bound.iter().filter(|address| !address.is_unspecified());
     hosts.extend(bound.map(ToString::to_string));
+    hosts.extend(config.extra_hosts());
     hosts.sort();
     hosts.dedup();
     hosts

@@ -12,6 +12,9 @@ use crate::config::value::Unit;
 
 /// The longest text of a setting, in bytes.
 const TEXT_BYTES_MAX: usize = 256;
+/// With names of 253 bytes, the certificate still fits into the 16 KiB of a handshake.
+#[doc(hidden)]
+pub const HOSTS_MAX: usize = 32;
 /// The longest path or list of a setting, in bytes.
 const PATH_BYTES_MAX: usize = 4096;
 
@@ -59,7 +62,7 @@ fn check_text(raw: &RawSetting, form: Form) -> Result<Value, ConfigError> {
     let expected = text_form(form);
     let ((RawValue::Text(text), _)
     | (RawValue::Other(text), Form::Word(_))
-    | (RawValue::List(text), Form::Origins)) = (&raw.value, form)
+    | (RawValue::List(text), Form::Origins | Form::Hosts)) = (&raw.value, form)
     else {
         return Err(wrong_form(raw, &expected));
     };
@@ -71,6 +74,7 @@ fn check_text(raw: &RawSetting, form: Form) -> Result<Value, ConfigError> {
         Form::Socket => text.parse::<SocketAddr>().is_ok(),
         Form::HostPort => is_host_port(text),
         Form::Origins => text.len() <= PATH_BYTES_MAX && text.split(',').all(is_origin),
+        Form::Hosts => are_hosts(text),
         Form::Endpoint => text.is_empty() || is_endpoint(text),
         Form::Word(words) => words.contains(&text.as_str()),
         Form::CountOrAuto(_) => text == "auto",
@@ -94,6 +98,7 @@ fn text_form(form: Form) -> String {
         Form::Socket => "IP:PORT, for example \"0.0.0.0:4747\" or \"[::]:4747\"".to_owned(),
         Form::HostPort => "HOST:PORT with a port above 0".to_owned(),
         Form::Origins => "origins such as \"https://app.example.org\", with commas".to_owned(),
+        Form::Hosts => format!("1 to {HOSTS_MAX} host names or addresses, with commas, no ports"),
         Form::Endpoint => "http://HOST:PORT, with or without a path".to_owned(),
         Form::Word(words) => format!("one of {}", words.join(", ")),
         Form::Number { unit, .. } => unit.form().to_owned(),
@@ -138,6 +143,11 @@ fn is_origin(text: &str) -> bool {
         .strip_prefix("https://")
         .or_else(|| text.strip_prefix("http://"));
     address.is_some_and(|address| is_host_port(address) || is_host_port(&format!("{address}:443")))
+}
+
+fn are_hosts(text: &str) -> bool {
+    let mut hosts = text.split(',').map(str::trim);
+    hosts.clone().count() <= HOSTS_MAX && hosts.all(quorate_certs::is_host)
 }
 
 fn is_endpoint(text: &str) -> bool {

@@ -23,6 +23,8 @@ pub(crate) enum Form {
     HostPort,
     /// Origins of web pages, as browsers send them: `SCHEME://HOST[:PORT]`, separated by commas.
     Origins,
+    /// Host names and addresses without ports, separated by commas.
+    Hosts,
     /// `http://HOST:PORT/PATH`, or an empty text.
     Endpoint,
     /// One of a few words.
@@ -109,7 +111,7 @@ const fn key(
 }
 
 /// Every key, grouped by section.
-pub(crate) static KEYS: [Key; 71] = [
+pub(crate) static KEYS: [Key; 77] = [
     key(
         ("node", "id"),
         number(Unit::One, 1, 65_535),
@@ -171,7 +173,7 @@ pub(crate) static KEYS: [Key; 71] = [
         ("listeners", "client"),
         Form::Socket,
         KeyDefault::Value("0.0.0.0:4747"),
-        "UDP address to listen on for clients. Port 0 chooses a free port.",
+        "UDP address to listen on for clients. [::] takes IPv6 and IPv4. Port 0 chooses a free port.",
     ),
     key(
         ("listeners", "peer"),
@@ -226,6 +228,12 @@ pub(crate) static KEYS: [Key; 71] = [
         Form::Path,
         KeyDefault::Derived("none: no list is checked", "/etc/quorate/crl.pem"),
         "PEM file with certificate revocation lists, for both ports and the gateway. At most 8 MiB.",
+    ),
+    key(
+        ("tls", "extra_hosts"),
+        Form::Hosts,
+        KeyDefault::Derived("none", "quorate.example.org"),
+        "Further host names and addresses for this broker's certificate, such as that of a load balancer, separated by commas. At most 32. With authority.dir, the broker adds them when it starts.",
     ),
     key(
         ("authority", "dir"),
@@ -319,6 +327,18 @@ pub(crate) static KEYS: [Key; 71] = [
         number(Unit::One, 1, COUNT_MAX),
         KeyDefault::Value("1000"),
         "Maximum number of client connections of one principal.",
+    ),
+    key(
+        ("limits", "connections_per_address_max"),
+        number(Unit::One, 1, COUNT_MAX),
+        KeyDefault::Value("500"),
+        "Maximum number of client connections from one IPv4 address or one IPv6 /64 network. All clients behind a NAT share it.",
+    ),
+    key(
+        ("limits", "handshakes_per_second_max"),
+        number(Unit::One, 1, 1_000_000),
+        KeyDefault::Value("20"),
+        "Maximum number of client handshakes per second from one IPv4 address or one IPv6 /64 network. A burst may have 2.5 times as many.",
     ),
     key(
         ("limits", "session_age_h_max"),
@@ -496,6 +516,24 @@ pub(crate) static KEYS: [Key; 71] = [
         number(Unit::Byte, 4 * KIB, 64 * MIB),
         KeyDefault::Value("1MiB"),
         "Maximum number of bytes in the queue of one subscriber.",
+    ),
+    key(
+        ("gateway", "tunnel"),
+        Form::Word(&["true", "false"]),
+        KeyDefault::Value("false"),
+        "Whether clients with client.tunnel may reach all brokers through the gateway's TCP port. They need their certificate.",
+    ),
+    key(
+        ("gateway", "tunnels_per_principal_max"),
+        number(Unit::One, 1, COUNT_MAX),
+        KeyDefault::Value("200"),
+        "Maximum number of open tunnels of one principal at this gateway. A client has one for each broker that it uses.",
+    ),
+    key(
+        ("gateway", "tunnel_handshakes_per_second_max"),
+        number(Unit::One, 1, COUNT_MAX),
+        KeyDefault::Value("200"),
+        "Maximum number of new tunnels from one address per second. Raise it behind a load balancer, whose clients share one address.",
     ),
     key(
         ("gateway.jwt", "issuer"),

@@ -125,8 +125,44 @@ impl Config {
         Some(CrlFile(path.into()))
     }
 
+    /// The hosts in `tls.extra_hosts`.
+    pub(crate) fn extra_hosts(&self) -> impl Iterator<Item = String> {
+        let hosts = self.settings.optional_text("tls.extra_hosts").into_iter();
+        let hosts = hosts.flat_map(|hosts| hosts.split(','));
+        hosts.map(|host| host.trim().to_owned())
+    }
+
+    /// The value of `limits.connections_per_address_max`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn connections_per_address_max(&self) -> u32 {
+        self.settings.narrow("limits.connections_per_address_max")
+    }
+
+    /// The value of `limits.handshakes_per_second_max`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handshakes_per_second_max(&self) -> u32 {
+        self.settings.narrow("limits.handshakes_per_second_max")
+    }
+
+    /// The values of `gateway.tunnels_per_principal_max` and
+    /// `gateway.tunnel_handshakes_per_second_max`, if `gateway.tunnel` is set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn gateway_tunnel(&self) -> Option<[u32; 2]> {
+        let limits = [
+            "gateway.tunnels_per_principal_max",
+            "gateway.tunnel_handshakes_per_second_max",
+        ];
+        let is_on = self.settings.text("gateway.tunnel") == "true";
+        is_on.then(|| limits.map(|key| self.settings.narrow(key)))
+    }
+
     /// The value of `limits.congestion`.
-    pub(crate) fn congestion(&self) -> Congestion {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn congestion(&self) -> Congestion {
         Congestion::named(self.settings.text("limits.congestion")).unwrap_or_default()
     }
 
@@ -152,10 +188,17 @@ impl Config {
     pub(super) fn from_settings(
         mut settings: Settings,
         peer_list: PeerList,
-        identity: Vec<IdentityRule>,
+        mut identity: Vec<IdentityRule>,
     ) -> Self {
         let id: u16 = settings.narrow("node.id");
         settings.derive("node.name", format!("broker-{id}"));
+        for rule in identity
+            .iter_mut()
+            .filter(|rule| rule.from == NameSource::CommonName)
+        {
+            let keys = ["tls.peer_ca_file", "tls.client_ca_file"];
+            rule.trusted_files = keys.map(|key| (key, settings.text(key).into())).into();
+        }
         Self {
             node: NodeConfig::read(&settings),
             listeners: ListenersConfig::read(&settings),

@@ -28,6 +28,8 @@ mod toml_file;
 mod value;
 
 pub use crate::config::changed_files::{ChangedFiles, FileChange};
+#[doc(hidden)]
+pub use crate::config::check::HOSTS_MAX;
 pub use crate::config::env_aliases::is_setting;
 pub use crate::config::error::ConfigError;
 pub use crate::config::example::example_toml;
@@ -329,6 +331,17 @@ mod tests {
             other[0].to_string().contains("cannot be an array"),
             "{other:?}"
         );
+    }
+
+    #[test]
+    fn extra_hosts_are_at_most_32_names_or_addresses() {
+        let listed = load_text("[tls]\nextra_hosts = ['a.example.org', '::1']\n").unwrap();
+        assert!(listed.extra_hosts().eq(["a.example.org", "::1"]));
+        let hosts = |count| vec!["a"; count].join(", ");
+        assert!(with(&[("tls.extra_hosts", &hosts(32))]).is_ok());
+        for wrong in ["", "a:4747", "a,", "a.", "*.a", &hosts(33)] {
+            assert!(with(&[("tls.extra_hosts", wrong)]).is_err(), "{wrong}");
+        }
     }
 
     #[test]

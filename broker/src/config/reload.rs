@@ -7,9 +7,10 @@ use crate::config::key::KEYS;
 use crate::config::load::Config;
 
 /// The settings that apply without a restart.
-pub(crate) const LIVE_KEYS: [&str; 11] = [
+pub(crate) const LIVE_KEYS: [&str; 12] = [
     "limits.connections_max",
     "limits.connections_per_principal_max",
+    "limits.connections_per_address_max",
     "limits.session_age_h_max",
     "limits.streams_per_connection_max",
     "limits.producer_credit_bytes",

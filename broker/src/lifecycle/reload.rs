@@ -51,7 +51,7 @@ impl Reload for Reloader {
         })?;
         let report = config.reload(&new);
         self.service.set_limits(&config.limits);
-        self.listener.set_limits(&config.limits);
+        self.listener.reload_limits(&config);
         self.metadata
             .set_limits(metadata::Limits::from(&config.limits));
         source.applied(&config);

@@ -6,9 +6,10 @@ use quinn::{Endpoint, Incoming};
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
-use crate::transport::admission::{Admission, HandshakeGuard, HandshakeLimiter};
+use crate::transport::admission::{Admission, HandshakeGuard, HandshakeLimiter, IgnoreReason};
 use crate::transport::endpoint::AcceptConfigs;
 use crate::transport::handshake::Handshaker;
+use crate::transport::handshake_error::HandshakeError;
 use crate::transport::shared_connection::AuthenticatedConnection;
 
 /// Connections that wait for `accept`. Until then their handshakes count as in flight.
@@ -47,6 +48,11 @@ impl Acceptor {
             }
             Admission::Ignore(reason) => {
                 self.handshaker.metrics.handle_ignored(reason);
+                // The source gets no answer, so only the log can name the limit.
+                if reason == IgnoreReason::Rate {
+                    let (log, plane) = (&self.handshaker.refusals, self.handshaker.plane);
+                    log.log(now, plane, incoming.remote_address(), &HandshakeError::Rate);
+                }
                 incoming.ignore();
             }
         }

@@ -8,7 +8,7 @@ use quorate_protocol::ErrorCode;
 use tokio::sync::{Mutex, mpsc};
 
 use crate::clock::Clock;
-use crate::config::LimitsConfig;
+use crate::config::{Config, LimitsConfig};
 use crate::transport::acceptor::{ACCEPTED_MAX, Acceptor};
 use crate::transport::admission::{ConnectionLimiter, HandshakeLimiter};
 use crate::transport::broker_tls::BrokerTls;
@@ -126,6 +126,11 @@ impl Listener {
     /// Sets how many connections there may be. Open ones stay.
     pub fn set_limits(&self, limits: &LimitsConfig) {
         self.connections.set_limits(Limits::from(limits));
+    }
+
+    /// Like [`Self::set_limits`], with the limit for one address too.
+    pub(crate) fn reload_limits(&self, config: &Config) {
+        self.connections.set_limits(Limits::of_clients(config));
     }
 
     /// Closes the listener and every connection, with a code and a text.

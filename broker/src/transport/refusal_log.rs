@@ -26,6 +26,7 @@ impl RefusalLog {
             return;
         };
         let plane = plane.name();
+        let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
         tracing::warn!(%remote, suppressed, "{plane} connection refused: {error}");
     }
 }

@@ -47,6 +47,17 @@ impl Limits {
             ..Self::default()
         }
     }
+
+    /// The limits of the client plane.
+    pub(crate) fn of_clients(config: &config::Config) -> Self {
+        let handshakes = config.handshakes_per_second_max();
+        Self {
+            connections_per_address_max: config.connections_per_address_max(),
+            handshakes_per_second: handshakes,
+            handshakes_burst: handshakes * 5 / 2,
+            ..Self::from(&config.limits)
+        }
+    }
 }
 
 impl Default for Limits {
@@ -152,5 +163,39 @@ impl Default for Timings {
             stream_pressure: Duration::from_secs(10),
             idle: Duration::from_secs(30),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_of_one_address_follow_their_settings() {
+        let limits = |more: &[(&str, &str)]| {
+            let required = [
+                ("node.id", "1"),
+                ("node.cluster", "prod"),
+                ("tls.peer_ca_file", "ca.pem"),
+                ("tls.client_ca_file", "ca.pem"),
+                ("tls.cert_file", "cert.pem"),
+                ("tls.key_file", "key.pem"),
+                ("listeners.client", "127.0.0.1:0"),
+                ("listeners.peer", "127.0.0.1:0"),
+            ];
+            let flags = required.iter().chain(more);
+            let flags: Vec<_> = flags
+                .map(|&(key, value)| (key.into(), value.into()))
+                .collect();
+            let found = Limits::of_clients(&config::Config::load(None, [], &flags).unwrap());
+            let rate = (found.handshakes_per_second, found.handshakes_burst);
+            (found.connections_per_address_max, rate)
+        };
+        assert_eq!(limits(&[]), (500, (20, 50)));
+        let raised = [
+            ("limits.connections_per_address_max", "5000"),
+            ("limits.handshakes_per_second_max", "1000000"),
+        ];
+        assert_eq!(limits(&raised), (5_000, (1_000_000, 2_500_000)));
     }
 }

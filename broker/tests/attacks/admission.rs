@@ -134,7 +134,7 @@ async fn connection_above_a_limit_is_refused_until_one_closes() {
                 cap_loopback: true,
                 ..Limits::default()
             },
-            "address",
+            "limits.connections_per_address_max",
         ),
     ] {
         let world = World::with(Setup {

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::client::contexts::Contexts;
 use crate::client::known_cluster::ClusterCache;
-use crate::client::settings::Settings;
+use crate::client::settings::{Settings, TUNNEL_KEYS};
 use crate::client::{contexts, settings};
 use crate::failure::{Exit, Failure};
 use crate::host::admin_context::AdminContext;
@@ -20,7 +20,6 @@ use crate::host::{admin_context, new_broker};
 use crate::input::windows_text;
 use crate::invocation::Invocation;
 use crate::logging;
-use crate::output::Output;
 use crate::process::runtime;
 
 /// The longest text that is read from standard input.
@@ -89,7 +88,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let cluster =
         cluster.ok_or_else(|| Failure::usage("the join token has no CA of a Quorate cluster"))?;
     if token.holder == "broker" {
-        return join_as_broker(&token, &cluster, arguments, &invocation.output)
+        return join_as_broker(&token, &cluster, arguments, invocation)
             .and_then(|joined| joined.print(&cluster, invocation));
     }
     join_as_program(&token, cluster, arguments, invocation)
@@ -107,6 +106,10 @@ fn join_as_program(
                 .with_help("leave it out; a program names its zone with the option client.zone"),
         );
     }
+    if !arguments.machine.extra_hosts.is_empty() {
+        let message = "--san is for brokers, and this token is for a program";
+        return Err(Failure::usage(message).with_help("leave it out"));
+    }
     let mut contexts = Contexts::load()?;
     let dir = match &arguments.out {
         Some(dir) => absolute(dir).map_err(|error| Failure::file("find", dir, &error))?,
@@ -123,7 +126,8 @@ fn join_as_program(
         return Err(Failure::usage(message).with_help("choose another directory with --out"));
     }
     let servers = token.servers.clone();
-    let settings = settings::of_context(&servers, &dir);
+    let mut settings = settings::of_context(&servers, &dir);
+    settings.extend(of_tunnel(invocation.overrides.clone()));
     if let Some(name) = &context {
         contexts.add(name, &settings)?;
         // On a broker's host, the program would otherwise run as an administrator.
@@ -132,9 +136,10 @@ fn join_as_program(
         }
     }
     let request = SigningRequest::create().map_err(|error| Failure::local(error.to_string()))?;
-    let (joined, found): (JoinedCluster, _) = with_token(token, &dir, async |client| {
-        Ok(client.admin().join(&request.request).await?)
-    })?;
+    let (joined, found): (JoinedCluster, _) =
+        with_token(token, &dir, invocation, async |client| {
+            Ok(client.admin().join(&request.request).await?)
+        })?;
     let files = ClientFiles {
         ca: joined.ca,
         certificate: joined.certificate,
@@ -223,8 +228,9 @@ fn join_as_broker(
     token: &JoinToken,
     cluster: &str,
     arguments: &Arguments,
-    output: &Output,
+    invocation: &Invocation,
 ) -> Result<PreparedBroker, Failure> {
+    let output = &invocation.output;
     let machine = &arguments.machine;
     let directories = machine.directories(arguments.out.as_deref())?;
     let name = arguments
@@ -233,7 +239,7 @@ fn join_as_broker(
         .unwrap_or_else(|| admin_context::joined_name(cluster));
     contexts::check_name(&name)?;
     let peer_address = machine.peer_address()?;
-    let (joined, _) = with_token(token, &directories.config, async |client| {
+    let (joined, _) = with_token(token, &directories.config, invocation, async |client| {
         Ok(client.admin().join_as_broker(&peer_address).await?)
     })?;
     let authority = AuthorityFiles {
@@ -275,18 +281,30 @@ fn join_as_broker(
     })
 }
 
+/// The settings of a tunnel. The token has all others that a connection needs.
+fn of_tunnel(
+    settings: impl IntoIterator<Item = (String, String)>,
+) -> impl Iterator<Item = (String, String)> {
+    let settings = settings.into_iter();
+    settings.filter(|(key, _)| TUNNEL_KEYS.contains(&key.as_str()))
+}
+
 /// Connects with the token and runs `work`. Also returns the cluster. The token's files are removed
 /// afterwards.
 fn with_token<T>(
     token: &JoinToken,
     dir: &Path,
+    invocation: &Invocation,
     work: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
 ) -> Result<(T, Cluster), Failure> {
     let directory = TokenDirectory(dir.join(format!(".join-{}", std::process::id())));
     let written = token.files.write(&directory.0);
     written.map_err(|error| Failure::local(error.to_string()))?;
     let mut settings = Settings::default();
-    for (key, value) in settings::of_context(&token.servers, &directory.0) {
+    let variables = quorate::environment_options(None)?.into_iter();
+    let variables = variables.map(|variable| (variable.option, variable.value));
+    let tunnel = of_tunnel(variables.chain(invocation.overrides.clone()));
+    for (key, value) in tunnel.chain(settings::of_context(&token.servers, &directory.0)) {
         settings.flag(&key, value);
     }
     let mut joined = None;

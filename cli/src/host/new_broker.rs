@@ -1,12 +1,13 @@
 //! Writes the configuration of a new broker on this machine, and hands it to the installed service.
 
 use std::io::Write;
-use std::net::Ipv6Addr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf, absolute};
 use std::{fs, io};
 
 use quorate_broker::InitMode;
+use quorate_broker::config::HOSTS_MAX;
 use quorate_protocol::internal::shell_word;
 use serde::Serialize;
 
@@ -32,6 +33,10 @@ pub(crate) struct Machine {
     /// Host name or address at which clients and other brokers reach this machine
     #[arg(long, value_name = "HOST")]
     pub(crate) advertise: Option<String>,
+    /// Further host name or address for the broker's certificate, such as that of a load balancer;
+    /// repeatable
+    #[arg(long = "san", value_name = "HOST", value_parser = values::host)]
+    pub(crate) extra_hosts: Vec<String>,
     /// UDP port for clients; the next one is for other brokers
     #[arg(long, value_name = "PORT", default_value_t = 4747)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..65_535))]
@@ -113,6 +118,8 @@ struct Tls {
     client_ca_file: PathBuf,
     cert_file: PathBuf,
     key_file: PathBuf,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    extra_hosts: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -123,6 +130,7 @@ struct AuthoritySection {
 #[derive(Serialize)]
 struct GatewaySection {
     listen: String,
+    tunnel: bool,
 }
 
 /// The directories of a new broker.
@@ -176,6 +184,21 @@ pub(crate) fn next_step(config: &str, runs: bool, gateway: Option<&str>) -> Stri
         Some(url) => format!("{start}\ndashboard: {url}; to log in: quorate gateway login"),
         None => start,
     }
+}
+
+/// The host to listen on for an advertised `HOST:PORT`. A name gets both families: other machines
+/// may resolve it to other addresses than this one does.
+fn wildcard(advertised: &str) -> &'static str {
+    let is_ipv4 = match advertised.parse::<SocketAddr>() {
+        Ok(address) => address.is_ipv4(),
+        Err(_) => {
+            // This fails without IPv6, and where `[::]` does not take IPv4 (`bindv6only`).
+            let takes_both = UdpSocket::bind((Ipv4Addr::LOCALHOST.to_ipv6_mapped(), 0)).is_ok();
+            let resolved = || advertised.to_socket_addrs().into_iter().flatten();
+            !takes_both && resolved().any(|address| address.is_ipv4())
+        }
+    };
+    if is_ipv4 { "0.0.0.0" } else { "[::]" }
 }
 
 fn config_file(dir: &Path) -> PathBuf {
@@ -258,6 +281,11 @@ impl Machine {
     pub(crate) fn directories(&self, dir: Option<&Path>) -> Result<BrokerDirectories, Failure> {
         // Fails before a file is written or a token is used.
         self.gateway_port()?;
+        if self.extra_hosts.len() > HOSTS_MAX {
+            return Err(Failure::usage(format!(
+                "--san may be given {HOSTS_MAX} times at most"
+            )));
+        }
         let found = |dir| absolute(dir).map_err(|error| Failure::file("find", dir, &error));
         let config = found(dir.unwrap_or_else(|| Path::new(CONFIG_DIR)))?;
         let is_default = config == Path::new(CONFIG_DIR);
@@ -303,10 +331,7 @@ impl Machine {
     ) -> Result<PathBuf, Failure> {
         let client = self.client_address()?;
         let peer = self.peer_address()?;
-        let any = match client.starts_with('[') {
-            true => "[::]",
-            false => "0.0.0.0",
-        };
+        let any = wildcard(&client);
         let authority = authority_dir(&directories.config);
         let config = ConfigFile {
             node: Node {
@@ -332,10 +357,12 @@ impl Machine {
                 client_ca_file: authority.join("client-ca.pem"),
                 cert_file: directories.certificate.join("cert.pem"),
                 key_file: directories.certificate.join("key.pem"),
+                extra_hosts: self.extra_hosts.clone(),
             },
             authority: AuthoritySection { dir: authority },
             gateway: self.gateway_port()?.map(|port| GatewaySection {
                 listen: format!("{any}:{port}"),
+                tunnel: true,
             }),
             peers: broker.members,
         };
@@ -358,6 +385,7 @@ mod tests {
         let address = |host: &str| {
             let machine = Machine {
                 advertise: Some(host.to_owned()),
+                extra_hosts: Vec::new(),
                 port: 4747,
                 gateway_port: None,
                 no_gateway: false,
@@ -375,10 +403,17 @@ mod tests {
     }
 
     #[test]
+    fn listener_has_the_family_of_an_advertised_address() {
+        assert_eq!(wildcard("192.0.2.1:4747"), "0.0.0.0");
+        assert_eq!(wildcard("[2001:db8::1]:4747"), "[::]");
+    }
+
+    #[test]
     fn gateway_port_follows_the_port_unless_it_is_set() {
         let url = |port, gateway_port, no_gateway| {
             let machine = Machine {
                 advertise: Some("b1".to_owned()),
+                extra_hosts: Vec::new(),
                 port,
                 gateway_port,
                 no_gateway,

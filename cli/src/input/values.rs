@@ -129,6 +129,15 @@ pub(crate) fn zone(text: &str) -> Result<String, String> {
     }
 }
 
+/// Parses a host name or an address that a certificate can name.
+pub(crate) fn host(text: &str) -> Result<String, String> {
+    if quorate_certs::is_host(text) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected a host name or an address, without a port".to_owned())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,7 +18,7 @@ fn configuration(manifests: &str, authority: &Path, volume: &Path) -> String {
     let text = lines.collect::<Vec<_>>().join("\n");
     text.replace("/etc/quorate/authority", authority.to_str().unwrap())
         .replace("/var/lib/quorate", volume.to_str().unwrap())
-        .replace("0.0.0.0:4750", "127.0.0.1:0")
+        .replace("[::]:4750", "127.0.0.1:0")
 }
 
 fn print(home: &Home, options: &[&str]) -> CommandOutput {
@@ -111,6 +111,17 @@ fn set_goes_into_the_config_map() {
 }
 
 #[quorate_tests::test]
+fn tunnel_is_on_unless_set_turns_it_off() {
+    let (home, variable) = (Home::new(), "QUORATE_GATEWAY__TUNNEL, value: \"true\"");
+    assert!(print(&home, &["--name", "a"]).stdout.contains(variable));
+    let off = print(&home, &["--name", "a", "--set", "gateway.tunnel=false"]).stdout;
+    assert!(
+        !off.contains(variable) && off.contains("tunnel = \"false\""),
+        "{off}"
+    );
+}
+
+#[quorate_tests::test]
 fn set_is_refused_when_pods_cannot_use_it() {
     let home = Home::new();
     for (setting, reason) in [
@@ -150,6 +161,38 @@ fn tls_secret_mounts_certificates_and_no_authority() {
     }
     for present in ["\"company-3\"", "tls/prod-3.key", "crl_file = "] {
         assert!(text.contains(present), "{present}: {text}");
+    }
+}
+
+#[quorate_tests::test]
+fn identity_file_is_refused_when_pods_cannot_use_it() {
+    let home = Home::new();
+    let good = "[gateway.jwt]\nissuer = 'https://a'\naudience = 'b'\nkeys_file = '/etc/quorate/keys'\n\
+                [[identity]]\nfrom = 'quorate'\nca_file = '/etc/quorate/ca'\n\
+                [[identity]]\nfrom = 'jwt:sub'\nmatch = '@NAME@{a}'\nprincipal = 'admin/{a}'\nrequire.a.b = 'c'\n";
+    let print = |file: &str| {
+        fs::write(home.path("rules.toml"), file).unwrap();
+        print(&home, &["--name", "prod", "--identity", "rules.toml"])
+    };
+    let printed = print(good);
+    assert!(printed.stdout.contains("\"prod-identity\""), "{printed:?}");
+    let file = configuration(&printed.stdout, &home.path("ca"), &home.path("volume"));
+    let [file, given] = [&file, good].map(|text| text.parse::<toml::Table>().unwrap());
+    assert_eq!(file["identity"], given["identity"]);
+    assert_eq!(file["gateway"]["jwt"], given["gateway"]["jwt"]);
+    for (old, new, cause) in [
+        ("/etc/quorate/keys", "keys", "the pods have no file keys"),
+        ("/etc/quorate/ca", "ca", "the pods have no file ca"),
+        ("[gateway.jwt]", "[node]", "no text of [gateway.jwt]"),
+        ("'c'", "\"\\u2028\"", "line break"),
+        ("'jwt:sub'", "'sub'", "rules.toml:9"),
+        (good, "", "no [[identity]] rule"),
+    ] {
+        let refused = print(&good.replace(old, new));
+        assert!(
+            refused.code == 2 && refused.stderr.contains(cause),
+            "{refused:?}"
+        );
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_net::{DialFailure, Lookup, Routes, SourcePort, system_lookup};
+use quorate_net::{DialFailure, Lookup, NameDialer, SourcePort, system_lookup};
 use quorate_protocol::{
     Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
     FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_QUOTAS,
@@ -75,7 +75,7 @@ pub(crate) struct Dialer {
     crypto: Arc<CryptoProvider>,
     clock: Clock,
     endpoints: Endpoints,
-    routes: Routes,
+    routes: NameDialer,
     tunnels: Option<Tunnels>,
     executor: Handle,
     instance: InstanceId,
@@ -115,7 +115,7 @@ impl Dialer {
                 _ => system_lookup(name),
             }
         };
-        let routes = Routes::new(environment.has_machine_sockets());
+        let routes = NameDialer::new(environment.has_machine_sockets());
         let routes = routes.with_resolver(Arc::new(resolver));
         Self {
             cluster: ClusterPin::new(&options),

@@ -28,7 +28,7 @@ const IDENTITY_CHECK: Duration = Duration::from_secs(1);
 
 /// Where to connect.
 #[derive(Debug)]
-struct Destination {
+struct DialTarget {
     /// `host:port`.
     address: String,
     /// The broker that must answer there; `None`: any will do.
@@ -154,7 +154,7 @@ impl Pool {
             let message = format!("the address of broker {broker} is not known");
             return Err(Error::new(ErrorCode::STALE_TOPOLOGY, message));
         };
-        let destination = Destination {
+        let destination = DialTarget {
             address: known.client_address.into_string(),
             broker: Some(broker),
         };
@@ -174,7 +174,7 @@ impl Pool {
             let mut named = named.iter().flatten();
             let there = named.find(|broker| broker.client_address.as_str() == address);
             let broker = there.map(|broker| broker.id);
-            Destination { address, broker }
+            DialTarget { address, broker }
         };
         let connected = self
             .race(addresses.into_iter().map(any_broker).collect())
@@ -233,7 +233,7 @@ impl Pool {
 
     /// Connects to the addresses in this order. While one does not answer, the next one is tried
     /// too. Returns the first connection.
-    async fn race(self: &Arc<Self>, destinations: Vec<Destination>) -> Result<Arc<Link>> {
+    async fn race(self: &Arc<Self>, destinations: Vec<DialTarget>) -> Result<Arc<Link>> {
         if self.cancel.is_cancelled() {
             return Err(self.closed());
         }
@@ -276,8 +276,8 @@ impl Pool {
     }
 
     /// Connects to one address, unless its broker has refused the same identity a moment ago.
-    async fn dial(&self, destination: &Destination, identity: &Identity) -> Result<Dialled> {
-        let Destination { address, broker } = destination;
+    async fn dial(&self, destination: &DialTarget, identity: &Identity) -> Result<Dialled> {
+        let DialTarget { address, broker } = destination;
         let fingerprint = identity.fingerprint;
         let now = self.clock.monotonic();
         let refusal = {
@@ -386,9 +386,9 @@ impl PoolState {
     }
 
     /// The brokers without a connection, in the same order.
-    fn destinations_elsewhere(&self) -> Vec<Destination> {
+    fn destinations_elsewhere(&self) -> Vec<DialTarget> {
         let destination = |id| {
-            Some(Destination {
+            Some(DialTarget {
                 address: self.address_of(id)?,
                 broker: Some(id),
             })

@@ -1,5 +1,5 @@
-//! The alarms about the files of a gateway and revocation lists, from `quorate serve` to the output
-//! of `quorate cluster status`.
+//! The alarms about a gateway and revocation lists, from `quorate serve` to the output of
+//! `quorate cluster status`.
 
 use std::fs;
 use std::fs::Permissions;
@@ -9,7 +9,8 @@ use std::process::Stdio;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use quorate_tests::{
-    ClusterFiles, FIXED_SPACE, client_builder, client_options, client_variables, program,
+    ClusterFiles, FIXED_SPACE, ReservedPorts, client_builder, client_options, client_variables,
+    program,
 };
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, IsCa, Issuer,
@@ -20,7 +21,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::alarms::Walk;
-use crate::alarms::lab::{usual_names, write_config};
+use crate::alarms::lab::{Lab, usual_names, write_config};
 
 /// An empty revocation list whose successor is due in this year.
 fn revocation_list(due_year: i32) -> String {
@@ -163,4 +164,35 @@ pub(super) async fn watched_files(walk: &Walk) {
     let revoked = walk.raised(admin, "certificate_revoked", "broker 1").await;
     write("lists", &successor);
     revoked.ended(admin).await;
+}
+
+pub(super) async fn wrong_address(walk: &Walk) {
+    let (mut lab, ports) = (Lab::of(2), ReservedPorts::take());
+    let [client, peer] = [0, 1].map(|offset| format!("127.0.0.1:{}", ports.first() + offset));
+    lab.peers[0].1.clone_from(&peer);
+    let gateway = "\n[gateway]\nlisten = \"127.0.0.1:0\"\n";
+    let mut process = Command::new(program())
+        .args(["serve", "--json", "--init", "--parent"])
+        .arg(std::process::id().to_string())
+        .args(["--set", &format!("listeners.client={client}")])
+        .args(["--set", &format!("listeners.peer={peer}")])
+        .args(["--set", "logging.level=error", "--config"])
+        .arg(write_config(&lab.files, 1, &lab.peers, gateway))
+        .envs([FIXED_SPACE])
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    lab.set(2, "listeners.advertise_client", &client);
+    lab.start(&[2]).await;
+    let mut lines = BufReader::new(process.stdout.as_mut().unwrap()).lines();
+    assert!(lines.next_line().await.unwrap().unwrap().contains("ready"));
+    let identity = &lab.files.certificates.admin;
+    let admin = &client_builder(identity, &client).await.unwrap().admin();
+    let alarm = walk.raised(admin, "gateway_cannot_reach", "broker 2").await;
+
+    let own = lab.host(2).sockets.client.to_string();
+    lab.set(2, "listeners.advertise_client", &own);
+    lab.restart(2).await;
+    alarm.ended(admin).await;
 }

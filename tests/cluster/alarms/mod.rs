@@ -140,6 +140,7 @@ async fn every_alarm_is_raised_named_documented_and_ended() {
         Box::pin(several_brokers::zones_and_moves(&walk)),
         Box::pin(several_brokers::new_broker(&walk)),
         Box::pin(gateway::watched_files(&walk)),
+        Box::pin(gateway::wrong_address(&walk)),
         Box::pin(disk::only_disk_hangs(&walk)),
         Box::pin(years::old_ca(&walk)),
         Box::pin(behind::lost_majority(&walk)),

@@ -8,7 +8,7 @@ import traceback
 from pathlib import Path
 from typing import NoReturn
 
-from harness import own_ca
+from harness import networks, own_ca
 from harness.container import ENTRYPOINT, build_image
 from harness.scenarios import Scenarios
 
@@ -41,10 +41,10 @@ def main(binary: Path, work: Path, page: str) -> None:
     threading.excepthook = lambda failure: fail(failure.exc_value)
     os.umask(0o022)
     build_image(binary, work / "image")
-    if page == "own-ca":
+    if play := {"own-ca": own_ca.play, "networks": networks.play}.get(page):
         print(page)
         try:
-            own_ca.play(work / "image" / ENTRYPOINT[1:], work)
+            play(work / "image" / ENTRYPOINT[1:], work)
         except Exception as error:
             fail(error)
         print("  ok")

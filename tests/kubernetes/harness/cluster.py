@@ -14,7 +14,7 @@ MUTABLE_FIELDS = {"replicas", "ordinals", "template"}
 
 
 class Cluster:
-    def __init__(self, work: Path) -> None:
+    def __init__(self, work: Path, ipv6: bool = False) -> None:
         (work / "logs").mkdir()
         self.lock = threading.RLock()
         self.objects: dict[str, Object] = {}
@@ -24,7 +24,7 @@ class Cluster:
         # Pods that stay pending, because the node with their volume is off.
         self.unschedulable: set[str] = set()
         self.restarts = 0
-        self.node = Node(work, Network(work, self._lookup))
+        self.node = Node(work, Network(work, self._lookup, ipv6))
         threading.Thread(target=self._control, daemon=True).start()
 
     def apply(self, text: str) -> None:

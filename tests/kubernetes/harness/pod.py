@@ -137,7 +137,8 @@ class Pod(threading.Thread):
         namespace = self.metadata["namespace"]
         own_names = f"{self.metadata['hostname']} {self.name}"
         hosts = f"127.0.0.1 localhost\n{self.address} {own_names}\n"
-        for name, text in [("hosts", hosts), ("resolv.conf", resolv_conf(namespace))]:
+        resolver = resolv_conf(namespace, self.node.network.node)
+        for name, text in [("hosts", hosts), ("resolv.conf", resolver)]:
             (self.directory / name).write_text(text)
             mounts.append(Mount(self.directory / name, f"/etc/{name}", True))
         user = f"{security['runAsUser']}:{security['runAsGroup']}"

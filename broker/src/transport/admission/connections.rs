@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
+use quorate_net::SourceKey;
 use thiserror::Error;
 
 use crate::auth::PrincipalKey;
-use crate::transport::admission::sources::SourceKey;
 use crate::transport::settings::Limits;
 
 /// The limit that refuses a connection, with the connections that count against it.
@@ -21,7 +21,10 @@ pub(crate) enum ConnectionLimitReached {
         "this principal has {0} connections, as many as `limits.connections_per_principal_max` allows"
     )]
     Principal(u32),
-    #[error("this address has {0} connections, as many as one address may have")]
+    #[error(
+        "this address has {0} connections, as many as `limits.connections_per_address_max` allows; \
+         all clients behind one NAT or relay, or in one IPv6 /64 network, count as one address"
+    )]
     Address(u32),
 }
 

@@ -1,270 +1,215 @@
-//! Checks the connection to each server: datagrams arrive, the handshake succeeds, the client is
-//! accepted.
+//! Checks the ways into the cluster: each configured address alone, and then each broker at its
+//! advertised address, dialled as the work of a client dials it.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
 
-use quorate::{
-    BrokerId, BrokerState, BrokerStatus, Cluster, ClusterHealth, ClusterStatus, ErrorCode,
-    LinkStats,
-};
+use futures_util::future::join_all;
+use quorate::{Broker, BrokerId, BrokerLink, Client, Cluster};
 use quorate_certs::Identity;
 
 use crate::client::settings::{Settings, addresses};
 use crate::commands::acl::OpenCluster;
-use crate::commands::doctor::links;
+use crate::commands::doctor::{health, links};
 use crate::failure::Failure;
 use crate::output::check::{Check, Status};
-use crate::output::encoding;
 
-/// The connect timeout per server.
-const CONNECT_TIMEOUT: &str = "3s";
+/// A connection needs about this many round trips to find its largest datagram.
+const DISCOVERY_ROUND_TRIPS: usize = 10;
+const DISCOVERY_MAX: Duration = Duration::from_secs(2);
 
-/// Connects to each configured server, then to the other brokers of their cluster.
+/// Connects to each configured address, and to every broker of the cluster.
 pub(super) async fn examine(
     settings: &Settings,
     identity: Option<&Identity>,
     usable: bool,
 ) -> Vec<Check> {
-    let servers = settings.get("client.servers").unwrap_or_default();
-    let mut checks = Vec::new();
-    let mut reached = BTreeMap::new();
-    for server in addresses(servers) {
-        let name = format!("server {server}");
-        if !usable {
-            checks.push(Check::skip(
-                name,
-                "skipped because of the failed checks above",
-            ));
-            continue;
-        }
-        match ask(settings, server).await {
-            Ok(answer) => {
-                checks.push(Check::ok(name, accepted(&answer.cluster)));
-                reached.insert(answer.cluster.broker, answer);
+    let contacts = contacts(settings);
+    let unreached = Check::skip("cluster", "skipped because no server was reached");
+    if !usable {
+        let why = "skipped because of the failed checks above";
+        let skipped = contacts.into_iter().map(|(name, _)| Check::skip(name, why));
+        return skipped.chain([unreached]).collect();
+    }
+    let alone = contacts.iter().map(|(name, alone)| contact(name, alone));
+    let work = settings.with_client(async |client| of_cluster(client, settings, identity).await);
+    let (mut checks, work) = tokio::join!(join_all(alone), Box::pin(work));
+    match work {
+        Ok(found) => {
+            if found.reaches_all {
+                let failed = checks.iter_mut();
+                for check in failed.filter(|check| check.status == Status::Fail) {
+                    excuse(check, found.is_tunnelled);
+                }
             }
-            Err(failure) => checks.push(Check::from_failure(name, &failure)),
+            checks.extend(found.checks);
         }
-    }
-    // The context may have cached other brokers than those that have just failed.
-    if usable
-        && reached.is_empty()
-        && settings.with_known().get("client.servers") != Some(servers)
-        && let Ok(answer) = ask_any(settings).await
-    {
-        let name = format!("broker {}", answer.cluster.broker);
-        checks.push(Check::ok(name, accepted(&answer.cluster)));
-        reached.insert(answer.cluster.broker, answer);
-    }
-    checks.extend(others(settings, servers, &mut reached).await);
-    let members = reached
-        .values()
-        .next()
-        .map(|answer| answer.cluster.brokers.len());
-    if members == Some(reached.len()) {
-        let failed = checks
-            .iter_mut()
-            .filter(|check| check.status == Status::Fail);
-        for check in failed {
-            check.status = Status::Warn;
-            check.help = Some(
-                "every broker answers at another address: remove this one from client.servers"
-                    .to_owned(),
-            );
-        }
-    }
-    checks.extend(between_brokers(&reached));
-    checks.extend(longest_links(settings, &reached).await);
-    let (_, any) = reached.first_key_value().unzip();
-    checks.push(same_cluster(any.map(|answer| &answer.cluster), identity));
-    if any.is_some() {
-        checks.extend(health(settings).await);
-        checks.extend(access(settings).await);
+        // The checks of the addresses have the causes.
+        Err(_) if checks.iter().any(|check| check.status == Status::Fail) => checks.push(unreached),
+        Err(failure) => checks.push(Check::from_failure("cluster", &failure)),
     }
     checks
 }
 
-/// Checks the longest link of this machine, and that of each broker.
-async fn longest_links(
-    settings: &Settings,
-    reached: &BTreeMap<BrokerId, ReachedBroker>,
-) -> Vec<Check> {
-    let mut checks = Vec::new();
-    let own = reached
-        .values()
-        .filter_map(|answer| Some((&answer.servers, answer.link?)));
-    if let Some((servers, link)) = own.max_by_key(|(_, link)| link.rtt_min) {
-        checks.push(links::to_server(settings, servers, link).await);
-    }
-    for (id, answer) in reached {
-        if let Some(status) = &answer.status {
-            let mut settings = settings.clone();
-            settings.flag("client.servers", &answer.servers);
-            checks.extend(links::of_broker(&settings, *id, status).await);
-        }
-    }
-    checks
+/// The tunnel of these settings.
+pub(super) fn tunnel(settings: &Settings) -> Option<&str> {
+    let tunnel = settings.get("client.tunnel");
+    tunnel.filter(|tunnel| !tunnel.is_empty())
 }
 
-/// Finds brokers that answer this machine but not each other.
-fn between_brokers(reached: &BTreeMap<BrokerId, ReachedBroker>) -> Vec<Check> {
-    let mut checks = Vec::new();
-    for (id, status) in reached
-        .iter()
-        .filter_map(|(id, answer)| Some((id, answer.status.as_ref()?)))
-    {
-        let name = status
-            .brokers
-            .iter()
-            .find(|broker| broker.id == *id)
-            .map_or_else(|| id.to_string(), |broker| broker.name.clone());
-        let silent = |broker: &&BrokerStatus| {
-            let is_silent = matches!(broker.state, BrokerState::Down | BrokerState::Suspect);
-            is_silent && reached.contains_key(&broker.id)
-        };
-        for broker in status.brokers.iter().filter(silent) {
-            let address = &broker.peer_address;
-            let port = address.rsplit_once(':').map_or("", |(_, port)| port);
-            let detail =
-                format!("{name} gets no answer from {address}, but both answer this machine");
-            let check = Check::fail(format!("{name} to {}", broker.name), detail);
-            checks.push(check.with_help(format!(
-                "open UDP port {port} between these machines, in both directions"
-            )));
-        }
+/// The name of each address for the first contact, with settings that allow only that one.
+fn contacts(settings: &Settings) -> Vec<(String, Settings)> {
+    let mut contacts = Vec::new();
+    let uses_udp = settings.get("client.transport") != Some("tcp");
+    let servers = settings.get("client.servers").filter(|_| uses_udp);
+    for server in addresses(servers.unwrap_or_default()) {
+        let mut alone = settings.clone();
+        alone.flag("client.servers", server);
+        alone.flag("client.tunnel", "");
+        alone.flag("client.proxy", "");
+        contacts.push((format!("server {server}"), alone));
     }
-    checks
+    if let Some(tunnel) = tunnel(settings) {
+        let mut alone = settings.clone();
+        alone.flag("client.transport", "tcp");
+        contacts.push((format!("tunnel {tunnel}"), alone));
+    }
+    contacts
 }
 
-/// Checks brokers that are not in the settings: clients connect to them too.
-async fn others(
-    settings: &Settings,
-    servers: &str,
-    reached: &mut BTreeMap<BrokerId, ReachedBroker>,
-) -> Vec<Check> {
-    let named: Vec<_> = addresses(servers).collect();
-    let Some((_, answer)) = reached.first_key_value() else {
-        return Vec::new();
+async fn contact(name: &str, settings: &Settings) -> Check {
+    let asked = settings.with_client(async |client| Ok(client.admin().cluster().await?));
+    match asked.await {
+        Ok(cluster) => Check::ok(
+            name,
+            format!(
+                "broker {} of cluster `{}` accepts this client as {}",
+                cluster.broker, cluster.name, cluster.principal
+            ),
+        ),
+        Err(failure) => Check::from_failure(name, &failure),
+    }
+}
+
+/// Makes a warning of the failure of an address that this client does not need.
+fn excuse(check: &mut Check, is_tunnelled: bool) {
+    check.status = Status::Warn;
+    let help = if check.name.starts_with("tunnel") {
+        let help = check.help.as_deref().unwrap_or("correct client.tunnel");
+        &format!("every broker answers over UDP; for the tunnel: {help}")
+    } else if is_tunnelled {
+        "this client works through the tunnel instead; with client.transport = tcp it tries no UDP"
+    } else {
+        "every broker answers at another address: remove this one from client.servers"
     };
-    let mut checks = Vec::new();
-    for broker in answer.cluster.brokers.clone() {
-        let address = broker.client_address.as_str();
-        if reached.contains_key(&broker.id) || named.contains(&address) {
-            continue;
-        }
-        let name = format!("{} {address}", broker.name);
-        checks.push(match ask(settings, address).await {
-            Ok(answer) => {
-                let check = Check::ok(name, accepted(&answer.cluster));
-                reached.insert(broker.id, answer);
-                check
-            }
-            Err(failure) => Check::from_failure(name, &failure),
-        });
-    }
-    checks
+    check.help = Some(help.to_owned());
 }
 
-/// Warns of a cluster in which every client may do everything.
-async fn access(settings: &Settings) -> Option<Check> {
-    let open = settings.with_client(async |client| OpenCluster::find(&client.admin()).await);
-    match open.await {
+/// What a client with all the settings has found.
+struct ClusterChecks {
+    checks: Vec<Check>,
+    /// Whether it can work with every broker.
+    reaches_all: bool,
+    /// Whether it uses the tunnel for a broker.
+    is_tunnelled: bool,
+}
+
+async fn of_cluster(
+    client: &Client,
+    settings: &Settings,
+    identity: Option<&Identity>,
+) -> Result<ClusterChecks, Failure> {
+    let cluster = client.admin().cluster().await?;
+    let brokers = cluster.brokers.iter();
+    let dialled = join_all(brokers.map(|broker| dial(client, settings, broker))).await;
+    let (mut checks, links): (Vec<_>, Vec<_>) = dialled.into_iter().unzip();
+    let links: BTreeMap<BrokerId, BrokerLink> = links
+        .into_iter()
+        .flatten()
+        .map(|link| (link.stats().broker, link))
+        .collect();
+    // The first contact serves all the work of a single broker, as far as one connection can.
+    if let [check] = checks.as_mut_slice()
+        && check.status == Status::Fail
+    {
+        check.status = Status::Warn;
+    }
+    let reached = cluster.brokers.iter().map(|broker| broker.id);
+    let reached = reached.filter(|id| *id == cluster.broker || links.contains_key(id));
+    let (views, unanswered) = health::views(client, reached.collect()).await;
+    checks.extend(health::between_brokers(&views));
+    if let Some(longest) = links.values().max_by_key(|link| link.stats().rtt_min) {
+        checks.push(links::to_broker(settings, longest).await);
+    }
+    for (id, status) in &views {
+        checks.extend(links::of_broker(client, *id, status).await);
+    }
+    checks.push(same_cluster(&cluster, identity));
+    checks.extend(unanswered);
+    checks.extend(health::of_cluster(&views));
+    checks.extend(match OpenCluster::find(&client.admin()).await {
         Ok(open) => open.map(|open| Check::warn("access", open.message).with_help(open.help)),
         Err(failure) => Some(Check::warn("access", failure.message())),
+    });
+    Ok(ClusterChecks {
+        checks,
+        reaches_all: links.len() == cluster.brokers.len(),
+        is_tunnelled: links.values().any(|link| link.stats().tunnelled),
+    })
+}
+
+/// Dials a broker as the work does, and describes the route.
+async fn dial(
+    client: &Client,
+    settings: &Settings,
+    broker: &Broker,
+) -> (Check, Option<BrokerLink>) {
+    let address = broker.client_address.as_str();
+    let name = format!("{} {address}", broker.name);
+    let connected = async {
+        let link = client.connect_to(broker.id).await?;
+        let discovery = async {
+            for _ in 0..DISCOVERY_ROUND_TRIPS {
+                link.ping().await?;
+            }
+            Ok::<_, quorate::Error>(())
+        };
+        // On a long link, the size that is known by then has to do.
+        let pinged = tokio::time::timeout(DISCOVERY_MAX, discovery).await;
+        pinged.unwrap_or(Ok(())).map(|()| link)
+    };
+    let link = match connected.await {
+        Ok(link) => link,
+        Err(error) => return (Check::from_failure(name, &error.into()), None),
+    };
+    let (route, names) = match tunnel(settings).filter(|_| link.stats().tunnelled) {
+        Some(tunnel) => (format!("through the tunnel at {tunnel}"), String::new()),
+        None => (
+            format!("directly at {}", link.path().0),
+            resolved(address).await,
+        ),
+    };
+    let (id, datagram_bytes) = (broker.id, link.path().1);
+    let detail = format!("broker {id} answers {route}, datagrams of {datagram_bytes} bytes{names}");
+    (Check::ok(name, detail), Some(link))
+}
+
+/// The end of a line that lists all addresses of a name.
+async fn resolved(address: &str) -> String {
+    if address.parse::<SocketAddr>().is_ok() {
+        return String::new();
+    }
+    match tokio::net::lookup_host(address).await {
+        Ok(found) => {
+            let found: Vec<_> = found.map(|found| found.ip().to_string()).collect();
+            format!("; the name resolves to {}", found.join(", "))
+        }
+        Err(error) => format!("; another lookup of the name has failed: {error}"),
     }
 }
 
-/// Checks the health that the cluster reports.
-async fn health(settings: &Settings) -> Vec<Check> {
-    let name = "health";
-    let status = settings.with_client(async |client| Ok(client.admin().cluster_status().await));
-    let status = match status.await {
-        Ok(Ok(status)) => status,
-        Ok(Err(error)) if error.code() == ErrorCode::AUTHORIZATION_FAILED => {
-            return vec![Check::skip(
-                name,
-                "this client does not have the permission `monitor`",
-            )];
-        }
-        Ok(Err(error)) => return vec![Check::from_failure(name, &error.into())],
-        Err(failure) => return vec![Check::from_failure(name, &failure)],
-    };
-    let quorate::PartitionCounts {
-        total,
-        leaderless,
-        under_replicated,
-        ..
-    } = status.partitions;
-    let detail = format!(
-        "{}, {}, {leaderless} without a leader, {under_replicated} under-replicated",
-        encoding::counted(status.brokers.len(), "broker"),
-        encoding::counted(total, "partition"),
-    );
-    let help = "quorate cluster status";
-    let check = match status.health {
-        ClusterHealth::Ok => Check::ok(name, detail),
-        ClusterHealth::Down => Check::fail(name, detail).with_help(help),
-        _ => Check::warn(name, detail).with_help(help),
-    };
-    let alarms = status.alarms.iter().map(|alarm| {
-        let of = alarm.broker.map(|id| format!(" of broker {id}"));
-        let name = format!("alarm{}", of.unwrap_or_default());
-        Check::warn(name, format!("{}: {}", alarm.code, alarm.text))
-    });
-    [check].into_iter().chain(alarms).collect()
-}
-
-/// The answers of one broker.
-struct ReachedBroker {
-    cluster: Cluster,
-    /// `None` if this client may not see it.
-    status: Option<ClusterStatus>,
-    /// The value of `client.servers` with which it was reached.
-    servers: String,
-    link: Option<LinkStats>,
-}
-
-async fn ask(settings: &Settings, server: &str) -> Result<ReachedBroker, Failure> {
-    let mut settings = settings.clone();
-    settings.flag("client.servers", server);
-    ask_any(&settings).await
-}
-
-async fn ask_any(settings: &Settings) -> Result<ReachedBroker, Failure> {
-    let mut settings = settings.clone();
-    settings.flag("client.connect_timeout_ms", CONNECT_TIMEOUT);
-    settings
-        .with_client(async |client| {
-            let cluster = client.admin().cluster().await?;
-            let status = client.admin().cluster_status().await.ok();
-            let link = client
-                .links()
-                .into_iter()
-                .find(|link| link.broker == cluster.broker);
-            let servers = settings
-                .get("client.servers")
-                .unwrap_or_default()
-                .to_owned();
-            Ok(ReachedBroker {
-                cluster,
-                status,
-                servers,
-                link,
-            })
-        })
-        .await
-}
-
-fn accepted(cluster: &Cluster) -> String {
-    format!(
-        "broker {} of cluster `{}` accepts this client as {}",
-        cluster.broker, cluster.name, cluster.principal
-    )
-}
-
-fn same_cluster(cluster: Option<&Cluster>, identity: Option<&Identity>) -> Check {
-    let Some(cluster) = cluster else {
-        return Check::skip("cluster", "skipped because no server was reached");
-    };
+fn same_cluster(cluster: &Cluster, identity: Option<&Identity>) -> Check {
     // A broker accepts a certificate that does not name its cluster only through an identity rule.
     let name = &cluster.name;
     let same = match identity.is_some_and(|identity| identity.cluster() == name) {

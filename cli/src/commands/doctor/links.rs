@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use quorate::{BrokerId, BrokerState, Client, ClusterStatus, DebugPart, LinkStats};
+use quorate::{BrokerId, BrokerLink, BrokerState, Client, ClusterStatus, DebugPart};
 use quorate_protocol::quantity;
 
 use crate::client::settings::Settings;
@@ -75,25 +75,17 @@ fn round_trip(time: Duration) -> String {
     format!("round trip {:.1} ms", time.as_secs_f64() * 1e3)
 }
 
-/// Checks the link from this machine to `server`, whose connection had the statistics `seen`.
-pub(super) async fn to_server(settings: &Settings, server: &str, seen: LinkStats) -> Check {
+/// Checks a link from this machine.
+pub(super) async fn to_broker(settings: &Settings, link: &BrokerLink) -> Check {
+    let seen = link.stats();
     let name = format!("link to broker {}", seen.broker);
     if seen.rtt_min < NEAR {
         return Check::ok(name, round_trip(seen.rtt_min));
     }
-    let mut settings = settings.clone();
-    settings.flag("client.servers", server);
-    let probed = settings.with_client(async |client| {
-        probe(client).await?;
-        Ok(client
-            .links()
-            .into_iter()
-            .find(|link| link.broker == seen.broker))
-    });
-    let stats = match probed.await {
-        Ok(stats) => stats.unwrap_or(seen),
-        Err(failure) => return Check::warn(name, failure.message()),
-    };
+    if let Err(error) = probe(link).await {
+        return Check::warn(name, error.to_string());
+    }
+    let stats = link.stats();
     let link = MeasuredLink {
         round_trip: stats.rtt_min,
         sent: stats.packets_sent as f64,
@@ -105,21 +97,21 @@ pub(super) async fn to_server(settings: &Settings, server: &str, seen: LinkStats
     link.check(name)
 }
 
-async fn probe(client: &Client) -> quorate::Result<()> {
+async fn probe(link: &BrokerLink) -> quorate::Result<()> {
     let paced = stream::repeat(())
         .take(PROBES)
         .then(|()| tokio::time::sleep(PROBE_INTERVAL));
     let paced = paced.take_until(tokio::time::sleep(PROBING_MAX));
     paced
         .map(Ok)
-        .try_for_each_concurrent(PROBES_AT_ONCE, |()| client.ping())
+        .try_for_each_concurrent(PROBES_AT_ONCE, |()| link.ping())
         .await
 }
 
 /// Checks the longest link of broker `id`, whose status is `status`. `None` if it is connected to
 /// no other.
 pub(super) async fn of_broker(
-    settings: &Settings,
+    client: &Client,
     id: BrokerId,
     status: &ClusterStatus,
 ) -> Option<Check> {
@@ -135,25 +127,25 @@ pub(super) async fn of_broker(
     if time < NEAR {
         return Some(Check::ok(name, round_trip(time)));
     }
-    let reports = settings.with_client(async |client| {
+    let reports = async {
         let report = async |broker, part| client.admin().debug_report(broker, part).await;
         let (metrics, sender, receiver) = tokio::try_join!(
             report(id, DebugPart::METRICS),
             report(id, DebugPart::CONFIGURATION),
             report(farthest.id, DebugPart::CONFIGURATION),
         )?;
-        Ok(between(
+        Ok::<_, quorate::Error>(between(
             time,
             farthest.id,
             &metrics.text,
             [&sender.text, &receiver.text],
         ))
-    });
+    };
     let unknown = |why: &str| format!("{}; loss and rate are unknown: {why}", round_trip(time));
     Some(match reports.await {
         Ok(Some(link)) => link.check(name),
         Ok(None) => Check::skip(name, unknown("the brokers do not report them")),
-        Err(failure) => Check::skip(name, unknown(failure.message())),
+        Err(error) => Check::skip(name, unknown(&error.to_string())),
     })
 }
 

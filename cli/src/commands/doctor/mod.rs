@@ -3,6 +3,7 @@
 
 mod connection;
 mod files;
+mod health;
 mod links;
 
 use std::path::PathBuf;
@@ -74,11 +75,15 @@ fn target(settings: &Settings) -> Check {
         .map(|name| format!("context `{name}`"))
         .unwrap_or_else(|| "no context".to_owned());
     let servers = settings.get("client.servers");
-    match servers.filter(|servers| settings::addresses(servers).next().is_some()) {
-        Some(servers) => Check::ok("settings", format!("{from}, servers {servers}")),
-        None => Check::fail("settings", format!("{from}, no servers configured"))
-            .with_help(NO_SERVERS_HELP),
+    let servers = servers.filter(|servers| settings::addresses(servers).next().is_some());
+    let servers = servers.map(|servers| format!(", servers {servers}"));
+    let tunnel = connection::tunnel(settings).map(|tunnel| format!(", tunnel {tunnel}"));
+    let ways: String = servers.into_iter().chain(tunnel).collect();
+    if ways.is_empty() {
+        return Check::fail("settings", format!("{from}, no servers configured"))
+            .with_help(NO_SERVERS_HELP);
     }
+    Check::ok("settings", format!("{from}{ways}"))
 }
 
 fn print(report: Report, output: &Output) -> Result<(), Failure> {

@@ -104,6 +104,7 @@ spec:
               value: $(QUORATE_NODE__NAME).@NAME@.@NAMESPACE@.svc:4747
             - name: QUORATE_LISTENERS__ADVERTISE_PEER
               value: $(QUORATE_NODE__NAME).@NAME@.@NAMESPACE@.svc:4748
+@TUNNEL_VARIABLE@
 @CERTIFICATE_VARIABLES@
           ports:
             - {name: client, containerPort: 4747, protocol: UDP}

@@ -1,14 +1,18 @@
 //! `quorate manifests kubernetes`: prints the manifests of a cluster.
 
 mod certificates;
+mod identity;
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_broker::config::Config;
 
 use crate::commands::manifests::certificates::CertificateParts;
+use crate::commands::manifests::identity::{IdentityParts, breaks_yaml, check_mounted};
 use crate::failure::{Exit, Failure};
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::server::audit_log::AuditFile;
 use crate::server::config;
@@ -38,6 +42,8 @@ const ZONE_VARIABLE: &str = r#"            # Kubernetes 1.35 and later copy this
             - name: QUORATE_NODE__ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
 "#;
+/// Not in the ConfigMap, which pods of an earlier version read too during an upgrade.
+const TUNNEL_VARIABLE: &str = "            - {name: QUORATE_GATEWAY__TUNNEL, value: \"true\"}\n";
 /// The most brokers that the cluster metadata allows.
 const BROKERS_MAX: u16 = 64;
 
@@ -79,6 +85,15 @@ pub(crate) struct Arguments {
     /// client-ca.pem, and NAME-1, NAME-2 and so on have each broker's tls.crt and tls.key
     #[arg(long, value_name = "NAME", value_parser = namespace)]
     tls_secret: Option<String>,
+    /// TOML file with identity rules, and the section gateway.jwt for single sign-on; the files
+    /// that it names are the keys of the ConfigMap NAME-identity, in /etc/quorate
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+    /// Further host name or address for each broker's certificate, such as that of a load balancer;
+    /// repeatable
+    #[arg(long = "san", value_name = "HOST", value_parser = values::host)]
+    #[arg(conflicts_with = "tls_secret")]
+    extra_hosts: Vec<String>,
 }
 
 impl Arguments {
@@ -90,10 +105,16 @@ impl Arguments {
 /// Runs a subcommand of `manifests`.
 pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<Exit, Failure> {
     let Command::Kubernetes(arguments) = command;
-    let settings = settings(arguments, &invocation.overrides)?;
-    let config = check(&settings, invocation)?;
+    let file = arguments.identity.as_deref();
+    let identity = file
+        .map(IdentityParts::read)
+        .transpose()?
+        .unwrap_or_default();
+    let overrides = [identity.settings.as_slice(), &invocation.overrides].concat();
+    let settings = settings(arguments, &overrides)?;
+    let config = check(file, &settings, invocation)?;
     let grace = config.limits.shutdown_max + GRACE_MARGIN;
-    let manifests = kubernetes(arguments, &settings, grace);
+    let manifests = kubernetes(arguments, &settings, &identity, grace);
     invocation.output.line(manifests.trim_end())?;
     Ok(Exit::Done)
 }
@@ -105,8 +126,12 @@ fn settings(arguments: &Arguments, overrides: &[(String, String)]) -> Result<Set
     let own = [
         ("node.cluster", arguments.name.as_str()),
         ("node.data_dir", "/var/lib/quorate/data"),
-        ("gateway.listen", "0.0.0.0:4750"),
+        ("listeners.client", "[::]:4747"),
+        ("listeners.peer", "[::]:4748"),
+        ("gateway.listen", "[::]:4750"),
     ];
+    let hosts = arguments.extra_hosts.join(",");
+    let hosts = (!hosts.is_empty()).then_some(("tls.extra_hosts", hosts.as_str()));
     let closed = arguments
         .closed
         .then_some(("node.initial_access", "closed"));
@@ -114,6 +139,7 @@ fn settings(arguments: &Arguments, overrides: &[(String, String)]) -> Result<Set
         .into_iter()
         .chain(arguments.certificates().settings.iter().copied())
         .chain(closed)
+        .chain(hosts)
         .map(|(key, value)| (key.into(), value.into()))
         .collect();
     for (key, value) in overrides {
@@ -131,8 +157,8 @@ fn settings(arguments: &Arguments, overrides: &[(String, String)]) -> Result<Set
                 Failure::file("write to `logging.audit_file`", value.as_ref(), &error)
             })?;
         }
-        // YAML treats some of these as line breaks, and rejects the others.
-        if value.contains(|c: char| c.is_control() || (c.is_whitespace() && c != ' ')) {
+        check_mounted(key, value)?;
+        if breaks_yaml(value) {
             let message = format!("the value of `{key}` has a line break or a control character");
             return Err(Failure::usage(message).with_help("remove it from --set"));
         }
@@ -142,7 +168,11 @@ fn settings(arguments: &Arguments, overrides: &[(String, String)]) -> Result<Set
 
 /// Checks the settings as the broker in a pod does. Prints every problem before it returns an
 /// error.
-fn check(settings: &Settings, invocation: &Invocation) -> Result<Config, Failure> {
+fn check(
+    rules: Option<&Path>,
+    settings: &Settings,
+    invocation: &Invocation,
+) -> Result<Config, Failure> {
     let of_pod = [
         ("node.id", "1"),
         ("listeners.advertise_client", "pod:4747"),
@@ -153,7 +183,7 @@ fn check(settings: &Settings, invocation: &Invocation) -> Result<Config, Failure
     .map(|(key, value)| (key.to_owned(), value.to_owned()));
     let all: Settings = of_pod.into_iter().chain(settings.clone()).collect();
     let flags = Vec::from_iter(all);
-    Config::load(None, [], &flags).map_err(|errors| {
+    Config::load(rules, [], &flags).map_err(|errors| {
         for error in &errors {
             invocation.output.failure(&config::config_failure(error));
         }
@@ -186,17 +216,27 @@ fn configuration(arguments: &Arguments, settings: &Settings) -> String {
     tables.join("\n\n")
 }
 
-fn kubernetes(arguments: &Arguments, settings: &Settings, grace: Duration) -> String {
+fn kubernetes(
+    arguments: &Arguments,
+    settings: &Settings,
+    identity: &IdentityParts,
+    grace: Duration,
+) -> String {
     let (unsatisfiable, zone_variable) = match arguments.zones {
         true => ("DoNotSchedule", ZONE_VARIABLE),
         false => ("ScheduleAnyway", ""),
     };
+    let is_chosen = settings.contains_key("gateway.tunnel");
+    let tunnel_variable = if is_chosen { "" } else { TUNNEL_VARIABLE };
     let certificates = arguments.certificates();
     // The last two values may themselves contain placeholders, so they are substituted last.
     let values = [
         ("@INTRODUCTION@\n", certificates.introduction.as_str()),
         ("@CERTIFICATE_VARIABLES@\n", certificates.variables),
-        ("@CERTIFICATE_SOURCES@\n", &certificates.sources),
+        (
+            "@CERTIFICATE_SOURCES@\n",
+            &(certificates.sources + identity.source),
+        ),
         ("@NAME@", &arguments.name),
         ("@NAMESPACE@", &arguments.namespace),
         ("@BROKERS@", &arguments.brokers.to_string()),
@@ -204,8 +244,12 @@ fn kubernetes(arguments: &Arguments, settings: &Settings, grace: Duration) -> St
         ("@GRACE_SECONDS@", &grace.as_secs().to_string()),
         ("@UNSATISFIABLE@", unsatisfiable),
         ("@ZONE_VARIABLE@\n", zone_variable),
+        ("@TUNNEL_VARIABLE@\n", tunnel_variable),
         ("@IMAGE@", &arguments.image),
-        ("@CONFIGURATION@", &configuration(arguments, settings)),
+        (
+            "@CONFIGURATION@",
+            &(configuration(arguments, settings) + &identity.rules),
+        ),
     ];
     let fill = |text: String, (mark, value): (&str, &str)| text.replace(mark, value);
     values.into_iter().fold(TEMPLATE.to_owned(), fill)
@@ -271,9 +315,16 @@ mod tests {
             closed: false,
             zones: false,
             tls_secret: None,
+            identity: None,
+            extra_hosts: Vec::new(),
         };
         let settings = settings(&arguments, &[]).unwrap();
-        let text = kubernetes(&arguments, &settings, GRACE_MARGIN);
+        let text = kubernetes(
+            &arguments,
+            &settings,
+            &IdentityParts::default(),
+            GRACE_MARGIN,
+        );
         assert!(
             !text.contains('@') && !text.contains("initial_access"),
             "{text}"
@@ -285,7 +336,12 @@ mod tests {
             zones: true,
             ..arguments
         };
-        let text = kubernetes(&arguments, &settings, GRACE_MARGIN);
+        let text = kubernetes(
+            &arguments,
+            &settings,
+            &IdentityParts::default(),
+            GRACE_MARGIN,
+        );
         assert!(text.contains("DoNotSchedule") && text.contains("- name: QUORATE_NODE__ZONE\n"));
         assert!(super::settings(&arguments, &[("node.zone".into(), "a".into())]).is_err());
     }
