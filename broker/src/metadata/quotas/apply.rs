@@ -8,6 +8,7 @@ use quorate_protocol::{
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::quotas::state::QuotaCommand;
+use crate::metadata::quotas::topic_state::REDRIVE_QUOTA_LEVEL;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::limits::{REPLICAS_DEFAULT, to_usize};
@@ -17,8 +18,6 @@ use crate::quotas::{TopicQuotaTable, topic_quota_name};
 
 /// The feature level from which brokers know topic quotas.
 pub(super) const TOPIC_QUOTA_LEVEL: u16 = 4;
-/// The feature level from which a redrive topic counts as a topic of its dead-letter topic's quota.
-pub(in crate::metadata) const REDRIVE_QUOTA_LEVEL: u16 = 5;
 
 impl State {
     pub(crate) fn change_quota(&mut self, change: &QuotaCommand) -> Result<Effect, MetadataError> {
