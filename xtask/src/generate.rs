@@ -57,6 +57,11 @@ pub(crate) const DERIVED: &[Task<fn() -> Result>] = &[
         action: || test("--test cli http_page_is_fresh"),
     },
     Task {
+        name: "lock-outs",
+        about: "the tables in docs/reference/security.md",
+        action: || test("--test cli lock_out_tables_are_fresh"),
+    },
+    Task {
         name: "clients",
         about: "the tables in docs/reference/clients.md",
         action: || {

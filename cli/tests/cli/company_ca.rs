@@ -76,6 +76,18 @@ impl CompanyCa {
         }
     }
 
+    /// The CA in the files `STEM.pem` and `STEM.key`, to sign its revocation lists.
+    pub(crate) fn load(stem: &Path) -> Self {
+        let [root, key] =
+            ["pem", "key"].map(|kind| fs::read_to_string(stem.with_extension(kind)).unwrap());
+        Self {
+            issuer: Issuer::from_ca_cert_pem(&root, KeyPair::from_pem(&key).unwrap()).unwrap(),
+            serial: next_serial(),
+            root,
+            chain: String::new(),
+        }
+    }
+
     pub(crate) fn intermediate(&self, name: &str, change: impl Fn(&mut CertificateParams)) -> Self {
         let (mut params, key) = (Self::params(name), KeyPair::generate().unwrap());
         change(&mut params);
@@ -195,6 +207,15 @@ impl<'a> CompanyBrokers<'a> {
             gateways,
             _ports: ports,
         }
+    }
+
+    /// Stops the only broker, and starts it again. Its gateway gets another port.
+    pub(crate) fn restart(&mut self) {
+        assert_eq!(self.processes[0].end(Signal::TERM), Some(0));
+        let serve = ["serve", "--json", "--config", "broker-1.toml"];
+        self.processes[0] = JsonProcess::start(&mut self.home.command(&serve));
+        let ready = self.processes[0].event("ready");
+        self.gateways[0] = ready["gateway"].as_str().unwrap().parse().unwrap();
     }
 
     /// Lets the brokers read their files now.

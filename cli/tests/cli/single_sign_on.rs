@@ -18,23 +18,26 @@ use crate::process::{Home, read};
 const RECORDS: &str = "GET /v1/topics/orders/records";
 
 /// The key of an issuer.
-struct IssuerKey(EncodingKey);
+pub(crate) struct IssuerKey(EncodingKey);
 
 impl IssuerKey {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap();
         Self(EncodingKey::from_ec_der(
             pair.to_pkcs8v1().unwrap().as_ref(),
         ))
     }
 
-    /// Makes this the only key in the file.
-    fn publish(&self, file: &Path) {
-        let key = Jwk::from_encoding_key(&self.0, Algorithm::ES256).unwrap();
-        std::fs::write(file, json!({"keys": [key]}).to_string()).unwrap();
+    pub(crate) fn public(&self) -> Jwk {
+        Jwk::from_encoding_key(&self.0, Algorithm::ES256).unwrap()
     }
 
-    fn sign(&self, changes: &Value) -> String {
+    /// Makes this the only key in the file.
+    fn publish(&self, file: &Path) {
+        std::fs::write(file, json!({"keys": [self.public()]}).to_string()).unwrap();
+    }
+
+    pub(crate) fn sign(&self, changes: &Value) -> String {
         jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims(changes), &self.0).unwrap()
     }
 }
@@ -69,13 +72,15 @@ struct SignOnBroker {
 }
 
 impl SignOnBroker {
+    /// Follows the manual, on a cluster that is running.
     fn start() -> Self {
         let (issuer, key) = (Home::new(), IssuerKey::new());
-        key.publish(&issuer.path("jwks.json"));
-        let machine = BrokerMachine::create(&settings(&issuer.path("jwks.json")));
+        let mut machine = BrokerMachine::create("");
         let home = &machine.home;
         home.json(&["topic", "create", "orders"]);
         home.json(&["acl", "allow", "client/shop/*", "consume", "orders"]);
+        key.publish(&issuer.path("jwks.json"));
+        machine.restart_with(&settings(&issuer.path("jwks.json")));
         Self {
             machine,
             key,
@@ -128,15 +133,32 @@ async fn only_a_valid_jwt_is_accepted_until_it_ends() {
         assert!(!body.contains(&token));
     }
 
+    let (home, typed) = (&broker.machine.home, "client/shop/Anna.O'Neil");
+    let capitals = broker.holder_of(&json!({"email": "Anna.O'Neil@example.org"}));
+    assert_eq!(capitals.request(RECORDS, "").await.0, 200);
+    let spelling = "client/shop/_/_anna._o_27_neil";
+    let refused = home.run(&["cert", "revoke", typed, "--ban"]);
+    assert!(
+        refused.code != 0 && refused.stderr.contains(spelling),
+        "{refused:?}"
+    );
+    home.json(&["cert", "revoke", spelling, "--ban"]);
+    assert_eq!(capitals.request(RECORDS, "").await.0, 401);
+
     let revoked = anna.follow(RECORDS).await;
+    let of_fast_clock = broker.holder_of(&json!({"iat": get_current_timestamp() + 60}));
     broker
         .machine
         .home
         .json(&["cert", "revoke", "client/shop/anna"]);
     assert!(revoked.await.contains("was revoked"));
     assert_eq!(anna.request(RECORDS, "").await.0, 401);
-    let later = broker.holder_of(&json!({"iat": get_current_timestamp() + 1}));
-    assert_eq!(later.request(RECORDS, "").await.0, 200);
+    assert_eq!(of_fast_clock.request(RECORDS, "").await.0, 401);
+    quorate_tests::eventually("a token from after the revocation", async || {
+        let later = broker.holder_of(&json!({"iat": get_current_timestamp() + 60}));
+        (later.request(RECORDS, "").await.0 == 200).then_some(())
+    })
+    .await;
 
     assert!(expiring.await.contains("have expired"));
     assert!(get_current_timestamp() >= now + 5);
@@ -211,6 +233,13 @@ fn check_finds_mistakes_in_the_single_sign_on() {
     };
     let accepted = check(&good);
     assert_eq!(accepted.code, 0, "{}", accepted.stderr);
+    let mixed = json!({"keys": [{}, IssuerKey::new().public()]});
+    std::fs::write(home.path("mixed.json"), mixed.to_string()).unwrap();
+    let warned = check(&good.replace("jwks.json", "mixed.json"));
+    assert!(
+        warned.code == 0 && warned.stderr.contains("ignored: key 1"),
+        "{warned:?}"
+    );
     let (section, rules) = good.split_at(good.find("[[identity]]").unwrap());
     for (settings, cause) in [
         (good.replace("audience", "#"), "needs gateway.jwt.audience"),
