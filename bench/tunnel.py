@@ -66,8 +66,8 @@ def carry(source: int, target: int) -> None:
 @contextmanager
 def long_link() -> Iterator[str]:
     """Yields the command prefix that runs a program at the far end."""
-    far = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec cat"], stdin=-1, stdout=-1)
-    with far:
+    holder = ["unshare", "--net", "sh", "-c", "echo; exec cat"]
+    with subprocess.Popen(holder, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as far:
         if far.stdout:
             far.stdout.readline()
         enter = f"nsenter --net --target {far.pid}"
@@ -98,7 +98,9 @@ def three_brokers(runner: Runner) -> Iterator[Cluster]:
             setup = "cluster create bench --dir"
             if number > 0:
                 setup = f"join {runner.json('cert token --role broker')['token']} --out"
-            made = runner.json(f"{setup} b{number} --advertise {BROKERS} --port {4747 + 10 * number}")
+            made = runner.json(
+                f"{setup} b{number} --advertise {BROKERS} --port {4747 + 10 * number}"
+            )
             serve = f"serve --config {made['config']} --init --set logging.level=error"
             running.enter_context(runner.beside(serve))
         cluster = Cluster(runner, runner.json("ctx list")["current"], [])
@@ -106,10 +108,20 @@ def three_brokers(runner: Runner) -> Iterator[Cluster]:
         yield cluster
 
 
+def options(way: str) -> str:
+    return " ".join(f"--set {key}={value}" for key, value in WAYS[way].items())
+
+
+def reading_rate(runner: Runner, way: str) -> float:
+    """MB/s of a new subscriber that reads 20 MB, with the time to connect."""
+    return 20 / runner.run(f"sub stored --from earliest --count 200 {options(way)}").seconds
+
+
 def rate(runner: Runner, way: str, seconds: int) -> float:
     """MB/s of one producer with messages of 1 KiB."""
-    settings = " ".join(f"--set {key}={value}" for key, value in WAYS[way].items())
-    load = f"bench pub --replicas 3 --in-flight 4096 --warmup 2s --duration {seconds}s {settings}"
+    load = (
+        f"bench pub --replicas 3 --in-flight 4096 --warmup 2s --duration {seconds}s {options(way)}"
+    )
     return float(runner.json(load)["results"]["mb_per_s"])
 
 
@@ -167,13 +179,17 @@ def main() -> None:
     # Only in the namespaces of isolated.py may this change the network.
     if not 2 <= len(sys.argv) <= 4 or os.getpid() != 1:
         sys.exit(__doc__)
-    seconds, runs = [*map(int, sys.argv[2:]), *(5, 3)[len(sys.argv) - 2 :]]
+    seconds = int(sys.argv[2]) if len(sys.argv) > 2 else 4
+    runs = int(sys.argv[3]) if len(sys.argv) > 3 else 3
     shell("ip link set lo mtu 1500")
     with temporary_runner(sys.argv[1]) as runner, long_link() as enter:
         with three_brokers(runner) as cluster:
             far = far_runner(runner, enter)
-            compare("loopback, MB/s", runs, lambda way: rate(runner, way, seconds))
-            share = compare("40 ms, MB/s", runs, lambda way: rate(far, way, seconds))
+            compare("loopback, publishing, MB/s", runs, lambda way: rate(runner, way, seconds))
+            share = compare("40 ms, publishing, MB/s", runs, lambda way: rate(far, way, seconds))
+            cluster.json("topic create stored --partitions 1 --replicas 3")
+            runner.run(f"pub stored {'x' * 100_000} --count 200")
+            compare("40 ms, reading, MB/s", runs, lambda way: reading_rate(far, way))
             cluster.json("topic create shared --partitions 1 --replicas 3")
             what = "40 ms, ms of a small message beside a saturating producer"
             delay = compare(what, runs, lambda way: latency(runner, enter, way, seconds))

@@ -233,6 +233,16 @@ catalogue! {
     retries: Counter = Counter::default(),
     /// First packets of connections that were dropped unanswered, by `reason`: busy, rate.
     initials_dropped: Labelled<Counter> = Labelled::default(),
+    /// Open tunnels at this broker's gateway.
+    tunnels: Gauge = Gauge::default(),
+    /// Tunnels that the gateway has refused, by `reason`: source_rate, tls, certificate,
+    /// unknown_broker, principal_limit, unreachable, broker_limit, broker_rate.
+    tunnels_refused: Labelled<Counter> = Labelled::default(),
+    /// Tunnels that have ended, by `reason`: ended, certificate, protocol, timeout, shutdown.
+    tunnels_closed: Labelled<Counter> = Labelled::default(),
+    /// Bytes from brokers that were dropped because the client of a tunnel was slower. QUIC sends
+    /// them again.
+    tunnel_dropped_bytes: Counter = Counter::default(),
     /// Rejected certificates, by `reason`: tls, certificate, identity, role.
     auth_failures: Labelled<Counter> = Labelled::default(),
     /// Start of the validity of this broker's certificate in seconds since the Unix epoch, by

@@ -4,7 +4,8 @@
 //! UDP sends that the kernel accepts, how often packets are acknowledged, congestion control,
 //! addresses without their secrets, and trace contexts.
 //!
-//! It opens no socket and reads no clock: sockets and the time are arguments.
+//! It also has the rules of dialling. Sockets and the time are arguments; the only socket that it
+//! opens is the probe that explains a silent address.
 #![forbid(unsafe_code)]
 
 mod acknowledgements;
@@ -18,7 +19,12 @@ mod machine_socket;
 #[doc(hidden)]
 pub mod platform;
 mod revocation_lists;
+mod routes;
+mod sources;
 mod trace_context;
+#[doc(hidden)]
+pub mod tunnel;
+mod unreached;
 
 pub use crate::acknowledgements::{acknowledgements, client_acknowledgements};
 pub use crate::address::without_secrets;
@@ -30,7 +36,13 @@ pub use crate::congestion::{Congestion, initial_window};
 pub use crate::machine_socket::machine_socket;
 #[doc(hidden)]
 pub use crate::revocation_lists::{ListSet, RevocationLists};
+#[doc(hidden)]
+pub use crate::routes::{DialFailure, Lookup, NameDialer, Resolver, SourcePort, system_lookup};
+#[doc(hidden)]
+pub use crate::sources::{RecentSources, SourceKey};
 pub use crate::trace_context::TraceContext;
+#[doc(hidden)]
+pub use crate::unreached::{Cause, Unreached, any_source};
 
 #[cfg(test)]
 mod tests;

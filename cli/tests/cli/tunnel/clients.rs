@@ -89,88 +89,87 @@ fn use_cluster(home: &Home, name: &str, way: &str) {
 
 #[quorate_tests::test]
 fn everything_works_without_udp_and_names() {
+    // Each has its own cluster, because a rolling restart mostly waits.
+    std::thread::scope(|scope| {
+        for name in ["port", "balancer", "proxy"] {
+            scope.spawn(move || check_way(name));
+        }
+    });
+}
+
+fn check_way(name: &str) {
     let (cluster, standby) = (TunnelCluster::start(3, &[]), TunnelCluster::start(1, &[]));
     let (forwarder, home) = (Forwarder::start(), Home::new());
     let (own, other) = (files(&cluster), files(&standby));
-    // From here on, commands and new listeners have a network with no way out.
+    // From here on, the commands and listeners of this thread have a network with no way out.
     let _network = match Network::build(0) {
         Ok(network) => network,
         Err(why) => return could_not_run("everything_works_without_udp_and_names", &why),
     };
-    let port = forwarder.listen(vec![cluster.address(1, "gateway")], false);
-    let balancer = forwarder.listen(cluster.gateways(), false);
-    let proxy = forwarder.listen(cluster.gateways(), true);
-    let through = |proxy| format!("--set client.tunnel={BEHIND_PROXY} --set client.proxy={proxy}");
-    let ways = [
-        ("port", format!("--set client.tunnel={port}")),
-        (
-            "balancer",
-            format!("--set client.tunnel={balancer} --set client.transport=tcp"),
-        ),
-        ("proxy", through(format!("http://me:s3cr%40t@{proxy}"))),
-    ];
-    let to_standby = forwarder.listen(standby.gateways(), false);
-    succeed(
-        &home,
-        &format!("ctx add standby {other} --set client.tunnel={to_standby}"),
+    let mut gateways = cluster.gateways();
+    gateways.truncate(if name == "port" { 1 } else { 3 });
+    let entry = forwarder.listen(gateways, name == "proxy");
+    let proxy = |password| format!("--set client.proxy=http://me:{password}@{entry}");
+    let way = match name {
+        "port" => format!("--set client.tunnel={entry}"),
+        "balancer" => format!("--set client.tunnel={entry} --set client.transport=tcp"),
+        _ => format!("--set client.tunnel={BEHIND_PROXY} {}", proxy("s3cr%40t")),
+    };
+    let to_standby = format!(
+        "--set client.tunnel={}",
+        forwarder.listen(standby.gateways(), false)
     );
+    succeed(&home, &format!("ctx add {name} {own} {way}"));
+    succeed(&home, &format!("ctx add standby {other} {to_standby}"));
     let named = |id| format!("localhost:{}", cluster.address(id, "client").port());
     (1..=3).for_each(|id| cluster.advertise(id, &named(id)));
-    for (name, way) in &ways {
-        succeed(&home, &format!("ctx add {name} {own} {way}"));
-        let restarted = succeed(
-            &home,
-            &format!("cluster restart --rolling --json --context {name}"),
-        );
-        assert_eq!(restarted.lines().count(), 3, "{restarted}");
-        use_cluster(&home, name, way);
-    }
-    let status = succeed(&home, "cluster status --json --context port");
+    let restarted = succeed(&home, "cluster restart --rolling --json");
+    assert_eq!(restarted.lines().count(), 3, "{restarted}");
+    use_cluster(&home, name, &way);
+    let status = run(&home, &format!("cluster status --json --context {name}")).stdout;
     assert!((1..=3).all(|id| status.contains(&named(id))), "{status}");
-    let direct = |server| format!("{own} --set client.tunnel= --servers {server}");
-    let unreachable = cluster.address(1, "client").to_string();
-    check_errors(
-        &home,
-        [
+    let direct = |server| format!("--set client.tunnel= --servers {server}");
+    let impatient = format!(
+        "{} --set client.connect_timeout_ms=200",
+        cluster.address(1, "client")
+    );
+    let errors = match name {
+        "port" => vec![
             (direct(named(1)), "cannot resolve"),
+            (direct(impatient), "client.tunnel"),
+        ],
+        "balancer" => vec![(to_standby, "was not accepted")],
+        _ => vec![
+            (proxy("s3cr-wrong"), "status 407"),
             (
-                direct(unreachable) + " --set client.connect_timeout_ms=200",
-                "client.tunnel",
-            ),
-            (
-                through(format!("http://me:s3cr-wrong@{proxy}")),
-                "status 407",
-            ),
-            (
-                "--context proxy --set client.verify=host".to_owned(),
+                "--set client.verify=host".to_owned(),
                 "gateway.invalid:443 was not accepted",
             ),
-            (
-                format!("--context port --set client.tunnel={to_standby}"),
-                "was not accepted",
-            ),
         ],
-    );
+    };
+    check_errors(&home, name, errors);
 }
 
 /// Each set of options must fail with its text. No output may have a proxy's password.
-fn check_errors(home: &Home, cases: impl IntoIterator<Item = (String, &'static str)>) {
+fn check_errors(home: &Home, context: &str, cases: Vec<(String, &str)>) {
     let without_password = |line: &str| {
         let ran = run(home, &format!("-vvv {line}"));
         assert!(!format!("{ran:?}").contains("s3cr"), "{ran:?}");
         ran
     };
     for (options, expected) in cases {
-        let ran = without_password(&format!("topic list {options}"));
+        let ran = without_password(&format!("topic list --context {context} {options}"));
         assert!(ran.code != 0 && ran.stderr.contains(expected), "{ran:?}");
     }
+    let shown = without_password(&format!("ctx show {context}"));
+    assert!(shown.stdout.contains("client.tunnel"), "{shown:?}");
+    let doctor = without_password(&format!("doctor --context {context}"));
     assert!(
-        without_password("ctx show proxy")
+        doctor
             .stdout
-            .contains("client.proxy")
+            .contains("broker 3 answers through the tunnel"),
+        "{doctor:?}"
     );
-    let doctor = without_password("doctor --context proxy");
-    assert!(doctor.stdout.contains("tunnel"), "{doctor:?}");
 }
 
 /// Publishes numbers from 0 until `stop` is set, and returns how many.
