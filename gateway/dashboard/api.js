@@ -42,9 +42,12 @@ export async function request(path, options) {
     });
   }
   if (response.ok) return response;
-  // The gateway redirects none of these requests. A login proxy does, when its session has ended.
-  if (response.type === "opaqueredirect") throw new Problem(401, { code: PROXY_LOGIN, detail: "The login at the proxy has ended." });
-  throw new Problem(response.status, await response.json().catch(() => ({})));
+  // A login proxy redirects when its session has ended, or sends a 401 without a `code`.
+  const body = await response.json().catch(() => null) ?? {};
+  if (response.type === "opaqueredirect" || (response.status === 401 && !body.code && !body.error?.code)) {
+    throw new Problem(401, { code: PROXY_LOGIN, detail: "The login at the proxy has ended." });
+  }
+  throw new Problem(response.status, body);
 }
 
 export const groupPath = (group) => `/v1/groups/${encodeURIComponent(group)}`;

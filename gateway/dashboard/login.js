@@ -10,6 +10,8 @@ export function Login({ loggedOut, problem }) {
         <h1 tabindex="-1">Your login is not accepted</h1>
         <p class="reason">${problem.message}</p>
         <button class="main" onClick=${() => location.reload()}>Log in again</button>
+        ${problem.code !== PROXY_LOGIN && html`<p class="quiet">If this page returns, your login proxy still sends the same token. Log out
+          there first: with oauth2-proxy, at <a href="/oauth2/sign_out">/oauth2/sign_out</a>.</p>`}
       </main>`;
   }
   return html`

@@ -5,6 +5,7 @@
 use quorate_protocol::{Access, Permission};
 
 use crate::auth::actions::{ALL, Actions, CONSUME, FILL, MONITOR, SEE, comes_with_backup, needed};
+use crate::auth::escaped_name::spelling_hint;
 use crate::auth::identity::{Principal, Role};
 use crate::auth::permission::permits;
 
@@ -352,9 +353,9 @@ pub fn check_principals(text: &str) -> Result<(), String> {
     if fits && start.bytes().all(allowed) {
         return Ok(());
     }
-    let text = text.escape_debug();
+    let (hint, text) = (spelling_hint(text), text.escape_debug());
     Err(format!(
-        "`{text}` is no principal: write client/NAME, admin/NAME, a beginning such as client/team-a/*, or *"
+        "`{text}` is no principal: write client/NAME, admin/NAME, a beginning such as client/team-a/*, or *{hint}"
     ))
 }
 

@@ -29,6 +29,7 @@ pub struct Certificate {
     common_names: Vec<String>,
     issuer: String,
     is_authority: bool,
+    may_sign: bool,
     not_before: Duration,
     not_after: Duration,
     issued: Duration,
@@ -59,6 +60,9 @@ impl Certificate {
                 _ => {}
             }
         }
+        let usage = certificate.key_usage().ok().flatten();
+        let may_sign =
+            usage.is_some_and(|usage| usage.value.key_cert_sign() || usage.value.crl_sign());
         let validity = certificate.validity();
         let not_before = unix_time(validity.not_before.timestamp());
         let mut issuers = certificate.issuer().iter_common_name();
@@ -72,6 +76,7 @@ impl Certificate {
             common_names: common_names.collect(),
             issuer: certificate.issuer().to_string(),
             is_authority: certificate.is_ca(),
+            may_sign,
             not_before,
             issued: not_before + quorate_certs::backdated_by(issuer.unwrap_or_default()),
             serial: hex(certificate.raw_serial()),
@@ -109,6 +114,19 @@ impl Certificate {
     /// Whether it is the certificate of a CA.
     pub(crate) const fn is_authority(&self) -> bool {
         self.is_authority
+    }
+
+    /// Why it is no X.509-SVID, which alone may carry a SPIFFE ID (section 5.2 of that standard).
+    pub(crate) const fn svid_problem(&self) -> Option<&'static str> {
+        if self.uri_names.len() > 1 {
+            Some("a certificate with a SPIFFE ID must have no other URI")
+        } else if self.may_sign {
+            Some(
+                "a certificate with a SPIFFE ID must not have the key usage keyCertSign or cRLSign",
+            )
+        } else {
+            None
+        }
     }
 
     /// The first moment the certificate is valid, since the Unix epoch.

@@ -8,10 +8,13 @@ use quorate_protocol::internal::mix_bits;
 use thiserror::Error;
 
 use crate::auth::certificate::Certificate;
+use crate::auth::escaped_name::spelling_hint;
 
 const SCHEME: &str = "spiffe://";
 const URI_BYTES_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 128;
+/// How much of a refused name an error shows, so that it fits the reason of a close.
+const SHOWN_CHARACTERS_MAX: usize = 128;
 
 /// Why a certificate names no principal of this cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -28,7 +31,10 @@ pub enum IdentityError {
         domain: TrustDomain,
     },
     /// The name does not have the required form.
-    #[error("the certificate's name {uri:?} is not accepted: {reason}")]
+    #[error(
+        "the certificate's name {uri:?} is not accepted: {reason}{}",
+        hint_for(uri)
+    )]
     Form {
         /// The name, shortened.
         uri: String,
@@ -254,6 +260,12 @@ impl Principal {
     pub fn key(&self) -> PrincipalKey {
         PrincipalKey(stable_hash(self.to_string().bytes()))
     }
+
+    /// The id of the join token that this principal holds.
+    pub(crate) fn join_token(&self) -> Option<u64> {
+        let id = u64::from_str_radix(self.name(), 16).ok();
+        id.filter(|_| self.role() == Role::Join)
+    }
 }
 
 impl fmt::Display for Principal {
@@ -297,9 +309,18 @@ fn check_segment(segment: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
+/// A URI that was shortened gets no hint, which would name another principal.
+fn hint_for(uri: &str) -> String {
+    let name = uri
+        .splitn(4, '/')
+        .nth(3)
+        .filter(|_| uri.len() < SHOWN_CHARACTERS_MAX);
+    name.map(spelling_hint).unwrap_or_default()
+}
+
 fn form(uri: &str, reason: &'static str) -> IdentityError {
     IdentityError::Form {
-        uri: uri.chars().take(64).collect(),
+        uri: uri.chars().take(SHOWN_CHARACTERS_MAX).collect(),
         reason,
     }
 }

@@ -5,20 +5,30 @@
 //! ambiguous, no later rule is tried.
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::audit::CredentialOrigin;
 use crate::auth::certificate::Certificate;
+use crate::auth::escaped_name::escaped;
 use crate::auth::identity::{IdentityError, Principal, TrustDomain, stable_hash};
+use crate::auth::known_cas::KnownCas;
 use crate::config::{IdentityRule, NameMapping, NameSource};
 
 /// Names that an error lists, and the characters of each, so that it fits the reason of a close.
 const SHOWN_NAMES_MAX: usize = 4;
 const SHOWN_CHARACTERS_MAX: usize = 80;
+/// The claims whose text is a list of words (RFC 8693, 4.2).
+const WORD_LISTS: [&str; 2] = ["scope", "scp"];
 
 /// The CAs in the `ca_file` of a rule.
 pub(crate) trait RuleAuthority: fmt::Debug + Send + Sync {
     /// Verifies a chain of DER certificates, the holder's first. The error is the cause.
     fn verify(&self, chain: &[&[u8]]) -> Result<(), String>;
+
+    /// The last Unix time at which a chain verifies, if it does so now.
+    fn trusted_until(&self, _chain: &[&[u8]]) -> Duration {
+        Duration::MAX
+    }
 
     /// The certificates of the CAs, in an order that does not depend on the file.
     fn content(&self) -> &[u8];
@@ -29,6 +39,36 @@ pub(crate) trait RuleAuthority: fmt::Debug + Send + Sync {
 pub(crate) struct LoadedRule {
     pub(crate) rule: IdentityRule,
     pub(crate) authority: Option<Box<dyn RuleAuthority>>,
+    /// The CAs with name constraints in its `ca_file` and its `trusted_files`, in DER. A holder
+    /// need not present them.
+    pub(crate) constrained: Vec<Vec<u8>>,
+}
+
+impl LoadedRule {
+    /// Why the certificate may not carry the name that this rule has matched.
+    fn objection(&self, name: &str, certificate: &Certificate, chain: &[&[u8]]) -> Option<String> {
+        match self.rule.from {
+            NameSource::Uri if name.starts_with("spiffe://") => {
+                certificate.svid_problem().map(str::to_owned)
+            }
+            // The TLS library applies name constraints only to alternative names.
+            NameSource::CommonName if is_like_host(name) => {
+                let trusted = KnownCas::parse(self.constrained.iter().map(Vec::as_slice));
+                let ca = trusted.forbidding(name, &KnownCas::parse(chain.iter().copied()))?;
+                Some(format!(
+                    "a name constraint of the CA {} does not permit it",
+                    shortened(&ca)
+                ))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Whether a common name ends in a domain, and is no e-mail address.
+fn is_like_host(name: &str) -> bool {
+    let last_label = name.rsplit_once('.').map(|(_, label)| label);
+    last_label.is_some_and(|label| !label.contains(' ')) && !name.contains('@')
 }
 
 /// The `[[identity]]` rules of a broker. Without any, a certificate must name its principal itself.
@@ -102,6 +142,35 @@ impl IdentityRules {
         rules.map(|loaded| loaded.rule.clone()).collect()
     }
 
+    /// The rules that give more than their author may think: each problem, and the next step.
+    pub(crate) fn warnings(&self) -> Vec<(String, String)> {
+        let mut warnings = Vec::new();
+        for LoadedRule {
+            rule, authority, ..
+        } in &self.rules
+        {
+            let place = format!("[[identity]] ({})", rule.source);
+            if let NameMapping::Pattern { pattern, principal } = &rule.mapping
+                && let Some((first, second)) = principal.ambiguous_pair(pattern)
+            {
+                warnings.push((
+                    format!("{place} can give two names one principal, because `{principal}` does not show where {{{first}}} ends and {{{second}}} begins"),
+                    "separate them with `/`, and change the access rules to match".to_owned(),
+                ));
+            }
+            let cas = authority
+                .as_ref()
+                .map(|found| KnownCas::parse_all(found.content()));
+            if let Some((above, below)) = cas.and_then(|cas| cas.nested_pair()) {
+                warnings.push((
+                    format!("{place} accepts every CA below `{above}`, not only `{below}`, because its ca_file has both"),
+                    "keep only the CAs that may issue these certificates in that file".to_owned(),
+                ));
+            }
+        }
+        warnings
+    }
+
     /// The principal of a certificate. `chain` is what its holder has presented, as DER, beginning
     /// with that certificate. The caller verifies it against the CAs of the port.
     ///
@@ -144,7 +213,27 @@ impl IdentityRules {
             NameSource::Dns,
             NameSource::Email,
         ];
-        self.map(&names, &check, &sources)
+        let found = self.map(&names, &check, &sources)?;
+        let mut rules = (1..).zip(&self.rules);
+        let Some((rule, loaded)) = rules.find(|(rule, _)| Some(*rule) == found.rule) else {
+            unreachable!("a rule has given the principal");
+        };
+        match loaded.objection(&found.name, certificate, &chain) {
+            Some(cause) => Err(IdentityError::Rule {
+                rule,
+                name: shortened(&found.name),
+                cause,
+            }),
+            None => Ok(found),
+        }
+    }
+
+    /// The last Unix time at which the `ca_file` of the rule that has identified a chain accepts
+    /// it.
+    pub(crate) fn trusted_until(&self, found: &Identified, chain: &[&[u8]]) -> Duration {
+        let rule = found.rule.and_then(|number| self.rules.get(number - 1));
+        let authority = rule.and_then(|loaded| loaded.authority.as_ref());
+        authority.map_or(Duration::MAX, |cas| cas.trusted_until(chain))
     }
 
     /// Like [`Self::of_certificate`], for the text of a certificate file.
@@ -171,9 +260,20 @@ impl IdentityRules {
             NameSource::Claim(name) => claim(name),
             _ => Vec::new(),
         };
+        let has = |name: &str, value: &str| {
+            let has_word = |text: &str| {
+                WORD_LISTS.contains(&name) && text.split(' ').any(|word| word == value)
+            };
+            claim(name)
+                .iter()
+                .any(|text| text == value || has_word(text))
+        };
         let check = |loaded: &LoadedRule| {
             let mut required = loaded.rule.require.iter();
-            match required.find(|(name, value)| !claim(name).contains(value)) {
+            match required.find(|(name, value)| !has(name, value)) {
+                Some((name, _)) if claim(name).is_empty() => Err(format!(
+                    "the token has no value in the claim {name}, which it requires"
+                )),
                 Some((name, _)) => {
                     Err(format!("the claim {name} lacks the value that it requires"))
                 }
@@ -259,7 +359,9 @@ impl IdentityRules {
             NameMapping::Pattern { pattern, principal } => {
                 let name = rule.from.normalized(name);
                 match principal.fill(&pattern.captures(&name)?) {
-                    Ok(principal) => Some(principal),
+                    // The name of a broker is that in its configuration, which is never escaped.
+                    Ok(principal) if principal.starts_with("broker/") => Some(principal),
+                    Ok(principal) => Some(escaped(&principal).unwrap_or(principal)),
                     Err(name) => unreachable!("the pattern of a checked rule has {name}"),
                 }
             }
@@ -339,6 +441,7 @@ mod tests {
                 Box::new(NamedAuthority(name)) as Box<dyn RuleAuthority>
             }),
             rule,
+            constrained: Vec::new(),
         };
         let loaded = configured(text).into_iter().map(load).collect();
         IdentityRules::new(TrustDomain::parse("prod").unwrap(), loaded)
@@ -358,6 +461,7 @@ mod tests {
         for (kind, name) in names.split(' ').filter_map(|name| name.split_once('=')) {
             let alternative = name.try_into().unwrap();
             match kind {
+                "signs" => params.key_usages.push(rcgen::KeyUsagePurpose::KeyCertSign),
                 "cn" => params.distinguished_name.push(DnType::CommonName, name),
                 "uri" => params.subject_alt_names.push(SanType::URI(alternative)),
                 "dns" => params.subject_alt_names.push(SanType::DnsName(alternative)),
@@ -377,7 +481,7 @@ mod tests {
         for (issuer, names, expected) in [
             (
                 "apps",
-                "uri=a:b uri=spiffe://example.org/ns/t/sa/a",
+                "uri=spiffe://example.org/ns/t/sa/a",
                 "Some(1) client/t/a",
             ),
             (
@@ -394,6 +498,17 @@ mod tests {
                 "apps",
                 "dns=B.APPS.example.org dns=b.apps.example.org",
                 "Some(3) client/b",
+            ),
+            (
+                "apps",
+                "uri=spiffe://example.org/ns/t/sa/Web",
+                "Some(1) client/t/_/_web",
+            ),
+            ("ops", "cn=A.ops.example.org", "Some(2) admin/_/_a"),
+            (
+                "apps",
+                "email=o'neil+x@example.org",
+                "Some(4) client/o_/_27neil_2bx",
             ),
             ("apps", "email=a.b@EXAMPLE.org", "Some(4) client/a.b"),
             ("ops", "uri=spiffe://prod/broker/a", "Some(5) broker/a"),
@@ -430,8 +545,18 @@ mod tests {
             ),
             (
                 "ops",
-                "cn=A.ops.example.org dns=a.apps.example.org",
-                "\"admin/A\" is no principal",
+                "email=a..b@example.org",
+                "\"client/a..b\" is no principal",
+            ),
+            (
+                "apps",
+                "uri=a:b uri=spiffe://example.org/ns/t/sa/a",
+                "no other URI",
+            ),
+            (
+                "apps",
+                "signs= uri=spiffe://example.org/ns/t/sa/a",
+                "keyCertSign",
             ),
             (
                 "apps",
@@ -471,13 +596,78 @@ mod tests {
             "Some(8) client/c"
         );
         assert_eq!(map(&[("email", "c@EXAMPLE.org")]), "Some(8) client/c");
-        assert!(map(&[("email", "C@example.org")]).contains("is no principal"));
+        assert_eq!(map(&[("email", "C@example.org")]), "Some(8) client/_/_c");
+        assert!(map(&[("email", "\u{e9}@example.org")]).contains("is no principal"));
+        let capitals = |count| map(&[("email", &format!("{}@example.org", "A".repeat(count)))]);
+        assert!(capitals(63).starts_with("Some(8)") && capitals(64).contains("longer than 128"));
+        assert!(map(&[sub]).contains("no value in the claim groups"));
         assert!(map(&[sub, shop]).contains("the claim groups lacks"));
         let error = map(&[("sub", "spiffe://prod/client/a")]);
         assert!(
             error.ends_with("names: jwt:sub \"spiffe://prod/client/a\""),
             "{error}"
         );
+    }
+
+    #[test]
+    fn only_a_scope_is_a_list_of_words() {
+        for (claim, value, is_accepted) in [
+            ("scope", "read write", true),
+            ("scp", "write", true),
+            ("scope", "read writer", false),
+            ("groups", "no write", false),
+        ] {
+            let rule = format!(
+                "from = 'jwt:sub', match = 'a', principal = 'client/a', require = {{ {claim} = 'write' }}"
+            );
+            let values = |name: &str| vec![if name == claim { value } else { "a" }.to_owned()];
+            let found = rules(&format!("identity = [{{ {rule} }}]")).of_claims(&values);
+            assert_eq!(found.is_ok(), is_accepted, "{claim}: {value}");
+        }
+    }
+
+    #[test]
+    fn subjects_keep_their_principals_and_never_share_one() {
+        let rules = rules(
+            "identity = [{ from = 'jwt:sub', match = '{a}:{b}', principal = 'client/{a}/{b}' }]",
+        );
+        let principal = |subject: &str| {
+            let found = rules.of_claims(&|_| vec![subject.to_owned()]);
+            found.unwrap().principal.short_name()
+        };
+        // Few characters, so that subjects look like each other's escapes.
+        let pieces = ["", "_", "a", "A", "+", "2b", "'"];
+        let pairs = pieces.map(|first| pieces.map(|second| format!("{first}{second}")));
+        let parts = std::collections::BTreeSet::from_iter(pairs.concat());
+        let parts = || parts.iter().filter(|part| !part.is_empty());
+        let mut principals = std::collections::BTreeSet::new();
+        for (first, second) in parts().flat_map(|first| parts().map(move |second| (first, second)))
+        {
+            let (plain, found) = (
+                format!("client/{first}/{second}"),
+                principal(&format!("{first}:{second}")),
+            );
+            assert_eq!(found == plain, !plain.contains(['A', '+', '\'']), "{plain}");
+            assert!(principals.insert(found), "{plain}");
+        }
+    }
+
+    #[test]
+    fn ambiguous_principal_gets_a_warning() {
+        for (from, pattern, principal, is_ambiguous) in [
+            ("uri", "a://b/{x}/{y}", "{x}-{y}", true),
+            ("uri", "a://b/{x}/{y}", "{x}.{y}", true),
+            ("dns", "{x}.{y}.org", "{x}{y}", true),
+            ("dns", "{x}-{y}.org", "{y}-{x}", false),
+            ("dns", "{x}-{y}.org", "{x}-{y}", false),
+            ("dns", "{x}.{y}.org", "{y}.{x}", false),
+            ("uri", "a://b/{x}/{y}", "{x}/a-{y}", false),
+        ] {
+            let rule =
+                format!("from = '{from}', match = '{pattern}', principal = 'client/{principal}'");
+            let warnings = rules(&format!("identity = [{{ {rule} }}]")).warnings();
+            assert_eq!(warnings.len(), usize::from(is_ambiguous), "{rule}");
+        }
     }
 
     #[test]

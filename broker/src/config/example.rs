@@ -47,6 +47,7 @@ const IDENTITY: &str = r#"
 #match = "{name}@example.org"
 #principal = "admin/{name}"
 # The rule applies only to tokens in which each of these claims has or lists this value. Required for admin.
+# A dot leads into a nested claim, as in realm_access.roles. The claims scope and scp are lists of words.
 #require = { groups = "platform" }
 "#;
 

@@ -111,6 +111,8 @@ pub(crate) struct IdentityRule {
     pub(crate) mapping: NameMapping,
     /// The rule applies only to chains that verify against the CAs in this file.
     pub(crate) ca_file: Option<PathBuf>,
+    /// For a common name: the CA files in `[tls]`, whose name constraints apply to it.
+    pub(crate) trusted_files: Vec<(&'static str, PathBuf)>,
     /// The rule applies only to tokens in which each of these claims has this value.
     pub(crate) require: Vec<(String, String)>,
     pub(crate) source: SettingSource,
@@ -158,6 +160,7 @@ impl RawRule {
             },
             from,
             ca_file: self.ca_file()?,
+            trusted_files: Vec::new(),
             require: self.require()?,
             source: self.source.clone(),
         };
@@ -225,6 +228,9 @@ impl RawRule {
             let Some(claim) = field.key.strip_prefix(REQUIRE) else {
                 continue;
             };
+            if required.iter().any(|(known, _)| known == claim) {
+                return Err(self.invalid(&field.key, "it is set twice"));
+            }
             let value = match &field.value {
                 RawValue::Other(word) if word == "true" || word == "false" => word.as_str(),
                 _ => self.text(&field.key, "")?,
@@ -465,6 +471,14 @@ mod tests {
             let error = parse_rules(text).unwrap_err()[0].to_string();
             assert!(error.contains("[[identity]]"), "{error}");
         }
+    }
+
+    #[test]
+    fn nested_claim_needs_no_quotes() {
+        let rule = "identity = [{ from = 'jwt:sub', match = 'a', principal = 'admin/a', require";
+        let parse = |claims| parse_rules(&format!("{rule} = {{ {claims} }} }}]")).unwrap();
+        assert!(are_equal(&parse("a.b.c = 'd'"), &parse("'a.b.c' = 'd'")));
+        assert!(parse_rules(&format!("{rule} = {{ a = {{}} }} }}]")).is_err());
     }
 
     #[test]

@@ -109,6 +109,28 @@ impl NamePattern {
         rest.is_empty().then_some(captures)
     }
 
+    /// Two neighbouring placeholders of a principal whose values, which `pattern` matches, can both
+    /// contain the text between them.
+    pub(crate) fn ambiguous_pair(&self, pattern: &Self) -> Option<(&str, &str)> {
+        let can_contain = |name: &str, text: &str| {
+            let mut matching = (1..).zip(&pattern.placeholders);
+            matching.any(|(number, found)| {
+                let ends_there =
+                    number < pattern.placeholders.len() && text.contains(&found.suffix);
+                let spans_labels = found.is_label && text.contains('.');
+                found.name == name && !ends_there && !spans_labels && !text.contains(SEPARATORS)
+            })
+        };
+        let mut pairs = self
+            .placeholders
+            .iter()
+            .zip(self.placeholders.iter().skip(1));
+        let (first, second) = pairs.find(|(first, second)| {
+            can_contain(&first.name, &first.suffix) && can_contain(&second.name, &first.suffix)
+        })?;
+        Some((&first.name, &second.name))
+    }
+
     /// The text with each placeholder replaced. The error is the name of one that has no value.
     pub(crate) fn fill(&self, captures: &[(&str, &str)]) -> Result<String, &str> {
         let mut text = self.prefix.clone();

@@ -99,6 +99,9 @@ impl TomlSource<'_> {
                 DeValue::Table(inner) if sections().contains(&key.as_str()) => {
                     self.fields(inner, &format!("{key}."))
                 }
+                DeValue::Table(claims) if key.starts_with(REQUIRE) && !claims.is_empty() => {
+                    self.fields(claims, &format!("{key}."))
+                }
                 value => vec![RawSetting {
                     key,
                     value: raw(value),

@@ -17,6 +17,10 @@ use crate::metadata::MetadataStartError;
 use crate::replication::journal_dir;
 use crate::transport::BindError;
 
+/// What a warning is about, and the problem with the next step.
+#[doc(hidden)]
+pub type TlsWarning = (&'static str, (String, String));
+
 /// Loads the files in `[tls]` as a start does, and checks that they fit the listeners. Issues and
 /// renews no certificate.
 ///
@@ -26,8 +30,8 @@ pub fn check_certificates(config: &Config, environment: &Environment) -> Result<
     check_tls(config, environment).map(drop)
 }
 
-/// Like [`check_certificates`]. Returns a warning about the revocation lists, if there is one: the
-/// problem and the next step.
+/// Like [`check_certificates`]. Returns warnings about the revocation lists and the identity
+/// rules.
 ///
 /// # Errors
 /// The files cannot be used.
@@ -35,12 +39,16 @@ pub fn check_certificates(config: &Config, environment: &Environment) -> Result<
 pub fn check_tls(
     config: &Config,
     environment: &Environment,
-) -> Result<Option<(String, String)>, StartError> {
+) -> Result<Vec<TlsWarning>, StartError> {
     let (material, tls) = load_tls(config, environment)?;
-    let crl = load_crl(config, &material, &tls)?;
+    let crl = load_crl(config, environment, &material, &tls)?;
     check_listeners_fit(config).map_err(BindError::from)?;
     let now = Duration::from_micros(environment.clock.now_micros());
-    Ok(crl.and_then(|crl| crl.stale(now).or_else(|| crl.unverified())))
+    let of_lists = crl.iter().flat_map(|crl| crl.warnings(now));
+    let of_lists = of_lists.map(|warning| ("revocation lists", warning));
+    let of_rules = tls.rules().borrow().warnings().into_iter();
+    let of_rules = of_rules.map(|warning| ("identity rules", warning));
+    Ok(of_lists.chain(of_rules).collect())
 }
 
 /// Checks that the hosts of both listeners are addresses of this machine. Their ports are not

@@ -7,6 +7,7 @@ use crate::auth::{Identified, IdentityRules, Role, TrustDomain};
 use crate::certificates::crl_file::LoadedCrl;
 use crate::certificates::files::CertificateFiles;
 use crate::certificates::renewal::prepare_certificate;
+use crate::certificates::stored_lists::StoredLists;
 use crate::config::{Config, TlsMaterial};
 use crate::environment::Environment;
 use crate::lifecycle::error::StartError;
@@ -21,9 +22,13 @@ pub(crate) fn load_certificates(
     let now = Duration::from_micros(environment.clock.now_micros());
     let authority = prepare_certificate(config, now)?;
     let (in_use, tls) = load_tls(config, environment)?;
+    let crl = load_crl(config, environment, &in_use, &tls)?;
+    if let Some(crl) = &crl {
+        crl.store();
+    }
     Ok(CertificateFiles {
         config: config.clone(),
-        crl: load_crl(config, &in_use, &tls)?,
+        crl,
         in_use,
         tls: Arc::new(tls),
         authority,
@@ -84,6 +89,7 @@ pub fn identify_certificate(
 /// Puts the lists of `tls.crl_file` in force; `None` without that setting.
 pub(super) fn load_crl(
     config: &Config,
+    environment: &Environment,
     material: &TlsMaterial,
     tls: &BrokerTls,
 ) -> Result<Option<LoadedCrl>, StartError> {
@@ -91,6 +97,7 @@ pub(super) fn load_crl(
         return Ok(None);
     };
     let text = file.read()?;
-    let loaded = LoadedCrl::load(file, text, material, tls).map_err(BindError::from)?;
+    let stored = StoredLists::new(config, &environment.storage);
+    let loaded = LoadedCrl::load(file, text, stored, material, tls).map_err(BindError::from)?;
     Ok(Some(loaded))
 }

@@ -4,15 +4,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_net::{ChainVerifier, Purpose};
+use quorate_net::{Purpose, RevocationLists};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::sync::watch;
 
-use crate::auth::{Certificate, Identified, IdentityRules, LoadedRule, RuleAuthority, TrustDomain};
+use crate::auth::{
+    Certificate, Identified, IdentityRules, KnownCas, LoadedRule, RuleAuthority, TrustDomain,
+};
 use crate::clock::Clock;
 use crate::config::{IdentityRule, read_cas};
 use crate::transport::chain_problem::ChainProblem;
 use crate::transport::handshake_error::HandshakeError;
+use crate::transport::trusted_cas::TrustedCas;
 
 /// The rules in use. Clones share them.
 pub(crate) type CurrentRules = watch::Sender<Arc<IdentityRules>>;
@@ -36,6 +39,7 @@ impl RuleLoader<'_> {
             let refused = |cause| format!("[[identity]] ({}): {cause}", rule.source);
             Ok(LoadedRule {
                 authority: authority.map_err(refused)?,
+                constrained: constrained_cas(rule).map_err(refused)?,
                 rule: rule.clone(),
             })
         };
@@ -62,7 +66,7 @@ impl RuleLoader<'_> {
         let certificates = quorate_pem::authorities(&pem);
         let mut certificates = certificates.map_err(|error| unusable(error.explained(&path)))?;
         certificates.sort_by(|left, right| left.as_ref().cmp(right.as_ref()));
-        let (mut anchors, mut content) = (Vec::new(), Vec::new());
+        let mut content = Vec::new();
         for der in &certificates {
             let parsed = Certificate::parse(der).map_err(|error| unusable(error.to_string()))?;
             if !parsed.is_authority() && !parsed.is_self_issued() {
@@ -71,16 +75,12 @@ impl RuleLoader<'_> {
                     "one of its certificates is not that of a CA; use the certificate of its issuer, {issuer}"
                 )));
             }
-            let anchor = webpki::anchor_from_trusted_cert(der);
-            anchors.push(
-                anchor
-                    .map_err(|error| unusable(error.to_string()))?
-                    .to_owned(),
-            );
             content.extend_from_slice(der);
         }
+        // The CAs of the port apply the revocation lists.
+        let chains = TrustedCas::new(&certificates, self.algorithms, &RevocationLists::default());
         Ok(Box::new(FileAuthority {
-            chains: ChainVerifier::new(anchors, self.algorithms),
+            chains: chains.map_err(|error| unusable(error.to_string()))?,
             clock: Arc::clone(self.clock),
             content,
             key,
@@ -88,10 +88,25 @@ impl RuleLoader<'_> {
     }
 }
 
+/// The CAs with name constraints at which the chain of a certificate for this rule can end.
+fn constrained_cas(rule: &IdentityRule) -> Result<Vec<Vec<u8>>, String> {
+    let own = rule.ca_file.iter().map(|path| ("ca_file", path));
+    let trusted = rule.trusted_files.iter().map(|(key, path)| (*key, path));
+    let mut found = Vec::new();
+    for (key, path) in trusted.chain(own) {
+        let pem = read_cas(key, path).map_err(|error| error.to_string())?;
+        let unusable =
+            |error: quorate_pem::PemError| format!("`{key}`: {}", error.explained(path.display()));
+        let certificates = quorate_pem::certificates(&pem).map_err(unusable)?;
+        found.extend(KnownCas::parse(certificates.iter().map(|der| &der[..])).constrained());
+    }
+    Ok(found)
+}
+
 /// The CAs in one file.
 #[derive(Debug)]
 struct FileAuthority {
-    chains: ChainVerifier,
+    chains: TrustedCas,
     clock: Arc<dyn Clock>,
     content: Vec<u8>,
     /// The setting that names the file.
@@ -106,6 +121,12 @@ impl RuleAuthority for FileAuthority {
         // Brokers have this purpose too, because they connect to each other.
         let verified = self.chains.verify(leaf, issuers, now, Purpose::Client);
         verified.map_err(|error| ChainProblem::of(&error, &chain, Purpose::Client, self.key).cause)
+    }
+
+    fn trusted_until(&self, chain: &[&[u8]]) -> Duration {
+        let chain: Vec<_> = chain.iter().map(|der| CertificateDer::from(*der)).collect();
+        let now = UnixTime::since_unix_epoch(Duration::from_micros(self.clock.now_micros()));
+        self.chains.trusted_until(&chain, now, Purpose::Client)
     }
 
     fn content(&self) -> &[u8] {

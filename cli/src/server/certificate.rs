@@ -10,7 +10,8 @@ use quorate_broker::auth::CertificateAuthority;
 use quorate_broker::config::Config;
 use quorate_broker::transport::order_problem;
 use quorate_broker::{
-    Environment, check_tls, host_without_certificate, load_identity_rules, prepare_certificate,
+    Environment, TlsWarning, check_tls, host_without_certificate, load_identity_rules,
+    prepare_certificate,
 };
 
 use crate::failure::Failure;
@@ -166,9 +167,9 @@ fn copy_files(config: &Config, dir: &Path) -> Result<Config, Failure> {
     Ok(copied)
 }
 
-/// Checks that the certificate names this broker, and that the broker can load its files. Returns a
-/// warning about the revocation lists, with its help.
-pub(crate) fn check_files(config: &Config) -> Result<Option<(String, String)>, Failure> {
+/// Checks that the certificate names this broker, and that the broker can load its files. Returns
+/// warnings, each with its help.
+pub(crate) fn check_files(config: &Config) -> Result<Vec<TlsWarning>, Failure> {
     with_prepared_files(config, |config| {
         let tls = &config.tls;
         let material = tls.read().map_err(|error| start_failed(&error.into()))?;

@@ -1,6 +1,7 @@
 //! A cluster that `cluster create` and `join` have set up, with a home for each broker.
 
 use quorate_tests::ReservedPorts;
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::https::HttpsCaller;
@@ -51,6 +52,20 @@ impl BrokerMachine {
             made,
             _ports: ports,
         }
+    }
+
+    /// Adds lines to the end of the configuration, checks it, and restarts the broker.
+    pub(crate) fn restart_with(&mut self, settings: &str) {
+        let config = self.made["config"].as_str().unwrap();
+        let text = std::fs::read_to_string(config).unwrap();
+        std::fs::write(config, format!("{text}\n{settings}")).unwrap();
+        let check = self.home.run(&["serve", "--check", "--config", config]);
+        assert_eq!(check.code, 0, "{check:?}");
+        assert_eq!(self.broker.end(Signal::TERM), Some(0));
+        let mut serve = self.home.command(&["serve", "--json", "--config", config]);
+        let log = std::fs::File::create(self.home.path("log")).unwrap();
+        self.broker = JsonProcess::start(serve.stderr(log));
+        self.broker.event("ready");
     }
 
     /// A caller of the gateway of `machine`, with the certificate of this machine's administrator.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::{BrokerState, Client, ClusterHealth, ClusterStatus, End, ErrorCode, Message, Start};
 use quorate_tests::eventually;
 use rcgen::ExtendedKeyUsagePurpose::ServerAuth;
-use rcgen::{CustomExtension, SanType, date_time_ymd};
+use rcgen::{CustomExtension, DnType, GeneralSubtree, NameConstraints, SanType, date_time_ymd};
 
 use crate::company_ca::{CompanyBrokers, CompanyCa, DAY, replace};
 use crate::https::HttpsCaller;
@@ -116,6 +116,103 @@ async fn listed_certificate_loses_its_open_streams() {
 }
 
 #[quorate_tests::test]
+async fn list_of_an_old_key_outlasts_a_restart() {
+    let home = Home::new();
+    let root = CompanyCa::root("root");
+    let [old, new] = [(); 2].map(|()| root.intermediate("issuing", |_| ()));
+    root.issue(&home.path("broker-1"), "broker/broker-1", DAY);
+    root.issue(&home.path("admin"), "admin/admin", DAY);
+    let first = old.issue(&home.path("first"), "admin/first", DAY);
+    let second = new.issue(&home.path("second"), "admin/second", DAY);
+    let file = home.path("crl.pem");
+    replace(&file, &old.list(&[&first.serial], CURRENT));
+    let mut brokers = CompanyBrokers::start(&home, 1, CRL_FILE);
+    replace(&file, &(new.list(&[&second.serial], CURRENT) + &new.chain));
+    brokers.reload();
+    let check = || home.run(&["serve", "--check", "--config", "broker-1.toml"]);
+    for alarms in [&["crl_reload"][..], &[]] {
+        if alarms.is_empty() {
+            brokers.restart();
+        }
+        alarms_are(&brokers.client("admin").await.unwrap(), alarms).await;
+        for dir in ["first", "second"] {
+            let refused = brokers.client(dir).await.unwrap_err();
+            assert_eq!(refused.code(), ErrorCode::REVOKED, "{refused}");
+        }
+        let warned = check();
+        assert!(
+            warned.code == 0 && warned.stderr.contains("is missing"),
+            "{warned:?}"
+        );
+    }
+    let stored = std::fs::File::create(home.path("broker-1/try-1.revoked.der")).unwrap();
+    for (length, cause) in [(1, "is damaged"), ((64 << 20) + 1, "cannot be read")] {
+        stored.set_len(length).unwrap();
+        let refused = check();
+        assert!(
+            refused.code != 0 && refused.stderr.contains(cause),
+            "{refused:?}"
+        );
+    }
+}
+
+#[quorate_tests::test]
+fn name_constraint_applies_to_a_common_name() {
+    let home = Home::new();
+    let root = CompanyCa::root("root");
+    let shop = root.intermediate("shop", |params| {
+        params.name_constraints = Some(NameConstraints {
+            permitted_subtrees: vec![GeneralSubtree::DnsName("shop.org".to_owned())],
+            excluded_subtrees: vec![GeneralSubtree::DnsName("db.shop.org".to_owned())],
+        });
+    });
+    root.issue(&home.path("broker"), "broker/broker-1", DAY);
+    replace(
+        &home.path("both.pem"),
+        &format!("{}{}", shop.chain, root.root),
+    );
+    let config = |cas: &str| {
+        let text = format!(
+            "identity = [{{ from = 'quorate', ca_file = 'both.pem' }}, \
+             {{ from = 'cn', match = '{{app}}.{{team}}.org', principal = 'client/{{team}}/{{app}}' }}]\n\
+             node = {{ id = 1, cluster = 'try' }}\n\
+             listeners = {{ client = '127.0.0.1:0', peer = '127.0.0.1:0' }}\n\
+             [tls]\npeer_ca_file = 'broker/ca.pem'\nclient_ca_file = '{cas}'\n\
+             cert_file = 'broker/cert.pem'\nkey_file = 'broker/key.pem'"
+        );
+        replace(&home.path("quorate.toml"), &text);
+    };
+    for (name, is_permitted) in [
+        ("web.shop.org", true),
+        ("db.shop.org", false),
+        ("web.bank.org", false),
+    ] {
+        let leaf = shop.issue_with(&home.path("app"), "client/app", DAY, |leaf| {
+            leaf.distinguished_name.push(DnType::CommonName, name);
+            leaf.subject_alt_names = vec![SanType::DnsName("web.shop.org".try_into().unwrap())];
+        });
+        // A holder need not present a CA that the broker trusts by itself.
+        replace(&home.path("alone.pem"), &leaf.pem);
+        for (cas, file) in [("broker/ca.pem", "app/cert.pem"), ("both.pem", "alone.pem")] {
+            config(cas);
+            let shown = home.run(&["cert", "show", file, "--config", "quorate.toml"]);
+            let said = format!("{}{}", shown.stdout, shown.stderr);
+            let expected = if is_permitted {
+                "client/shop/web"
+            } else {
+                "name constraint"
+            };
+            assert!(said.contains(expected), "{name} {file}: {said}");
+        }
+    }
+    let check = home.run(&["serve", "--check", "--config", "quorate.toml"]);
+    assert!(
+        check.stderr.contains("accepts every CA below `CN=root`"),
+        "{check:?}"
+    );
+}
+
+#[quorate_tests::test]
 async fn listed_broker_loses_its_peers() {
     let home = Home::new();
     let ca = CompanyCa::root("root").intermediate("issuing", |_| ());
@@ -155,6 +252,76 @@ async fn listed_broker_loses_its_peers() {
     issue(3);
     brokers.reload();
     status_when(&admin, "health with a new certificate", is_ok).await;
+}
+
+#[quorate_tests::test]
+async fn own_certificate_of_the_gateway_has_alarms_and_checks() {
+    let home = Home::new();
+    let [root, other] = ["root", "other"].map(CompanyCa::root);
+    root.issue(&home.path("broker-1"), "broker/broker-1", DAY);
+    root.issue(&home.path("admin"), "admin/admin", DAY);
+    other.issue(&home.path("shop"), "client/shop", DAY);
+    replace(&home.path("shop/ca.pem"), &root.root);
+    let issue = |left: Duration, age: Duration| {
+        root.issue_with(&home.path("web"), "gateway/web", left, |leaf| {
+            leaf.not_before -= age
+        });
+    };
+    issue(DAY, Duration::ZERO);
+    let mut brokers = CompanyBrokers::start(&home, 1, "");
+    let config = home.path("broker-1.toml");
+    let own_files = "[gateway]\ncert_file = 'web/cert.pem'\nkey_file = 'web/key.pem'\n";
+    let changed = crate::process::read(&config).replace("[gateway]\n", own_files);
+    replace(&config, &changed);
+    brokers.restart();
+    let admin = brokers.client("admin").await.unwrap();
+    let check = || home.run(&["serve", "--check", "--config", "broker-1.toml"]);
+    alarms_are(&admin, &[]).await;
+
+    // The CAs of clients reach the gateway although its own files are refused.
+    std::fs::copy(home.path("shop/key.pem"), home.path("web/key.pem")).unwrap();
+    replace(
+        &home.path("broker-1/ca.pem"),
+        &format!("{}{}", root.root, other.root),
+    );
+    brokers.reload();
+    let texts = alarms_are(&admin, &["tls_reload"]).await;
+    assert!(texts.contains("gateway.key_file"), "{texts}");
+    let shop = HttpsCaller::new(brokers.gateways[0], &home.path("shop"));
+    eventually("the new CA", async || {
+        (!shop.is_refused().await).then_some(())
+    })
+    .await;
+
+    issue(DAY, 9 * DAY);
+    brokers.reload();
+    let texts = alarms_are(&admin, &["certificate_expiring"]).await;
+    assert!(
+        texts.contains("gateway.cert_file expires within"),
+        "{texts}"
+    );
+    let warned = check();
+    assert!(
+        warned.code == 0 && warned.stderr.contains("expires within"),
+        "{warned:?}"
+    );
+
+    issue(Duration::ZERO, DAY);
+    let refused = check();
+    assert!(
+        refused.code != 0 && refused.stderr.contains("has expired"),
+        "{refused:?}"
+    );
+    brokers.reload();
+    alarms_are(&admin, &["certificate_expiring", "tls_reload"]).await;
+    brokers.restart();
+    let admin = brokers.client("admin").await.unwrap();
+    let texts = alarms_are(&admin, &["certificate_expiring"]).await;
+    assert!(texts.contains("has expired"), "{texts}");
+
+    issue(DAY, Duration::ZERO);
+    brokers.reload();
+    alarms_are(&admin, &[]).await;
 }
 
 #[quorate_tests::test]

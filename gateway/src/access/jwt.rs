@@ -1,6 +1,7 @@
 //! Verifies JSON Web Tokens with the keys of their issuer. The key file is read again when it
 //! changes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jsonwebtoken::errors::{Error, ErrorKind};
@@ -10,12 +11,12 @@ use serde_json::{Map, Value};
 use tokio::sync::watch;
 
 use crate::access::files::FileVersion;
-use crate::access::jwt_keys::{self, JwtKey, JwtKeysError};
+use crate::access::jwt_keys::{self, JwtKey, JwtKeysError, KeySet};
 use crate::access::tokens::CHECK_INTERVAL;
 use crate::host::{JwtClaims, JwtSettings};
 
 /// How far the clocks of the issuer and of this machine may differ.
-const TOLERANCE: Duration = Duration::from_secs(60);
+pub(crate) const TOLERANCE: Duration = Duration::from_secs(60);
 
 /// Whether a bearer token has the form of a JWT. Quorate's own tokens have at most one dot.
 pub(crate) fn is_jwt(token: &str) -> bool {
@@ -34,7 +35,7 @@ impl JwtVerifier {
     /// Reads the key file.
     pub(crate) fn open(settings: JwtSettings) -> Result<Self, JwtKeysError> {
         Ok(Self {
-            keys: RwLock::new(jwt_keys::load(&settings.keys_file)?),
+            keys: RwLock::new(jwt_keys::load(&settings.keys_file)?.keys),
             settings,
             reloaded: watch::Sender::new(()),
         })
@@ -50,6 +51,11 @@ impl JwtVerifier {
             return Err(format!(
                 "its algorithm is {algorithm:?}; it must be signed with RS256 or ES256"
             ));
+        }
+        if header.typ.as_deref().is_some_and(has_other_purpose) {
+            return Err(
+                "its `typ` is for another purpose; send an access token or an ID token".to_owned(),
+            );
         }
         let mut validation = Validation::new(algorithm);
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
@@ -122,7 +128,10 @@ impl JwtVerifier {
                 continue;
             }
             match jwt_keys::load(path) {
-                Ok(keys) => {
+                Ok(KeySet { keys, skipped }) => {
+                    for reason in skipped {
+                        tracing::warn!(reason, "ignoring a key for JWTs");
+                    }
                     tracing::info!(keys = keys.len(), "loaded the keys for JWTs");
                     *self.keys.write() = keys;
                     self.reloaded.send_replace(());
@@ -139,6 +148,15 @@ impl JwtVerifier {
     }
 }
 
+/// Whether a token's type names a kind of JWT other than access and ID tokens (RFC 8725, 3.11).
+fn has_other_purpose(media_type: &str) -> bool {
+    let media_type = media_type.to_ascii_lowercase();
+    let kind = media_type
+        .trim_start_matches("application/")
+        .strip_suffix("+jwt");
+    kind.is_some_and(|kind| !["at", "id_token"].contains(&kind))
+}
+
 fn claims(all: &Map<String, Value>, key: &JwtKey, now: Duration) -> Result<JwtClaims, String> {
     let time = |name: &str| {
         let seconds = all.get(name).and_then(Value::as_f64);
@@ -151,9 +169,20 @@ fn claims(all: &Map<String, Value>, key: &JwtKey, now: Duration) -> Result<JwtCl
     if issued.is_some_and(|issued| issued > now + TOLERANCE) {
         return Err("its `iat` is in the future; check the clocks of issuer and broker".to_owned());
     }
-    let values = all.iter().map(|(name, value)| (name.clone(), texts(value)));
+    if all.get("cnf").is_some_and(|key| !key.is_null()) {
+        return Err("its `cnf` binds it to a key, which the gateway cannot check; ask the issuer for a bearer token".to_owned());
+    }
+    // Such tokens need not have a `typ`.
+    if all.get("events").is_some_and(Value::is_object) {
+        return Err(
+            "its `events` report a logout or another event; send an access token or an ID token"
+                .to_owned(),
+        );
+    }
+    let mut values = BTreeMap::new();
+    add_claims("", all, &mut values);
     Ok(JwtClaims {
-        values: values.collect(),
+        values,
         issued,
         // A stream ends at `exp`. One that only the tolerance has admitted ends with the tolerance.
         until: match now < expires {
@@ -162,6 +191,25 @@ fn claims(all: &Map<String, Value>, key: &JwtKey, now: Duration) -> Result<JwtCl
         },
         key: key.fingerprint,
     })
+}
+
+/// Names a nested claim by its path, such as `realm_access.roles`. A claim whose own name has the
+/// dot takes precedence. The JSON parser limits the depth.
+fn add_claims(
+    prefix: &str,
+    claims: &Map<String, Value>,
+    values: &mut BTreeMap<String, Vec<String>>,
+) {
+    for (name, value) in claims {
+        if let Value::Object(nested) = value {
+            add_claims(&format!("{prefix}{name}."), nested, values);
+        }
+    }
+    values.extend(
+        claims
+            .iter()
+            .map(|(name, value)| (format!("{prefix}{name}"), texts(value))),
+    );
 }
 
 /// The values of a claim that identity rules can compare.
@@ -233,6 +281,8 @@ mod tests {
             (json!({"nbf": seconds + 3_600}), "`nbf` is in the future"),
             (json!({"nbf": "now"}), "no valid claim `nbf`"),
             (json!({"iat": seconds + 61}), "`iat` is in the future"),
+            (json!({"cnf": {"jkt": "a"}}), "binds it to a key"),
+            (json!({"events": {"logout": {}}}), "report a logout"),
             (json!({"iat": -1}), "no valid claim `iat`"),
         ] {
             let refused = verifier.verify(&sign(&key, Some("a"), &changes), now);
@@ -285,6 +335,39 @@ mod tests {
         assert_eq!(claims.values("verified"), ["true"]);
         assert!(claims.values("map").is_empty() && claims.values("absent").is_empty());
         assert_eq!(claims.issued, Some(Duration::from_secs(7)));
+    }
+
+    #[test]
+    fn only_access_and_id_tokens_are_accepted() {
+        let (key, entry) = new_key("a");
+        let verifier = verifier(&[entry]);
+        for (kind, is_accepted) in [
+            (None, true),
+            (Some("JWT"), true),
+            (Some("application/at+JWT"), true),
+            (Some("logout+jwt"), false),
+            (Some("Application/DPoP+JWT"), false),
+        ] {
+            let mut header = Header::new(Algorithm::ES256);
+            header.typ = kind.map(str::to_owned);
+            let token = jsonwebtoken::encode(&header, &payload(&json!({})), &key).unwrap();
+            assert_eq!(
+                verifier.verify(&token, unix_time()).is_ok(),
+                is_accepted,
+                "{kind:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn nested_claim_has_the_name_of_its_path() {
+        let (key, entry) = new_key("a");
+        let nested = json!({"a": {"b": {"c": ["d", "e"]}, "f": "inner"}, "a.f": "outer"});
+        let claims = verifier(&[entry])
+            .verify(&sign(&key, None, &nested), unix_time())
+            .unwrap();
+        assert_eq!(claims.values("a.b.c"), ["d", "e"]);
+        assert_eq!(claims.values("a.f"), ["outer"]);
     }
 
     #[test]

@@ -9,10 +9,7 @@ use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use rustls::{
     CertificateError, DigitallySignedStruct, Error, OtherError, PeerIncompatible, SignatureScheme,
 };
-use webpki::{
-    EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsage, RevocationOptionsBuilder,
-    UnknownStatusPolicy,
-};
+use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsage, VerifiedPath};
 
 use crate::revocation_lists::RevocationLists;
 
@@ -99,50 +96,27 @@ impl ChainVerifier {
         now: UnixTime,
         purpose: Purpose,
     ) -> Result<(), webpki::Error> {
-        let usage = || LeafPurpose {
+        let usage = LeafPurpose {
             purpose,
             is_leaf: Cell::new(true),
         };
-        let algorithms = self.algorithms.all;
-        let anchors = &self.anchors;
-        let parsed = EndEntityCert::try_from(leaf)?;
-        let path = parsed.verify_for_usage(
-            algorithms,
-            anchors,
+        let lists = self.lists.as_ref().map(RevocationLists::current);
+        let check_path = |path: &VerifiedPath<'_>| {
+            let lists = lists.as_deref();
+            if lists.is_some_and(|lists| lists.refuses(path, intermediates)) {
+                return Err(webpki::Error::CertRevoked);
+            }
+            Ok(())
+        };
+        EndEntityCert::try_from(leaf)?.verify_for_usage(
+            self.algorithms.all,
+            &self.anchors,
             intermediates,
             now,
-            usage(),
+            usage,
             None,
-            None,
+            Some(&check_path),
         )?;
-        let Some(lists) = self.lists.as_ref().map(RevocationLists::current) else {
-            return Ok(());
-        };
-        if lists.has_anchor(path.anchor()) {
-            return Err(webpki::Error::CertRevoked);
-        }
-        // The library reads only the first list of an issuer, and hashes all of it for each chain.
-        // So it gets one list at a time, and only those that name this chain.
-        for list in lists.naming(leaf, intermediates) {
-            let only = [list];
-            let Ok(options) = RevocationOptionsBuilder::new(&only) else {
-                unreachable!("there is a list");
-            };
-            let options = Some(
-                options
-                    .with_status_policy(UnknownStatusPolicy::Allow)
-                    .build(),
-            );
-            parsed.verify_for_usage(
-                algorithms,
-                anchors,
-                intermediates,
-                now,
-                usage(),
-                options,
-                None,
-            )?;
-        }
         Ok(())
     }
 

@@ -19,7 +19,7 @@ const CAUSES: [(&str, ChainCause); 8] = [
         (
             "a name constraint of a CA in its chain does not permit it",
             "use a CA that permits all of its names; constraints on DNS names and IP addresses are supported, and one on \
-             URIs or directory names refuses every certificate with such a name",
+             URIs, e-mail addresses or directory names refuses every certificate with such a name",
         ),
     ),
     (
@@ -64,6 +64,7 @@ const CAUSES: [(&str, ChainCause); 8] = [
             "get a new certificate from the CA",
         ),
     ),
+    // Only brokers up to version 0.4 send this one.
     (
         "Crl",
         (

@@ -1,10 +1,11 @@
 //! The certificate revocation lists (CRLs) in force, which all verifiers of a process share.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, TrustAnchor};
 use tokio::sync::watch;
-use webpki::{CertRevocationList, EndEntityCert, OwnedCertRevocationList};
+use webpki::{Cert, EndEntityCert, VerifiedPath};
 
 /// The lists in force. Clones share them, so a verifier is not rebuilt when they change.
 #[derive(Clone, Debug, Default)]
@@ -29,72 +30,82 @@ impl RevocationLists {
     }
 }
 
-/// The lists of one file.
+/// What the lists have revoked.
+///
+/// The name of its issuer and its serial number identify a certificate (RFC 5280, 4.1.2.2). So an
+/// entry counts whatever the scope of its list, and whichever key of that issuer has signed it.
 #[derive(Debug, Default)]
 pub struct ListSet {
-    lists: Vec<CertRevocationList<'static>>,
-    /// Trusted CAs that are listed. The TLS library looks up no trust anchor by itself.
-    listed_anchors: Vec<TrustAnchor<'static>>,
+    /// The serial numbers, by the name of their issuer.
+    serials: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
+    /// Trusted CAs that are revoked. A verified path has no certificate of its anchor.
+    revoked_anchors: Vec<TrustAnchor<'static>>,
 }
 
 impl ListSet {
-    /// `authorities`: the certificates of the trusted CAs, of which the lists may name some.
+    /// Adds the entries of a list. `issuer` and `serials` are DER without tag and length.
+    pub fn add(&mut self, issuer: &[u8], serials: &[Vec<u8>]) {
+        let listed = self.serials.entry(issuer.to_vec()).or_default();
+        listed.extend(serials.iter().map(|serial| significant(serial).to_vec()));
+    }
+
+    /// Refuses the chains that end at this trusted CA.
+    pub fn revoke_anchor(&mut self, anchor: &TrustAnchor<'_>) {
+        self.revoked_anchors.push(anchor.to_owned());
+    }
+
+    /// Whether there is this entry.
     #[must_use]
-    pub fn new(lists: Vec<OwnedCertRevocationList>, authorities: &[CertificateDer<'_>]) -> Self {
-        let lists: Vec<_> = lists.into_iter().map(CertRevocationList::from).collect();
-        let listed_anchors = authorities
-            .iter()
-            .filter(|authority| lists.iter().any(|list| names(list, authority)))
-            .filter_map(|authority| webpki::anchor_from_trusted_cert(authority).ok())
-            .map(|anchor| anchor.to_owned())
-            .collect();
-        Self {
-            lists,
-            listed_anchors,
-        }
+    pub fn has(&self, issuer: &[u8], serial: &[u8]) -> bool {
+        let listed = self.serials.get(issuer);
+        listed.is_some_and(|listed| listed.contains(significant(serial)))
     }
 
     /// Whether the lists may refuse this chain. It checks no signature, so it is cheap enough for
     /// all open connections.
     #[must_use]
     pub fn concerns(&self, chain: &[CertificateDer<'_>]) -> bool {
-        chain.iter().any(|certificate| {
-            self.lists.iter().any(|list| names(list, certificate))
-                || self.has_listed_issuer(certificate)
+        parsed(chain).any(|certificate| {
+            let mut anchors = self.revoked_anchors.iter();
+            self.names(&certificate)
+                || anchors.any(|anchor| *anchor.subject == *certificate.issuer())
         })
     }
 
-    /// The lists that name a certificate of the chain.
-    pub(crate) fn naming(
+    /// Whether a CA on this path or above it, or its leaf, is revoked. `presented`: the CAs that
+    /// the holder has sent.
+    pub(crate) fn refuses(
         &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-    ) -> Vec<&CertRevocationList<'static>> {
-        let lists = self.lists.iter();
-        lists
-            .filter(|list| names(list, leaf) || intermediates.iter().any(|der| names(list, der)))
-            .collect()
+        path: &VerifiedPath<'_>,
+        presented: &[CertificateDer<'_>],
+    ) -> bool {
+        let leaf: &Cert<'_> = path.end_entity();
+        let used = || path.intermediate_certificates().chain([leaf]);
+        let is_anchor = |revoked: &TrustAnchor<'_>| {
+            *revoked.subject == *path.anchor().subject
+                && *revoked.subject_public_key_info == *path.anchor().subject_public_key_info
+        };
+        // A CA that was certified again is judged by the certificate on the path.
+        let is_above = |ca: &Cert<'_>| used().all(|used| used.issuer() != ca.subject());
+        used().any(|used| self.names(used))
+            || self.revoked_anchors.iter().any(is_anchor)
+            || parsed(presented).any(|ca| self.names(&ca) && is_above(&ca))
     }
 
-    pub(crate) fn has_anchor(&self, anchor: &TrustAnchor<'_>) -> bool {
-        self.listed_anchors.iter().any(|listed| {
-            *listed.subject == *anchor.subject
-                && *listed.subject_public_key_info == *anchor.subject_public_key_info
-        })
-    }
-
-    fn has_listed_issuer(&self, certificate: &CertificateDer<'_>) -> bool {
-        self.listed_anchors.iter().any(|listed| {
-            EndEntityCert::try_from(certificate)
-                .is_ok_and(|parsed| *parsed.issuer() == *listed.subject)
-        })
+    fn names(&self, certificate: &Cert<'_>) -> bool {
+        self.has(certificate.issuer(), certificate.serial())
     }
 }
 
-/// Whether the list has the issuer and the serial number of the certificate. One that cannot be
-/// parsed is part of no valid chain.
-fn names(list: &CertRevocationList<'_>, certificate: &CertificateDer<'_>) -> bool {
-    EndEntityCert::try_from(certificate).is_ok_and(|parsed| {
-        list.issuer() == parsed.issuer() && !matches!(list.find_serial(parsed.serial()), Ok(None))
-    })
+/// A certificate that cannot be parsed is part of no valid chain.
+fn parsed<'a>(chain: &'a [CertificateDer<'a>]) -> impl Iterator<Item = EndEntityCert<'a>> {
+    chain.iter().flat_map(EndEntityCert::try_from)
+}
+
+/// A serial number without leading zeros, which some CAs write differently in their lists.
+fn significant(mut serial: &[u8]) -> &[u8] {
+    while let [0, rest @ ..] = serial {
+        serial = rest;
+    }
+    serial
 }

@@ -33,7 +33,7 @@ CONTAINER = {
     "volumeMounts": [{"name": str, "mountPath": str, "readOnly": bool}],
 }
 SECRET = {"name": str, "items": [{"key": str, "path": str}], "optional": bool}
-SOURCE = {"configMap": {"name": str}, "secret": SECRET}
+SOURCE = {"configMap": {"name": str, "optional": bool}, "secret": SECRET}
 POD = {
     "enableServiceLinks": False,
     "automountServiceAccountToken": False,

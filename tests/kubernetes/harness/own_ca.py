@@ -4,6 +4,7 @@ import json
 import ssl
 from pathlib import Path
 
+from harness import single_sign_on
 from harness.cluster import Cluster
 from harness.terminal import MANUAL, Terminal, wait_until
 
@@ -52,3 +53,5 @@ def play(binary: Path, work: Path) -> None:
     assert not cluster.node.exits, f"containers have ended: {cluster.node.exits}"
     for pod in PODS:
         assert any((cluster.claims / f"data-{pod}").glob("*.toml")), f"{pod} records no members"
+    single_sign_on.play(terminal, "--tls-secret prod-tls")
+    assert quorate("sub orders --from earliest --until tail").split() == ["before", "after"]

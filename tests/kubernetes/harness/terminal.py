@@ -93,9 +93,15 @@ class Terminal:
     def _kubectl(self, arguments: list[str]) -> None:
         cluster = self.cluster
         match arguments:
-            case ["create", "secret", "generic", name, *options]:
+            case ["create", "secret", "generic", name, *options] | [
+                "create",
+                "configmap",
+                name,
+                *options,
+            ]:
+                kind = "secret" if arguments[1] == "secret" else "configMap"
                 pairs = [option.removeprefix("--from-file=").rpartition("=") for option in options]
-                cluster.node.sources["secret", name] = {
+                cluster.node.sources[kind, name] = {
                     key or Path(file).name: (self.home / file).read_bytes()
                     for key, _, file in pairs
                 }

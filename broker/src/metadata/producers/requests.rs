@@ -8,7 +8,7 @@ use quorate_protocol::{
     ProducerId, ProducerNameList, SelectProducerNames,
 };
 
-use crate::auth::{Principal, PrincipalKey, TrustDomain};
+use crate::auth::{Principal, PrincipalKey, TrustDomain, spelling_hint};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::{Metadata, unexpected_effect};
 use crate::metadata::producers::names::{NAMES_LEVEL, NameCommand, NameSelection};
@@ -138,8 +138,9 @@ impl Metadata {
             let owner = domain.and_then(|domain| Principal::named(principal, &domain).ok());
             owner.map(|owner| owner.key()).ok_or_else(|| {
                 MetadataError::invalid(format!(
-                    "`{}` is not a principal: write client/NAME or admin/NAME",
-                    principal.escape_debug()
+                    "`{}` is not a principal: write client/NAME or admin/NAME{}",
+                    principal.escape_debug(),
+                    spelling_hint(principal)
                 ))
             })
         });
