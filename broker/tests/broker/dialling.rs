@@ -4,16 +4,16 @@ use std::fs;
 use std::time::Duration;
 
 use quorate_protocol::TopicSettings;
-use quorate_tests::{Nat, eventually};
+use quorate_tests::{Nat, eventually, eventually_every};
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
-use crate::client::Client;
 use crate::cluster::is_whole;
 use crate::monitor;
 
 /// Makes a change that needs both brokers.
-async fn change(client: &mut Client, topic: &str) {
-    status_when(client, is_whole).await;
+async fn change(brokers: &Brokers, run: &BrokerRun, topic: &str) {
+    let mut client = brokers.client(run).await;
+    status_when(&mut client, is_whole).await;
     let settings = TopicSettings::default();
     client.create_topic_with(topic, 1, settings).await;
 }
@@ -29,15 +29,14 @@ async fn brokers_outlast_dead_flows_new_ports_and_reloads() {
         nats.push(nat);
     }
     let runs = brokers.start_cluster(2).await;
-    let mut client = brokers.client(&runs[0]).await;
-    change(&mut client, "dead-flows").await;
+    change(&brokers, &runs[0], "dead-flows").await;
 
     // From here on, only the connections that exist can carry a change.
     for nat in &nats {
         nat.block_handshakes(true);
         nat.rebind();
     }
-    change(&mut client, "new-ports").await;
+    change(&brokers, &runs[0], "new-ports").await;
 
     let other = runs[1].monitor.as_ref().unwrap();
     let accepted = "handshakes_total{plane=\"peer\",result=\"accepted\"}";
@@ -49,9 +48,11 @@ async fn brokers_outlast_dead_flows_new_ports_and_reloads() {
     fs::copy(issued.cert_file, used.cert_file).unwrap();
     let has_retried = async || (nats[1].blocked_senders() >= 2).then_some(());
     eventually("a second attempt with the new certificate", has_retried).await;
-    change(&mut client, "no-successor").await;
+    change(&brokers, &runs[0], "no-successor").await;
 
     nats.iter().for_each(|nat| nat.block_handshakes(false));
-    monitor::until(other, accepted, before + 1.0).await;
+    // Seldom, because the NATs share this thread, and rendering the metrics takes long.
+    let is_accepted = async || (monitor::value(other, accepted) > before).then_some(());
+    eventually_every(Duration::from_secs(1), "the successor", is_accepted).await;
     runs.into_iter().for_each(BrokerRun::kill);
 }

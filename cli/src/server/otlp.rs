@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{io, mem};
 
 use quorate_broker::metrics::{Span, SpanSink};
-use quorate_net::{DialFailure, Routes};
+use quorate_net::{DialFailure, NameDialer};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -55,7 +55,7 @@ struct Collector {
     path: String,
     /// The fallback path, tried if the collector answers 404.
     other_path: Option<String>,
-    routes: Arc<Routes>,
+    routes: Arc<NameDialer>,
     broker: String,
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn start(endpoint: &str, broker: &str) -> Arc<dyn SpanSink> {
         host: host.to_owned(),
         path,
         other_path,
-        routes: Arc::new(Routes::new(false)),
+        routes: Arc::new(NameDialer::new(false)),
         broker: broker.to_owned(),
     };
     let (waiting, spans) = mpsc::channel(WAITING_MAX);

@@ -5,6 +5,7 @@ use std::io::IoSliceMut;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
 use quinn::udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
@@ -23,13 +24,19 @@ const FAILED_RECEIVES_MAX: usize = 1_000;
 pub fn machine_socket(socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
     let state = UdpSocketState::new((&socket).into())?;
     let socket = UdpSocket::from_std(socket)?;
-    Ok(Arc::new(MachineSocket { socket, state }))
+    Ok(Arc::new(MachineSocket {
+        socket,
+        state,
+        failed_receives: AtomicUsize::new(0),
+    }))
 }
 
 #[derive(Debug)]
 struct MachineSocket {
     socket: UdpSocket,
     state: UdpSocketState,
+    /// In a row. One poll cannot count them, because tokio makes a busy task yield.
+    failed_receives: AtomicUsize,
 }
 
 /// Lets one task wait until the socket's send buffer has space.
@@ -87,7 +94,6 @@ impl AsyncUdpSocket for MachineSocket {
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         let capacity = buffers.len().min(BATCH_SIZE);
-        let mut failures = 0;
         loop {
             ready!(self.socket.poll_recv_ready(context))?;
             let mut received = 0;
@@ -100,18 +106,18 @@ impl AsyncUdpSocket for MachineSocket {
                     false => Ok(()),
                 }
             };
-            let result = self.socket.try_io(Interest::READABLE, receive);
+            match self.socket.try_io(Interest::READABLE, receive) {
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
+                    let failed = self.failed_receives.fetch_add(1, Ordering::Relaxed) + 1;
+                    if failed >= FAILED_RECEIVES_MAX {
+                        // Of another kind, because quinn would retry a reset for ever.
+                        return Poll::Ready(Err(io::Error::other(error)));
+                    }
+                }
+                _ => self.failed_receives.store(0, Ordering::Relaxed),
+            }
             if received > 0 {
                 return Poll::Ready(Ok(received));
-            }
-            if let Err(error) = result
-                && error.kind() != io::ErrorKind::WouldBlock
-            {
-                failures += 1;
-                if failures == FAILED_RECEIVES_MAX {
-                    // Of another kind, because quinn would retry a reset for ever.
-                    return Poll::Ready(Err(io::Error::other(error)));
-                }
             }
         }
     }
@@ -142,7 +148,9 @@ mod tests {
     async fn receive_one(socket: &dyn AsyncUdpSocket) -> io::Result<RecvMeta> {
         let (mut space, mut meta) = ([0; 16], [RecvMeta::default()]);
         let mut buffers = [IoSliceMut::new(&mut space)];
-        poll_fn(|context| socket.poll_recv(context, &mut buffers, &mut meta)).await?;
+        let receiving = poll_fn(|context| socket.poll_recv(context, &mut buffers, &mut meta));
+        let patience = std::time::Duration::from_secs(30);
+        tokio::time::timeout(patience, receiving).await.unwrap()?;
         Ok(meta[0])
     }
 

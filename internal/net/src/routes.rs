@@ -20,7 +20,7 @@ use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::unreached::{Cause, Probe, Unreached};
+use crate::unreached::{Cause, Unreached, probe};
 
 /// How long a lookup or an address may take before the next address is tried too.
 const STAGGER: Duration = Duration::from_millis(100);
@@ -57,15 +57,15 @@ pub enum DialFailure<E> {
 }
 
 /// What a dialler remembers of the names that it has dialled.
-pub struct Routes {
+pub struct NameDialer {
     resolver: Resolver,
     probes: bool,
     names: Mutex<BTreeMap<String, KnownName>>,
 }
 
-impl fmt::Debug for Routes {
+impl fmt::Debug for NameDialer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Routes").finish_non_exhaustive()
+        f.debug_struct("NameDialer").finish_non_exhaustive()
     }
 }
 
@@ -115,7 +115,7 @@ enum Miss<E> {
     Unreached(SocketAddr, Cause),
 }
 
-impl Routes {
+impl NameDialer {
     /// With `probes`, a UDP socket of this machine finds out why an address is silent. That is
     /// wrong for TCP and for a simulated network.
     #[must_use]
@@ -212,12 +212,14 @@ impl Routes {
             }
         };
         // The probe only explains a failure and never causes one: the broker may be starting.
-        let silence = async {
+        let cause = async {
+            if !self.probes {
+                return Cause::Silence;
+            }
             sleep(limit / 2).await;
-            let probe = self.probes.then(|| Probe::send(address));
-            sleep(limit / 2).await;
-            probe.map_or(Cause::Silence, Probe::cause)
+            probe(address, limit / 2).await
         };
+        let silence = async { tokio::join!(cause, sleep(limit)).0 };
         let (ended, port) = tokio::select! {
             biased;
             ended = usual => (ended, SourcePort::Usual),
@@ -234,7 +236,7 @@ impl Routes {
     /// Joins the running lookup of a name, or begins one.
     async fn look_up(&self, name: &str) {
         let lookup = self.with(name, |known| {
-            // An answer that nobody has waited for may be old, so it does not replace a new lookup.
+            // An answer that no dial has waited for may be old, so a new lookup begins as well.
             if let Some(found) = known.lookup.clone().and_then(FutureExt::now_or_never) {
                 known.learn(found);
             }
@@ -333,7 +335,7 @@ mod tests {
     }
 
     struct Dialler {
-        routes: Routes,
+        routes: NameDialer,
         network: Arc<Mutex<Network>>,
     }
 
@@ -360,7 +362,7 @@ mod tests {
                     Ok(listed.into_iter().map(address).collect())
                 })
             };
-            let routes = Routes::new(false).with_resolver(Arc::new(resolver));
+            let routes = NameDialer::new(false).with_resolver(Arc::new(resolver));
             Self { routes, network }
         }
 

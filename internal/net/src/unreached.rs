@@ -4,6 +4,7 @@
 //! messages. A probe is a connected socket, to which the kernel reports both.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
 use std::{fmt, io};
 
 use quinn::udp::UdpSocketState;
@@ -12,6 +13,8 @@ use crate::platform::is_too_large;
 
 /// As large as the first datagram of QUIC. A broker discards it.
 const PROBE: [u8; 1_200] = [0; 1_200];
+/// Hosts send about one ICMP message per second, and a handshake competes for them.
+const PROBES: u32 = 4;
 
 /// Why an address does not answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,28 +78,23 @@ pub fn any_source(to: IpAddr) -> SocketAddr {
     }
 }
 
-/// One datagram to an address that is silent.
-pub(crate) struct Probe(io::Result<UdpSocket>);
-
-impl Probe {
-    pub(crate) fn send(to: SocketAddr) -> Self {
-        Self(UdpSocket::bind(any_source(to.ip())).and_then(|socket| {
-            // Forbids fragments, as on a QUIC socket.
-            UdpSocketState::new((&socket).into())?;
-            socket.connect(to)?;
+/// Sends datagrams to a silent address for at most `time`, until the kernel reports an error.
+pub(crate) async fn probe(to: SocketAddr, time: Duration) -> Cause {
+    let probing = async {
+        let socket = UdpSocket::bind(any_source(to.ip()))?;
+        // Forbids fragments, as on a QUIC socket.
+        UdpSocketState::new((&socket).into())?;
+        socket.connect(to)?;
+        for _ in 0..PROBES {
             socket.send(&PROBE)?;
-            Ok(socket)
-        }))
-    }
-
-    /// What the kernel has reported since the send.
-    pub(crate) fn cause(self) -> Cause {
-        match self.0.and_then(|socket| socket.take_error()) {
-            Ok(None) => Cause::Silence,
-            Ok(Some(error)) => reported(&error),
-            Err(error) => refused(&error),
+            tokio::time::sleep(time / PROBES).await;
+            if let Some(error) = socket.take_error()? {
+                return Ok(reported(&error));
+            }
         }
-    }
+        Ok(Cause::Silence)
+    };
+    probing.await.unwrap_or_else(|error| refused(&error))
 }
 
 /// The cause of a send that the kernel has refused.
@@ -121,25 +119,21 @@ fn reported(error: &io::Error) -> Cause {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::Interest;
-
     use super::*;
 
     #[tokio::test]
     async fn probe_tells_a_closed_port_from_a_silent_one() {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
-        let probe = Probe::send(address);
-        assert_eq!(socket.recv(&mut [0; 2_000]).unwrap(), PROBE.len());
-        assert_eq!(probe.cause(), Cause::Silence);
+        assert_eq!(probe(address, Duration::ZERO).await, Cause::Silence);
+        for _ in 0..PROBES {
+            assert_eq!(socket.recv(&mut [0; 2_000]).unwrap(), PROBE.len());
+        }
         if cfg!(target_os = "linux") {
             // The port stays taken, but is closed for every other sender.
             socket.connect(address).unwrap();
-            let probe = Probe::send(address);
-            let watched = probe.0.as_ref().unwrap().try_clone().unwrap();
-            let watched = tokio::net::UdpSocket::from_std(watched).unwrap();
-            watched.ready(Interest::ERROR).await.unwrap();
-            assert_eq!(probe.cause(), Cause::ClosedPort);
+            let cause = probe(address, Duration::from_secs(4)).await;
+            assert_eq!(cause, Cause::ClosedPort);
         }
     }
 

@@ -16,7 +16,7 @@ use quinn::udp::{RecvMeta, Transmit};
 use quorate_net::platform::enlarge_buffers;
 use quorate_net::tunnel::Burst;
 use quorate_net::{
-    DialFailure, Lookup, Routes, SourcePort, any_source, machine_socket, system_lookup,
+    DialFailure, Lookup, NameDialer, SourcePort, any_source, machine_socket, system_lookup,
 };
 use quorate_protocol::ErrorCode;
 
@@ -37,8 +37,8 @@ thread_local! {
 }
 
 /// Finds the addresses of brokers. This process's broker has the addresses `own`.
-pub(super) fn routes(own: Vec<SocketAddr>) -> Routes {
-    Routes::new(true).with_resolver(Arc::new(move |name| -> Lookup {
+pub(super) fn routes(own: Vec<SocketAddr>) -> NameDialer {
+    NameDialer::new(true).with_resolver(Arc::new(move |name| -> Lookup {
         if name == OWN_BROKER {
             return Box::pin(std::future::ready(Ok(own.clone())));
         }
@@ -54,7 +54,7 @@ pub(super) struct BrokerSocket {
 impl BrokerSocket {
     /// A socket for the first address of the broker that answers.
     pub(super) async fn open(
-        routes: &Routes,
+        routes: &NameDialer,
         target: &TunnelTarget,
     ) -> Result<Self, TunnelRefusal> {
         let name = if target.is_own {

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_net::Routes;
+use quorate_net::NameDialer;
 use quorate_net::tunnel::{ALPN, TunnelAnswer, TunnelRequest, limit_delay};
 use quorate_protocol::{BrokerId, ErrorCode};
 use tokio::io::AsyncWriteExt;
@@ -35,7 +35,7 @@ const LINGER: Duration = Duration::from_secs(1);
 pub(crate) struct TunnelRelay {
     host: Arc<dyn TunnelHost>,
     limiter: TunnelLimiter,
-    routes: Routes,
+    routes: NameDialer,
     clock: GatewayClock,
 }
 

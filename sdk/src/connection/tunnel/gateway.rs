@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_net::tunnel::{ALPN, TunnelAnswer, TunnelRequest, limit_delay};
-use quorate_net::{Congestion, DialFailure, Routes, SourcePort};
+use quorate_net::{Congestion, DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{BrokerId, ErrorCode};
 use rustls::AlertDescription;
 use rustls_pki_types::ServerName;
@@ -35,7 +35,7 @@ const HELP: &str = "client.tunnel must lead to the TCP port of a gateway, by def
 pub(super) struct TunnelGateway {
     pub(super) address: String,
     proxy: Option<HttpProxy>,
-    routes: Routes,
+    routes: NameDialer,
     limit: Duration,
     congestion: Congestion,
 }
@@ -56,7 +56,7 @@ impl TunnelGateway {
         Some(Self {
             address: options.tunnel.clone()?,
             proxy: options.proxy.clone(),
-            routes: Routes::new(false),
+            routes: NameDialer::new(false),
             limit: options.connect_timeout,
             congestion: options.congestion,
         })
