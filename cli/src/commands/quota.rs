@@ -168,7 +168,13 @@ pub(crate) fn run(mut command: Command, invocation: &Invocation) -> Result<Exit,
                 }
                 None => print(&set(&admin, arguments).await?, "has", output)?,
             },
-            Command::List(_) => list(&admin.quotas().await?, output)?,
+            Command::List(_) => {
+                let report = admin.quotas().await?;
+                list(&report, output)?;
+                if !report.unanswered.is_empty() {
+                    return Ok(Exit::Partly);
+                }
+            }
             Command::Remove(RemoveArguments { name, .. }) => {
                 let verb = "is removed; it had";
                 match name.strip_prefix(TOPIC_QUOTA_PREFIX) {

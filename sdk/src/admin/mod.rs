@@ -380,13 +380,16 @@ impl Admin {
         op: Rpc<Question, Answer>,
         question: &Question,
     ) -> Result<(Answer, TaggedFields)> {
+        let pool = &self.handle.core.pool;
+        pool.look_up(broker).await;
         let mut asked = None;
         let mut sent = SendState::default();
         let question = question.to_bytes();
         let exchange = self.exchange(op.spec, question, Some(broker), &mut asked, &mut sent);
         let Ok(reply) = self.handle.core.executor.timeout(limit, exchange).await else {
             let message = format!("broker {broker} did not answer in time");
-            return Err(Error::new(ErrorCode::TIMEOUT, message));
+            let error = Error::new(ErrorCode::TIMEOUT, message);
+            return Err(error.because(pool.missing_connection(broker)));
         };
         let (body, fields) = reply?;
         Ok((Answer::from_bytes(&body).map_err(malformed)?, fields))

@@ -199,6 +199,8 @@ impl Admin {
     pub(super) async fn survey(&self, request: &SurveyGroup) -> Result<Survey> {
         let core = &self.handle.core;
         core.refresh_brokers().await?;
+        let brokers = core.pool.brokers();
+        join_all(brokers.iter().map(|broker| core.pool.look_up(broker.id))).await;
         let began = core.clock.monotonic();
         let limit = core.options.client.request_timeout;
         let ask = |broker, pause| async move {
@@ -209,7 +211,7 @@ impl Admin {
             };
             (broker, answer.await)
         };
-        let mut silent: BTreeSet<_> = core.pool.brokers().iter().map(|broker| broker.id).collect();
+        let mut silent: BTreeSet<_> = brokers.iter().map(|broker| broker.id).collect();
         let mut asking = FuturesUnordered::new();
         for broker in &silent {
             asking.push(ask(*broker, Duration::ZERO));

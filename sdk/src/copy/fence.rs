@@ -8,7 +8,7 @@ use quorate_protocol::{BrokerId, ErrorCode};
 
 use crate::admin::Admin;
 use crate::copy::definitions::Copies;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::timers::Timers;
 
 /// How long a broker may take to show the change. One that has a connection to the metadata leader
@@ -26,11 +26,27 @@ impl Admin {
     /// No broker answers.
     #[doc(hidden)]
     pub async fn await_fence(&self, fenced: bool) -> Result<Vec<BrokerId>> {
-        let (brokers, executor) = (self.cluster().await?.brokers, &self.handle.core.executor);
+        let unconfirmed = self.await_fence_with_reasons(fenced).await?;
+        Ok(unconfirmed.into_iter().map(|(broker, _)| broker).collect())
+    }
+
+    /// Like [`Self::await_fence`], and says why a broker could not be asked. The future may be
+    /// dropped at any time.
+    ///
+    /// # Errors
+    /// No broker answers.
+    #[doc(hidden)]
+    pub async fn await_fence_with_reasons(
+        &self,
+        fenced: bool,
+    ) -> Result<Vec<(BrokerId, Option<Error>)>> {
+        let (brokers, core) = (self.cluster().await?.brokers, &self.handle.core);
         let asked = brokers.into_iter().map(|broker| async move {
-            let shown = Box::pin(self.shown_by(broker.id, fenced));
-            let shown = executor.timeout(CONFIRMATION_TIME_MAX, shown).await;
-            shown.is_err().then_some(broker.id)
+            core.pool.look_up(broker.id).await;
+            let mut failure = None;
+            let shown = Box::pin(self.shown_by(broker.id, fenced, &mut failure));
+            let shown = core.executor.timeout(CONFIRMATION_TIME_MAX, shown).await;
+            shown.is_err().then_some((broker.id, failure))
         });
         Ok(join_all(asked).await.into_iter().flatten().collect())
     }
@@ -65,16 +81,19 @@ impl Admin {
         Ok(unknown)
     }
 
-    async fn shown_by(&self, broker: BrokerId, fenced: bool) {
+    /// `failure` is that of the last request.
+    async fn shown_by(&self, broker: BrokerId, fenced: bool, failure: &mut Option<Error>) {
         loop {
             match self.cluster_status_at(broker).await {
                 Ok(status) => {
+                    *failure = None;
                     if status.alarms.iter().any(|alarm| alarm.code == "fenced") == fenced {
                         return;
                     }
                 }
                 Err(error) => {
                     tracing::debug!(%broker, %error, "cannot ask a broker for the fence; will retry");
+                    *failure = Some(error);
                 }
             }
             self.handle.core.executor.sleep(POLL_INTERVAL).await;

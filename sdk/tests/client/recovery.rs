@@ -5,7 +5,8 @@
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use quorate::{Client, ErrorKind, Event, Start, State};
+use quorate::{BrokerId, Client, ErrorKind, Event, Start, State};
+use quorate_tests::Nat;
 
 use crate::fake::FakeCluster;
 
@@ -155,6 +156,45 @@ async fn error_names_the_broker_that_cannot_be_reached() {
             while !matches!(events.next().await.unwrap(), Event::Unavailable { .. }) {}
         }
     }
+}
+
+#[quorate_tests::test(start_paused = true)]
+async fn client_leaves_a_dead_flow_through_a_new_port() {
+    let fakes = FakeCluster::start_here(1);
+    let nat = Nat::start(fakes.address(1)).await;
+    fakes.advertise(1, nat.address());
+    let client = fakes.client().await;
+    for text in ["first port", "second port", "third port"] {
+        publish(&client, text).await;
+        nat.kill_flows();
+    }
+}
+
+#[quorate_tests::test(start_paused = true)]
+async fn wrong_broker_is_named_and_its_connection_closed() {
+    let fakes = FakeCluster::start_here(2);
+    let right = fakes.address(2);
+    fakes.advertise(2, fakes.address(1));
+    fakes.lead(2);
+    let builder = fakes.builder().set("producer.delivery_timeout_ms", "7s");
+    let client = builder.await.unwrap();
+    let published = client.publish("orders", "a").await.map(drop);
+    let subscribed = client.subscribe("orders").await.map(drop);
+    let read = client.read("orders").await.map(drop);
+    let asked = client
+        .admin()
+        .cluster_status_at(BrokerId::new(2))
+        .await
+        .map(drop);
+    let expected = format!("broker 2: broker 1 answers at {} instead", fakes.address(1));
+    for failed in [published, subscribed, read, asked] {
+        let error = failed.unwrap_err().to_string();
+        assert!(error.contains(&expected), "{error}");
+    }
+    assert_eq!(client.links().len(), 1);
+    fakes.advertise(2, right);
+    client.ping().await.unwrap();
+    publish(&client, "b").await;
 }
 
 #[quorate_tests::test(start_paused = true)]

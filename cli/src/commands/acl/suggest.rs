@@ -20,6 +20,7 @@ pub(crate) struct Arguments {
     private_key: PrivateKey,
 }
 
+/// The exit status is 3 if a broker did not answer.
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
     let output = &invocation.output;
@@ -36,15 +37,20 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
             .map_err(|error| Failure::local(error.to_string()))?;
         output.line(text.trim_end())?;
         for broker in &report.unanswered {
-            output.note(format_args!(
-                "broker {broker} did not answer: its clients may be missing"
-            ));
+            output.remark(
+                &format!("broker {broker} did not answer: its clients may be missing"),
+                "`quorate doctor` says why; run this command again when every broker answers",
+            );
         }
         output.note(
             "these rules allow what clients did since their brokers started; try them with: \
              quorate acl apply FILE --trial 1h",
         );
-        Ok(Exit::Done)
+        Ok(if report.unanswered.is_empty() {
+            Exit::Done
+        } else {
+            Exit::Partly
+        })
     }))
 }
 

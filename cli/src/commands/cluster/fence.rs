@@ -106,10 +106,11 @@ async fn confirm(
     fenced: bool,
     output: &Output,
 ) -> Result<(Vec<u16>, Vec<String>), Failure> {
-    let brokers = admin.await_fence(fenced).await?;
-    for broker in &brokers {
+    let brokers = admin.await_fence_with_reasons(fenced).await?;
+    for (broker, failure) in &brokers {
+        let reason = failure.as_ref().map(|error| format!(": {error}"));
         output.remark(
-            &format!("broker {broker} has not confirmed the change"),
+            &format!("broker {broker} has not confirmed the change{}", reason.unwrap_or_default()),
             "it follows when it reaches the other brokers; make sure that it is stopped, or run this command again",
         );
     }
@@ -125,7 +126,7 @@ async fn confirm(
         );
     }
     Ok((
-        brokers.iter().map(|broker| broker.get()).collect(),
+        brokers.iter().map(|(broker, _)| broker.get()).collect(),
         unsettled,
     ))
 }

@@ -1,5 +1,7 @@
 //! Prints the status of a cluster: tables, or one JSON object.
 
+use std::collections::BTreeMap;
+
 use quorate_json::{LagView, MetadataView, PartitionCountsView, ZoneView, ZonedClusterView};
 use quorate_protocol::quantity::rounded_size;
 
@@ -24,6 +26,18 @@ impl StatusReport {
     }
 
     pub(super) fn show(&self, output: &Output) -> Result<(), Failure> {
+        let brokers = self
+            .cluster
+            .status
+            .brokers
+            .iter()
+            .map(|zoned| &zoned.status);
+        for message in shared_addresses(brokers.map(|broker| (broker.id, broker.client.as_str()))) {
+            output.remark(
+                &message,
+                "clients must reach each broker at an address of its own: set listeners.advertise_client",
+            );
+        }
         if output.is_json() {
             return output.object(&self.cluster);
         }
@@ -137,6 +151,24 @@ pub(super) fn state_text(state: &str, leaving: bool, cordoned: bool) -> String {
     words.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
+/// A warning for each address that several brokers advertise to clients.
+fn shared_addresses<'a>(brokers: impl Iterator<Item = (u16, &'a str)>) -> Vec<String> {
+    let mut by_address = BTreeMap::<_, Vec<_>>::new();
+    // A broker that has never started has no address.
+    for (id, address) in brokers.filter(|(_, address)| !address.is_empty()) {
+        by_address.entry(address).or_default().push(id);
+    }
+    let shared = by_address.into_iter().filter(|(_, ids)| ids.len() > 1);
+    shared
+        .map(|(address, ids)| {
+            format!(
+                "brokers {} advertise the same address, {address}",
+                list(&ids)
+            )
+        })
+        .collect()
+}
+
 /// What has no majority without a zone, if anything.
 fn majorities(zone: &ZoneView) -> Option<String> {
     let partitions = encoding::counted(zone.partition_majorities, "partition");
@@ -193,6 +225,15 @@ mod tests {
         assert_eq!(state_text("up", true, false), "leaving");
         assert_eq!(state_text("up", false, true), "up, cordoned");
         assert_eq!(state_text("down", true, true), "down, leaving, cordoned");
+    }
+
+    #[test]
+    fn brokers_with_the_same_address_are_named() {
+        let brokers = [(1, "a:1"), (2, "a:2"), (3, "a:1"), (4, ""), (5, "")];
+        assert_eq!(
+            shared_addresses(brokers.into_iter()),
+            ["brokers 1,3 advertise the same address, a:1"]
+        );
     }
 
     #[test]
