@@ -37,7 +37,7 @@ pub use crate::certificates::renewal::{
 pub use crate::environment::{Environment, Sockets};
 pub use crate::lifecycle::broker::Broker;
 pub use crate::lifecycle::checks::{
-    check_certificates, check_data_dir, check_listeners, TlsWarning, check_tls,
+    TlsWarning, check_certificates, check_data_dir, check_listeners, check_tls,
 };
 pub use crate::lifecycle::data_dir::{InitMode, format};
 pub use crate::lifecycle::error::StartError;

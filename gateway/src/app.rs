@@ -320,7 +320,10 @@ impl App {
     /// when the caller's credentials may have expired.
     pub(crate) fn access_changed(&self, caller: &Caller) -> AccessChange {
         let (of_host, mut logouts) = (self.host().access_changed(), self.logouts().watch());
-        let keys = caller.jwt().and(self.jwt()).map(JwtVerifier::watch);
+        let keys = caller
+            .jwt()
+            .and_then(|_| self.jwt())
+            .map(JwtVerifier::watch);
         let file = keys.or_else(|| caller.token().map(|_| self.tokens().watch()));
         let left = caller
             .until()

@@ -67,7 +67,9 @@ pub use crate::host::{
 pub use crate::host::{ClientsFuture, JwtClaims, JwtSettings};
 pub use crate::listener::{GatewayCertificate, TlsConfigError};
 #[doc(hidden)]
-pub use crate::tunnel_host::{DistrustFuture, TunnelHost, TunnelLimits, TunnelRefusal, TunnelTarget};
+pub use crate::tunnel_host::{
+    DistrustFuture, TunnelHost, TunnelLimits, TunnelRefusal, TunnelTarget,
+};
 /// The name of [`Permission`] in version 0.2.
 pub use quorate_protocol::Permission as Operation;
 pub use quorate_protocol::{Access, Permission};

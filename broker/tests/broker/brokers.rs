@@ -118,10 +118,8 @@ impl Brokers {
 
     pub(crate) fn config(&self, id: u16, seeds: &[u16]) -> Config {
         let peer = |seed: &u16| {
-            let address = self
-                .advertised
-                .get(seed)
-                .unwrap_or(&self.sockets(*seed).peer);
+            let own = &self.sockets(*seed).peer;
+            let address = self.advertised.get(seed).unwrap_or(own);
             (*seed, address.to_string())
         };
         let peers: Vec<_> = seeds.iter().map(peer).collect();

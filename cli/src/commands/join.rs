@@ -94,12 +94,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     join_as_program(&token, cluster, arguments, invocation)
 }
 
-fn join_as_program(
-    token: &JoinToken,
-    cluster: String,
-    arguments: &Arguments,
-    invocation: &Invocation,
-) -> Result<Exit, Failure> {
+fn refuse_options_of_brokers(arguments: &Arguments) -> Result<(), Failure> {
     if arguments.machine.zone.is_some() {
         return Err(
             Failure::usage("--zone is for brokers, and this token is for a program")
@@ -110,6 +105,16 @@ fn join_as_program(
         let message = "--san is for brokers, and this token is for a program";
         return Err(Failure::usage(message).with_help("leave it out"));
     }
+    Ok(())
+}
+
+fn join_as_program(
+    token: &JoinToken,
+    cluster: String,
+    arguments: &Arguments,
+    invocation: &Invocation,
+) -> Result<Exit, Failure> {
+    refuse_options_of_brokers(arguments)?;
     let mut contexts = Contexts::load()?;
     let dir = match &arguments.out {
         Some(dir) => absolute(dir).map_err(|error| Failure::file("find", dir, &error))?,

@@ -287,7 +287,7 @@ pub(super) fn withdraws(way: Way, row: Row) -> Result<(), Exemption> {
         RemoveBroker | ReplaceBroker => one_of(&[Broker], Unrelated("it is not a broker's")),
         RemoveFromFile => {
             let reason = Unrelated("no file lists it");
-            one_of(&[Token, Link], reason).and(only_if(source == Outside, reason))
+            one_of(&[Token, Link], reason).and_then(|()| only_if(source == Outside, reason))
         }
     }
 }
