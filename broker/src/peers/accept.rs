@@ -168,7 +168,8 @@ fn admit(
     if purpose != PeerPurpose::RAFT {
         return peer.process();
     }
-    if peer.history.lock().admit(identity) {
+    let is_new_process = peer.history.lock().admit(identity);
+    if is_new_process {
         peer.end_process();
     }
     *peer.key.lock() = connection.public_key().map(|key| (identity.storage, key));
@@ -181,7 +182,13 @@ fn admit(
     if let Some(older) = older {
         if let Some(connection) = older.connection.upgrade() {
             let text = "replaced by a newer connection of this broker";
-            connection.close(ErrorCode::INCARNATION_FENCED, text);
+            // The greeting of an abandoned attempt can arrive late. Its process is not fenced.
+            let code = if is_new_process {
+                ErrorCode::INCARNATION_FENCED
+            } else {
+                ErrorCode::OK
+            };
+            connection.close(code, text);
         }
         older.token.cancel();
     }

@@ -221,7 +221,10 @@ async fn serve_until_replaced(
                 "cannot connect to broker with the new certificate; the old connection stays; will retry: {}",
                 why.text()
             ),
-            Err(_) => {}
+            Err(why) => {
+                peer.health.lock().handle_refused_successor(&why.text());
+                hub.publish_states();
+            }
         }
         has_failed = true;
     }

@@ -101,9 +101,10 @@ impl PeerHealth {
     /// A dialled connection has completed its greeting, or was lost.
     pub(crate) fn handle_connection(&mut self, now: Duration, connected: bool) {
         self.connected = connected;
+        self.state.refused = None;
         if connected {
             self.last_response = now;
-            (self.state.refused, self.state.lost) = (None, None);
+            self.state.lost = None;
             (self.state.denies_membership, self.state.fences) = (false, false);
         }
     }
@@ -136,6 +137,14 @@ impl PeerHealth {
         self.state.fences = by_peer && rejection.code == ErrorCode::INCARNATION_FENCED;
     }
 
+    /// The connection works, but no other can be made with this broker's new certificate. The peer
+    /// stays up until the connection ends.
+    pub(crate) fn handle_refused_successor(&mut self, why: &str) {
+        self.state.refused = Some(format!(
+            "only the old connection works, because none succeeds with the new certificate: {why}"
+        ));
+    }
+
     /// A probe was answered.
     pub(crate) fn handle_sample(&mut self, now: Duration, sample: Sample) {
         self.last_response = now;
@@ -151,7 +160,8 @@ impl PeerHealth {
     /// Updates `PeerState::state`; true if it has changed.
     pub(crate) fn update_reach(&mut self, now: Duration, timings: &Timings) -> bool {
         let silence = now.saturating_sub(self.last_response);
-        let reach = if self.state.refused.is_some() || silence >= timings.down {
+        let is_refused = self.state.refused.is_some() && !self.connected;
+        let reach = if is_refused || silence >= timings.down {
             Reach::Down
         } else if self.connected && silence < timings.suspect {
             Reach::Up

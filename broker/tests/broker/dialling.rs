@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{ClusterStatus, TopicSettings};
 use quorate_tests::{Nat, eventually, eventually_every};
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
@@ -49,10 +49,17 @@ async fn brokers_outlast_dead_flows_new_ports_and_reloads() {
     let has_retried = async || (nats[1].blocked_senders() >= 2).then_some(());
     eventually("a second attempt with the new certificate", has_retried).await;
     change(&brokers, &runs[0], "no-successor").await;
+    let is_refused = |status: &ClusterStatus| {
+        let mut alarms = status.alarms.iter();
+        alarms.any(|alarm| alarm.code.as_str() == "peer_refused")
+    };
+    status_when(&mut brokers.client(&runs[0]).await, is_refused).await;
 
     nats.iter().for_each(|nat| nat.block_handshakes(false));
     // Seldom, because the NATs share this thread, and rendering the metrics takes long.
     let is_accepted = async || (monitor::value(other, accepted) > before).then_some(());
     eventually_every(Duration::from_secs(1), "the successor", is_accepted).await;
+    let mut client = brokers.client(&runs[0]).await;
+    status_when(&mut client, |status| !is_refused(status)).await;
     runs.into_iter().for_each(BrokerRun::kill);
 }

@@ -168,6 +168,15 @@ async fn broker_outside_the_cluster_is_refused_and_reports_it() {
 }
 
 #[quorate_tests::test]
+async fn second_connection_of_a_process_does_not_fence_it() {
+    let cluster = Cluster::of(2);
+    let _node = cluster.start(1);
+    let older = cluster.raw_greeted(2, 1).await;
+    let _newer = cluster.raw_greeted(2, 1).await;
+    assert_eq!(older.closed().await.0, ErrorCode::OK);
+}
+
+#[quorate_tests::test]
 async fn older_process_with_the_same_id_is_fenced() {
     let cluster = Cluster::of(2);
     let _node = cluster.start(1);
