@@ -71,7 +71,8 @@ impl CertificateFiles {
         reload: Arc<Notify>,
         threads: Arc<dyn Storage>,
     ) {
-        let mut changed = ChangedFiles::new(self.in_use);
+        let mut in_use = self.in_use;
+        let mut changed = ChangedFiles::new(in_use.clone());
         let mut pause = FileChange::None.next_look();
         let mut crl = CrlWatch::new(self.crl, Arc::clone(&own_state), clock);
         // A program that embeds the broker may have started it with files that `quorate serve`
@@ -90,19 +91,29 @@ impl CertificateFiles {
             });
             let change = match tokio::time::timeout(READ_TIME_MAX, &mut reading).await {
                 // Only files that have changed, and were read a moment ago, are read here again.
-                Ok(Ok(files)) => changed.check(files, |content| {
-                    if must_fit {
-                        check_listeners_fit(&config)?;
+                Ok(Ok(files)) => {
+                    let client_ca = files.as_ref().ok().map(|files| files.client_ca.clone());
+                    let change = changed.check(files, |content| {
+                        if must_fit {
+                            check_listeners_fit(&config)?;
+                        }
+                        self.tls.use_certificates(content)?;
+                        in_use = content.clone();
+                        Ok::<_, TlsConfigError>(())
+                    });
+                    if let Some(client_ca) = client_ca.filter(|_| change != FileChange::Incomplete)
+                    {
+                        follow_client_cas(&self.tls, &mut in_use, client_ca);
                     }
-                    self.tls.use_certificates(content)
-                }),
+                    change
+                }
                 Ok(Err(_)) => FileChange::Incomplete,
                 Err(_) => {
                     unfinished = Some(reading);
                     FileChange::None
                 }
             };
-            let of_lists = crl.poll(changed.in_use()).await;
+            let of_lists = crl.poll(&in_use).await;
             let revoked = self.tls.is_revoked().then(|| REVOKED.to_owned());
             own_state.set_alarm(AlarmKind::CertificateRevoked, revoked);
             pause = change.next_look().min(of_lists.next_look());
@@ -110,6 +121,26 @@ impl CertificateFiles {
                 local_status.send_modify(|status| status.certificate_files_refused = refused);
             }
         }
+    }
+}
+
+/// Uses the present CAs of clients even if the other files are refused: the removal of a CA must
+/// not wait for the repair of this broker's own certificate.
+fn follow_client_cas(tls: &BrokerTls, in_use: &mut TlsMaterial, client_ca: Vec<u8>) {
+    if client_ca == in_use.client_ca {
+        return;
+    }
+    let wanted = TlsMaterial {
+        client_ca,
+        ..in_use.clone()
+    };
+    match tls.use_certificates(&wanted) {
+        Ok(()) => {
+            tracing::info!("reloaded the CAs of clients");
+            *in_use = wanted;
+        }
+        // The files as a whole are refused, so there is an alarm already.
+        Err(error) => tracing::debug!(%error, "cannot use the changed CAs of clients"),
     }
 }
 

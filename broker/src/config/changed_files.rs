@@ -86,10 +86,6 @@ impl<T: PartialEq> ChangedFiles<T> {
         }
     }
 
-    pub(crate) const fn in_use(&self) -> &T {
-        &self.in_use
-    }
-
     /// Like [`ChangedFiles::check`], for files of any kind.
     #[doc(hidden)]
     pub fn check_content<R: ToString, E: ToString>(

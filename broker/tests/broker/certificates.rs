@@ -150,3 +150,15 @@ async fn client_of_a_removed_authority_is_disconnected() {
         assert!(text.contains("no longer accepted"), "{text}");
     }
 }
+
+#[quorate_tests::test]
+async fn authority_is_removed_although_the_own_key_is_refused() {
+    let site = Site::new();
+    let (broker, client) = broker_and_client(&site).await;
+    let (files, other) = (site.config().tls, Site::new());
+    fs::copy(other.config().tls.key_file, files.key_file).unwrap();
+    fs::copy(other.config().tls.client_ca_file, files.client_ca_file).unwrap();
+    broker.reload_certificates();
+    let (code, text) = client.raw.closed().await;
+    assert_eq!(code, ErrorCode::IDENTITY_REJECTED, "{text}");
+}
