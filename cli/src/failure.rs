@@ -319,6 +319,20 @@ pub(crate) fn without_keys(text: String) -> String {
     without_keys(format!("{before}(the text of a key or certificate){after}"))
 }
 
+/// Redacts the user and password of each URL. The parser of arguments echoes what it refuses.
+pub(crate) fn without_passwords(text: &str) -> String {
+    let words = text.split_inclusive(char::is_whitespace).map(|word| {
+        let user = word.split_once("://").zip(word.rsplit_once('@'));
+        match user {
+            Some(((scheme, _), (before, host))) if before.len() > scheme.len() => {
+                format!("{scheme}://{host}")
+            }
+            _ => word.to_owned(),
+        }
+    });
+    words.collect()
+}
+
 fn without_age_keys(text: &str) -> String {
     let is_key = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let words = text.split_inclusive(|c| !is_key(c)).map(|word| {
@@ -359,6 +373,12 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn password_of_a_refused_url_is_left_out() {
+        let shown = without_passwords("invalid 'http://me:se@cret@host:1' for a@b://c");
+        assert_eq!(shown, "invalid 'http://host:1' for a@b://c");
+    }
 
     #[test]
     fn text_has_message_cause_and_help() {

@@ -146,6 +146,7 @@ fn report_parse_error(error: &clap::Error) -> Exit {
             .map_or_else(|f| f.exit(), |()| Exit::Done);
     }
     let text = failure::without_keys(error.render().to_string());
+    let text = failure::without_passwords(&text);
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand && !json {
         output.help(text.trim_end());
         return Exit::Usage;

@@ -83,14 +83,12 @@ impl Validity {
             ("has expired", format!("{} ahead of", span(expired_since)))
         };
         let cause = format!(
-            "by the broker's clock, this client's certificate {problem}: that clock is at least \
-             {difference} this machine's"
+            "a CA above this client's certificate has expired, or the certificate {problem} by the \
+             broker's clock, which is then at least {difference} this machine's"
         );
         (
             cause,
-            Some(
-                "compare the clocks of both machines; if they agree, the CA that issued the certificate has expired",
-            ),
+            Some("check the dates of the CAs, and compare the clocks of both machines"),
         )
     }
 }
