@@ -1,6 +1,6 @@
 //! Why a handshake failed, and the error that the other side receives.
 
-use quinn::ConnectionError;
+use quinn::{ConnectionError, TransportErrorCode};
 use quorate_protocol::ErrorCode;
 use thiserror::Error;
 
@@ -16,6 +16,9 @@ pub(crate) enum HandshakeError {
     Quic(ConnectionLost),
     #[error("the handshake failed: {0}")]
     Tls(ConnectionLost),
+    /// Usually because its attempt at another address has succeeded.
+    #[error("the other side has given up the handshake")]
+    Abandoned,
     #[error("the handshake timed out")]
     Timeout,
     #[error("the other side presented no certificate")]
@@ -44,6 +47,11 @@ impl From<ConnectionError> for HandshakeError {
     fn from(error: ConnectionError) -> Self {
         let is_alert = match &error {
             ConnectionError::TransportError(error) => u64::from(error.code) & !0xff == TLS_ALERTS,
+            ConnectionError::ConnectionClosed(close)
+                if close.error_code == TransportErrorCode::APPLICATION_ERROR =>
+            {
+                return Self::Abandoned;
+            }
             _ => false,
         };
         if is_alert {
@@ -62,7 +70,11 @@ impl HandshakeError {
             Self::NoCertificate | Self::Certificate(_) => Some("certificate"),
             Self::Identity(_) => Some("identity"),
             Self::Role(..) => Some("role"),
-            Self::Quic(_) | Self::Timeout | Self::LimitReached(_) | Self::Rate => None,
+            Self::Quic(_)
+            | Self::Abandoned
+            | Self::Timeout
+            | Self::LimitReached(_)
+            | Self::Rate => None,
         }
     }
 
@@ -70,7 +82,7 @@ impl HandshakeError {
     pub(crate) fn close_message(&self, plane: Plane) -> Option<(ErrorCode, String)> {
         let help = plane.certificate_help();
         match self {
-            Self::Quic(_) | Self::Tls(_) | Self::Timeout | Self::Rate => None,
+            Self::Quic(_) | Self::Tls(_) | Self::Abandoned | Self::Timeout | Self::Rate => None,
             Self::LimitReached(_) => Some((ErrorCode::TOO_MANY_CONNECTIONS, self.to_string())),
             Self::Identity(IdentityError::ForeignDomain { .. }) => Some((
                 ErrorCode::IDENTITY_REJECTED,

@@ -67,7 +67,9 @@ impl PlaneMetrics {
 
     pub(crate) fn handle_refusal(&self, error: &HandshakeError) {
         match error {
-            HandshakeError::Quic(_) | HandshakeError::Timeout => self.failed.increment(),
+            HandshakeError::Quic(_) | HandshakeError::Abandoned | HandshakeError::Timeout => {
+                self.failed.increment()
+            }
             _ => self.refused.increment(),
         }
         if let Some(reason) = error.auth_failure() {

@@ -22,6 +22,9 @@ impl RefusalLog {
         remote: SocketAddr,
         error: &HandshakeError,
     ) {
+        if matches!(error, HandshakeError::Abandoned) {
+            return tracing::debug!(%remote, "{error}");
+        }
         let Some(suppressed) = self.0.lock().sample(now) else {
             return;
         };

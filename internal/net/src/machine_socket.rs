@@ -2,7 +2,7 @@
 
 use std::io;
 use std::io::IoSliceMut;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -37,6 +37,14 @@ struct MachineSocket {
     state: UdpSocketState,
     /// In a row. One poll cannot count them, because tokio makes a busy task yield.
     failed_receives: AtomicUsize,
+}
+
+/// Whether `from` can be the source of datagrams for `to`. quinn answers from the address at which
+/// a connection began, also after its client has moved to another family, or to or from loopback.
+/// The kernel would refuse these sends, and quinn would turn off segmentation for the whole socket.
+fn can_answer(from: IpAddr, to: IpAddr) -> bool {
+    let kind = |address: IpAddr| (address.is_ipv4(), address.is_loopback());
+    kind(from.to_canonical()) == kind(to.to_canonical())
 }
 
 /// Lets one task wait until the socket's send buffer has space.
@@ -78,12 +86,14 @@ impl AsyncUdpSocket for MachineSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        // Some paths drop datagrams with ECN marks, and quinn stops marking only after an answer.
-        let unmarked = Transmit {
+        let to = transmit.destination.ip();
+        let corrected = Transmit {
+            // Some paths drop marked datagrams, and quinn stops marking only after an answer.
             ecn: None,
+            src_ip: transmit.src_ip.filter(|from| can_answer(*from, to)),
             ..*transmit
         };
-        let send = || self.state.send((&self.socket).into(), &unmarked);
+        let send = || self.state.send((&self.socket).into(), &corrected);
         self.socket.try_io(Interest::WRITABLE, send)
     }
 
@@ -179,6 +189,34 @@ mod tests {
         };
         socket.try_send(&marked).unwrap();
         assert_eq!(receive_one(socket.as_ref()).await.unwrap().ecn, None);
+    }
+
+    #[tokio::test]
+    async fn source_that_cannot_reach_the_client_is_left_to_the_kernel() {
+        let socket = machine_socket(std::net::UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
+        let mut poller = Arc::clone(&socket).create_io_poller();
+        let writable = poll_fn(|context| poller.as_mut().poll_writable(context));
+        writable.await.unwrap();
+        let (destination, segments) =
+            (socket.local_addr().unwrap(), socket.max_transmit_segments());
+        for earlier in ["192.0.2.1", "::1"] {
+            let moved = Transmit {
+                destination,
+                ecn: None,
+                contents: b"x",
+                segment_size: None,
+                src_ip: earlier.parse().ok(),
+            };
+            socket.try_send(&moved).unwrap();
+            assert_eq!(
+                receive_one(socket.as_ref()).await.unwrap().addr,
+                destination
+            );
+        }
+        assert_eq!(socket.max_transmit_segments(), segments);
+        let ip = |text: &str| text.parse().unwrap();
+        assert!(can_answer(ip("192.0.2.1"), ip("::ffff:192.0.2.2")));
+        assert!(!can_answer(ip("::1"), ip("::ffff:192.0.2.2")));
     }
 
     #[tokio::test]

@@ -37,10 +37,13 @@ pub(super) async fn examine(
     let (mut checks, work) = tokio::join!(join_all(alone), Box::pin(work));
     match work {
         Ok(found) => {
-            if found.reaches_all {
+            // A broker that the tunnel does not reach has a check of its own, with the cause.
+            if found.reaches_all || found.is_tunnelled {
                 let failed = checks.iter_mut();
                 for check in failed.filter(|check| check.status == Status::Fail) {
-                    excuse(check, found.is_tunnelled);
+                    if found.reaches_all || !check.name.starts_with("tunnel") {
+                        excuse(check, found.is_tunnelled);
+                    }
                 }
             }
             checks.extend(found.checks);

@@ -331,3 +331,24 @@ fn error_names_the_setting_that_is_missing() {
         assert!(ran.code != 0 && ran.stderr.contains(expected), "{ran:?}");
     }
 }
+
+#[quorate_tests::test]
+async fn balancer_may_have_seven_gateways_without_tunnels_in_a_row() {
+    let (on, off) = (
+        TunnelCluster::start(1, &[]),
+        TunnelCluster::start(1, &["gateway.tunnel=false"]),
+    );
+    let forwarder = Forwarder::start();
+    for (without, works) in [(7, true), (8, false)] {
+        // The forwarder begins with its second target.
+        let targets = [on.gateways(), off.gateways().repeat(without)].concat();
+        let client = on.client(forwarder.listen(targets, false));
+        match client.set("client.transport", "tcp").await {
+            Ok(_) => assert!(works),
+            Err(error) => {
+                let is_expected = !works && error.to_string().contains("accepts no tunnels");
+                assert!(is_expected, "{error}");
+            }
+        }
+    }
+}

@@ -27,6 +27,10 @@ use crate::error::{Error, Result};
 /// Encrypted bytes that may wait for the kernel. A small message waits behind them.
 const TLS_BUFFER_BYTES: usize = 32 << 10;
 
+/// How many gateways that accept no tunnels are asked in a row. A load balancer may have some among
+/// its targets, above all during an upgrade.
+const ASKED_GATEWAYS_MAX: usize = 8;
+
 const HELP: &str = "client.tunnel must lead to the TCP port of a gateway, by default 4750, and nothing on the way may end TLS; \
                     the gateway's log says if it has refused the connection";
 
@@ -74,17 +78,24 @@ impl TunnelGateway {
         tls: TlsConnector,
         request: TunnelRequest,
     ) -> Result<OpenTunnel> {
-        let mut stream = self.connect().await?;
-        let opening = async {
-            if let Some(proxy) = &self.proxy {
-                proxy::connect(&mut stream, proxy, &self.address).await?;
+        let mut asked = 0;
+        loop {
+            let mut stream = self.connect().await?;
+            let opening = async {
+                if let Some(proxy) = &self.proxy {
+                    proxy::connect(&mut stream, proxy, &self.address).await?;
+                }
+                Ok::<_, Error>(self.ask(stream, tls.clone(), request).await)
+            };
+            let late = |_| self.error(&format!("no answer within {:?}", self.limit));
+            let opened = tokio::time::timeout(self.limit, opening).await;
+            asked += 1;
+            match opened.map_err(late)?? {
+                Ok(answer) => return answer,
+                Err(error) if accepts_no_tunnels(&error) && asked < ASKED_GATEWAYS_MAX => {}
+                Err(error) => return Err(self.stream_error(&error)),
             }
-            let asked = self.ask(stream, tls, request).await;
-            asked.map_err(|error| self.stream_error(&error))?
-        };
-        let late = |_| Err(self.error(&format!("no answer within {:?}", self.limit)));
-        let opened = tokio::time::timeout(self.limit, opening).await;
-        opened.unwrap_or_else(late)
+        }
     }
 
     /// A TCP connection to the proxy, or else to the gateway.
@@ -164,14 +175,18 @@ impl TunnelGateway {
     pub(super) fn stream_error(&self, error: &io::Error) -> Error {
         let gateway = format!("the gateway at {}", self.address);
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => self
-                .error("the gateway accepts no tunnels")
-                .with_help("set gateway.tunnel = true on its broker, which needs version 0.5"),
+            _ if accepts_no_tunnels(error) => self.error("the gateway accepts no tunnels").with_help(
+                "set gateway.tunnel = true on its broker, which needs version 0.5; a load balancer \
+                 or proxy on the way must not end TLS",
+            ),
             Some(rustls::Error::AlertReceived(alert)) => {
                 refused_by_alert(&gateway, (*alert).into())
             }
             Some(why @ (rustls::Error::InvalidCertificate(_) | rustls::Error::General(_))) => {
-                unaccepted_certificate(&gateway, &why.to_string())
+                let error = unaccepted_certificate(&gateway, &why.to_string());
+                let help = error.help().unwrap_or("check the gateway's certificate");
+                let help = format!("{help}; a load balancer or proxy on the way must not end TLS");
+                error.with_help(help)
             }
             _ if error.kind() == io::ErrorKind::UnexpectedEof => {
                 self.error("the other side closed the connection")
@@ -184,4 +199,9 @@ impl TunnelGateway {
         let message = format!("tunnel through {}: {what}", self.address);
         Error::new(ErrorCode::CONNECT, message).with_help(HELP)
     }
+}
+
+fn accepts_no_tunnels(error: &io::Error) -> bool {
+    let refusal = rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol);
+    error.get_ref().and_then(|inner| inner.downcast_ref()) == Some(&refusal)
 }

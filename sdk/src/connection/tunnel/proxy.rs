@@ -20,8 +20,9 @@ pub(super) async fn connect(
     // Of the answer only the status is shown: its text might repeat the request.
     let (why, help) = match status(stream, proxy, gateway).await {
         Ok(200..300) => return Ok(()),
-        Ok(407) => (
-            "status 407".to_owned(),
+        // Some proxies answer a wrong password with 401.
+        Ok(status @ (401 | 407)) => (
+            format!("status {status}"),
             "it needs a valid user and password: set client.proxy to http://USER:PASSWORD@HOST:PORT",
         ),
         Ok(status) => (
