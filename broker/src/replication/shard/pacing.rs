@@ -165,7 +165,7 @@ impl<M: StateMachine> Replica<M> {
         self.count_answers(pacing);
         let waits = |action: &mut Action<M>| match action {
             Action::Send(message) => {
-                self.skips_heartbeat(pacing.now, message) || !self.admit_append(pacing, message)
+                self.skips_heartbeat(pacing, message) || !self.admit_append(pacing, message)
             }
             _ => false,
         };
@@ -209,18 +209,20 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Whether a message is a heartbeat that is left out. A follower that no publisher or reader
-    /// waits for gets every second one while it is in the queue: those of 200 groups would take
-    /// 112 kB/s of the link that it is waiting for.
-    fn skips_heartbeat(&self, now: u64, message: &PeerMessage) -> bool {
+    /// waits for gets every second one while it is in the queue with others: those of 200 groups
+    /// would take 112 kB/s of the link that it is waiting for. Alone, it would only lose time.
+    fn skips_heartbeat(&self, pacing: &Pacing, message: &PeerMessage) -> bool {
         let PeerBody::Heartbeat { context: 0, .. } = message.body else {
             return false;
         };
         let raft = &self.raw.raft;
         // Even after the loss of another one, a heartbeat comes before an election begins.
         let has_time = 5 * raft.heartbeat_timeout() <= raft.election_timeout();
-        let is_second = (now / raft.heartbeat_timeout() as u64) % 2 == 1;
+        let is_second = (pacing.now / raft.heartbeat_timeout() as u64) % 2 == 1;
         let is_queued = self.followers.get(message.to).is_some_and(|follower| {
+            let destination = pacing.destinations.get(&follower.broker);
             matches!(follower.gate, Gate::Held(Some(place)) if place.urgency == Urgency::Background)
+                && destination.is_some_and(|destination| destination.queue.len() > 1)
         });
         has_time && is_second && is_queued && self.is_active(message.to)
     }
