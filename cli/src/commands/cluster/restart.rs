@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerStatus, Client, ClusterStatus};
+use quorate::{BrokerStatus, Client, ClusterStatus, Outcome};
 use serde::Serialize;
 
 use crate::client::settings::{PrivateKey, Target};
@@ -222,7 +222,15 @@ async fn restart_one(wait: SyncWait<'_>, broker: &BrokerStatus) -> Result<(), Fa
         );
     }
     let began = clock::now();
-    admin.restart_broker(broker.id).await.map_err(with_advice)?;
+    match admin.restart_broker(broker.id).await {
+        // A tunnel through this broker's gateway may end before the answer has passed. The uptime
+        // shows whether it has restarted.
+        Err(error) if error.outcome() == Outcome::Unknown => output.remark(
+            &format!("{name} has not confirmed the request; waiting for its restart"),
+            "if it does not stop, run this again",
+        ),
+        asked => drop(asked.map_err(with_advice)?),
+    }
     let not_back = |now: &BrokerStatus| match now.id == broker.id {
         true if now.uptime >= clock::since(began) => Some(format!("{name} has not stopped yet")),
         true => just_started(now),
