@@ -171,7 +171,7 @@ fn run_under_valgrind(name: &str) {
     command.args(["--show-leak-kinds=definite,indirect"]);
     command.arg("--errors-for-leak-kinds=definite,indirect");
     command.arg("--fair-sched=yes").arg(built);
-    run(&mut command);
+    run(command.env("UNDER_VALGRIND", "1"));
 }
 
 #[quorate_tests::test]

@@ -22,8 +22,19 @@
 #define OK(call) CHECK((call) == QUORATE_OK)
 #define IS(call, status) CHECK((call) == (status))
 
+/* Valgrind translates the code of a handshake when it first runs. On a busy machine that can take
+ * longer than a broker waits, so this connection may be lost. */
+static inline void warm_up(void) {
+  static int is_warm;
+  quorate_client_t *client = NULL;
+  if (getenv("UNDER_VALGRIND") == NULL || is_warm) return;
+  is_warm = 1;
+  if (quorate_connect(NULL, -1, &client) == QUORATE_OK) OK(quorate_close(client, -1, NULL));
+}
+
 static inline quorate_client_t *connected(void) {
   quorate_client_t *client = NULL;
+  warm_up();
   OK(quorate_connect(NULL, -1, &client));
   CHECK(client != NULL);
   return client;
