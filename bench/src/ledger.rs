@@ -51,9 +51,10 @@ impl Received {
 
     /// The number of acknowledged messages that were not received.
     pub(crate) fn lost(&self, published: &[Published]) -> u64 {
-        match self.partial {
-            true => 0,
-            false => Self::missing(std::slice::from_ref(self), published),
+        if self.partial {
+            0
+        } else {
+            Self::missing(std::slice::from_ref(self), published)
         }
     }
 }
@@ -96,9 +97,10 @@ impl Ledger {
             self.producers
                 .resize_with(producer + 1, DeliveryCounter::default);
         }
-        match self.producers[producer].record(stamp.number, partition) {
-            true => Arrival::New,
-            false => Arrival::Duplicate,
+        if self.producers[producer].record(stamp.number, partition) {
+            Arrival::New
+        } else {
+            Arrival::Duplicate
         }
     }
 

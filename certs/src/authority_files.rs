@@ -34,11 +34,14 @@ impl AuthorityFiles {
                 let paths = [certificate_path, key_path].map(|path| path(dir, *kind));
                 paths.contains(&dir.join(name))
             });
-            match expected {
-                true if name.ends_with(".key") => files.private(&dir.join(name), content),
-                true => files.public(&dir.join(name), content),
+            if !expected {
                 // A later version may send more.
-                false => {}
+                continue;
+            }
+            if name.ends_with(".key") {
+                files.private(&dir.join(name), content)
+            } else {
+                files.public(&dir.join(name), content)
             }
         }
         files.write()

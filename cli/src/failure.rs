@@ -336,9 +336,10 @@ pub(crate) fn without_passwords(text: &str) -> String {
 fn without_age_keys(text: &str) -> String {
     let is_key = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let words = text.split_inclusive(|c| !is_key(c)).map(|word| {
-        match word.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
-            true => format!("(the text of a key){}", word.trim_start_matches(is_key)),
-            false => word.to_owned(),
+        if word.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
+            format!("(the text of a key){}", word.trim_start_matches(is_key))
+        } else {
+            word.to_owned()
         }
     });
     words.collect()

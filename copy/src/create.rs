@@ -160,9 +160,10 @@ impl BackupJob {
         }
         let result = Box::pin(self.writer.merge()).await;
         self.count_losses();
-        match self.writer.needs_damaged_file() {
-            true => Err(Error::damaged("the newest point", "needs a damaged file")),
-            false => result,
+        if self.writer.needs_damaged_file() {
+            Err(Error::damaged("the newest point", "needs a damaged file"))
+        } else {
+            result
         }
     }
 

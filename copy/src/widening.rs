@@ -59,9 +59,10 @@ pub(crate) fn words(rule: &RulePoint) -> String {
 pub(crate) fn widenings<'a>(old: &'a [RulePoint], new: &'a [RulePoint]) -> Vec<Widening<'a>> {
     let reserves =
         |rule: &&RulePoint| !rule.denies && rule.on.starts_with(GROUP) && has(rule, "consume");
-    let is_lifted = |rule: &&RulePoint| match rule.denies {
-        true => is_for_clients(rule) && !is_implied(rule, new),
-        false => {
+    let is_lifted = |rule: &&RulePoint| {
+        if rule.denies {
+            is_for_clients(rule) && !is_implied(rule, new)
+        } else {
             reserves(rule)
                 && !new
                     .iter()

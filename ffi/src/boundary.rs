@@ -15,9 +15,10 @@ use crate::threads;
 /// returned.
 #[inline]
 pub(crate) fn guard<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, quorate_status_t> {
-    let result = match threads::is_exiting() {
-        false => stop_panics(work),
-        true => run_for_exiting_thread(work),
+    let result = if threads::is_exiting() {
+        run_for_exiting_thread(work)
+    } else {
+        stop_panics(work)
     };
     result.map_err(|failure| failure.store())
 }

@@ -87,9 +87,10 @@ impl Caller {
 
     /// For calls that must be refused before they change anything.
     pub(crate) fn refuse_in_callback(&self, executor: &Executor) -> Result<(), Failure> {
-        match self.is_deferred() {
-            true => Ok(()),
-            false => executor.refuse_in_callback(),
+        if self.is_deferred() {
+            Ok(())
+        } else {
+            executor.refuse_in_callback()
         }
     }
 
@@ -119,9 +120,10 @@ impl Caller {
             running.complete(Box::new(move || finish(result)));
             return Ok(QUORATE_PENDING);
         }
-        let cancelled = match self.is_cancellable {
-            true => running.cancelled(),
-            false => CancellationToken::new(),
+        let cancelled = if self.is_cancellable {
+            running.cancelled()
+        } else {
+            CancellationToken::new()
         };
         // The task keeps its thread alive, also if the call has closed the client.
         let thread = Arc::clone(executor);

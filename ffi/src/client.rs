@@ -159,13 +159,12 @@ pub unsafe extern "C" fn quorate_connect(
             let acks_on_next = settings::acks_on_next(&settings.section("group"));
             Ok::<_, Failure>((settings.connector(), acks_on_next.unwrap_or_default()))
         };
-        let (connector, acks_on_next) = match config.is_null() {
-            true => {
-                let mut settings = Settings::new();
-                settings.load(None)?;
-                connect_with(&settings)?
-            }
-            false => connect_with(&CONFIGS.get(config)?.lock())?,
+        let (connector, acks_on_next) = if config.is_null() {
+            let mut settings = Settings::new();
+            settings.load(None)?;
+            connect_with(&settings)?
+        } else {
+            connect_with(&CONFIGS.get(config)?.lock())?
         };
         log::start();
         let executor = Executor::start()?;

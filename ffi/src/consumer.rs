@@ -197,9 +197,10 @@ impl Consumer {
         let leaving = caller.is_deferred().then(|| self.client.leaving.token());
         let closing = async move {
             let _leaving = leaving;
-            match leave {
-                true => group.leave().await,
-                false => group.close().await,
+            if leave {
+                group.leave().await;
+            } else {
+                group.close().await;
             }
             Ok::<_, Failure>(())
         };

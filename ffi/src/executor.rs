@@ -73,11 +73,12 @@ impl Executor {
     /// Refuses a call that waits if it comes from a callback, which runs on the thread of this
     /// client or of another one.
     pub(crate) fn refuse_in_callback(&self) -> Result<(), Failure> {
-        match threads::owner().is_some() {
-            true => Err(Failure::would_block(
+        if threads::owner().is_some() {
+            Err(Failure::would_block(
                 "this call may wait, so it must not be called from a callback",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

@@ -155,16 +155,18 @@ impl<C, T, const BITS: u32> Table<C, T, BITS> {
             .take()
             .ok_or_else(|| Failure::closed(self.kind.name()))?;
         let is_retired = generation == Self::LAST_GENERATION;
-        entry.generation = match is_retired {
-            true => FIRST_GENERATION,
-            false => generation + 1,
+        entry.generation = if is_retired {
+            FIRST_GENERATION
+        } else {
+            generation + 1
         };
         drop(entry);
         let index = handle.addr() >> KIND_BITS & ((1 << INDEX_BITS) - 1);
         let mut free = self.free.lock();
-        match is_retired {
-            true => free.retired.push_back(index),
-            false => free.returned.push(index),
+        if is_retired {
+            free.retired.push_back(index);
+        } else {
+            free.returned.push(index);
         }
         Ok(object)
     }

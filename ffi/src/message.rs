@@ -187,9 +187,10 @@ unsafe fn check_newer(message: *const quorate_message_t, size: usize) -> Result<
     }
     // SAFETY: the structure has `size` bytes.
     let all = unsafe { std::slice::from_raw_parts(message.cast::<u8>(), size) };
-    match all.iter().skip(known).all(|byte| *byte == 0) {
-        true => Ok(()),
-        false => wrong("and it uses fields that this library does not know"),
+    if all.iter().skip(known).all(|byte| *byte == 0) {
+        Ok(())
+    } else {
+        wrong("and it uses fields that this library does not know")
     }
 }
 

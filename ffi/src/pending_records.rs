@@ -104,9 +104,10 @@ impl PendingRecords {
     pub(crate) fn take(&self, index: usize) -> Result<GroupRecord, Failure> {
         self.refuse_if_closed()?;
         let record = self.records.lock().take(index)?;
-        match record.is_owned() {
-            true => Ok(record),
-            false => Err(lost(&record)),
+        if record.is_owned() {
+            Ok(record)
+        } else {
+            Err(lost(&record))
         }
     }
 
@@ -169,13 +170,12 @@ impl PendingRecords {
     }
 
     fn refuse_if_closed(&self) -> Result<(), Failure> {
-        match self.closed.is_cancelled() {
-            true => {
-                let text = "the consumer of this batch was closed; the group delivers records \
+        if self.closed.is_cancelled() {
+            let text = "the consumer of this batch was closed; the group delivers records \
                             without an answer again";
-                Err(Failure::new(ErrorCode::CLOSED, text))
-            }
-            false => Ok(()),
+            Err(Failure::new(ErrorCode::CLOSED, text))
+        } else {
+            Ok(())
         }
     }
 }
@@ -183,9 +183,10 @@ impl PendingRecords {
 /// Fails if the acknowledgement comes too late to count.
 pub(crate) fn ack(record: GroupRecord) -> Result<(), Failure> {
     let place = (Arc::clone(&record.topic), record.partition, record.offset);
-    match record.try_ack() {
-        true => Ok(()),
-        false => Err(lost(&format_args!("{}/{}@{}", place.0, place.1, place.2))),
+    if record.try_ack() {
+        Ok(())
+    } else {
+        Err(lost(&format_args!("{}/{}@{}", place.0, place.1, place.2)))
     }
 }
 

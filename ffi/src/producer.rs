@@ -244,10 +244,11 @@ pub unsafe extern "C" fn quorate_producer_send_batch(
             if count == n {
                 return Ok(SendStep::Finished);
             }
-            let tag = match user_data.is_null() {
-                true => std::ptr::null_mut(),
+            let tag = if user_data.is_null() {
+                std::ptr::null_mut()
+            } else {
                 // SAFETY: the array has `n` entries and `count` is below.
-                false => unsafe { user_data.wrapping_add(count).read() },
+                unsafe { user_data.wrapping_add(count).read() }
             };
             let send = |message: &MessageRef<'_>| producer.try_send(message, tag);
             // SAFETY: guaranteed by the caller; `count` is below `n`.

@@ -66,13 +66,12 @@ pub unsafe extern "C" fn quorate_spool_open(
         let directory = unsafe { boundary::text(directory, "directory") }?;
         // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        let connector = match config.is_null() {
-            true => {
-                let mut settings = Settings::new();
-                settings.load(None)?;
-                settings.connector()
-            }
-            false => CONFIGS.get(config)?.lock().connector(),
+        let connector = if config.is_null() {
+            let mut settings = Settings::new();
+            settings.load(None)?;
+            settings.connector()
+        } else {
+            CONFIGS.get(config)?.lock().connector()
         };
         log::start();
         let executor = Executor::start()?;

@@ -182,9 +182,10 @@ impl Load {
         };
         let mut text = vec![0; length];
         stream.read_exact(&mut text).await?;
-        match text.starts_with(br#"{"type":"ack""#) {
-            true => Ok(stream),
-            false => Err(String::from_utf8_lossy(&text).into_owned().into()),
+        if text.starts_with(br#"{"type":"ack""#) {
+            Ok(stream)
+        } else {
+            Err(String::from_utf8_lossy(&text).into_owned().into())
         }
     }
 

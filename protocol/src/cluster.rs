@@ -183,9 +183,10 @@ impl Alarm {
             return text.to_owned();
         };
         let mut rests = text.split(&name).skip(1);
-        match rests.any(|rest| !rest.starts_with(|next: char| next.is_ascii_digit())) {
-            true => text.to_owned(),
-            false => format!("{name}: {text}"),
+        if rests.any(|rest| !rest.starts_with(|next: char| next.is_ascii_digit())) {
+            text.to_owned()
+        } else {
+            format!("{name}: {text}")
         }
     }
 }

@@ -317,9 +317,10 @@ pub fn offset_runs(
             }
             let gap = u32::try_from(start.distance_from(at)).unwrap_or(u32::MAX);
             at = Offset::new(at.get() + u64::from(gap));
-            let length = match at < start {
-                true => 0,
-                false => u32::try_from(end.distance_from(at)).unwrap_or(u32::MAX),
+            let length = if at < start {
+                0
+            } else {
+                u32::try_from(end.distance_from(at)).unwrap_or(u32::MAX)
             };
             at = Offset::new(at.get() + u64::from(length));
             runs.push((gap, length));

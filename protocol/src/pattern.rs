@@ -51,9 +51,10 @@ impl TopicPatterns {
         let round = usize::try_from(turn / PRIORITY_ROUND).unwrap_or_default();
         let later = round.checked_rem(count - 1).map(|later| later + 1);
         let preferred = later.filter(|_| turn % PRIORITY_ROUND == PRIORITY_ROUND - 1);
-        match preferred == Some(position) {
-            true => 0,
-            false => position + usize::from(preferred.is_some()),
+        if preferred == Some(position) {
+            0
+        } else {
+            position + usize::from(preferred.is_some())
         }
     }
 

@@ -166,9 +166,10 @@ impl TaggedReply {
     /// Encodes the frame: in version 1 if there are no fields. Version 2 is not critical, so that
     /// it can also be decoded as a [`Reply`].
     pub fn encode(&self) -> Bytes {
-        match self.fields.values.is_empty() {
-            true => self.reply.to_frame(),
-            false => self.to_frame_with(Flags::NONE),
+        if self.fields.values.is_empty() {
+            self.reply.to_frame()
+        } else {
+            self.to_frame_with(Flags::NONE)
         }
     }
 

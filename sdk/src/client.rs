@@ -117,9 +117,10 @@ impl Client {
             handle: ClientHandle::create(options, environment)?,
         };
         let core = &client.handle.core;
-        match core.options.client.connects_lazily {
-            true => core.pool.connect_in_background().await?,
-            false => drop(core.pool.connect_once().await?),
+        if core.options.client.connects_lazily {
+            core.pool.connect_in_background().await?;
+        } else {
+            drop(core.pool.connect_once().await?);
         }
         client.handle.start_tasks();
         Ok(client)

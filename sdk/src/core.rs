@@ -282,13 +282,12 @@ impl Core {
             topics: Bounded::clipped([name.to_text()]),
             create,
         };
-        let reply = match create {
-            true => self.ask(rpc::METADATA, &request, Hedging::IfLate).await,
-            false => {
-                self.own()
-                    .ask(rpc::METADATA, &request, Hedging::IfLate)
-                    .await
-            }
+        let reply = if create {
+            self.ask(rpc::METADATA, &request, Hedging::IfLate).await
+        } else {
+            self.own()
+                .ask(rpc::METADATA, &request, Hedging::IfLate)
+                .await
         };
         // Without an answer the caller has no topic, so it publishes nothing.
         let reply: MetadataReply =
@@ -486,9 +485,12 @@ impl Core {
             .timeout(limit, asking)
             .await
             .unwrap_or_else(|_| Err(last.unwrap_or_else(|| self.pool.no_answer())));
-        asked.map_err(|error| match open {
-            true => error.with_outcome(Outcome::Unknown),
-            false => error.with_outcome(Outcome::NotApplied),
+        asked.map_err(|error| {
+            if open {
+                error.with_outcome(Outcome::Unknown)
+            } else {
+                error.with_outcome(Outcome::NotApplied)
+            }
         })
     }
 

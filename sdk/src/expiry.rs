@@ -15,13 +15,15 @@ pub(crate) struct Expiry {
 impl Expiry {
     /// The record, unless it has expired.
     pub(crate) fn apply(self, record: Record) -> Option<Record> {
-        match record.is_expired(self.clock.wall_micros_coarse()) {
-            true if self.deletes => Some(Record {
+        if !record.is_expired(self.clock.wall_micros_coarse()) {
+            Some(record)
+        } else if self.deletes {
+            Some(Record {
                 value: None,
                 ..record
-            }),
-            true => None,
-            false => Some(record),
+            })
+        } else {
+            None
         }
     }
 }

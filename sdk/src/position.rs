@@ -128,9 +128,10 @@ impl FromStr for End {
 /// The parts of `kind:value`. A time ago is of the kind `time`, unless it lacks a unit: `-5` could
 /// also mean records.
 fn kind_and_value(text: &str) -> Option<(&str, &str)> {
-    match text.starts_with('-') && has_unit(text) {
-        true => Some(("time", text)),
-        false => text.split_once(':'),
+    if text.starts_with('-') && has_unit(text) {
+        Some(("time", text))
+    } else {
+        text.split_once(':')
     }
 }
 

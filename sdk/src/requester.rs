@@ -313,9 +313,10 @@ fn expiring(message: Message, now_us: u64, timeout: Duration) -> Message {
         .headers
         .iter()
         .any(|(name, _)| name == EXPIRES_HEADER);
-    match has_expiry || timeout > EXPIRY_MAX {
-        true => message,
-        false => message.expires_at(UNIX_EPOCH + Duration::from_micros(now_us) + timeout),
+    if has_expiry || timeout > EXPIRY_MAX {
+        message
+    } else {
+        message.expires_at(UNIX_EPOCH + Duration::from_micros(now_us) + timeout)
     }
 }
 

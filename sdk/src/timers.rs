@@ -110,10 +110,11 @@ impl<F: Future> Future for Timeout<F> {
         if let Poll::Ready(done) = this.work.poll(cx) {
             return Poll::Ready(Ok(done));
         }
-        let over = match had_budget {
+        let over = if had_budget {
             // Work that uses up the task's budget in every poll must still time out.
-            true => pin!(coop::unconstrained(this.timer)).poll(cx),
-            false => this.timer.poll(cx),
+            pin!(coop::unconstrained(this.timer)).poll(cx)
+        } else {
+            this.timer.poll(cx)
         };
         over.map(|()| Err(TimedOut))
     }

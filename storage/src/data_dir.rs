@@ -195,9 +195,10 @@ impl DataDir {
         };
         if !storage.exists(&path).map_err(io)? {
             let used = |name: &str| storage.exists(&root.join(name)).map_err(io);
-            return Err(match used("g")? || used("state")? {
-                true => DataDirError::Orphaned { path: root.into() },
-                false => DataDirError::Absent { path },
+            return Err(if used("g")? || used("state")? {
+                DataDirError::Orphaned { path: root.into() }
+            } else {
+                DataDirError::Absent { path }
             });
         }
         let lock = take_lock(&**storage, root)?;

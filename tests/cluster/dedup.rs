@@ -72,9 +72,10 @@ async fn ids_are_known_after_retention_removed_their_records() {
     });
     gone.await;
     for kill in [true, false] {
-        match kill {
-            true => broker.kill(1).await,
-            false => assert_eq!(broker.terminate(1).await, Some(0)),
+        if kill {
+            broker.kill(1).await;
+        } else {
+            assert_eq!(broker.terminate(1).await, Some(0));
         }
         broker.restart(1).await;
         let again = topic::publish(&client, 0, 0..200, 100).await;

@@ -21,9 +21,10 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         .unwrap()
         .map(|entry| entry.unwrap().path())
     {
-        match path.is_dir() {
-            true => found.extend(files(&path)),
-            false => drop(found.insert(path.clone(), fs::read(path).unwrap())),
+        if path.is_dir() {
+            found.extend(files(&path))
+        } else {
+            drop(found.insert(path.clone(), fs::read(path).unwrap()))
         }
     }
     found
@@ -388,9 +389,10 @@ async fn recovery_into_a_backup_survives_two_interruptions() {
             );
         }
         assert_eq!(has_point, stops == [2, 0]);
-        match has_point {
-            true => operator.expect(&line, 2, &["already has a backup"]).await,
-            false => drop(operator.ok(&line).await),
+        if has_point {
+            operator.expect(&line, 2, &["already has a backup"]).await;
+        } else {
+            drop(operator.ok(&line).await);
         }
         operator.ok("backup verify rescue").await;
         assert_eq!(partitions(), expected, "{stops:?}");

@@ -38,9 +38,10 @@ async fn subscriber_gets_each_record_once_despite_restarts() {
         let goal = history.delivered("subscriber") + 200;
         let delivered = || (history.delivered("subscriber") >= goal).then_some(());
         eventually("deliveries", async || delivered()).await;
-        match kill {
-            true => broker.kill(1).await,
-            false => assert_eq!(broker.terminate(1).await, Some(0)),
+        if kill {
+            broker.kill(1).await;
+        } else {
+            assert_eq!(broker.terminate(1).await, Some(0));
         }
         broker.restart(1).await;
     }

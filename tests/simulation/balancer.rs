@@ -65,13 +65,14 @@ thread_local! {
 /// Turns a quarter of the plans into those of an impatient balancer. It needs a broker without a
 /// replica of each partition.
 pub(crate) fn draw(plan: Plan) -> Plan {
-    match Random::new(plan.seed, "balancer").chance(2_500) {
-        true => Plan {
+    if Random::new(plan.seed, "balancer").chance(2_500) {
+        Plan {
             balancing: true,
             brokers: plan.brokers + 1,
             ..plan
-        },
-        false => plan,
+        }
+    } else {
+        plan
     }
 }
 
@@ -97,9 +98,12 @@ pub(crate) async fn observe(
 }
 
 pub(crate) fn note_running(broker: u16, runs: bool) {
-    WATCHED.with_borrow_mut(|watched| match runs {
-        true => drop(watched.stopped.remove(&broker)),
-        false => drop(watched.stopped.entry(broker).or_insert_with(clock::now)),
+    WATCHED.with_borrow_mut(|watched| {
+        if runs {
+            drop(watched.stopped.remove(&broker))
+        } else {
+            drop(watched.stopped.entry(broker).or_insert_with(clock::now))
+        }
     });
 }
 
@@ -140,9 +144,10 @@ impl Watched {
         let earlier: BTreeMap<GroupId, _> =
             partitions(&before).map(|one| (one.group, one)).collect();
         let mut reasons = BTreeSet::new();
-        let long_dead = match self.undisturbed {
-            true => REPLACE_AFTER,
-            false => LONG_DEAD,
+        let long_dead = if self.undisturbed {
+            REPLACE_AFTER
+        } else {
+            LONG_DEAD
         };
         for partition in partitions(&now) {
             let old = earlier.get(&partition.group).map(|old| old.planned());

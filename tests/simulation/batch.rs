@@ -288,12 +288,13 @@ fn hunt_in(scenario: &str, batch: &Batch, name: &str) -> bool {
     let more = ["--scenario", scenario];
     let ended = run_planted(SCENARIO_SEED, batch, name, &more);
     let noticed = !ended.good && run_in_child(SCENARIO_SEED, batch, &more).good;
-    match noticed {
-        true => println!(
+    if noticed {
+        println!(
             "| `{name}` | `--scenario {scenario}` | {} |",
             ended.violation()
-        ),
-        false => println!("| `{name}` | not detected | |"),
+        );
+    } else {
+        println!("| `{name}` | not detected | |");
     }
     noticed
 }

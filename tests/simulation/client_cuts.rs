@@ -21,9 +21,10 @@ impl ClientCuts {
     pub(crate) fn new(seed: u64, active: bool) -> Self {
         let mut random = Random::new(seed, "client cuts");
         Self {
-            next: match active && random.chance(5_000) {
-                true => Duration::from_millis(random.within(5_000..20_000)),
-                false => Duration::MAX,
+            next: if active && random.chance(5_000) {
+                Duration::from_millis(random.within(5_000..20_000))
+            } else {
+                Duration::MAX
             },
             random,
             cut: None,

@@ -65,9 +65,10 @@ impl Batch {
     /// The options that choose the kind of a seed's history. The short tests use the first seeds,
     /// so those keep their random faults.
     pub(crate) const fn options_of(&self, seed: u64) -> &'static [&'static str] {
-        match self.lasting || (seed % 4 == 3 && seed > 7) {
-            true => &["--lasting"],
-            false => &[],
+        if self.lasting || (seed % 4 == 3 && seed > 7) {
+            &["--lasting"]
+        } else {
+            &[]
         }
     }
 }

@@ -129,12 +129,13 @@ fn files(volume: &SimulatedStorage, dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in volume.list(dir).unwrap_or_default() {
         let path = dir.join(&entry.name);
-        match entry.is_dir {
+        if entry.is_dir {
             // The broker does not read the directories of replicas that were quarantined.
-            true if entry.name.contains('.') => {}
-            true => found.extend(files(volume, &path)),
-            false if is_unfinished(&entry.name) => {}
-            false => found.push(path),
+            if !entry.name.contains('.') {
+                found.extend(files(volume, &path));
+            }
+        } else if !is_unfinished(&entry.name) {
+            found.push(path);
         }
     }
     found
@@ -159,9 +160,10 @@ fn durable(path: &Path, bytes: &[u8], files: &[PathBuf]) -> Range<usize> {
     let of_same_log = |other: &&PathBuf| {
         other.parent() == path.parent() && other.extension().is_some_and(|other| other == "seg")
     };
-    match kind == "seg" && files.iter().filter(of_same_log).max() == Some(&path.to_owned()) {
-        true => FRAMES..marked(bytes),
-        false => 0..bytes.len(),
+    if kind == "seg" && files.iter().filter(of_same_log).max() == Some(&path.to_owned()) {
+        FRAMES..marked(bytes)
+    } else {
+        0..bytes.len()
     }
 }
 

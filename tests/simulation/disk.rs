@@ -244,9 +244,10 @@ impl Disk {
         if waits || !sector.unreadable {
             sector.first_read.get_or_insert_with(clock::now);
         }
-        match sector.unreadable {
-            true => Err(rustix::io::Errno::IO.into()),
-            false => Ok(()),
+        if sector.unreadable {
+            Err(rustix::io::Errno::IO.into())
+        } else {
+            Ok(())
         }
     }
 
@@ -541,10 +542,11 @@ impl Storage for Mounted {
     fn threshold(&self, name: &str, least: u64, usual: u64) -> u64 {
         let mut random = Random::new(self.disk.seed, name);
         let doublings = u64::from((usual / least).ilog2());
-        match random.chance(2_500) {
-            true => usual,
+        if random.chance(2_500) {
+            usual
+        } else {
             // The smaller of two draws, because a history writes little.
-            false => least << random.within(0..doublings).min(random.within(0..doublings)),
+            least << random.within(0..doublings).min(random.within(0..doublings))
         }
     }
 

@@ -112,9 +112,10 @@ pub(crate) async fn work(connecting: Connecting, name: String, shared: Shared) {
             .set("group.retry_attempts_max", &attempts_max);
         let joining = joining.set("group.order", order);
         let collects = random.chance(3_000);
-        let joining = match collects {
-            true => joining.in_flight_max(IN_FLIGHT_MAX),
-            false => joining,
+        let joining = if collects {
+            joining.in_flight_max(IN_FLIGHT_MAX)
+        } else {
+            joining
         };
         match joining.set("group.retry_backoff_ms", "100").await {
             Ok(group) => {

@@ -54,9 +54,10 @@ impl Received {
         let latest = self.latest;
         self.latest = latest.max(Some(record.hlc));
         let place = (record.hlc, partition, offset);
-        let last = match record.late {
-            true => None,
-            false => self.last.insert(Arc::clone(&topic), place),
+        let last = if record.late {
+            None
+        } else {
+            self.last.insert(Arc::clone(&topic), place)
         };
         let problem = if next > Some(offset) {
             "was received before"

@@ -55,9 +55,10 @@ impl Nemesis {
         kinds.retain(|kind| ![Fault::CutOffClient, Fault::ZoneOutage].contains(kind));
         kinds.retain(|kind| random.chance(share) && kind.spares_receipts(plan));
         Self {
-            next: match kinds.is_empty() {
-                true => Duration::MAX,
-                false => Duration::ZERO,
+            next: if kinds.is_empty() {
+                Duration::MAX
+            } else {
+                Duration::ZERO
             },
             fragile: usize::from(random.chance(5_000)),
             flushed: plan.flushed,
@@ -124,9 +125,10 @@ impl Nemesis {
         if running.is_empty() {
             return;
         }
-        let at = match !self.flushed && fault.empties_cache() {
-            true => self.fragile,
-            false => self.random.pick(&running),
+        let at = if !self.flushed && fault.empties_cache() {
+            self.fragile
+        } else {
+            self.random.pick(&running)
         };
         if let Some(what) = self.inflict(fault, at, world) {
             *self.done.entry(fault).or_default() += 1;
@@ -247,9 +249,10 @@ impl Nemesis {
         let aims = [(); 2].map(|()| {
             let skipped = self.random.pick(&[0, 0, 1, 2]);
             let of = self.random.pick(&["-journal", "-journal", "/g/", ""]);
-            match self.random.chance(2_500) {
-                true => Aim::Changes(self.random.within(0..150)),
-                false => Aim::Write { of, skipped },
+            if self.random.chance(2_500) {
+                Aim::Changes(self.random.within(0..150))
+            } else {
+                Aim::Write { of, skipped }
             }
         });
         for at in world.running() {

@@ -295,9 +295,10 @@ impl Run {
                     Some(bytes) => topic.retention_bytes(bytes),
                     None => topic,
                 };
-                let topic = match plan.flushed {
-                    true => topic,
-                    false => topic.flush(Flush::Interval(FLUSH_INTERVAL)),
+                let topic = if plan.flushed {
+                    topic
+                } else {
+                    topic.flush(Flush::Interval(FLUSH_INTERVAL))
                 };
                 let counters = client
                     .admin()

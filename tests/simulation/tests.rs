@@ -162,9 +162,10 @@ fn same_seed_gives_the_same_history() -> Result<(), String> {
         let file = dir.path().join(name);
         let more = ["--trace", file.to_str().unwrap()];
         let ended = run_in_child(seed, &batch(3), &more);
-        match ended.good {
-            true => Ok(BufReader::new(File::open(&file).unwrap())),
-            false => Err(format!("{}\n{}", ended.line, ended.stderr)),
+        if ended.good {
+            Ok(BufReader::new(File::open(&file).unwrap()))
+        } else {
+            Err(format!("{}\n{}", ended.line, ended.stderr))
         }
     };
     if let Some((number, first, again)) = difference(traced(1, "first")?, traced(1, "again")?) {
@@ -205,9 +206,10 @@ fn guarantees_hold_under_faults() -> Result<(), String> {
         .filter(|ended| !ended.good)
         .map(|ended| format!("{}\n{}", ended.line, ended.stderr))
         .collect();
-    match failures.is_empty() {
-        true => Ok(()),
-        false => Err(failures.join("\n")),
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(failures.join("\n"))
     }
 }
 
@@ -228,8 +230,9 @@ fn guarantees_hold_with(seed: u64, brokers: u16) -> Result<(), String> {
 }
 
 fn result_of(ended: &Ended) -> Result<(), String> {
-    match ended.good {
-        true => Ok(()),
-        false => Err(format!("{}\n{}", ended.line, ended.stderr)),
+    if ended.good {
+        Ok(())
+    } else {
+        Err(format!("{}\n{}", ended.line, ended.stderr))
     }
 }

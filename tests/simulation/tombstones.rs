@@ -47,9 +47,10 @@ const fn drops_tombstones(plan: &Plan) -> bool {
 
 /// `topic.retention_time_ms`: how long tombstones are retained.
 pub(crate) const fn kept_ms(plan: &Plan) -> &'static str {
-    match drops_tombstones(plan) {
-        true => "5000",
-        false => "864000000",
+    if drops_tombstones(plan) {
+        "5000"
+    } else {
+        "864000000"
     }
 }
 
@@ -130,9 +131,10 @@ async fn compare(client: &Client, reader: Reader, shared: &Shared, under_faults:
         let changing = before.get(*key) != Some(changes) || (changes.open && under_faults);
         // A reader that takes longer than tombstones are retained may miss one.
         let missed = drops && under_faults && values.last() == Some(&None);
-        let newest = match changing || missed {
-            true => values.len() + 1,
-            false => 1 + usize::from(changes.open),
+        let newest = if changing || missed {
+            values.len() + 1
+        } else {
+            1 + usize::from(changes.open)
         };
         let allowed = &values[values.len().saturating_sub(newest)..];
         let shows_tombstones = reader == Reader::Subscription && !drops;

@@ -286,12 +286,11 @@ impl SimulatedCopy<'_> {
                 .map(|at| (key_at(*at), *at))
                 .collect::<BTreeMap<_, _>>()
         };
-        let is_equal = match self.is_compacted() {
-            true => {
-                newest(&found) == newest(&source)
-                    && found.iter().all(|at| source.binary_search(at).is_ok())
-            }
-            false => found == source && state.log_start.get() == start,
+        let is_equal = if self.is_compacted() {
+            newest(&found) == newest(&source)
+                && found.iter().all(|at| source.binary_search(at).is_ok())
+        } else {
+            found == source && state.log_start.get() == start
         };
         if !is_equal {
             let (found, log_start) = (found.len(), state.log_start);
@@ -338,16 +337,15 @@ impl SimulatedCopy<'_> {
                 let all = records(&payload, batch.record_count(), batch.base_timestamp_us());
                 for (offset, record) in (batch.base_offset().get()..).zip(all) {
                     let (value, id) = (record.unwrap().value.unwrap(), ids.next());
-                    let is_right = match offset < promoted_at {
-                        true => {
-                            (value, id, batch.append_time())
-                                == (
-                                    value_at(offset).as_bytes(),
-                                    Some(id_at(offset)),
-                                    self.time(offset),
-                                )
-                        }
-                        false => value == OWN.as_bytes(),
+                    let is_right = if offset < promoted_at {
+                        (value, id, batch.append_time())
+                            == (
+                                value_at(offset).as_bytes(),
+                                Some(id_at(offset)),
+                                self.time(offset),
+                            )
+                    } else {
+                        value == OWN.as_bytes()
                     };
                     if !is_right {
                         self.violated(&format!(

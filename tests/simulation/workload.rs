@@ -365,9 +365,10 @@ impl Source {
             .key((number % KEYS).to_string())
             .header(NAME_HEADER, key.clone())
             .partition(self.partition(number));
-        match self.has_ids() {
-            true => message.id(MessageId::hash(&key)),
-            false => message,
+        if self.has_ids() {
+            message.id(MessageId::hash(&key))
+        } else {
+            message
         }
     }
 

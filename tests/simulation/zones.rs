@@ -37,9 +37,10 @@ impl ZoneOutages {
     pub(crate) fn new(plan: &Plan, active: bool) -> Self {
         let mut random = Random::new(plan.seed, "zone outages");
         Self {
-            next: match active && plan.zones > 0 {
-                true => Duration::from_millis(random.within(5_000..25_000)),
-                false => Duration::MAX,
+            next: if active && plan.zones > 0 {
+                Duration::from_millis(random.within(5_000..25_000))
+            } else {
+                Duration::MAX
             },
             zones: plan.zones,
             random,
@@ -62,9 +63,10 @@ impl ZoneOutages {
         let kills = self.random.chance(7_000);
         let running = world.running().into_iter();
         for at in running.filter(|at| zone_of(*at, self.zones) == zone) {
-            match kills {
-                true => world.kill(at, false, time),
-                false => world.brokers[at].host.pause(time),
+            if kills {
+                world.kill(at, false, time)
+            } else {
+                world.brokers[at].host.pause(time)
             }
         }
         let what = if kills { "killed" } else { "paused" };

@@ -24,8 +24,9 @@ pub(super) fn list(pid: u32) -> Vec<(u32, PathBuf)> {
 
 /// The same as the length of [`list`], without reading each name.
 pub(super) fn count(pid: u32) -> usize {
-    match is_linux() {
-        true => fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count),
-        false => list(pid).len(),
+    if is_linux() {
+        fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count)
+    } else {
+        list(pid).len()
     }
 }

@@ -10,13 +10,12 @@ use crate::machine::portable;
 /// The processes with UDP sockets at these addresses; `None` for a process on another machine, or
 /// one whose open files this user may not read.
 pub(crate) fn owners(addresses: &[SocketAddr]) -> Vec<Option<u32>> {
-    let holders = match is_linux() {
-        true => holders_by_proc(addresses),
-        false => {
-            let sockets = portable::udp_sockets();
-            let each = addresses.iter();
-            each.map(|address| bound_to(&sockets, *address)).collect()
-        }
+    let holders = if is_linux() {
+        holders_by_proc(addresses)
+    } else {
+        let sockets = portable::udp_sockets();
+        let each = addresses.iter();
+        each.map(|address| bound_to(&sockets, *address)).collect()
     };
     let owner = |(holder, address): (Option<u32>, &SocketAddr)| {
         holder.map(|pid| relayed_broker(pid, *address).unwrap_or(pid))
@@ -35,9 +34,10 @@ fn holders_by_proc(addresses: &[SocketAddr]) -> Vec<Option<u32>> {
         .iter()
         .map(|address| bound_to(&sockets, *address))
         .collect();
-    let holders = match inodes.iter().any(Option::is_some) {
-        true => holders(),
-        false => BTreeMap::new(),
+    let holders = if inodes.iter().any(Option::is_some) {
+        holders()
+    } else {
+        BTreeMap::new()
     };
     let holder = |inode: Option<u64>| holders.get(&inode?).copied();
     inodes.into_iter().map(holder).collect()

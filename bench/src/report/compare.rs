@@ -99,9 +99,10 @@ fn row(metric: &Metric, old: &Spread, new: &Spread, threshold: f64) -> Compariso
         0.0 => 0.0,
         before => (new.median - before) / before * 100.0,
     };
-    let gain = match metric.more_is_better {
-        true => change_percent,
-        false => -change_percent,
+    let gain = if metric.more_is_better {
+        change_percent
+    } else {
+        -change_percent
     };
     let repeated = old.values.len() > 1 || new.values.len() > 1;
     let verdict = match gain {

@@ -30,11 +30,12 @@ const BATCH_VERSION: [u32; 2] = [2, 14];
 /// batch.
 pub(super) fn check_batches() -> Result<(), BenchError> {
     let version = server::version(PROGRAM)?;
-    match has_batches(&version) {
-        true => Ok(()),
-        false => Err(failed(format!(
+    if has_batches(&version) {
+        Ok(())
+    } else {
+        Err(failed(format!(
             "`nats:batch` needs version 2.14 or newer, but the PATH has {version}"
-        ))),
+        )))
     }
 }
 
@@ -155,9 +156,10 @@ fn settings(setup: &StreamSetup<'_>, batches: bool) -> String {
         1 => "clients at the leader",
         _ => "one stream per partition, clients at the leader of the first",
     };
-    let ingest = match batches {
-        true => "fast batch ingest with one ack for up to 500 messages, ",
-        false => "",
+    let ingest = if batches {
+        "fast batch ingest with one ack for up to 500 messages, "
+    } else {
+        ""
     };
     format!("JetStream, file storage, mutual TLS, {clients}, {ingest}{flush}{members}")
 }

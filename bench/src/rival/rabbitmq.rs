@@ -36,15 +36,16 @@ pub(super) fn check() -> Result<(), BenchError> {
         }
     }
     let interfaces = std::fs::read_to_string("/proc/net/dev");
-    match has_only_loopback(
+    if has_only_loopback(
         &interfaces.map_err(BenchError::system("cannot list the network interfaces"))?,
     ) {
-        true => Ok(()),
-        false => Err(BenchError::Parameter {
+        Ok(())
+    } else {
+        Err(BenchError::Parameter {
             name: "--against",
             problem: "RabbitMQ opens ports on every address of the machine, so it runs only where loopback is the only \
                       interface; put `python3 bench/isolated.py` before this command",
-        }),
+        })
     }
 }
 

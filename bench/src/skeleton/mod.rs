@@ -139,13 +139,14 @@ impl Skeleton {
             workers: Vec::new(),
         };
         let leader = self.serve(&mut processes, replicas, subscribed).await?;
-        let mut subscriber = match subscribed {
-            true => Some(
+        let mut subscriber = if subscribed {
+            Some(
                 processes
                     .start("subscriber", SkeletonRole::Subscriber { leader })
                     .await?,
-            ),
-            false => None,
+            )
+        } else {
+            None
         };
         if let Some(reader) = &mut subscriber {
             expect(reader, |answer| {

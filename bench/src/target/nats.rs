@@ -330,9 +330,10 @@ impl NatsReader {
                     break;
                 }
             }
-            match taken > 0 || self.left == Some(0) {
-                true => Poll::Ready(Ok(taken > 0)),
-                false => Poll::Pending,
+            if taken > 0 || self.left == Some(0) {
+                Poll::Ready(Ok(taken > 0))
+            } else {
+                Poll::Pending
             }
         })
         .await

@@ -196,11 +196,12 @@ impl RabbitStream {
         fields.sized(2)?;
         let (code, leader, followers) = (fields.number(2)?, fields.number(2)?, fields.number(4)?);
         let has_leader = code == u64::from(frames::OK) && leader != u64::from(u16::MAX);
-        match has_leader && followers + 1 == u64::from(replicas) {
-            true => Ok(()),
-            false => Err(failed(format!(
+        if has_leader && followers + 1 == u64::from(replicas) {
+            Ok(())
+        } else {
+            Err(failed(format!(
                 "the stream does not have {replicas} running replicas"
-            ))),
+            )))
         }
     }
 

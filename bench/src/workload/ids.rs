@@ -130,12 +130,13 @@ async fn singles(
             .await?;
         let micros = MonotonicTime::now().since(sent).as_micros();
         latencies.record(u64::try_from(micros).unwrap_or(u64::MAX), 1);
-        match receipt.duplicate == is_duplicate {
-            true => Ok(()),
-            false => Err(BenchError::Cluster(format!(
+        if receipt.duplicate == is_duplicate {
+            Ok(())
+        } else {
+            Err(BenchError::Cluster(format!(
                 "the receipt of id {id} has `duplicate` = {}: is the deduplication window of the topic shorter than the run?",
                 receipt.duplicate
-            ))),
+            )))
         }
     };
     let (mut new, mut duplicate) = (Latencies::new()?, Latencies::new()?);

@@ -181,9 +181,10 @@ fn tool() -> Tool {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         git: env!("QUORATE_BENCH_GIT").to_owned(),
         rustc: env!("QUORATE_BENCH_RUSTC").to_owned(),
-        profile: match cfg!(debug_assertions) {
-            true => "debug".to_owned(),
-            false => "release".to_owned(),
+        profile: if cfg!(debug_assertions) {
+            "debug".to_owned()
+        } else {
+            "release".to_owned()
         },
         cargo_profile: env!("QUORATE_BENCH_PROFILE").to_owned(),
         opt_level: env!("QUORATE_BENCH_OPT_LEVEL").to_owned(),

@@ -70,12 +70,13 @@ impl Answers {
     fn rate(self, on_schedule: bool) -> (f64, f64) {
         // At full speed, the first messages of the measured time wait behind those of the warm-up,
         // on a slow link for seconds.
-        let (count, seconds) = match on_schedule || self.arrived == 0 {
-            true => (
+        let (count, seconds) = if on_schedule || self.arrived == 0 {
+            (
                 self.counted,
                 self.window_s.max(self.last_s - self.shortest_s),
-            ),
-            false => (self.arrived, self.window_s),
+            )
+        } else {
+            (self.arrived, self.window_s)
         };
         (count as f64 / seconds, seconds)
     }

@@ -174,9 +174,10 @@ impl AccessRules {
             let on = of_cluster || topic.is_none_or(|topic| is_covered(&rule.on, topic));
             !rule.denies && rule.has(needed.allowed) && on
         });
-        match allowed || self.is_for_backup(principal, permission, topic) {
-            true => Ok(()),
-            false => refuse("no rule allows it"),
+        if allowed || self.is_for_backup(principal, permission, topic) {
+            Ok(())
+        } else {
+            refuse("no rule allows it")
         }
     }
 

@@ -221,9 +221,10 @@ impl Authorizer {
             .inspect_err(|_| self.count_refusal(access.permission))?;
         // A rule that is suggested from this use must not give the client of a backup `consume`.
         let (permission, topic) = (access.permission, access.topic);
-        match self.rules().is_for_backup(principal, permission, topic) {
-            true => self.used.note(principal, Permission::Backup, topic),
-            false => self.used.note(principal, permission, topic),
+        if self.rules().is_for_backup(principal, permission, topic) {
+            self.used.note(principal, Permission::Backup, topic);
+        } else {
+            self.used.note(principal, permission, topic);
         }
         Ok(())
     }

@@ -111,9 +111,10 @@ impl IdentityRules {
             let definition = loaded.rule.definition();
             stable_hash(definition.bytes().chain(content.iter().copied())).to_le_bytes()
         };
-        let hash = match rules.is_empty() {
-            true => 0,
-            false => stable_hash(rules.iter().flat_map(of_rule)),
+        let hash = if rules.is_empty() {
+            0
+        } else {
+            stable_hash(rules.iter().flat_map(of_rule))
         };
         Self {
             cluster,

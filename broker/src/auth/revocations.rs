@@ -77,15 +77,15 @@ impl Revocations {
             return Ok(());
         };
         let is_by_time = found.serial.is_empty() && !credential.serial.is_empty();
-        let reason = match found.banned && found.serial.is_empty() {
-            true => "is refused, because an administrator has banned it",
+        let reason = if found.banned && found.serial.is_empty() {
+            "is refused, because an administrator has banned it"
+        } else if is_by_time {
             // A certificate has no time of issue, so that of another CA is judged by the start of
             // its validity.
-            false if is_by_time => {
-                "was revoked: its validity began before `cert revoke`. Get a new one with a join token or from your own CA; \
+            "was revoked: its validity began before `cert revoke`. Get a new one with a join token or from your own CA; \
                  if that CA backdates certificates, wait that long first"
-            }
-            false => "was revoked: ask an administrator for a new one",
+        } else {
+            "was revoked: ask an administrator for a new one"
         };
         let what = match credential.serial {
             "" => "login or token",

@@ -25,9 +25,10 @@ impl RuleChange {
                 .filter(|rule| others.get(&rule.id) != Some(rule))
             {
                 // A rule about groups may reserve their names, which excludes all other principals.
-                principals.insert(match rule.on.starts_with(GROUP_PREFIX) {
-                    true => "*".to_owned(),
-                    false => rule.principals.clone(),
+                principals.insert(if rule.on.starts_with(GROUP_PREFIX) {
+                    "*".to_owned()
+                } else {
+                    rule.principals.clone()
                 });
             }
         }

@@ -96,9 +96,10 @@ impl<T: PartialEq> ChangedFiles<T> {
         let (content, reason) = match files {
             Ok(content) if content == self.in_use => {
                 self.refused = None;
-                return match std::mem::take(&mut self.reported) {
-                    true => FileChange::Restored,
-                    false => FileChange::None,
+                return if std::mem::take(&mut self.reported) {
+                    FileChange::Restored
+                } else {
+                    FileChange::None
                 };
             }
             Ok(content) => match replace(&content) {
@@ -113,9 +114,10 @@ impl<T: PartialEq> ChangedFiles<T> {
         match &mut self.refused {
             Some(known) if known.content == content => {
                 self.reported = true;
-                match std::mem::replace(&mut known.reported, true) {
-                    true => FileChange::StillRefused,
-                    false => FileChange::Refused(reason),
+                if std::mem::replace(&mut known.reported, true) {
+                    FileChange::StillRefused
+                } else {
+                    FileChange::Refused(reason)
                 }
             }
             refused => {

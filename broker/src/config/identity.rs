@@ -141,9 +141,10 @@ impl RawRule {
         let from = self.text("from", "\"dns\"")?;
         let from = NameSource::parse(from).ok_or_else(|| self.wrong("from", SOURCES))?;
         for field in &self.fields {
-            let key = match field.key.starts_with(REQUIRE) {
-                true => "require",
-                false => field.key.as_str(),
+            let key = if field.key.starts_with(REQUIRE) {
+                "require"
+            } else {
+                field.key.as_str()
             };
             if key != "from" && !from.keys().contains(&key) {
                 let shown: String = key.chars().take(64).collect();

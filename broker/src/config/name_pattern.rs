@@ -95,9 +95,10 @@ impl NamePattern {
         let mut captures = Vec::new();
         for placeholder in &self.placeholders {
             let suffix = placeholder.suffix.as_str();
-            let (value, after) = match captures.len() + 1 == self.placeholders.len() {
-                true => (rest.strip_suffix(suffix)?, ""),
-                false => rest.split_once(suffix)?,
+            let (value, after) = if captures.len() + 1 == self.placeholders.len() {
+                (rest.strip_suffix(suffix)?, "")
+            } else {
+                rest.split_once(suffix)?
             };
             let spans_labels = placeholder.is_label && value.contains('.');
             if value.is_empty() || value.contains(SEPARATORS) || spans_labels {

@@ -90,20 +90,23 @@ pub fn check_data_dir(
         StateLog::open_at(&dry.storage, &location)?;
         // A start writes nothing there, but the broker stops at its first small write if it cannot.
         let path = journal_dir(&location);
-        let created = dry.storage.exists(&path).and_then(|exists| match exists {
-            true => dry
-                .storage
-                .open(&path.join("new"), Access::CreateNew)
-                .map(drop),
-            false => Ok(()),
+        let created = dry.storage.exists(&path).and_then(|exists| {
+            if exists {
+                dry.storage
+                    .open(&path.join("new"), Access::CreateNew)
+                    .map(drop)
+            } else {
+                Ok(())
+            }
         });
         created.map_err(|error| StartError::Storage {
             path,
             error: error.to_string(),
         })?;
     }
-    match start.origin.is_none() && start.seeds.iter().all(|seed| seed.id == config.node.id) {
-        true => Err(MetadataStartError::NoPeers.into()),
-        false => Ok(()),
+    if start.origin.is_none() && start.seeds.iter().all(|seed| seed.id == config.node.id) {
+        Err(MetadataStartError::NoPeers.into())
+    } else {
+        Ok(())
     }
 }

@@ -105,9 +105,10 @@ pub(crate) fn starting_point(
     let feature_levels = feature_levels(config, environment)?;
     let known = ClusterOrigin::load(storage, root).map_err(metadata::MetadataStartError::from)?;
     let mut seeds = config.peers.clone();
-    let mut first_start = match mode == InitMode::Init && is_listed(config) {
-        true => FirstStart::MayBootstrap,
-        false => FirstStart::Join,
+    let mut first_start = if mode == InitMode::Init && is_listed(config) {
+        FirstStart::MayBootstrap
+    } else {
+        FirstStart::Join
     };
     let file = MembershipFile::new(config, storage);
     if known.is_none()

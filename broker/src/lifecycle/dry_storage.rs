@@ -33,10 +33,11 @@ impl DryStorage {
             .parent()
             .filter(|parent| !parent.as_os_str().is_empty());
         let parent = parent.unwrap_or_else(|| Path::new("."));
-        match self.created_dirs.lock().contains(parent) {
-            true => Ok(()),
+        if self.created_dirs.lock().contains(parent) {
+            Ok(())
+        } else {
             // The dot is refused unless the parent is a directory that may be searched.
-            false => check_writable(&parent.join(".")),
+            check_writable(&parent.join("."))
         }
     }
 }
@@ -95,11 +96,12 @@ impl Storage for DryStorage {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
-        match self.disk.exists(path)? {
+        if self.disk.exists(path)? {
             // Closing this descriptor does not release the lock of a running broker, which belongs
             // to another one.
-            true => drop(self.disk.open(path, Access::Write)?),
-            false => self.check_entry(path)?,
+            drop(self.disk.open(path, Access::Write)?);
+        } else {
+            self.check_entry(path)?;
         }
         Ok(Box::new(()))
     }

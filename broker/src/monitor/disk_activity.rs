@@ -83,9 +83,10 @@ impl DiskActivity {
     pub(crate) fn tick(&mut self) -> Option<DiskStall> {
         self.now += 1;
         for direction in [Direction::Read, Direction::Write] {
-            let limit = match self.is_stalled(direction) {
-                true => SLOW_TICKS,
-                false => STALL_TICKS,
+            let limit = if self.is_stalled(direction) {
+                SLOW_TICKS
+            } else {
+                STALL_TICKS
             };
             if self.has_late_operation(direction, limit) {
                 self.state_mut(direction).stalled_until = self.now + CALM_TICKS;

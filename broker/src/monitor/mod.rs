@@ -198,9 +198,10 @@ impl Monitor {
                 all.extend(topology.brokers().keys().map(|broker| (*broker, None)));
                 let own = self.0.metrics.principals.report(self.0.clock.monotonic());
                 all.insert(components.own_id, Some(own));
-                match components.metadata.feature_level() >= CLIENTS_LEVEL {
-                    true => components.request_peer_metrics(Op::PEER_CLIENTS),
-                    false => Vec::new(),
+                if components.metadata.feature_level() >= CLIENTS_LEVEL {
+                    components.request_peer_metrics(Op::PEER_CLIENTS)
+                } else {
+                    Vec::new()
                 }
             }
             None => Vec::new(),

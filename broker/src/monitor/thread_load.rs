@@ -41,9 +41,10 @@ pub(crate) async fn watch_thread_load(
         let elapsed = ended.saturating_sub(began).max(INTERVAL);
         let share = cpu.saturating_sub(cpu_before).div_duration_f64(elapsed);
         metrics.main_thread_busy_ratio.set(share);
-        busy_samples = match share > BUSY_SHARE {
-            true => busy_samples.saturating_add(1),
-            false => 0,
+        busy_samples = if share > BUSY_SHARE {
+            busy_samples.saturating_add(1)
+        } else {
+            0
         };
         let busy = busy_samples >= BUSY_SAMPLES;
         local_status

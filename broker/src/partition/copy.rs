@@ -88,10 +88,12 @@ impl CopyStatus {
 
     /// Refuses what only a read-only copy accepts.
     pub(crate) fn check_copying(&self) -> Result<(), Refusal> {
-        let detail = match self.is_copy() {
-            true if self.is_read_only() && !self.is_promoting() => return Ok(()),
-            true => "the copy was promoted, and takes no more records from its source",
-            false => "the topic was not created as a copy",
+        let detail = if !self.is_copy() {
+            "the topic was not created as a copy"
+        } else if self.is_read_only() && !self.is_promoting() {
+            return Ok(());
+        } else {
+            "the copy was promoted, and takes no more records from its source"
         };
         Err(Refusal::new(ErrorCode::PRECONDITION_FAILED, detail))
     }
@@ -200,14 +202,13 @@ impl CopyEntry {
             Self::Step { to, .. } if to >= OFFSET_LIMIT => {
                 Err(invalid(format!("a copy ends below offset {OFFSET_LIMIT}")))
             }
-            Self::Step { deletes, to, .. } if deletes == compacted => {
-                Err(invalid(match compacted {
-                    true => "the topic is compacted, so its log start does not move".to_owned(),
-                    false => format!(
-                        "the records from offset {end} to {to} are missing, and the topic is not compacted"
-                    ),
-                }))
-            }
+            Self::Step { deletes, to, .. } if deletes == compacted => Err(invalid(if compacted {
+                "the topic is compacted, so its log start does not move".to_owned()
+            } else {
+                format!(
+                    "the records from offset {end} to {to} are missing, and the topic is not compacted"
+                )
+            })),
             Self::Step { to, .. } if to > end => control(ControlRecord::Skip { to }, stamp),
             Self::Step { to, .. } if !compacted => {
                 control(ControlRecord::DeleteBelow { start: to }, stamp)

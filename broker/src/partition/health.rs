@@ -86,9 +86,10 @@ impl ReplicaHealth {
     pub(crate) async fn unless_stalled<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let stalled = async {
             let is_watched = self.stall.clone().wait_for(Option::is_some).await.is_ok();
-            match is_watched {
-                true => tokio::time::sleep(STALLED_WAIT_MAX).await,
-                false => std::future::pending().await,
+            if is_watched {
+                tokio::time::sleep(STALLED_WAIT_MAX).await
+            } else {
+                std::future::pending().await
             }
         };
         tokio::select! {
@@ -104,9 +105,10 @@ impl ReplicaHealth {
 
     /// Records whether another replica can take over the leadership, which this one should give up.
     pub(crate) fn set_has_successor(&self, has_successor: bool) {
-        let term = match has_successor || self.is_good() {
-            true => 0,
-            false => self.progress.current_leadership().term.get(),
+        let term = if has_successor || self.is_good() {
+            0
+        } else {
+            self.progress.current_leadership().term.get()
         };
         self.irreplaceable_in.store(term, Ordering::Relaxed);
     }

@@ -67,11 +67,14 @@ impl Registry {
             let spec = partition.spec();
             // A copy takes records also when its quota is full.
             let is_full = !partition.is_read_only() && self.quotas().is_full(&spec.name);
-            let reclaim = match self.space().is_low_for(&partition) {
-                _ if level < CLOSING_LEVEL => Reclaim::AtSegmentAge,
-                _ if is_full => Reclaim::ForQuota,
-                true => Reclaim::Urgently,
-                false => Reclaim::Soon,
+            let reclaim = if level < CLOSING_LEVEL {
+                Reclaim::AtSegmentAge
+            } else if is_full {
+                Reclaim::ForQuota
+            } else if self.space().is_low_for(&partition) {
+                Reclaim::Urgently
+            } else {
+                Reclaim::Soon
             };
             // On a full disk a proposal waits for space, which the other partitions must be able to
             // free. After the timeout the proposal may still be applied; the next run sees the

@@ -211,9 +211,10 @@ impl CommittedReader {
     }
 
     fn check_disk(&self) -> Result<(), PartitionReadError> {
-        match self.health.are_reads_stalled() {
-            true => Err(self.stalled()),
-            false => Ok(()),
+        if self.health.are_reads_stalled() {
+            Err(self.stalled())
+        } else {
+            Ok(())
         }
     }
 
@@ -244,9 +245,10 @@ impl CommittedReader {
 
     /// If another replica can take over, the reader only has to ask again.
     fn redirected(&self, error: PartitionReadError) -> PartitionReadError {
-        match self.health.can_redirect() {
-            true => PartitionReadError::NotServing,
-            false => error,
+        if self.health.can_redirect() {
+            PartitionReadError::NotServing
+        } else {
+            error
         }
     }
 }

@@ -260,9 +260,10 @@ pub(crate) fn preview(
         return (newest.next_offset, newest.next_offset);
     };
     let bytes: u64 = kept.iter().map(|segment| segment.bytes.get()).sum();
-    match limits.bytes_max.is_some_and(|max| bytes > max) {
-        true => (oldest.base_offset, oldest.next_offset),
-        false => (oldest.base_offset, oldest.base_offset),
+    if limits.bytes_max.is_some_and(|max| bytes > max) {
+        (oldest.base_offset, oldest.next_offset)
+    } else {
+        (oldest.base_offset, oldest.base_offset)
     }
 }
 

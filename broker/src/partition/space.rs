@@ -122,9 +122,10 @@ impl SpaceReports {
 
     /// The interval of a task that frees space: its usual one, or a short one while a disk is low.
     pub(crate) fn pause(&self, usual: Duration) -> Duration {
-        match self.low_disks.read().is_empty() {
-            true => usual,
-            false => usual.min(URGENT_INTERVAL),
+        if self.low_disks.read().is_empty() {
+            usual
+        } else {
+            usual.min(URGENT_INTERVAL)
         }
     }
 

@@ -137,23 +137,24 @@ fn identify(
 
 fn not_a_member(hub: &Hub, broker: BrokerId, name: &str) -> Rejection {
     let cluster = &hub.config.cluster;
-    match hub.members_current.load(Ordering::Relaxed) {
-        true => Rejection {
+    if hub.members_current.load(Ordering::Relaxed) {
+        Rejection {
             code: ErrorCode::NOT_MEMBER,
             text: format!(
                 "broker {broker} named `{name}` is not a member of cluster `{cluster}`; add it with \
                  `quorate cluster add`. If it is one, broker {} has started a second cluster: stop and replace that broker",
                 hub.config.me
             ),
-        },
-        false => Rejection {
+        }
+    } else {
+        Rejection {
             code: ErrorCode::STALE_TOPOLOGY,
             text: format!(
                 "broker {} does not know whether broker {broker} named `{name}` is a member of \
                  cluster `{cluster}`: it waits for current metadata from a broker that it knows",
                 hub.config.me
             ),
-        },
+        }
     }
 }
 

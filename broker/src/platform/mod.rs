@@ -47,9 +47,10 @@ pub(crate) fn read_proc(path: &str) -> Option<String> {
 
 /// The `sysctl` settings that allow receive buffers and send buffers of this size.
 pub(crate) fn buffer_settings(bytes: u64) -> [String; 2] {
-    match is_linux() {
-        true => ["rmem_max", "wmem_max"].map(|name| format!("net.core.{name}={bytes}")),
+    if is_linux() {
+        ["rmem_max", "wmem_max"].map(|name| format!("net.core.{name}={bytes}"))
+    } else {
         // One limit for both, which includes the kernel's overhead.
-        false => [(); 2].map(|()| format!("kern.ipc.maxsockbuf={}", 2 * bytes)),
+        [(); 2].map(|()| format!("kern.ipc.maxsockbuf={}", 2 * bytes))
     }
 }

@@ -37,9 +37,10 @@ pub(super) struct KnownBase {
 
 impl KnownBase {
     fn get(&self, now: Duration) -> Duration {
-        match now < self.until {
-            true => self.highest,
-            false => ASSUMED_BASE,
+        if now < self.until {
+            self.highest
+        } else {
+            ASSUMED_BASE
         }
     }
 

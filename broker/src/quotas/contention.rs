@@ -132,18 +132,18 @@ impl IdentityLoad {
             })
         })?;
         let highest = highest.max(self.lasting_rate).max(HEAVY_RATE_MIN);
-        let (limit, quiet) = match delays_other {
+        let (limit, quiet) = if !delays_other {
+            let quiet = quiet.saturating_add(millis / 100);
+            (
+                limit.saturating_add((limit / 200).saturating_mul(quiet)),
+                quiet,
+            )
+        } else if took > INTERVAL {
             // Behind long queues the acks of the delayed identity come in bursts, and so do its
             // reports.
-            true if took > INTERVAL => (limit / 2, 0),
-            true => (limit / 100 * 85, 0),
-            false => {
-                let quiet = quiet.saturating_add(millis / 100);
-                (
-                    limit.saturating_add((limit / 200).saturating_mul(quiet)),
-                    quiet,
-                )
-            }
+            (limit / 2, 0)
+        } else {
+            (limit / 100 * 85, 0)
         };
         let limit = limit.max(highest / KEPT_PART);
         (limit / 2 < highest.max(self.rate)).then_some(Pacing {

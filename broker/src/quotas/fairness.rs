@@ -124,11 +124,11 @@ impl StreamShare {
     pub(super) fn note_ack(&mut self, now: Duration, bytes: u64, took: Duration) {
         let share = &self.share;
         let mut load = share.load.lock();
-        let is_slow = match load.is_light() {
-            true => self
-                .base
-                .is_slow(now, bytes, took, &share.fairness.known_base),
-            false => None,
+        let is_slow = if load.is_light() {
+            self.base
+                .is_slow(now, bytes, took, &share.fairness.known_base)
+        } else {
+            None
         };
         let Some(verdict) = load.add(now, bytes, took, is_slow) else {
             return;

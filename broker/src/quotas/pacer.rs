@@ -62,9 +62,10 @@ impl Pacer {
         self.advance(now);
         let was_unlimited = self.rate() == 0;
         self.rate = TokenRate::with_burst_time(rate, self.burst);
-        match was_unlimited {
-            true => self.bucket = TokenBucket::full(now, self.rate),
-            false => self.bucket.limit_to(self.rate),
+        if was_unlimited {
+            self.bucket = TokenBucket::full(now, self.rate);
+        } else {
+            self.bucket.limit_to(self.rate);
         }
     }
 

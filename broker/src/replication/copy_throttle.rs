@@ -47,9 +47,10 @@ impl CopyThrottle {
 
     /// Begins, extends or ends the pause of the copies to a broker.
     pub(crate) fn set_paused(&self, broker: BrokerId, paused: bool) {
-        match paused {
-            true => self.paused.lock().insert(broker, PAUSE_TIME_MAX),
-            false => self.paused.lock().remove(&broker),
+        if paused {
+            self.paused.lock().insert(broker, PAUSE_TIME_MAX);
+        } else {
+            self.paused.lock().remove(&broker);
         };
     }
 

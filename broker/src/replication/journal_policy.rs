@@ -140,9 +140,10 @@ impl JournalPolicy {
             // At twice its length a generation takes no more writes: the logs are flushed more
             // slowly than the journal grows. This limits the disk space, and the memory of a start
             // after a crash.
-            self.current = match length < 2 * self.generation_bytes {
-                true => Current::Used,
-                false => Current::Unavailable,
+            self.current = if length < 2 * self.generation_bytes {
+                Current::Used
+            } else {
+                Current::Unavailable
             };
         }
         let due = length >= self.generation_bytes && self.is_useful() && !self.failed;
@@ -153,9 +154,10 @@ impl JournalPolicy {
         let age = self.age.as_mut()?;
         *age = age.saturating_add(tick);
         let due = *age >= self.generation_age || (self.disk_low && self.current == Current::Used);
-        let rotation = match self.current == Current::Used && self.is_useful() {
-            true => Rotation::Begin,
-            false => Rotation::End,
+        let rotation = if self.current == Current::Used && self.is_useful() {
+            Rotation::Begin
+        } else {
+            Rotation::End
         };
         self.start(due.then_some(rotation))
     }
@@ -172,9 +174,10 @@ impl JournalPolicy {
 
     /// A rotation has ended the generation, and has `begun` another. It goes on to flush the logs.
     pub(super) const fn switched(&mut self, begun: bool) {
-        self.current = match begun {
-            true => Current::Unused,
-            false => Current::Unavailable,
+        self.current = if begun {
+            Current::Unused
+        } else {
+            Current::Unavailable
         };
     }
 

@@ -242,9 +242,10 @@ impl<E> RecordScan<'_, E> {
     }
 
     fn note(&mut self, damage: String) {
-        match self.damage.len() < NAMED_MAX {
-            true => self.damage.push(damage),
-            false => self.unnamed += 1,
+        if self.damage.len() < NAMED_MAX {
+            self.damage.push(damage);
+        } else {
+            self.unnamed += 1;
         }
     }
 }

@@ -135,9 +135,10 @@ fn usage(chain: &[ChainLink], purpose: Purpose) -> ChainProblem {
         Purpose::Client => ("clientAuth", leaf.is_some_and(|leaf| leaf.client_auth)),
         Purpose::Server => ("serverAuth", leaf.is_some_and(|leaf| leaf.server_auth)),
     };
-    let subject = match leaf_has_it {
-        true => "an intermediate CA in its chain",
-        false => "it",
+    let subject = if leaf_has_it {
+        "an intermediate CA in its chain"
+    } else {
+        "it"
     };
     ChainProblem::new(
         format!("{subject} lacks the extended key usage {name}"),

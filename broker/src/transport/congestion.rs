@@ -102,9 +102,10 @@ impl Controller for CloseableController {
     }
 
     fn window(&self) -> u64 {
-        match self.closing.load(Ordering::Relaxed) || self.endpoint.0.load(Ordering::Relaxed) {
-            true => u64::MAX,
-            false => self.control.window(),
+        if self.closing.load(Ordering::Relaxed) || self.endpoint.0.load(Ordering::Relaxed) {
+            u64::MAX
+        } else {
+            self.control.window()
         }
     }
 

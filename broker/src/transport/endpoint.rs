@@ -128,9 +128,10 @@ impl AcceptConfigs {
             };
             *self = Self::new(&spec, &self.clock, &self.closing);
         }
-        match loopback {
-            true => Arc::clone(&self.loopback),
-            false => Arc::clone(&self.network),
+        if loopback {
+            Arc::clone(&self.loopback)
+        } else {
+            Arc::clone(&self.network)
         }
     }
 }

@@ -351,14 +351,15 @@ pub(crate) fn own_principal(
         Ok(found) => format!("{} is not a broker", found.principal),
         Err(error) => error.to_string(),
     };
-    Err(match rules.is_empty() {
-        true => unusable(reason),
-        false => TlsConfigError::IdentityRules {
+    Err(if rules.is_empty() {
+        unusable(reason)
+    } else {
+        TlsConfigError::IdentityRules {
             reason: format!(
                 "the certificate in `tls.cert_file` names no broker: {reason}; the first [[identity]] rule that applies to it \
                  must give broker/NAME"
             ),
-        },
+        }
     })
 }
 

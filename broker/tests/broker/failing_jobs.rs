@@ -187,11 +187,12 @@ async fn manual_commit_stores_nothing_by_itself() {
             assert_eq!(job.offset.get(), offset);
             job.ack();
         }
-        match commits {
-            true => group.commit().await.unwrap(),
-            false => next(&mut group)
+        if commits {
+            group.commit().await.unwrap();
+        } else {
+            next(&mut group)
                 .await
-                .reject("its request carries no acknowledgement"),
+                .reject("its request carries no acknowledgement");
         }
         group.close().await;
         let at = position(&client, "partition").await;

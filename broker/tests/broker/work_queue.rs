@@ -228,9 +228,10 @@ async fn repeated_job_publishes_its_message_once() {
         let result = Message::new("done").derived(&job, 0);
         let receipt = client.publish("results", result).await.unwrap();
         duplicates.push(receipt.duplicate);
-        match again {
-            true => job.nack(Some(Duration::ZERO)),
-            false => job.ack(),
+        if again {
+            job.nack(Some(Duration::ZERO))
+        } else {
+            job.ack()
         }
     }
     duplicates.sort_unstable();

@@ -293,11 +293,14 @@ fn rewritten(text: &str, before: &Table, after: &Table) -> String {
             .split('=')
             .next()
             .is_some_and(|key| key.trim() == CURRENT);
-        match is_current && place.is_none() {
-            true => (place, former) = (Some(lines.len()), Some(line)),
-            false if is_kept => lines.push(line),
-            false if line.is_empty() || line.starts_with('#') => above.push(line),
-            false => above.clear(),
+        if is_current && place.is_none() {
+            (place, former) = (Some(lines.len()), Some(line));
+        } else if is_kept {
+            lines.push(line)
+        } else if line.is_empty() || line.starts_with('#') {
+            above.push(line)
+        } else {
+            above.clear()
         }
     }
     lines.append(&mut above);
@@ -313,9 +316,10 @@ fn rewritten(text: &str, before: &Table, after: &Table) -> String {
         .filter(|(name, _)| !is_same(name))
         .map(|(name, context)| (name.clone(), context.clone()))
         .collect();
-    let added = match changed.is_empty() {
-        true => String::new(),
-        false => Table::from_iter([(CONTEXTS.to_owned(), Value::Table(changed))]).to_string(),
+    let added = if changed.is_empty() {
+        String::new()
+    } else {
+        Table::from_iter([(CONTEXTS.to_owned(), Value::Table(changed))]).to_string()
     };
     let is_apart = added.is_empty() || lines.last().is_none_or(|last| last.is_empty());
     let gap = if is_apart { "\n" } else { "\n\n" };

@@ -50,9 +50,10 @@ struct LogFile<'a> {
 impl<'a> LogFile<'a> {
     fn open(path: &'a Path) -> io::Result<Self> {
         let mut plain = BufReader::new(File::open(path)?);
-        let mut reader: Box<dyn BufRead> = match plain.fill_buf()?.starts_with(&GZIP) {
-            true => Box::new(BufReader::new(MultiGzDecoder::new(plain))),
-            false => Box::new(plain),
+        let mut reader: Box<dyn BufRead> = if plain.fill_buf()?.starts_with(&GZIP) {
+            Box::new(BufReader::new(MultiGzDecoder::new(plain)))
+        } else {
+            Box::new(plain)
         };
         let mut first_lines = Vec::new();
         let mut first_number = None;

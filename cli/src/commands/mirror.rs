@@ -220,9 +220,10 @@ fn exit_of(round: &MirrorRound, arguments: &Arguments) -> Result<Exit, Failure> 
         );
         return Err(failure.with_help(format!("quorate topic list --context {}", arguments.from)));
     }
-    Ok(match round.lacks.is_empty() && round.missed.is_empty() {
-        true => Exit::Done,
-        false => Exit::Partly,
+    Ok(if round.lacks.is_empty() && round.missed.is_empty() {
+        Exit::Done
+    } else {
+        Exit::Partly
     })
 }
 

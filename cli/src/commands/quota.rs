@@ -131,16 +131,19 @@ impl SetArguments {
             self.publish.is_some() || self.deliver.is_some() || self.connections.is_some();
         let counts = [self.topics, self.partitions, self.min_replicas];
         let of_topics = self.bytes.is_some() || counts.iter().any(Option::is_some);
-        let (message, example) = match self.name.starts_with(TOPIC_QUOTA_PREFIX) {
-            true if of_principals => (
+        let is_topic = self.name.starts_with(TOPIC_QUOTA_PREFIX);
+        let (message, example) = if is_topic && of_principals {
+            (
                 "--publish, --deliver and --connections limit principals, not topics",
                 "client/team-a/*",
-            ),
-            false if of_topics => (
+            )
+        } else if !is_topic && of_topics {
+            (
                 "--bytes, --topics, --partitions and --min-replicas limit topics, not principals",
                 "topic:team-a.*",
-            ),
-            _ => return Ok(()),
+            )
+        } else {
+            return Ok(());
         };
         Err(Failure::usage(message).with_help(format!("set them for a name such as '{example}'")))
     }

@@ -149,9 +149,12 @@ async fn drain(arguments: DrainArguments, invocation: &Invocation) -> Result<Exi
         settings.flag("spool.bytes_max", status);
     }
     let mut stop = Stop::listen()?;
-    let adjust = |opening: OpenSpool| match arguments.to_this_cluster {
-        true => opening.to_this_cluster(),
-        false => opening,
+    let adjust = |opening: OpenSpool| {
+        if arguments.to_this_cluster {
+            opening.to_this_cluster()
+        } else {
+            opening
+        }
     };
     let spool = settings.open_spool(directory, &topic, adjust).await?;
     let before = match found {

@@ -173,12 +173,13 @@ impl BrokerDirectories {
 
 /// The next step for the user after a broker has been set up.
 pub(crate) fn next_step(config: &str, runs: bool, gateway: Option<&str>) -> String {
-    let start = match runs {
-        true => "it runs as the service quorate; its log: journalctl -u quorate".to_owned(),
-        false => format!(
+    let start = if runs {
+        "it runs as the service quorate; its log: journalctl -u quorate".to_owned()
+    } else {
+        format!(
             "start it with: quorate serve --config {} --init",
             shell_word(config)
-        ),
+        )
     };
     match gateway {
         Some(url) => format!("{start}\ndashboard: {url}; to log in: quorate gateway login"),
@@ -294,9 +295,10 @@ impl Machine {
             None if is_default => PathBuf::from(DATA_DIR),
             None => config.join("data"),
         };
-        let service = match is_default && data == Path::new(DATA_DIR) {
-            true => InstalledService::find(),
-            false => None,
+        let service = if is_default && data == Path::new(DATA_DIR) {
+            InstalledService::find()
+        } else {
+            None
         };
         let mut taken = vec![config_file(&config), authority_dir(&config)];
         let (certificate, help) = match service {

@@ -34,10 +34,7 @@ impl InstalledService {
 
     /// Lets the service read a file or list a directory; root remains its owner.
     pub(crate) fn share(&self, path: &Path) -> Result<(), Failure> {
-        let mode = match path.is_dir() {
-            true => 0o750,
-            false => 0o640,
-        };
+        let mode = if path.is_dir() { 0o750 } else { 0o640 };
         chown(path, None, Some(self.group))
             .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(mode)))
             .map_err(|error| Failure::file("change the group of", path, &error))

@@ -123,9 +123,10 @@ impl FromStr for Rate {
 
 /// The name of a zone.
 pub(crate) fn zone(text: &str) -> Result<String, String> {
-    match quorate_protocol::is_zone_name(text) {
-        true => Ok(text.to_owned()),
-        false => Err(format!("use {}", quorate_protocol::ZONE_NAME_FORM)),
+    if quorate_protocol::is_zone_name(text) {
+        Ok(text.to_owned())
+    } else {
+        Err(format!("use {}", quorate_protocol::ZONE_NAME_FORM))
     }
 }
 

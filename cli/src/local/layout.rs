@@ -70,9 +70,10 @@ impl Layout {
             refuse_foreign(&root)?;
         }
         let lock = lock(&root)?;
-        let ports = match made {
-            true => ClusterPorts::resume(&root, options)?,
-            false => ClusterPorts::new(options)?,
+        let ports = if made {
+            ClusterPorts::resume(&root, options)?
+        } else {
+            ClusterPorts::new(options)?
         };
         ports.save(&root)?;
         let layout = Self {
@@ -81,9 +82,10 @@ impl Layout {
             temporary,
             _lock: lock,
         };
-        match made {
-            true => layout.renew()?,
-            false => layout.make_certificates()?,
+        if made {
+            layout.renew()?;
+        } else {
+            layout.make_certificates()?;
         }
         layout.write_configs(Renewal::Automatic)?;
         if layout.ports.gateway_address(1).is_some() && !layout.tokens_file().exists() {

@@ -31,9 +31,10 @@ pub(crate) fn visible(bytes: &[u8]) -> String {
 
 /// A cell of a table: the value, or `-` if it is unknown.
 pub(crate) fn if_known(is_known: bool, value: impl ToString) -> String {
-    match is_known {
-        true => value.to_string(),
-        false => "-".to_owned(),
+    if is_known {
+        value.to_string()
+    } else {
+        "-".to_owned()
     }
 }
 

@@ -26,9 +26,10 @@ const BUFFER_BYTES: usize = 64 * 1024;
 
 /// Where a child command's standard output goes: to standard error if this command prints JSON.
 pub(crate) fn stdout_of_child(prints_json: bool) -> Stdio {
-    match prints_json {
-        true => Stdio::from(io::stderr()),
-        false => Stdio::inherit(),
+    if prints_json {
+        Stdio::from(io::stderr())
+    } else {
+        Stdio::inherit()
     }
 }
 
@@ -262,9 +263,10 @@ impl Output {
         decided: bool,
     ) -> Result<(), Failure> {
         self.warn_of_deletions(effects);
-        match effects.is_empty() || decided || self.confirm(question)? {
-            true => Ok(()),
-            false => Err(Failure::silent(Exit::Failed)),
+        if effects.is_empty() || decided || self.confirm(question)? {
+            Ok(())
+        } else {
+            Err(Failure::silent(Exit::Failed))
         }
     }
 
@@ -272,12 +274,12 @@ impl Output {
     fn print_error(&self, text: fmt::Arguments<'_>) {
         // Messages repeat the names of files and the answers of servers.
         let text = text.to_string();
-        let lines: Vec<_> = match self.json {
-            true => vec![text],
-            false => text
-                .split('\n')
+        let lines: Vec<_> = if self.json {
+            vec![text]
+        } else {
+            text.split('\n')
                 .map(|line| encoding::visible(line.as_bytes()))
-                .collect(),
+                .collect()
         };
         drop(writeln!(io::stderr().lock(), "{}", lines.join("\n")));
     }

@@ -28,12 +28,13 @@ struct WithProducerTime<'a> {
 /// value. In the last case, a late record is reported on standard error.
 pub(crate) fn print(output: &Output, record: &Record, details: Details) -> Result<(), Failure> {
     if output.is_json() {
-        return match details.clock {
-            false => output.object(&RecordView(record)),
-            true => output.object(&WithProducerTime {
+        return if details.clock {
+            output.object(&WithProducerTime {
                 record: RecordView(record),
                 producer_timestamp: timestamp(record.producer_timestamp),
-            }),
+            })
+        } else {
+            output.object(&RecordView(record))
         };
     }
     if details.source {

@@ -99,10 +99,11 @@ fn membership(config: &Config) -> Check {
         )
         .with_help("set node.state_dir to a directory on another disk");
     }
-    match file.exists() {
-        true => Check::ok(name, format!("recorded in {shown}")),
-        false => Check::warn(name, format!("{shown} does not exist"))
-            .with_help("a running broker writes it; it must be able to write node.state_dir"),
+    if file.exists() {
+        Check::ok(name, format!("recorded in {shown}"))
+    } else {
+        Check::warn(name, format!("{shown} does not exist"))
+            .with_help("a running broker writes it; it must be able to write node.state_dir")
     }
 }
 
@@ -142,11 +143,14 @@ fn listener(plane: &str, bound: SocketAddr) -> Check {
     let is_taken =
         || UdpSocket::bind(bound).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse);
     match dropped_packets(bound) {
-        None if !platform::is_linux() => match is_taken() {
-            true => Check::ok(name, format!("UDP {bound}; only Linux counts lost packets")),
-            false => Check::warn(name, format!("no process listens on UDP {bound}"))
-                .with_help("start the broker: quorate serve"),
-        },
+        None if !platform::is_linux() => {
+            if is_taken() {
+                Check::ok(name, format!("UDP {bound}; only Linux counts lost packets"))
+            } else {
+                Check::warn(name, format!("no process listens on UDP {bound}"))
+                    .with_help("start the broker: quorate serve")
+            }
+        }
         None => Check::warn(name, format!("no process listens on UDP {bound}"))
             .with_help("start the broker: systemctl start quorate; its log: journalctl -u quorate"),
         Some(0) => Check::ok(name, format!("UDP {bound}, no packet lost in its buffer")),

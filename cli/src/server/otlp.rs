@@ -87,9 +87,10 @@ fn paths(path: &str) -> (String, Option<String>) {
         "" => return (TRACES.to_owned(), None),
         path => format!("/{path}"),
     };
-    match path.ends_with(TRACES) {
-        true => (path, None),
-        false => (format!("{path}{TRACES}"), Some(path)),
+    if path.ends_with(TRACES) {
+        (path, None)
+    } else {
+        (format!("{path}{TRACES}"), Some(path))
     }
 }
 

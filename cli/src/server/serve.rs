@@ -70,9 +70,10 @@ pub(crate) struct Arguments {
 impl Arguments {
     fn mode(&self) -> InitMode {
         if let Some(until) = self.found_until {
-            return match clock::wall() < until {
-                true => InitMode::Init,
-                false => InitMode::Replace,
+            return if clock::wall() < until {
+                InitMode::Init
+            } else {
+                InitMode::Replace
             };
         }
         match (self.init, self.replace, self.accept_copy) {

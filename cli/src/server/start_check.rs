@@ -72,9 +72,10 @@ fn probe_address(wanted: SocketAddr, own: &[SocketAddr]) -> SocketAddr {
             own.ip() == wanted.ip() || own.ip().is_unspecified() || wanted.ip().is_unspecified();
         same_host && own.port() == wanted.port()
     };
-    match own.iter().any(overlaps) {
-        true => SocketAddr::new(wanted.ip(), 0),
-        false => wanted,
+    if own.iter().any(overlaps) {
+        SocketAddr::new(wanted.ip(), 0)
+    } else {
+        wanted
     }
 }
 
@@ -115,9 +116,10 @@ fn problems(output: &Output) -> String {
         Some(message.to_owned())
     });
     let problems: Vec<_> = problems.collect();
-    match problems.is_empty() {
-        true => format!("`quorate serve --check` ended with {}", output.status),
-        false => problems.join("; "),
+    if problems.is_empty() {
+        format!("`quorate serve --check` ended with {}", output.status)
+    } else {
+        problems.join("; ")
     }
 }
 

@@ -325,9 +325,10 @@ impl Run {
             Mistake::None => self.backup(),
             Mistake::IgnoresLaterPoints => format!("{}-{number}", self.backup()),
         };
-        let line = match restore.by_time {
-            true => format!("backup restore {backup} --until {time}"),
-            false => format!("backup restore {backup} --point {number}"),
+        let line = if restore.by_time {
+            format!("backup restore {backup} --until {time}")
+        } else {
+            format!("backup restore {backup} --point {number}")
         };
         let ran = self.estate.on(&target, &line).await;
         println!("{line} into {}: {:?}", target.name, ran.code);
@@ -347,9 +348,10 @@ impl Run {
         let is_complete = ran.code == Some(0);
         self.check_records(&target, is_complete.then_some(&expected))
             .await?;
-        match is_complete && restore.takes_over {
-            true => self.take_over(target, expected).await,
-            false => drop(target.stop().await),
+        if is_complete && restore.takes_over {
+            self.take_over(target, expected).await;
+        } else {
+            drop(target.stop().await);
         }
         Ok(())
     }

@@ -180,9 +180,10 @@ pub(crate) fn files(directory: impl AsRef<Path>) -> Vec<PathBuf> {
     let entries = directory.as_ref().read_dir().into_iter().flatten();
     let mut found = Vec::new();
     for path in entries.map(|entry| entry.unwrap().path()) {
-        match path.is_dir() {
-            true => found.extend(files(&path)),
-            false => found.push(path),
+        if path.is_dir() {
+            found.extend(files(&path))
+        } else {
+            found.push(path)
         }
     }
     found.retain(|path| {

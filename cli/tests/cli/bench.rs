@@ -10,9 +10,10 @@ const SECOND: [&str; 2] = ["--duration", "1s"];
 
 /// Runs a workload on a temporary cluster and checks that no files remain.
 fn bench(home: &Home, arguments: &[&str]) -> CommandOutput {
-    let usual = match arguments.contains(&"--duration") {
-        true => &SHORT[2..],
-        false => &SHORT[..],
+    let usual = if arguments.contains(&"--duration") {
+        &SHORT[2..]
+    } else {
+        &SHORT[..]
     };
     let ran = home.run(&[&["bench"], arguments, usual, &["--json"]].concat());
     assert_eq!(home.temporary_files(), 0, "{arguments:?}");

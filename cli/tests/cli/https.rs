@@ -149,9 +149,10 @@ impl HttpsCaller {
     /// Opens an event stream, or the WebSocket. The returned future resolves when the connection
     /// has ended in any way.
     pub(crate) async fn open(&self, request: &str) -> impl Future<Output = ()> + use<> {
-        let (headers, expected) = match request.ends_with("/ws") {
-            true => (UPGRADE, 101),
-            false => ("Accept: text/event-stream\r\n", 200),
+        let (headers, expected) = if request.ends_with("/ws") {
+            (UPGRADE, 101)
+        } else {
+            ("Accept: text/event-stream\r\n", 200)
         };
         let (status, mut stream) = self.send(request, headers, "").await;
         assert_eq!(status, expected);

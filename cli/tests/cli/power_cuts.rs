@@ -130,9 +130,10 @@ async fn no_disk_is_left_after_a_signal() {
 fn missing_privilege_or_tool_is_named_with_its_remedy() {
     let home = Home::new();
     let ran = CommandOutput::of(command(&home, &[]).env("PATH", home.path("empty")));
-    let (missing, remedy) = match rustix::process::geteuid().is_root() {
-        true => ("--power-cuts needs mkfs.ext4", "e2fsprogs"),
-        false => ("--power-cuts needs root", "sudo"),
+    let (missing, remedy) = if rustix::process::geteuid().is_root() {
+        ("--power-cuts needs mkfs.ext4", "e2fsprogs")
+    } else {
+        ("--power-cuts needs root", "sudo")
     };
     let error = ran.error();
     assert_eq!((ran.code, &error["message"]), (2, &missing.into()));

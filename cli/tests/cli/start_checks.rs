@@ -67,9 +67,10 @@ fn write(home: &Home, name: &str, content: &str) {
 
 fn remove(home: &Home, name: &str) {
     let path = home.path(name);
-    match path.is_dir() {
-        true => fs::remove_dir_all(path).unwrap(),
-        false => fs::remove_file(path).unwrap(),
+    if path.is_dir() {
+        fs::remove_dir_all(path).unwrap()
+    } else {
+        fs::remove_file(path).unwrap()
     }
 }
 

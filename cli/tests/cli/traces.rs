@@ -103,9 +103,10 @@ fn collector_receives_spans_of_publish_and_delivery() {
     assert_eq!(subscriber.next()["value"], "second");
 
     let (one, other) = (collector.next(), collector.next());
-    let (published, delivered) = match one["name"] == "publish" {
-        true => (one, other),
-        false => (other, one),
+    let (published, delivered) = if one["name"] == "publish" {
+        (one, other)
+    } else {
+        (other, one)
     };
     assert_eq!(published["name"], "publish");
     assert_eq!(published["parentSpanId"], PARENT);

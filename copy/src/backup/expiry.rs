@@ -445,13 +445,14 @@ impl Retention {
         {
             return TopicCopy::Unusable;
         }
-        match topic
+        if topic
             .partitions
             .iter()
             .any(|partition| partition.lack().is_some())
         {
-            true => TopicCopy::Incomplete,
-            false => TopicCopy::Complete,
+            TopicCopy::Incomplete
+        } else {
+            TopicCopy::Complete
         }
     }
 }

@@ -212,10 +212,13 @@ pub(super) async fn read_piece(
         Err(error) => return Ok(Some(vec![fetched(piece.used.clone(), Err(error))])),
     };
     let used = entries.filter(|(numbers, _)| overlap(numbers, &piece.used));
-    let used = used.map(|(numbers, bytes)| match piece.used == piece.numbers {
-        true => fetched(numbers, Ok(bytes)),
-        // A slice would keep the whole file in memory.
-        false => fetched(numbers, Ok(Bytes::copy_from_slice(&bytes))),
+    let used = used.map(|(numbers, bytes)| {
+        if piece.used == piece.numbers {
+            fetched(numbers, Ok(bytes))
+        } else {
+            // A slice would keep the whole file in memory.
+            fetched(numbers, Ok(Bytes::copy_from_slice(&bytes)))
+        }
     });
     Ok(Some(used.collect()))
 }

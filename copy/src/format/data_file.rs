@@ -184,9 +184,10 @@ impl DataFile {
             extend(&mut file.spans, partition, &batch);
             file.batches.push((partition, batch));
         }
-        match summarized.is_none_or(|spans| spans == file.spans) {
-            true => Ok(file),
-            false => Err(damaged("its header names other records than it has")),
+        if summarized.is_none_or(|spans| spans == file.spans) {
+            Ok(file)
+        } else {
+            Err(damaged("its header names other records than it has"))
         }
     }
 
@@ -268,9 +269,10 @@ fn header(bytes: &mut Bytes) -> Option<(FileHeader, u32)> {
     let round_us = bytes.try_get_u64_le().ok()?;
     let mut hash = NO_HASH;
     bytes.try_copy_to_slice(&mut hash).ok()?;
-    let previous = match hash == NO_HASH {
-        true => String::new(),
-        false => String::from_utf8(hash.to_vec()).ok()?,
+    let previous = if hash == NO_HASH {
+        String::new()
+    } else {
+        String::from_utf8(hash.to_vec()).ok()?
     };
     let plain_len = u32::try_from(bytes.try_get_u64_le().ok()?).ok()?;
     let header = FileHeader {

@@ -73,9 +73,10 @@ impl Head {
     }
 
     pub(crate) fn encode(&self) -> Result<Bytes> {
-        match self.recipients.is_empty() {
-            true => encode_as(self.format, self),
-            false => encode_as(self.format.max(ENCRYPTED_VERSION), self),
+        if self.recipients.is_empty() {
+            encode_as(self.format, self)
+        } else {
+            encode_as(self.format.max(ENCRYPTED_VERSION), self)
         }
     }
 

@@ -66,9 +66,10 @@ pub(crate) fn decode(name: &str, numbers: &Range<u64>, mut bytes: Bytes) -> Resu
         entries.push((next..end, bytes.split_to(len)));
         next = end;
     }
-    match (first..next) == *numbers && bytes.is_empty() {
-        true => Ok(entries),
-        false => Err(damaged("it has other files than its name says")),
+    if (first..next) == *numbers && bytes.is_empty() {
+        Ok(entries)
+    } else {
+        Err(damaged("it has other files than its name says"))
     }
 }
 

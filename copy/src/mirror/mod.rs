@@ -318,9 +318,10 @@ impl Mirror {
             .compare(census, &mut point, &reasons)
             .await?;
         // A topic may have failed because it was deleted during the round.
-        let positions = match !result.is_complete() && (may_pass || !point.lacks().is_empty()) {
-            true => Positions::Wait,
-            false => Positions::Follow,
+        let positions = if !result.is_complete() && (may_pass || !point.lacks().is_empty()) {
+            Positions::Wait
+        } else {
+            Positions::Follow
         };
         let mut unfinished = BTreeSet::new();
         match positions {

@@ -129,9 +129,10 @@ impl PlannedAccess {
         let admin = target.client().admin();
         // The source itself has every revocation that its administrators have not lifted.
         let is_source = self.source.is_some() && self.source == admin.cluster().await?.id;
-        self.revocations = match is_source {
-            true => Vec::new(),
-            false => revocations::missing(&present.revocations, &self.revocations),
+        self.revocations = if is_source {
+            Vec::new()
+        } else {
+            revocations::missing(&present.revocations, &self.revocations)
         };
         let rules = admin.access_rules().await?.rules;
         let has_own_rules = rules.iter().any(|rule| rule.id != OPEN_RULE);
@@ -169,9 +170,10 @@ impl PlannedAccess {
             _ => None,
         };
         lacks.extend(lack.map(str::to_owned));
-        match self.replaces_rules() {
-            true => lacks.extend(self.compare_with_newest()),
-            false => lacks.extend(exposed),
+        if self.replaces_rules() {
+            lacks.extend(self.compare_with_newest());
+        } else {
+            lacks.extend(exposed);
         }
         Ok(lacks)
     }
@@ -184,11 +186,14 @@ impl PlannedAccess {
             && self.replaces_rules()
         {
             for widening in widenings(present, &access.rules) {
-                match self.is_forced {
-                    true => tracing::warn!("unlike the rules of the cluster, those of the backup {widening}"),
-                    false => lacks.push(format!(
+                if self.is_forced {
+                    tracing::warn!(
+                        "unlike the rules of the cluster, those of the backup {widening}"
+                    )
+                } else {
+                    lacks.push(format!(
                         "the cluster keeps its access rules and quotas, because those of the backup {widening}; --rules replaces them"
-                    )),
+                    ))
                 }
             }
         }

@@ -298,9 +298,10 @@ fn is_after(point: &Point, time_us: u64) -> bool {
 
 /// The time up to which a point has all records. A time after `latest_us` is wrong.
 fn reach_us(point: &Point, latest_us: u64) -> u64 {
-    match point.time_us <= latest_us {
-        true => point.time_us,
-        false => last_append_us(point),
+    if point.time_us <= latest_us {
+        point.time_us
+    } else {
+        last_append_us(point)
     }
 }
 

@@ -197,9 +197,10 @@ impl TopicRestore<'_> {
                 let filling = filling.filter(|filling| {
                     filling.origin == Some(origin) && batch.next_offset() > filling.next
                 });
-                match filling.is_some_and(|filling| take(filling, batch)) {
-                    true => self.write_batch(*partition, batch).await?,
-                    false => self.copy.count_shared(batch.len()).await?,
+                if filling.is_some_and(|filling| take(filling, batch)) {
+                    self.write_batch(*partition, batch).await?
+                } else {
+                    self.copy.count_shared(batch.len()).await?
                 }
             }
             self.progress

@@ -204,15 +204,16 @@ impl Reading<'_> {
         if self.source.age_of(since) < retention {
             return Ok(());
         }
-        Err(match is_new {
-            true => Unfinished::Failed(
+        Err(if is_new {
+            Unfinished::Failed(
                 "reading took longer than tombstones are kept, so deletions of keys may be missing"
                     .to_owned(),
-            ),
-            false => anew(format!(
+            )
+        } else {
+            anew(format!(
                 "partition {} was not read for longer than tombstones are kept (retention_time_ms, or a day), so deletions of keys may be missing",
                 self.number
-            )),
+            ))
         })
     }
 

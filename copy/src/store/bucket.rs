@@ -117,9 +117,10 @@ impl Bucket {
     }
 
     pub(super) async fn put(&self, name: &str, bytes: Bytes, replace: bool) -> Result<bool> {
-        let mode = match replace {
-            true => PutMode::Overwrite,
-            false => PutMode::Create,
+        let mode = if replace {
+            PutMode::Overwrite
+        } else {
+            PutMode::Create
         };
         match self.send(name, bytes, mode).await? {
             Ok(()) => Ok(true),

@@ -31,12 +31,13 @@ pub(super) fn number_of(file_name: &str) -> Option<u64> {
 }
 
 pub(super) fn check_size(name: &str, bytes: u64) -> Result<()> {
-    match bytes > FILE_BYTES_MAX {
-        true => Err(Error::damaged(
+    if bytes > FILE_BYTES_MAX {
+        Err(Error::damaged(
             name,
             format!("has {bytes} bytes, more than a file of a backup may have"),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -85,9 +85,10 @@ impl Lease {
     pub(super) async fn check(&self, store: &Store) -> Result<()> {
         let renewed = *self.renewed.lock();
         let age = renewed.map(|(at, at_us)| (clock::now() - at).max(clock::age_of(at_us)));
-        match age.is_some_and(|age| age < TRUSTED) {
-            true => Ok(()),
-            false => self.confirm(store).await.map(drop),
+        if age.is_some_and(|age| age < TRUSTED) {
+            Ok(())
+        } else {
+            self.confirm(store).await.map(drop)
         }
     }
 

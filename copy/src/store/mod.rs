@@ -201,9 +201,10 @@ impl Store {
     /// Writes a new file durably and in one step.
     pub(crate) async fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
         self.check_lease().await?;
-        match self.swap(name, None, bytes).await? {
-            true => Ok(()),
-            false => Err(self.conflict(name).await),
+        if self.swap(name, None, bytes).await? {
+            Ok(())
+        } else {
+            Err(self.conflict(name).await)
         }
     }
 

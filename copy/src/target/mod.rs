@@ -171,9 +171,10 @@ impl TargetCluster {
             }
         }
         for rule in wanted.iter().filter(|rule| !kept.contains(rule)) {
-            let added = match rule.denies {
-                true => change.deny(&rule.principals, &rule.actions, &rule.on),
-                false => change.allow(&rule.principals, &rule.actions, &rule.on),
+            let added = if rule.denies {
+                change.deny(&rule.principals, &rule.actions, &rule.on)
+            } else {
+                change.allow(&rule.principals, &rule.actions, &rule.on)
             };
             change = added.note(&rule.note);
         }

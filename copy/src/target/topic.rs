@@ -263,9 +263,10 @@ async fn finish(
     written: &[PositionPoint],
     compacted: bool,
 ) -> Result<()> {
-    match compacted {
-        true => writer.skip_to(point.end).await?,
-        false => writer.delete_below(point.start).await?,
+    if compacted {
+        writer.skip_to(point.end).await?;
+    } else {
+        writer.delete_below(point.start).await?;
     }
     let is_gone = |old: &&PositionPoint| point.positions.iter().all(|new| new.group != old.group);
     for old in written.iter().filter(is_gone) {

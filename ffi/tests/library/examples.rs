@@ -11,9 +11,10 @@ use crate::support::run;
 
 pub(crate) fn example(name: &str, dir: &tempfile::TempDir) -> PathBuf {
     let file = support::workspace().join("ffi/examples").join(name);
-    let language = match name.ends_with(".c") {
-        true => Language::C,
-        false => Language::Cpp,
+    let language = if name.ends_with(".c") {
+        Language::C
+    } else {
+        Language::Cpp
     };
     compiler(language).build(&file, &[], dir.path())
 }

@@ -135,9 +135,10 @@ fn install_takes_what_cargo_built_for_the_target() {
     for by_variable in [false, true] {
         let dir = support::scratch();
         let mut install = install_fakes(dir.path(), "libquorate.so");
-        match by_variable {
-            true => install.env("CARGO_BUILD_TARGET", target),
-            false => install.args(["--target", target]),
+        if by_variable {
+            install.env("CARGO_BUILD_TARGET", target);
+        } else {
+            install.args(["--target", target]);
         };
         let said = run(install.args(["--cc", "device-gcc", "--tls", "ring"]));
         assert!(said.contains("on the machine where"), "{said}");

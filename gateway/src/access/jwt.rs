@@ -185,9 +185,10 @@ fn claims(all: &Map<String, Value>, key: &JwtKey, now: Duration) -> Result<JwtCl
         values,
         issued,
         // A stream ends at `exp`. One that only the tolerance has admitted ends with the tolerance.
-        until: match now < expires {
-            true => expires,
-            false => expires + TOLERANCE,
+        until: if now < expires {
+            expires
+        } else {
+            expires + TOLERANCE
         },
         key: key.fingerprint,
     })

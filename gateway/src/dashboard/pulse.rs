@@ -93,9 +93,10 @@ async fn pulse(
 ) -> Result<Response, Problem> {
     let may = |permission| app.host().check(caller, permission, None).is_ok();
     let viewer = Viewer::new(app, caller);
-    let cluster = match viewer.monitors {
-        true => Some(last.get(app.clock(), query_cluster(app)).await?),
-        false => None,
+    let cluster = if viewer.monitors {
+        Some(last.get(app.clock(), query_cluster(app)).await?)
+    } else {
+        None
     };
     let now = recorder.present(app).await?;
     let visible = now
@@ -120,9 +121,10 @@ async fn pulse(
         topics: topics.collect(),
         rates: viewer.sample(&now),
         sampled_at: recorder.last_hour().time(0),
-        counters: match viewer.monitors {
-            true => now.reading.counters.as_slice(),
-            false => &[],
+        counters: if viewer.monitors {
+            now.reading.counters.as_slice()
+        } else {
+            &[]
         },
     };
     Ok(Json(pulse).into_response())

@@ -96,9 +96,10 @@ impl ClusterRates {
         Self {
             topics: is_known.then(|| topics(before, now, per_second)),
             principals: principals(before, now, per_second),
-            brokers: match seconds > 0.0 {
-                true => brokers(before, now, per_second),
-                false => BrokerRates::default(),
+            brokers: if seconds > 0.0 {
+                brokers(before, now, per_second)
+            } else {
+                BrokerRates::default()
             },
         }
     }

@@ -82,9 +82,10 @@ impl ActivityRecorder {
             .lock()
             .back()
             .is_some_and(|last| last.unreported == 0);
-        let unreported = match has_all {
-            true => 0,
-            false => admin.cluster_status().await?.partitions.leaderless,
+        let unreported = if has_all {
+            0
+        } else {
+            admin.cluster_status().await?.partitions.leaderless
         };
         let topics = admin.topics().await?;
         let at = app.clock().monotonic();

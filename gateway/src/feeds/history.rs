@@ -49,10 +49,11 @@ impl fmt::Debug for HistoryReader {
 pub(super) fn resuming(feeds: &TopicFeeds, feed: &TopicFeed, next: &Positions) -> Subscribe {
     let position = Position::new(feed.id, next.to_map());
     let subscribe = feeds.client.subscribe(&feed.topic).resume_at(position);
-    let subscribe = match next.follows_added() {
+    let subscribe = if next.follows_added() {
         // All partitions. The start applies to those without a position.
-        true => subscribe.partitions([]).from(Start::Earliest),
-        false => subscribe,
+        subscribe.partitions([]).from(Start::Earliest)
+    } else {
+        subscribe
     };
     subscribe.on_truncated(OnTruncated::SkipRemoved)
 }

@@ -31,9 +31,10 @@ impl Notifier {
                 None => *kept = Some(cx.waker().clone()),
             }
         }
-        match self.notified.swap(false, Ordering::AcqRel) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if self.notified.swap(false, Ordering::AcqRel) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     }
 }

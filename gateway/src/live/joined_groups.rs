@@ -43,9 +43,10 @@ struct JoinedGroup {
 impl JoinedGroup {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<GroupRecord, Error>>> {
         // Both futures are cancel-safe.
-        match self.delivery.one_per_partition {
-            true => pin!(self.group.next_independent()).poll(cx),
-            false => pin!(self.group.next()).poll(cx),
+        if self.delivery.one_per_partition {
+            pin!(self.group.next_independent()).poll(cx)
+        } else {
+            pin!(self.group.next()).poll(cx)
         }
     }
 }

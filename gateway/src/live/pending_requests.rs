@@ -123,23 +123,23 @@ impl PendingRequests {
                 return Ok(());
             }
             Request::Subscribe(request) => {
-                match is_pattern(&request.topic) {
-                    true => app.authorize_stream(
+                if is_pattern(&request.topic) {
+                    app.authorize_stream(
                         caller,
                         Access::to(Permission::Subscribe).on(&request.topic),
-                    )?,
-                    false => app.authorize_feed(caller, &request.topic)?,
+                    )?;
+                } else {
+                    app.authorize_feed(caller, &request.topic)?;
                 }
                 let (topic, client_id) = (request.topic.clone(), request.client_id.clone());
                 let name = SubscriptionName { topic, client_id };
                 subscribers.check_new(&name)?;
                 let writer = SocketEventWriter::new(name, replies);
-                match is_pattern(&request.topic) {
-                    true => Box::pin(subscribe_all(app.client_for(caller), request, writer)),
-                    false => {
-                        let notifier = Arc::clone(notifier);
-                        Box::pin(subscribe(app.clone(), notifier, request, writer))
-                    }
+                if is_pattern(&request.topic) {
+                    Box::pin(subscribe_all(app.client_for(caller), request, writer))
+                } else {
+                    let notifier = Arc::clone(notifier);
+                    Box::pin(subscribe(app.clone(), notifier, request, writer))
                 }
             }
             Request::Join(request) => {

@@ -78,9 +78,10 @@ impl SocketTimer {
             self.has_received = false;
         }
         self.checking_lag = blocked;
-        let wait = match blocked {
-            true => LAG_CHECK_INTERVAL,
-            false => self.ping_at.saturating_sub(now),
+        let wait = if blocked {
+            LAG_CHECK_INTERVAL
+        } else {
+            self.ping_at.saturating_sub(now)
         };
         self.timer = Box::pin(tokio::time::sleep(wait));
         Poll::Ready(event)

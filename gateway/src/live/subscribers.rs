@@ -72,9 +72,10 @@ impl Subscribers {
             let detail = format!("a connection may have at most {SUBSCRIPTIONS_MAX} subscriptions");
             return Err(Problem::of(ErrorCode::QUOTA_EXCEEDED, detail));
         }
-        match is_pattern(&name.topic) {
-            true => self.patterns.check_count(),
-            false => Ok(()),
+        if is_pattern(&name.topic) {
+            self.patterns.check_count()
+        } else {
+            Ok(())
         }
     }
 
@@ -159,9 +160,10 @@ impl Subscribers {
                 policy,
                 lag_count,
             } = subscriber;
-            *lag_count = match follower.is_lagging(self.limit) {
-                true => lag_count.saturating_add(1).min(LAG_COUNT_MAX),
-                false => 0,
+            *lag_count = if follower.is_lagging(self.limit) {
+                lag_count.saturating_add(1).min(LAG_COUNT_MAX)
+            } else {
+                0
             };
             if blocked {
                 follower.pause();

@@ -126,9 +126,10 @@ async fn create(
 ) -> Result<(StatusCode, JsonResponse<ConfiguredGroupView<'static>>), Problem> {
     let wanted = app.admin_for(&caller).create_group(&group);
     let group = configure(&app, wanted, body).await?;
-    let status = match group.changed {
-        true => StatusCode::CREATED,
-        false => StatusCode::OK,
+    let status = if group.changed {
+        StatusCode::CREATED
+    } else {
+        StatusCode::OK
     };
     Ok((status, JsonResponse::new(ConfiguredGroupView::from(&group))))
 }

@@ -35,9 +35,10 @@ struct HealthStatus {
 }
 
 fn response(healthy: bool, reasons: Vec<String>) -> (StatusCode, Json<HealthStatus>) {
-    let (code, status) = match healthy {
-        true => (StatusCode::OK, "ok"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "failed"),
+    let (code, status) = if healthy {
+        (StatusCode::OK, "ok")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "failed")
     };
     (code, Json(HealthStatus { status, reasons }))
 }
@@ -50,9 +51,10 @@ fn response(healthy: bool, reasons: Vec<String>) -> (StatusCode, Json<HealthStat
 /// * status 503: The check failed, with the reasons.
 async fn live(State(app): State<App>) -> (StatusCode, Json<HealthStatus>) {
     let health = app.host().health();
-    let reasons = match health.live {
-        true => Vec::new(),
-        false => health.reasons,
+    let reasons = if health.live {
+        Vec::new()
+    } else {
+        health.reasons
     };
     response(health.live, reasons)
 }
@@ -73,12 +75,11 @@ async fn ready(State(app): State<App>) -> (StatusCode, Json<HealthStatus>) {
 /// * status 200: The check passed.
 /// * status 503: The check failed, with the reasons.
 async fn synced(State(app): State<App>) -> (StatusCode, Json<HealthStatus>) {
-    match app.host().was_in_sync() {
-        true => readiness(&app),
-        false => {
-            let reason = "not all replicas have been in sync since the start of this broker";
-            response(false, vec![reason.to_owned()])
-        }
+    if app.host().was_in_sync() {
+        readiness(&app)
+    } else {
+        let reason = "not all replicas have been in sync since the start of this broker";
+        response(false, vec![reason.to_owned()])
     }
 }
 

@@ -179,11 +179,12 @@ fn between(
 ) -> Result<u64, Problem> {
     let value = value.unwrap_or(default);
     let (min, max) = range;
-    match (min..=max).contains(&value) {
-        true => Ok(value),
-        false => Err(Problem::invalid(format!(
+    if (min..=max).contains(&value) {
+        Ok(value)
+    } else {
+        Err(Problem::invalid(format!(
             "`{name}` must be from {min} to {max}, not {value}"
-        ))),
+        )))
     }
 }
 
@@ -209,9 +210,10 @@ async fn take(
         app.check_staying(&member.topics)?;
     }
     let records = taken.iter().map(TakenView::from).collect();
-    let warnings = match taken.is_empty() {
-        true => app.queue_members().warnings(&member).await,
-        false => Vec::new(),
+    let warnings = if taken.is_empty() {
+        app.queue_members().warnings(&member).await
+    } else {
+        Vec::new()
     };
     let inherited = inherited.iter().map(InheritedView::from).collect();
     Ok(JsonResponse::new(TakenRecords {

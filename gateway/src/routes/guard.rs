@@ -146,10 +146,13 @@ async fn run(
     match guard {
         Guard::Requires(Requirement {
             quota: Some(limit), ..
-        }) => match follows {
-            true => quota::run_paced(app, caller, request, next).await,
-            false => quota::run_counted(app, caller, limit, request, next).await,
-        },
+        }) => {
+            if follows {
+                quota::run_paced(app, caller, request, next).await
+            } else {
+                quota::run_counted(app, caller, limit, request, next).await
+            }
+        }
         _ => Ok(next.run(request).await),
     }
 }
@@ -161,9 +164,10 @@ async fn authorize(
     parts: &mut Parts,
 ) -> Result<(), Problem> {
     let follows = required.permission == Permission::Read && sse::wants_events(&parts.headers);
-    let (permission, action) = match follows {
-        true => (Permission::Subscribe, Permission::Subscribe.name()),
-        false => (required.permission, required.action),
+    let (permission, action) = if follows {
+        (Permission::Subscribe, Permission::Subscribe.name())
+    } else {
+        (required.permission, required.action)
     };
     let parameters = RawPathParams::from_request_parts(parts, app).await;
     let parameters = parameters.map_err(|error| Problem::invalid(error.body_text()))?;

@@ -46,9 +46,10 @@ struct LeafPurpose {
 impl ExtendedKeyUsageValidator for LeafPurpose {
     fn validate(&self, stated: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
         let usage = self.purpose.usage();
-        match self.is_leaf.replace(false) {
-            true => KeyUsage::required(usage).validate(stated),
-            false => KeyUsage::required_if_present(usage).validate(stated),
+        if self.is_leaf.replace(false) {
+            KeyUsage::required(usage).validate(stated)
+        } else {
+            KeyUsage::required_if_present(usage).validate(stated)
         }
     }
 }

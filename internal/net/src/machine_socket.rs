@@ -111,9 +111,10 @@ impl AsyncUdpSocket for MachineSocket {
                 received = self.state.recv((&self.socket).into(), buffers, meta)?;
                 // A batch that is not full has emptied the socket. The kernel reports the next
                 // datagram as a new event, so no further call has to find that out.
-                match received < capacity {
-                    true => Err(io::ErrorKind::WouldBlock.into()),
-                    false => Ok(()),
+                if received < capacity {
+                    Err(io::ErrorKind::WouldBlock.into())
+                } else {
+                    Ok(())
                 }
             };
             match self.socket.try_io(Interest::READABLE, receive) {

@@ -79,9 +79,12 @@ mod tests {
     #[test]
     fn refused_value_is_halved_down_to_the_least() {
         let with_limit = |limit| {
-            let set = |value| match value <= limit {
-                true => Ok(()),
-                false => Err(io::Error::other(format!("refused {value}"))),
+            let set = |value| {
+                if value <= limit {
+                    Ok(())
+                } else {
+                    Err(io::Error::other(format!("refused {value}")))
+                }
             };
             largest_accepted(64, 8, set).map_err(|error| error.to_string())
         };

@@ -108,9 +108,10 @@ impl AsyncUdpSocket for RecordedSocket {
         _: &mut [IoSliceMut<'_>],
         _: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        match self.is_flooded.load(Ordering::Relaxed) {
-            true => Poll::Ready(Ok(1)),
-            false => Poll::Pending,
+        if self.is_flooded.load(Ordering::Relaxed) {
+            Poll::Ready(Ok(1))
+        } else {
+            Poll::Pending
         }
     }
 

@@ -43,9 +43,10 @@ pub fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErro
     let sections = section::all(text);
     let certificates = sections.iter().filter(|section| section.is_certificate());
     let found: Vec<_> = certificates.map(Section::read).collect::<Result<_, _>>()?;
-    match found.is_empty() {
-        false => Ok(found),
-        true => Err(no_certificate(text, &sections)),
+    if found.is_empty() {
+        Err(no_certificate(text, &sections))
+    } else {
+        Ok(found)
     }
 }
 
@@ -55,9 +56,10 @@ pub fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErro
 /// Also if the file has a revocation list: its owner would rely on a list that nothing reads.
 #[doc(hidden)]
 pub fn authorities(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    match section::all(text).iter().any(Section::is_revocation_list) {
-        true => Err(PemError::LIST_AMONG_AUTHORITIES),
-        false => certificates(text),
+    if section::all(text).iter().any(Section::is_revocation_list) {
+        Err(PemError::LIST_AMONG_AUTHORITIES)
+    } else {
+        certificates(text)
     }
 }
 

@@ -24,9 +24,10 @@ pub fn check_key_permissions(mode: u32, owner: u32, own_uid: u32) -> Result<(), 
     if mode & refused == 0 {
         return Ok(());
     }
-    Err(match own_uid == owner || own_uid == ROOT {
-        true => PemError::SHARED_KEY,
-        false => PemError::SHARED_KEY_OF_ANOTHER_USER,
+    Err(if own_uid == owner || own_uid == ROOT {
+        PemError::SHARED_KEY
+    } else {
+        PemError::SHARED_KEY_OF_ANOTHER_USER
     })
 }
 

@@ -59,9 +59,10 @@ impl RecordBatch {
     /// The same batch, which is not compressed, with LZ4 if that is shorter.
     pub(crate) fn compressed(self) -> Self {
         let packed = compress(&self.payload());
-        match packed.len() < self.payload().len() {
-            true => self.with_records(&packed, Codec::LZ4),
-            false => self,
+        if packed.len() < self.payload().len() {
+            self.with_records(&packed, Codec::LZ4)
+        } else {
+            self
         }
     }
 

@@ -87,12 +87,11 @@ impl RecordBatch {
         let after = *rest;
         skip(rest, count)?;
         let skipped = usize::try_from(from.distance_from(self.base_offset())).ok()?;
-        let ids = match self.attributes().has_ids {
-            true => {
-                let start = BATCH_HEADER_LEN + skipped * MESSAGE_ID_LEN;
-                self.bytes().get(start..start + count * MESSAGE_ID_LEN)?
-            }
-            false => &[],
+        let ids = if self.attributes().has_ids {
+            let start = BATCH_HEADER_LEN + skipped * MESSAGE_ID_LEN;
+            self.bytes().get(start..start + count * MESSAGE_ID_LEN)?
+        } else {
+            &[]
         };
         Some(RecordRun {
             base_offset: from,

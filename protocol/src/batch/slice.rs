@@ -78,12 +78,11 @@ impl RecordBatch {
         skip(rest, count)?;
         let records = after.get(..after.len() - rest.len())?;
         let skipped = usize::try_from(from.distance_from(self.base_offset())).ok()?;
-        let ids = match self.attributes().has_ids {
-            true => {
-                let start = BATCH_HEADER_LEN + skipped * MESSAGE_ID_LEN;
-                self.bytes().get(start..start + count * MESSAGE_ID_LEN)?
-            }
-            false => &[],
+        let ids = if self.attributes().has_ids {
+            let start = BATCH_HEADER_LEN + skipped * MESSAGE_ID_LEN;
+            self.bytes().get(start..start + count * MESSAGE_ID_LEN)?
+        } else {
+            &[]
         };
         let mut bytes = BytesMut::with_capacity(BATCH_HEADER_LEN + ids.len() + records.len());
         bytes.extend_from_slice(self.bytes().get(..BATCH_HEADER_LEN)?);

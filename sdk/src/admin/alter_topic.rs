@@ -145,14 +145,13 @@ impl AlterTopic {
             check_with: format!("see its settings: quorate topic describe {}", self.name),
         };
         let op = rpc::ALTER_TOPIC;
-        let altered: TopicAltered = match self.dry_run {
-            true => self.admin.ask(op, &request).await?,
-            false => {
-                let changing = self
-                    .admin
-                    .change(op, &request, Repeat::Allowed, &lost_answer);
-                changing.await?
-            }
+        let altered: TopicAltered = if self.dry_run {
+            self.admin.ask(op, &request).await?
+        } else {
+            let changing = self
+                .admin
+                .change(op, &request, Repeat::Allowed, &lost_answer);
+            changing.await?
         };
         let mut effects: Vec<_> = altered.effects.iter().map(Text::to_string).collect();
         let sets_limit = self.changes.iter().any(|(name, _)| match name.as_str() {

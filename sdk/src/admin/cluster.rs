@@ -467,12 +467,11 @@ impl ChangeCluster {
         };
         let op = rpc::CLUSTER_CHANGE;
         let admin = &self.admin;
-        let changed = match self.body.dry_run {
-            true => admin.ask(op, &self.body).await,
-            false => {
-                let lost_answer = lost_answer(&self.body);
-                admin.change(op, &self.body, repeat, &lost_answer).await
-            }
+        let changed = if self.body.dry_run {
+            admin.ask(op, &self.body).await
+        } else {
+            let lost_answer = lost_answer(&self.body);
+            admin.change(op, &self.body, repeat, &lost_answer).await
         };
         let changed: ChangedBody = changed.map_err(|error| match self.body.kind {
             ClusterChangeKind::CANCEL_REMOVAL => {
@@ -517,12 +516,13 @@ fn lost_answer(change: &ChangeBody) -> LostAnswer {
         }
         _ => "the change may have been made".to_owned(),
     };
-    let check_with = match topic.is_empty() {
-        true => "see what was done: quorate cluster status".to_owned(),
-        false => format!(
+    let check_with = if topic.is_empty() {
+        "see what was done: quorate cluster status".to_owned()
+    } else {
+        format!(
             "see what was done: quorate topic describe {}",
             topic.as_str()
-        ),
+        )
     };
     LostAnswer {
         maybe_done,

@@ -151,9 +151,10 @@ impl RedriveDeadLetters {
         };
         for (partition, end) in (0..).zip(ends) {
             let moved = self.move_partition(&topic, partition, end, &mut done).await;
-            moved.map_err(|error| match self.dry_run {
-                true => error,
-                false => {
+            moved.map_err(|error| {
+                if self.dry_run {
+                    error
+                } else {
                     let moved = format!("{} moved", counted(done.letters, "dead letter"));
                     partly(error, done.letters > 0, &moved)
                 }
@@ -361,9 +362,10 @@ impl RedriveDeadLetters {
             .iter()
             .any(|at| at.partition == origin.partition);
         // In a compacted topic, lookups find a key only in the partition of its hash.
-        let copy = match exists && !topic.settings.is_compacted() {
-            true => copy.partition(origin.partition.get()),
-            false => copy,
+        let copy = if exists && !topic.settings.is_compacted() {
+            copy.partition(origin.partition.get())
+        } else {
+            copy
         };
         producer.send(copy).await
     }

@@ -146,9 +146,12 @@ impl Admin {
             let message = format!("broker {broker} did not answer within {limit:?}");
             Err(Error::new(ErrorCode::TIMEOUT, message))
         });
-        let (body, _) = answer.map_err(|error| match sent.maybe_applied {
-            true => error.with_outcome(Outcome::Unknown),
-            false => error,
+        let (body, _) = answer.map_err(|error| {
+            if sent.maybe_applied {
+                error.with_outcome(Outcome::Unknown)
+            } else {
+                error
+            }
         })?;
         GroupChanged::from_bytes(&body).map_err(|error| Error::new(error.code(), error.to_string()))
     }
@@ -158,9 +161,10 @@ impl Admin {
 /// anything was changed.
 pub(super) fn partly(error: Error, changed: bool, done: &str) -> Error {
     let error = error.at(format_args!("incomplete, with {done}"));
-    match changed {
-        true => error.with_outcome(Outcome::Unknown),
-        false => error,
+    if changed {
+        error.with_outcome(Outcome::Unknown)
+    } else {
+        error
     }
 }
 

@@ -283,15 +283,14 @@ impl Admin {
         let after = None;
         let mut request = DescribeGroup { name, after };
         loop {
-            let GroupWork { group, work } = match link.knows_failing_jobs {
-                true => {
-                    self.ask_link(link, rpc::DESCRIBE_GROUP_WORK, &request)
-                        .await?
-                }
-                false => GroupWork {
+            let GroupWork { group, work } = if link.knows_failing_jobs {
+                self.ask_link(link, rpc::DESCRIBE_GROUP_WORK, &request)
+                    .await?
+            } else {
+                GroupWork {
                     group: self.ask_link(link, rpc::DESCRIBE_GROUP, &request).await?,
                     work: Bounded::empty(),
-                },
+                }
             };
             found.created = time_of(group.created_us);
             found.settings = by_name(&group.settings);

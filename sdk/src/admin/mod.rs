@@ -280,9 +280,12 @@ impl Admin {
         let mut sent = SendState::default();
         let asked = self.ask_in_time(op, question, repeat, &mut sent).await;
         let asked = asked.map(|(answer, _)| answer);
-        asked.map_err(|error| match sent.maybe_applied {
-            true => error.with_unknown_outcome(&lost_answer.maybe_done, &lost_answer.check_with),
-            false => error,
+        asked.map_err(|error| {
+            if sent.maybe_applied {
+                error.with_unknown_outcome(&lost_answer.maybe_done, &lost_answer.check_with)
+            } else {
+                error
+            }
         })
     }
 

@@ -179,22 +179,22 @@ impl CreateTopic {
             if_not_exists: self.if_not_exists,
             dry_run: self.dry_run,
         };
-        let repeat = match self.if_not_exists {
-            true => Repeat::Allowed,
-            false => Repeat::Forbidden,
+        let repeat = if self.if_not_exists {
+            Repeat::Allowed
+        } else {
+            Repeat::Forbidden
         };
         let lost_answer = LostAnswer {
             maybe_done: format!("the topic `{}` may have been created", self.name),
             check_with: how_to_check(&self.name),
         };
         let op = rpc::CREATE_TOPIC;
-        let created: TopicCreated = match self.dry_run {
-            true => self.admin.ask(op, &request).await?,
-            false => {
-                self.admin
-                    .change(op, &request, repeat, &lost_answer)
-                    .await?
-            }
+        let created: TopicCreated = if self.dry_run {
+            self.admin.ask(op, &request).await?
+        } else {
+            self.admin
+                .change(op, &request, repeat, &lost_answer)
+                .await?
         };
         Ok(CreatedTopic {
             topic: self.name.clone(),

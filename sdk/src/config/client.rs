@@ -234,9 +234,10 @@ impl ClientOptions {
             "ca_pem" | "cert_pem" | "key_pem" => self.set_text(key, text.into()),
             "cluster" => self.cluster = cluster(text)?,
             "verify" => {
-                self.verify = match parse::word(text, &[("uri", true), ("host", false)])? {
-                    true => BrokerCheck::Uri,
-                    false => BrokerCheck::Host,
+                self.verify = if parse::word(text, &[("uri", true), ("host", false)])? {
+                    BrokerCheck::Uri
+                } else {
+                    BrokerCheck::Host
                 };
             }
             "cluster_id" => {

@@ -32,9 +32,10 @@ impl fmt::Debug for Variable {
         shown
             .field("name", &self.name)
             .field("option", &self.option);
-        match is_secret_option(&self.option) || quorate_pem::is_content(self.value.as_ref()) {
-            true => shown.finish_non_exhaustive(),
-            false => shown.field("value", &self.value).finish(),
+        if is_secret_option(&self.option) || quorate_pem::is_content(self.value.as_ref()) {
+            shown.finish_non_exhaustive()
+        } else {
+            shown.field("value", &self.value).finish()
         }
     }
 }

@@ -156,13 +156,14 @@ fn by_broker(address: &str, code: u64, reason: &[u8]) -> Error {
     if !CRYPTO_ERRORS.contains(&code) {
         let busy = code == u64::from(TransportErrorCode::CONNECTION_REFUSED);
         let why = String::from_utf8_lossy(reason);
-        return match busy {
-            true => Error::new(
+        return if busy {
+            Error::new(
                 ErrorCode::TOO_MANY_CONNECTIONS,
                 format!("{address} accepts no connections now: it is shutting down, or has too many"),
             )
-            .with_help("name several brokers in client.servers; if the broker is not restarting, raise limits.connections_max"),
-            false => lost(address, &format!("transport error {code:#x} {why}")),
+            .with_help("name several brokers in client.servers; if the broker is not restarting, raise limits.connections_max")
+        } else {
+            lost(address, &format!("transport error {code:#x} {why}"))
         };
     }
     if let Some((cause, help)) = chain_cause(&String::from_utf8_lossy(reason)) {

@@ -124,10 +124,12 @@ impl LivenessCheck {
     /// Compares the current traffic with that of the last check.
     pub(super) fn check(&mut self, now: Traffic) -> Liveness {
         if let CheckReason::Frames(quiet) = self.reason {
-            self.reason = match now == self.last_received && !now.blocked {
-                true if quiet + 1 == CHECKS_QUIET => CheckReason::None,
-                true => CheckReason::Frames(quiet + 1),
-                false => CheckReason::Frames(0),
+            self.reason = if now != self.last_received || now.blocked {
+                CheckReason::Frames(0)
+            } else if quiet + 1 == CHECKS_QUIET {
+                CheckReason::None
+            } else {
+                CheckReason::Frames(quiet + 1)
             };
         }
         if now.received != self.last_received.received {

@@ -241,15 +241,15 @@ impl Subscribe {
     }
 
     async fn follow(&self, topic: &TopicInfo) -> Result<Subscription> {
-        let mut partitions: Vec<PartitionId> = match self.options.partitions.is_empty() {
-            true => topic.partitions.iter().map(|info| info.partition).collect(),
-            false => self
-                .options
+        let mut partitions: Vec<PartitionId> = if self.options.partitions.is_empty() {
+            topic.partitions.iter().map(|info| info.partition).collect()
+        } else {
+            self.options
                 .partitions
                 .iter()
                 .copied()
                 .map(PartitionId::new)
-                .collect(),
+                .collect()
         };
         partitions.sort_unstable();
         partitions.dedup();

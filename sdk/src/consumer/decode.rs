@@ -170,9 +170,10 @@ impl BatchReader {
             timestamp: self.timestamp,
             hlc: self.hlc,
             producer_timestamp: time_of(view.timestamp_us),
-            id: match self.has_ids {
-                true => self.batch.message_ids().nth(index(self.index)),
-                false => None,
+            id: if self.has_ids {
+                self.batch.message_ids().nth(index(self.index))
+            } else {
+                None
             },
             key: view.key.map(slice),
             value: view.value.map(slice),

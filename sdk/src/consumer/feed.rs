@@ -240,17 +240,16 @@ impl Feed {
         };
         let credit = u64::try_from(credit).unwrap_or(u64::MAX);
         // Only a leader sends the time marks that an ordered subscription needs.
-        let near = match self.marks_within.is_zero() && !self.core.options.client.zone.is_empty() {
-            true => {
-                Box::pin(open_follower(
-                    &self.core,
-                    self.partition_ref(),
-                    leader,
-                    self.stream_open(start, credit),
-                ))
-                .await
-            }
-            false => Err(FeedSource::Leader),
+        let near = if self.marks_within.is_zero() && !self.core.options.client.zone.is_empty() {
+            Box::pin(open_follower(
+                &self.core,
+                self.partition_ref(),
+                leader,
+                self.stream_open(start, credit),
+            ))
+            .await
+        } else {
+            Err(FeedSource::Leader)
         };
         let (stream, source) = match near {
             Ok(stream) => (stream, FeedSource::Follower),

@@ -216,9 +216,10 @@ impl MergedPartitions {
         if let Some(item) = self.next_in_batch() {
             return Some(item);
         }
-        match self.is_ordered() {
-            true => self.try_in_order().ok(),
-            false => self.try_in_turn(),
+        if self.is_ordered() {
+            self.try_in_order().ok()
+        } else {
+            self.try_in_turn()
         }
     }
 

@@ -92,9 +92,10 @@ impl TimeOrder {
             self.last = self.last.max(Some(place));
             return Choice::Read { index, late };
         }
-        match is_behind {
-            true => Choice::Wait,
-            false => Choice::WaitUntil(until),
+        if is_behind {
+            Choice::Wait
+        } else {
+            Choice::WaitUntil(until)
         }
     }
 }

@@ -304,9 +304,10 @@ impl TopicsSubscription {
         }
         self.is_full = false;
         let share = self.merged.share(partitions.max(PARTITIONS_EXPECTED));
-        let start = match is_first {
-            true => self.merged.options.from,
-            false => Start::Earliest,
+        let start = if is_first {
+            self.merged.options.from
+        } else {
+            Start::Earliest
         };
         for topic in matching {
             match self.refused.get(&topic.id).copied() {

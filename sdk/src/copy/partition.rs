@@ -300,14 +300,13 @@ impl StoredPartition {
         let open = core.stream_open(stream, self.topic, self.partition, params);
         let opened = core.pool.open(Some(leader), &open, priority).await;
         opened.map_err(|rejected| {
-            match rejected.error.to_string().contains("unknown stream type") {
-                true => {
-                    let message = format!(
-                        "broker {leader} runs a version before 0.3, which has no copies of topics"
-                    );
-                    Error::new(ErrorCode::UNSUPPORTED_VERSION, message).into()
-                }
-                false => rejected,
+            if rejected.error.to_string().contains("unknown stream type") {
+                let message = format!(
+                    "broker {leader} runs a version before 0.3, which has no copies of topics"
+                );
+                Error::new(ErrorCode::UNSUPPORTED_VERSION, message).into()
+            } else {
+                rejected
             }
         })
     }

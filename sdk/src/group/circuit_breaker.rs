@@ -84,11 +84,14 @@ impl CircuitBreaker {
     /// What may be delivered now, while the breaker is open. `has_cheap`: untried records can be
     /// requested, and would have another attempt after a failure.
     pub(super) fn trial(&self, now: Duration, has_cheap: bool) -> Trial {
-        match has_cheap {
-            _ if now >= self.next.max(self.next_retry) => Trial::Any,
-            true if now >= self.next => Trial::Untried(self.next_retry),
-            true => Trial::Pause(self.next),
-            false => Trial::Pause(self.next.max(self.next_retry)),
+        if now >= self.next.max(self.next_retry) {
+            Trial::Any
+        } else if !has_cheap {
+            Trial::Pause(self.next.max(self.next_retry))
+        } else if now >= self.next {
+            Trial::Untried(self.next_retry)
+        } else {
+            Trial::Pause(self.next)
         }
     }
 }

@@ -220,10 +220,13 @@ impl CrashGuard {
             candidate.partition == partition
                 && offset.is_none_or(|offset| offset == candidate.record.offset)
         };
-        match self.announced.is_some_and(is_it) {
-            true if has_failed => self.announced = None,
-            true => self.withdraw(now),
-            false => {}
+        if !self.announced.is_some_and(is_it) {
+            return;
+        }
+        if has_failed {
+            self.announced = None;
+        } else {
+            self.withdraw(now);
         }
     }
 

@@ -316,9 +316,10 @@ impl MemberStream {
             return send_demand(stream, demand).await;
         };
         schedule.demand = Some(fetch.demand);
-        match stream.knows_fetch {
-            true => stream.sender.send(&fetch).await,
-            false => send_demand(stream, schedule.demand).await,
+        if stream.knows_fetch {
+            stream.sender.send(&fetch).await
+        } else {
+            send_demand(stream, schedule.demand).await
         }
     }
 

@@ -196,9 +196,10 @@ impl Pool {
                 .note_everywhere(error, self.clock.monotonic());
             links.no_broker = Some(error.clone());
         }
-        let state = match is_refusal(error) {
-            true => State::Refused,
-            false => State::Reconnecting,
+        let state = if is_refusal(error) {
+            State::Refused
+        } else {
+            State::Reconnecting
         };
         self.state.send_if_modified(|known| {
             let open = *known != State::Closed;
@@ -350,10 +351,10 @@ struct DialFailures {
 
 impl DialFailures {
     fn add(&mut self, error: Error) {
-        match is_refusal(&error) {
-            true if self.is_revoked() => {}
-            true => self.refusal = Some(error),
-            false => self.unreachable = Some(error),
+        if !is_refusal(&error) {
+            self.unreachable = Some(error);
+        } else if !self.is_revoked() {
+            self.refusal = Some(error);
         }
     }
 

@@ -97,9 +97,10 @@ impl PoolMaintainer {
             .into_iter()
             .filter(|link| brokers.insert(link.broker))
         {
-            let names = match link.follows_topics.swap(true, Ordering::Relaxed) {
-                true => new_names.clone(),
-                false => self.topology.names(),
+            let names = if link.follows_topics.swap(true, Ordering::Relaxed) {
+                new_names.clone()
+            } else {
+                self.topology.names()
             };
             for names in names.chunks(NAMES_MAX) {
                 let asking = ask(

@@ -92,9 +92,10 @@ impl Refusals {
 
     /// Notes why no known address could be used.
     pub(super) fn note_everywhere(&mut self, error: &Error, now: Duration) {
-        self.everywhere_since = match is_refusal(error) {
-            true => self.everywhere_since.or(Some(now)),
-            false => None,
+        self.everywhere_since = if is_refusal(error) {
+            self.everywhere_since.or(Some(now))
+        } else {
+            None
         };
     }
 

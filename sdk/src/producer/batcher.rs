@@ -193,9 +193,10 @@ impl BatchQueue {
             return Err(PushError::Closed(Error::closed("producer")));
         };
         let index = open.builder.record_count();
-        let added = match open.reserve(options, &self.budget) {
-            true => open.append(message, options).map_err(PushError::Batch),
-            false => Err(PushError::Full),
+        let added = if open.reserve(options, &self.budget) {
+            open.append(message, options).map_err(PushError::Batch)
+        } else {
+            Err(PushError::Full)
         };
         if let Err(refused) = added {
             if options.prepaid {

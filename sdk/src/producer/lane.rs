@@ -174,9 +174,10 @@ impl Lane {
                 condition: window.expected_by_last(),
             };
         }
-        let next = match window.can_send_new() {
-            true => self.queue.lock().next(now, window.is_idle()),
-            false => NextBatch::Nothing,
+        let next = if window.can_send_new() {
+            self.queue.lock().next(now, window.is_idle())
+        } else {
+            NextBatch::Nothing
         };
         match next {
             NextBatch::Ready(pending) => {
@@ -408,9 +409,10 @@ impl Lane {
 
     fn fail_sent(&self, batches: impl IntoIterator<Item = SentBatch>, error: &Error) {
         for sent in batches {
-            let error = match sent.maybe_applied {
-                true => maybe_stored(error.clone()),
-                false => error.clone().with_outcome(Outcome::NotApplied),
+            let error = if sent.maybe_applied {
+                maybe_stored(error.clone())
+            } else {
+                error.clone().with_outcome(Outcome::NotApplied)
             };
             self.context.budget.give_back(sent.reserved);
             if !sent.settled {

@@ -50,9 +50,10 @@ impl MessageLimit {
     pub(super) fn refusal(&self, topic: &str, cost: usize) -> Error {
         let (name, limit) = self.binding(cost);
         // A reader with bounded memory, such as that of `quorate pub`, cuts its input at this size.
-        let size = match cost > 2 * BATCH_BYTES_MAX {
-            true => format!("more than {}", 2 * BATCH_BYTES_MAX),
-            false => format!("about {cost}"),
+        let size = if cost > 2 * BATCH_BYTES_MAX {
+            format!("more than {}", 2 * BATCH_BYTES_MAX)
+        } else {
+            format!("about {cost}")
         };
         let message =
             format!("{topic}: a message of {size} bytes exceeds the limit for {name}, {limit}");

@@ -111,10 +111,7 @@ impl Publish {
         else {
             let message = format!("{}: no receipt within {timeout:?}", self.topic);
             let error = Error::new(ErrorCode::TIMEOUT, message);
-            return Err(match accepted {
-                true => maybe_stored(error),
-                false => error,
-            });
+            return Err(if accepted { maybe_stored(error) } else { error });
         };
         published
     }
@@ -152,9 +149,10 @@ impl Publish {
             let sent = producer.send_within(self.message.clone(), timeout).await;
             drop(turn);
             *accepted = sent.is_ok();
-            match *accepted {
-                true => call.accepted_by(&producer.shared),
-                false => drop(call),
+            if *accepted {
+                call.accepted_by(&producer.shared);
+            } else {
+                drop(call);
             }
             let published = match sent {
                 Ok(delivery) => delivery.await,

@@ -61,9 +61,10 @@ impl Shared {
     /// Refuses a message that takes more bytes in a batch than allowed.
     #[inline]
     pub(super) fn check_cost(&self, cost: usize) -> Result<()> {
-        match self.message_limit.allows(cost) {
-            true => Ok(()),
-            false => self.check_large(cost),
+        if self.message_limit.allows(cost) {
+            Ok(())
+        } else {
+            self.check_large(cost)
         }
     }
 
@@ -74,9 +75,10 @@ impl Shared {
         if let Some(topic) = topic.filter(|topic| topic.id == self.context.topic_id) {
             self.message_limit.update(&topic.settings);
         }
-        match self.message_limit.allows(cost) {
-            true => Ok(()),
-            false => Err(self.message_limit.refusal(&self.topic, cost)),
+        if self.message_limit.allows(cost) {
+            Ok(())
+        } else {
+            Err(self.message_limit.refusal(&self.topic, cost))
         }
     }
 

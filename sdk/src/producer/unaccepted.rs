@@ -36,12 +36,13 @@ impl Unaccepted {
             calls.waiting += u64::from(!calls.is_closing);
             !calls.is_closing
         });
-        match is_counted {
-            true => Ok(UnacceptedCall {
+        if is_counted {
+            Ok(UnacceptedCall {
                 calls: self.clone(),
                 producer: None,
-            }),
-            false => Err(Error::closed("client").with_outcome(Outcome::NotApplied)),
+            })
+        } else {
+            Err(Error::closed("client").with_outcome(Outcome::NotApplied))
         }
     }
 

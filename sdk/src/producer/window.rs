@@ -357,15 +357,15 @@ impl Window {
         batch.damaged |= first_damage;
         let again =
             first_damage || (nack.code.is_retryable() && nack.code != ErrorCode::CORRUPT_BATCH);
-        match again || (batch.maybe_applied && nack.code.is_retryable()) {
-            true => Ok(Vec::new()),
+        if again || (batch.maybe_applied && nack.code.is_retryable()) {
+            Ok(Vec::new())
+        } else if batch.maybe_applied && nack.code != ErrorCode::PRECONDITION_FAILED {
             // The broker may have used its sequence, so no other batch can have that sequence, and
             // this one will never be accepted. An expected offset is compared only after the broker
             // has found that the batch is not in its log.
-            false if batch.maybe_applied && nack.code != ErrorCode::PRECONDITION_FAILED => {
-                Err(error.clone())
-            }
-            false => self.remove(at, nack.from_sequence, Settled::Failed(error.clone())),
+            Err(error.clone())
+        } else {
+            self.remove(at, nack.from_sequence, Settled::Failed(error.clone()))
         }
     }
 

@@ -69,11 +69,12 @@ impl OpenSpool {
     /// Sets a `spool.*` option by its name. An invalid name or value is reported when the builder
     /// is awaited.
     pub fn set(mut self, name: &str, value: &str) -> Self {
-        let set = match name.starts_with("spool.") {
-            true => self.options.set(name, value),
-            false => Err(Error::invalid(format!(
+        let set = if name.starts_with("spool.") {
+            self.options.set(name, value)
+        } else {
+            Err(Error::invalid(format!(
                 "`{name}` is not a `spool.*` option; set it on the client"
-            ))),
+            )))
         };
         self.error = self.error.or_else(|| set.err());
         self

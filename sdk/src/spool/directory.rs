@@ -86,9 +86,10 @@ impl Directory {
 
     /// The error for something that could not be done in this directory.
     pub(super) fn failed(&self, action: impl Display, cause: &io::Error) -> Error {
-        let code = match is_full(cause) {
-            true => ErrorCode::SPOOL_FULL,
-            false => ErrorCode::SPOOL_FILES,
+        let code = if is_full(cause) {
+            ErrorCode::SPOOL_FULL
+        } else {
+            ErrorCode::SPOOL_FILES
         };
         Error::new(code, format!("cannot {action}: {cause}")).at(self.path.display())
     }

@@ -318,15 +318,16 @@ impl Spool {
         let directory = Directory::on_disk(directory.as_ref().to_owned());
         let contents = SpoolContents::read(&directory)?;
         let Some(FoundState { state, .. }) = contents.state else {
-            let (problem, help) = match contents.files.is_empty() {
-                true => (
+            let (problem, help) = if contents.files.is_empty() {
+                (
                     "the directory is not a spool",
                     "name the directory that the program, or `quorate pub --spool`, uses",
-                ),
-                false => (
+                )
+            } else {
+                (
                     "the state of the spool is missing or damaged",
                     "`quorate spool drain DIR --topic TOPIC` sends all its messages again",
-                ),
+                )
             };
             return Err(Error::new(ErrorCode::SPOOL_FILES, problem)
                 .at(directory.path.display())

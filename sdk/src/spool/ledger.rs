@@ -157,9 +157,10 @@ impl SpoolLedger {
     /// While messages wait, a failure to save can end by itself, because forwarding them frees
     /// space.
     pub(super) fn is_blocked(&self) -> bool {
-        match self.waits_below(self.accepted) {
-            true => self.obstacle().is_some_and(|error| blocks(&error)),
-            false => self.unsaved.is_some(),
+        if self.waits_below(self.accepted) {
+            self.obstacle().is_some_and(|error| blocks(&error))
+        } else {
+            self.unsaved.is_some()
         }
     }
 

@@ -145,9 +145,10 @@ impl SpoolState {
             spool: self.spool,
             epoch: self.epochs.last()?.id,
             binding: binding.clone(),
-            until: match spread == partitions {
-                true => u64::MAX,
-                false => self.sent_below(),
+            until: if spread == partitions {
+                u64::MAX
+            } else {
+                self.sent_below()
             },
         })
     }

@@ -122,9 +122,12 @@ impl SpoolRouter {
                 break;
             }
             let Some(frame) = reader.take() else { break };
-            frame.for_each(|number, record| match number < next {
-                true => Ok(()),
-                false => self.route(&mut draft, number, record, frame.partition),
+            frame.for_each(|number, record| {
+                if number < next {
+                    Ok(())
+                } else {
+                    self.route(&mut draft, number, record, frame.partition)
+                }
             })?;
             (next, bytes) = (frame.end(), bytes + frame.batch.len());
         }

@@ -119,9 +119,10 @@ impl SpoolStore {
             }
             let (used, reserved) = (self.ledger.borrow().bytes(), self.reserve.len());
             let is_allowed = used + bytes <= self.options.bytes_max;
-            let written = match is_allowed {
-                true => self.write(bodies, bytes, now_us),
-                false => Err(self.full(used)),
+            let written = if is_allowed {
+                self.write(bodies, bytes, now_us)
+            } else {
+                Err(self.full(used))
             };
             if !written
                 .as_ref()

@@ -189,17 +189,16 @@ impl SpoolStream<'_> {
         loop {
             // Only a leader that owes an answer can be late.
             let is_idle = changes.borrow_and_update().unanswered.is_empty();
-            let frame = match is_idle {
-                true => tokio::select! {
+            let frame = if is_idle {
+                tokio::select! {
                     frame = receiver.next() => frame?,
                     _ = changes.changed() => continue,
-                },
-                false => {
-                    let answer = async { Ok(receiver.next().await?) };
-                    self.core
-                        .while_leader_unchanged(self.partition, leader, answer)
-                        .await?
                 }
+            } else {
+                let answer = async { Ok(receiver.next().await?) };
+                self.core
+                    .while_leader_unchanged(self.partition, leader, answer)
+                    .await?
             };
             let frame = frame.ok_or_else(|| {
                 Error::new(ErrorCode::LEADER_UNKNOWN, "the broker ended the stream")

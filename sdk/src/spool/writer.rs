@@ -77,9 +77,10 @@ pub(super) async fn accept(
         let now = shared.core.clock.monotonic();
         let full = full.because(shared.ledger.borrow().error());
         for call in left {
-            match call.deadline <= now {
-                true => call.finish(Err(full.clone())),
-                false => waiting.push_back(call),
+            if call.deadline <= now {
+                call.finish(Err(full.clone()))
+            } else {
+                waiting.push_back(call)
             }
         }
         if let Some(deadline) = waiting.iter().map(|call| call.deadline).min() {
@@ -162,9 +163,12 @@ pub(super) async fn save_regularly(shared: &SpoolShared) {
         if is_due {
             saved_at = now;
         }
-        let save = move |store: &mut SpoolStore| match is_due || store.has_progress() {
-            true => store.save(),
-            false => Ok(()),
+        let save = move |store: &mut SpoolStore| {
+            if is_due || store.has_progress() {
+                store.save()
+            } else {
+                Ok(())
+            }
         };
         let saved = shared.with_store(save).await;
         if let Err(error) = &saved {

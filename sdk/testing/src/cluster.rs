@@ -121,9 +121,10 @@ impl Cluster {
     }
 
     fn take(&mut self, id: u16) -> Result<Option<BrokerRun>, Error> {
-        match self.sockets.contains_key(&id) {
-            true => Ok(self.runs.remove(&id)),
-            false => Err(Error::UnknownBroker(id)),
+        if self.sockets.contains_key(&id) {
+            Ok(self.runs.remove(&id))
+        } else {
+            Err(Error::UnknownBroker(id))
         }
     }
 

@@ -274,18 +274,24 @@ impl FakeCluster {
 
     /// Makes a broker refuse every client, also those that are connected, or accept them again.
     pub(crate) fn refuse(&self, broker: u16, refuses: bool) {
-        self.shared.change(|state| match refuses {
-            true => state.refusing.insert(broker),
-            false => state.refusing.remove(&broker),
+        self.shared.change(|state| {
+            if refuses {
+                state.refusing.insert(broker)
+            } else {
+                state.refusing.remove(&broker)
+            }
         });
     }
 
     /// Makes a broker close its connections and accept no others, as one that is stopping, or
     /// accept them again.
     pub(crate) fn stop(&self, broker: u16, stops: bool) {
-        self.shared.change(|state| match stops {
-            true => state.stopping.insert(broker),
-            false => state.stopping.remove(&broker),
+        self.shared.change(|state| {
+            if stops {
+                state.stopping.insert(broker)
+            } else {
+                state.stopping.remove(&broker)
+            }
         });
     }
 

@@ -35,9 +35,10 @@ pub(crate) struct IndexedRange {
 impl IndexedRange {
     fn find(&self, key: &[u8]) -> Result<Option<KeyEntry>, ReadError> {
         let (path, ..) = self.table.file();
-        match self.filter.may_have(path, key)? {
-            true => self.table.get(key),
-            false => Ok(None),
+        if self.filter.may_have(path, key)? {
+            self.table.get(key)
+        } else {
+            Ok(None)
         }
     }
 }

@@ -74,9 +74,10 @@ impl KeyMerge {
 
     /// The lowest offset that counts in a table.
     fn lowest(&self, table: usize) -> Offset {
-        match self.has_older && table == 0 {
-            true => Offset::ZERO,
-            false => self.from,
+        if self.has_older && table == 0 {
+            Offset::ZERO
+        } else {
+            self.from
         }
     }
 

@@ -298,9 +298,10 @@ impl KeyScan {
             if self.next_page >= self.table.pages {
                 // A pass removes the records of the keys that it does not see.
                 let why = "the key table does not have as many keys as its trailer says";
-                return match self.returned == self.table.entries {
-                    true => Ok(None),
-                    false => Err(ReadError::damaged(&self.table.path, 0, why)),
+                return if self.returned == self.table.entries {
+                    Ok(None)
+                } else {
+                    Err(ReadError::damaged(&self.table.path, 0, why))
                 };
             }
             self.read_page()?;

@@ -359,9 +359,10 @@ impl Part {
         let runs = bytes.split_off(BLOCK_HEAD_BYTES.min(bytes.len()));
         let whole = length.map(|length| in_memory(length.into())) == Some(runs.len())
             && crc == Some(crc32c(&runs));
-        match whole {
-            true => Ok(Some(runs)),
-            false => Err(self.damaged(block, "a block of records fails its checksum")),
+        if whole {
+            Ok(Some(runs))
+        } else {
+            Err(self.damaged(block, "a block of records fails its checksum"))
         }
     }
 

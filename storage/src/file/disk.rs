@@ -245,9 +245,10 @@ impl File for DiskFile {
     }
 
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
-        match self.allows_cached_reads {
-            true => platform::read_cached(&self.file, buffer, position),
-            false => Ok(None),
+        if self.allows_cached_reads {
+            platform::read_cached(&self.file, buffer, position)
+        } else {
+            Ok(None)
         }
     }
 

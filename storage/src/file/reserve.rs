@@ -99,9 +99,10 @@ impl ReservedStorage {
 impl Reserve {
     fn refill(&self) -> io::Result<()> {
         let mut complete = self.complete.lock();
-        let access = match self.volume.exists(&self.path)? {
-            true => Access::Write,
-            false => Access::CreateNew,
+        let access = if self.volume.exists(&self.path)? {
+            Access::Write
+        } else {
+            Access::CreateNew
         };
         let file = self.volume.open(&self.path, access)?;
         let mut length = file.len()?;
@@ -152,9 +153,10 @@ impl Reserve {
         }
         *complete = false;
         let pieces = bytes.div_ceil(PIECE_BYTES - HOLE_BYTES).max(1);
-        let kept = match is_last && !has_pieces(&*file)? {
-            true => 0,
-            false => length.saturating_sub(pieces.saturating_mul(PIECE_BYTES)),
+        let kept = if is_last && !has_pieces(&*file)? {
+            0
+        } else {
+            length.saturating_sub(pieces.saturating_mul(PIECE_BYTES))
         };
         file.set_len(kept)?;
         Ok(true)
@@ -295,9 +297,10 @@ impl File for ReservedFile {
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         let bytes = slices.iter().map(|slice| slice.len() as u64).sum();
         let write = || self.file.write_vectored_at(slices, position);
-        match self.takes_reserve {
-            true => self.reserve.with_space(bytes, write)?,
-            false => write()?,
+        if self.takes_reserve {
+            self.reserve.with_space(bytes, write)?;
+        } else {
+            write()?;
         }
         self.reserve.count(bytes);
         Ok(())
@@ -317,9 +320,10 @@ impl File for ReservedFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         // Cutting a block in two writes it again.
-        match self.takes_reserve {
-            true => self.reserve.with_space(0, || self.file.set_len(len)),
-            false => self.file.set_len(len),
+        if self.takes_reserve {
+            self.reserve.with_space(0, || self.file.set_len(len))
+        } else {
+            self.file.set_len(len)
         }
     }
 

@@ -57,9 +57,10 @@ impl PageFile {
     pub(super) fn read_one(&self, number: u64, may_block: bool) -> Result<Option<Page>, ReadError> {
         let mut bytes = [0; CONTENT_BYTES + 4];
         let position = number * PAGE_BYTES;
-        let read = match may_block {
-            true => self.file.read_at(&mut bytes, position).map(Some),
-            false => self.file.read_at_nowait(&mut bytes, position),
+        let read = if may_block {
+            self.file.read_at(&mut bytes, position).map(Some)
+        } else {
+            self.file.read_at_nowait(&mut bytes, position)
         };
         let length = read.map_err(|error| ReadError::io(&self.path, error))?;
         let check = |length| self.check(bytes.get(..length).unwrap_or_default(), number);
@@ -135,9 +136,10 @@ impl PageWriter {
         self.buffer.extend_from_slice(&sum.to_le_bytes());
         self.buffer.extend_from_slice(&page);
         self.next += 1;
-        match self.buffer.len() as u64 >= RUN_PAGES * PAGE_BYTES {
-            true => self.write(file),
-            false => Ok(()),
+        if self.buffer.len() as u64 >= RUN_PAGES * PAGE_BYTES {
+            self.write(file)
+        } else {
+            Ok(())
         }
     }
 
@@ -146,9 +148,10 @@ impl PageWriter {
     pub(super) fn push_word(&mut self, file: &Staged, word: u64) -> Result<(), Fault> {
         self.words[self.filled] = word.to_le_bytes();
         self.filled += 1;
-        match self.filled == self.words.len() {
-            true => self.end_page(file),
-            false => Ok(()),
+        if self.filled == self.words.len() {
+            self.end_page(file)
+        } else {
+            Ok(())
         }
     }
 

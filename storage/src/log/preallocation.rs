@@ -134,9 +134,10 @@ impl Preallocation {
         self.recent.add(flushed, now_us);
         let chunk = self.recent.chunk();
         let written = written.end;
-        self.small_flushes = match flushed > FLUSH_MAX {
-            true => 0,
-            false => self.small_flushes.saturating_add(1),
+        self.small_flushes = if flushed > FLUSH_MAX {
+            0
+        } else {
+            self.small_flushes.saturating_add(1)
         };
         if self.small_flushes < SMALL_FLUSHES_MIN {
             return;

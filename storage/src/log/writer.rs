@@ -160,9 +160,12 @@ impl LogWriter {
         let low = disk_low || !has_ample_space(storage, &self.active_file.path);
         let end = self.active_file.end.next_index;
         let expired = self.spares.expire(storage, elapsed, end, low);
-        let done = expired.and_then(|reused_expired| match reused_expired {
-            true => self.active_file.cut_stale_bytes(),
-            false => Ok(()),
+        let done = expired.and_then(|reused_expired| {
+            if reused_expired {
+                self.active_file.cut_stale_bytes()
+            } else {
+                Ok(())
+            }
         });
         self.remember_failure(done)?;
         Ok(!self.spares.is_empty())

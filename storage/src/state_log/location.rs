@@ -44,11 +44,12 @@ impl From<PathBuf> for StateLogLocation {
 impl StateLogLocation {
     /// Fails if the file must not be created because its directory holds replicas.
     pub(crate) fn check_missing(&self) -> Result<(), StateLogError> {
-        match self.expected.as_ref().is_some_and(|expected| expected.used) {
-            true => Err(StateLogError::Missing {
+        if self.expected.as_ref().is_some_and(|expected| expected.used) {
+            Err(StateLogError::Missing {
                 path: self.path.clone(),
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 

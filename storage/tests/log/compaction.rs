@@ -391,12 +391,11 @@ fn missing_or_empty_compacted_file_is_damage() {
         for is_missing in [true, false] {
             let (memory, storage) = prepare();
             let path = dir().join(&name);
-            match is_missing {
-                true => storage.remove(&path).unwrap(),
-                false => {
-                    let file = storage.open(&path, Access::Write).unwrap();
-                    file.set_len(0).unwrap();
-                }
+            if is_missing {
+                storage.remove(&path).unwrap();
+            } else {
+                let file = storage.open(&path, Access::Write).unwrap();
+                file.set_len(0).unwrap();
             }
             let left = contents(&memory, &storage);
             let refused = try_open(&storage, SEGMENT)

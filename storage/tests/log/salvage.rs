@@ -80,9 +80,10 @@ fn missing_or_zeroed_segment_costs_only_its_entries() {
         for is_removed in [true, false] {
             let (memory, storage, mut written, bases) = closed_log();
             let lost = bases[number]..bases.get(number + 1).copied().unwrap_or(u64::MAX);
-            match is_removed {
-                true => storage.remove(&segment(lost.start)).unwrap(),
-                false => memory.plant(&segment(lost.start), &[0; 5_000]),
+            if is_removed {
+                storage.remove(&segment(lost.start)).unwrap();
+            } else {
+                memory.plant(&segment(lost.start), &[0; 5_000]);
             }
             let (found, damage) = salvaged(&storage, &dir());
             written.retain(|entry| !lost.contains(&entry.index.get()));

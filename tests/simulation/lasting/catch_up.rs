@@ -151,13 +151,12 @@ fn create(stage: &Stage, world: &mut World) -> Result<(), String> {
     run(world, "L1 a topic is not created", async move {
         let topic = client.admin().create_topic(TOPIC);
         let topic = topic.partitions(setup.partitions).replicas(3);
-        match needs_snapshot(&setup) {
-            true => {
-                topic
-                    .retention_bytes(setup.missed / u64::from(setup.partitions))
-                    .await?
-            }
-            false => topic.await?,
+        if needs_snapshot(&setup) {
+            topic
+                .retention_bytes(setup.missed / u64::from(setup.partitions))
+                .await?
+        } else {
+            topic.await?;
         };
         wait_until_healthy(&client).await
     })

@@ -48,9 +48,10 @@ fn percentiles(report: &Report, old: Option<&Report>) -> Result<Chart, BenchErro
         ];
         for (colour, (name, latency)) in kinds.into_iter().enumerate() {
             if let Some(latency) = latency {
-                let name = match dashed {
-                    true => format!("{name}, before"),
-                    false => name.to_owned(),
+                let name = if dashed {
+                    format!("{name}, before")
+                } else {
+                    name.to_owned()
                 };
                 lines.push(ChartLine {
                     name,
@@ -61,9 +62,10 @@ fn percentiles(report: &Report, old: Option<&Report>) -> Result<Chart, BenchErro
             }
         }
     }
-    let note = match report.results.open_loop {
-        true => "from the intended send time; each further nine has the same width",
-        false => "closed loop: mostly the time in the queue of messages in flight",
+    let note = if report.results.open_loop {
+        "from the intended send time; each further nine has the same width"
+    } else {
+        "closed loop: mostly the time in the queue of messages in flight"
     };
     Ok(by_quantile("Latency by percentile", note, lines))
 }

@@ -11,13 +11,14 @@ use crate::schema::{Latency, Report, Results, Second};
 /// latency is only the length of the queue.
 pub(super) fn percentiles(report: &Report) -> Result<Chart, BenchError> {
     let delivered = report.results.e2e_latency_us.is_some();
-    let (title, latency): (_, fn(&Results) -> Option<&Latency>) = match delivered {
-        true => ("Publish to delivery, all brokers", |results| {
+    let (title, latency): (_, fn(&Results) -> Option<&Latency>) = if delivered {
+        ("Publish to delivery, all brokers", |results| {
             results.e2e_latency_us.as_ref()
-        }),
-        false => ("Publish to ack, all brokers", |results| {
+        })
+    } else {
+        ("Publish to ack, all brokers", |results| {
             results.ack_latency_us.as_ref()
-        }),
+        })
     };
     let mut lines = Vec::new();
     for (colour, (name, results)) in brokers(report).enumerate() {

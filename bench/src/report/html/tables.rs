@@ -28,9 +28,10 @@ fn rival_table(rival_report: &RivalReport) -> String {
         let values = [
             format_metric(&versus.metric, versus.quorate),
             format_metric(&versus.metric, versus.rival),
-            match min == max {
-                true => format!("{median:.2}"),
-                false => format!("{median:.2} ({min:.2} to {max:.2})"),
+            if min == max {
+                format!("{median:.2}")
+            } else {
+                format!("{median:.2} ({min:.2} to {max:.2})")
             },
             verdict(versus.verdict).1.to_owned(),
         ];
@@ -118,9 +119,10 @@ fn comparison(report: &Report) -> String {
 
 fn growth(report: &Report) -> String {
     let rows = report.results.growth.iter().map(|growth| {
-        let (class, verdict) = match growth.grows {
-            true => ("bad", "grows"),
-            false => ("good", "steady"),
+        let (class, verdict) = if growth.grows {
+            ("bad", "grows")
+        } else {
+            ("good", "steady")
         };
         let early = format_metric(&growth.metric, growth.early);
         let late = format_metric(&growth.metric, growth.late);

@@ -116,9 +116,10 @@ impl ConsumerGroups {
         let mut led = self.led_for(viewer, "");
         led.retain(|partition| after.is_none_or(|after| place(partition) > after));
         let lags = |partition| position(partition, &group).is_some_and(|at| at.lag > 0);
-        let counts = match led.iter().any(lags) {
-            true => self.work_counts(&group).await,
-            false => BTreeMap::new(),
+        let counts = if led.iter().any(lags) {
+            self.work_counts(&group).await
+        } else {
+            BTreeMap::new()
         };
         let (mut partitions, mut work, mut more) = (Vec::new(), Vec::new(), false);
         for partition in &led {

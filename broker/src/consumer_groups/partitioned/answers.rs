@@ -24,9 +24,10 @@ fn check_range(settle: &Settle, reach: Offset, high_watermark: Offset) -> Result
     if last > high_watermark {
         return Err("refused an answer for a record beyond the end of the partition");
     }
-    match last.distance_from(reach).saturating_sub(settled) > SKIPPED_MAX {
-        true => Err("refused an answer that leaves too many earlier records without one"),
-        false => Ok(()),
+    if last.distance_from(reach).saturating_sub(settled) > SKIPPED_MAX {
+        Err("refused an answer that leaves too many earlier records without one")
+    } else {
+        Ok(())
     }
 }
 

@@ -103,9 +103,10 @@ impl Strategy for PartitionedGroup {
         let joined = self.members.join(now, joining)?;
         self.count_crashes();
         self.actions.extend(joined.replaced);
-        match joined.as_before {
-            true => self.check_all(),
-            false => self.rebalance(now),
+        if joined.as_before {
+            self.check_all();
+        } else {
+            self.rebalance(now);
         }
         Ok(joined.stream)
     }

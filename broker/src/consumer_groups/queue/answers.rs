@@ -50,9 +50,10 @@ impl WorkQueue {
             .members
             .get(&id)
             .and_then(|leases| leases.assigned);
-        match valid.done.is_empty() && valid.failed.is_empty() && valid.receipt_leases.is_empty() {
-            true => self.answer(0, request, ErrorCode::OK),
-            false => self.settle_for(now, request, id, key, &valid),
+        if valid.done.is_empty() && valid.failed.is_empty() && valid.receipt_leases.is_empty() {
+            self.answer(0, request, ErrorCode::OK);
+        } else {
+            self.settle_for(now, request, id, key, &valid);
         }
         let Some(assigned) = assigned else {
             return Some(unused);
@@ -188,9 +189,10 @@ impl WorkQueue {
         }
         // Records count towards the member's load only after its claim.
         let leases = partition.members.get(&id);
-        match leases.is_some_and(|leases| leases.has_claimed) {
-            true => freed,
-            false => 0,
+        if leases.is_some_and(|leases| leases.has_claimed) {
+            freed
+        } else {
+            0
         }
     }
 
@@ -214,14 +216,16 @@ impl WorkQueue {
         let backoff = Duration::from_millis(self.settings.retry_backoff_ms);
         Some(FailedRecord {
             offset: record.offset,
-            attempts: match is_passed_on {
-                true => record.attempt.max(most),
-                false => record.attempt,
+            attempts: if is_passed_on {
+                record.attempt.max(most)
+            } else {
+                record.attempt
             },
             aside: is_last && !is_passed_on,
-            delay_ms: match is_last {
-                true => 0,
-                false => delay_ms.unwrap_or_else(|| millis(retry_wait(backoff, record.attempt))),
+            delay_ms: if is_last {
+                0
+            } else {
+                delay_ms.unwrap_or_else(|| millis(retry_wait(backoff, record.attempt)))
             },
             reason: reason.clone(),
         })

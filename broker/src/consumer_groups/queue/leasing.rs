@@ -152,9 +152,10 @@ impl WorkQueue {
             stream,
             assignment: assigned.number,
             partition: key,
-            suspects: match limits.isolates {
-                true => Vec::new(),
-                false => partition.crashes.notices(&records),
+            suspects: if limits.isolates {
+                Vec::new()
+            } else {
+                partition.crashes.notices(&records)
             },
             records,
             failed,

@@ -58,9 +58,10 @@ pub(super) struct MemberLoad {
 impl MemberLoad {
     /// How many records it may get now.
     pub(super) fn capacity(&self) -> u64 {
-        match self.reading || self.alone || self.bytes >= LEASED_BYTES_MAX {
-            true => 0,
-            false => u64::from(self.demand.records).saturating_sub(self.leased),
+        if self.reading || self.alone || self.bytes >= LEASED_BYTES_MAX {
+            0
+        } else {
+            u64::from(self.demand.records).saturating_sub(self.leased)
         }
     }
 

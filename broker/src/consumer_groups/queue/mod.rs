@@ -180,9 +180,10 @@ impl WorkQueue {
             let partition = key;
             self.actions.push(Action::Await { partition, above });
         }
-        match partition.has_work(now) {
-            true => self.ready.insert(key),
-            false => self.ready.remove(&key),
+        if partition.has_work(now) {
+            self.ready.insert(key);
+        } else {
+            self.ready.remove(&key);
         };
         if let Some(due) = partition.next_change(now, self.wall_start) {
             self.timers.insert((due, key));
@@ -302,9 +303,10 @@ impl Strategy for WorkQueue {
             led.get(key).is_none_or(|led| led.term != partition.term)
         });
         for (key, partition) in ended.collect::<Vec<_>>() {
-            let code = match names.contains_key(&key) {
-                true => ErrorCode::NOT_LEADER,
-                false => ErrorCode::STALE_GENERATION,
+            let code = if names.contains_key(&key) {
+                ErrorCode::NOT_LEADER
+            } else {
+                ErrorCode::STALE_GENERATION
             };
             self.end_partition(partition, code);
             self.changed.insert(key);

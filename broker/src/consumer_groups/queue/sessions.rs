@@ -27,9 +27,10 @@ impl WorkQueue {
         };
         for key in held {
             let partition = self.partitions.get_mut(&key);
-            match partition.is_some_and(|partition| partition.restore_session(id, session)) {
-                true => _ = self.changed.insert(key),
-                false => self.assign(id, key),
+            if partition.is_some_and(|partition| partition.restore_session(id, session)) {
+                _ = self.changed.insert(key);
+            } else {
+                self.assign(id, key);
             }
         }
     }

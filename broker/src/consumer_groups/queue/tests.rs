@@ -144,9 +144,10 @@ impl World {
         });
         let partitions = GroupPartitions {
             // Without a member, no topic is consumed.
-            cluster: match self.leaders[0].state.members().is_empty() {
-                true => Vec::new(),
-                false => (0..PARTITIONS).map(|n| (key(n), "t".to_owned())).collect(),
+            cluster: if self.leaders[0].state.members().is_empty() {
+                Vec::new()
+            } else {
+                (0..PARTITIONS).map(|n| (key(n), "t".to_owned())).collect()
             },
             led: led.collect(),
             cursor: &|key| self.log[&key].get(GROUP).cloned(),
@@ -485,9 +486,10 @@ impl World {
         let log = self.log.get_mut(&partition).unwrap();
         log.apply(&encode_changes(&changes)).unwrap();
         let ownership = Ownership::of(log.get(GROUP));
-        let result = match fails {
-            true => Err(ErrorCode::AMBIGUOUS_COMMIT),
-            false => Ok(()),
+        let result = if fails {
+            Err(ErrorCode::AMBIGUOUS_COMMIT)
+        } else {
+            Ok(())
         };
         let Leader { state, term, .. } = &mut self.leaders[0];
         if state.written(self.now, partition, *term, result, ownership) {

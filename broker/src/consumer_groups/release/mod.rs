@@ -100,9 +100,10 @@ impl ReleaseRound<'_> {
         if done > status.log_start && self.check_rights(partition).is_ok() {
             delete_below(partition, done).await;
         }
-        let cause = match now.parked {
-            true => BlockageCause::Parked,
-            false => BlockageCause::Unfinished,
+        let cause = if now.parked {
+            BlockageCause::Parked
+        } else {
+            BlockageCause::Unfinished
         };
         let blockage = Blockage::of(partition, self.name(group), now.offset, cause, now.finished);
         let mut blockage = blockage?;

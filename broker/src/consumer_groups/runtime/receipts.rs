@@ -97,9 +97,10 @@ impl ConsumerGroups {
             answers: wanted.answers,
             held: wanted.held.iter().copied().filter(|_| has_leases).collect(),
             hold,
-            dead_letters: match parks {
-                true => DeadLetterWriter::None,
-                false => DeadLetterWriter::Caller,
+            dead_letters: if parks {
+                DeadLetterWriter::None
+            } else {
+                DeadLetterWriter::Caller
             },
         };
         let unused = self.take_receipts(wanted).await?;
@@ -149,12 +150,11 @@ impl ConsumerGroups {
             return Ok(None);
         };
         let code = result.await.unwrap_or(ErrorCode::AMBIGUOUS_COMMIT);
-        match code.is_ok() {
-            true => Ok(Some(unused)),
-            false => {
-                let detail = format!("the answers were not stored: {}", code.name());
-                Err(GroupError::new(code, detail))
-            }
+        if code.is_ok() {
+            Ok(Some(unused))
+        } else {
+            let detail = format!("the answers were not stored: {}", code.name());
+            Err(GroupError::new(code, detail))
         }
     }
 }

@@ -107,15 +107,16 @@ impl Members {
         let earlier = self.by_id.get(&id).and_then(|known| known.stream);
         let replaced = earlier.map(|stream| {
             self.streams.remove(&stream);
-            let (code, detail) = match same_process {
-                true => (
+            let (code, detail) = if same_process {
+                (
                     ErrorCode::SESSION_EXPIRED,
                     "the member has opened another stream",
-                ),
-                false => (
+                )
+            } else {
+                (
                     ErrorCode::STALE_GENERATION,
                     "a newer process has joined with the same member name",
-                ),
+                )
             };
             Action::End {
                 stream,

@@ -24,9 +24,10 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// After how many failed attempts a broker parks a record; 0 = never. With a dead-letter topic, the
 /// next member publishes the copy.
 pub(crate) fn attempts_max(settings: &GroupSettings) -> u32 {
-    match settings.dead_letter.is_empty() {
-        true => settings.retry_attempts_max,
-        false => 0,
+    if settings.dead_letter.is_empty() {
+        settings.retry_attempts_max
+    } else {
+        0
     }
 }
 

@@ -76,9 +76,10 @@ impl AccessTrial {
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let until_us = reader.u64()?;
-        let before = match reader.flag()? {
-            true => decode_rules(reader)?,
-            false => AccessRules::default(),
+        let before = if reader.flag()? {
+            decode_rules(reader)?
+        } else {
+            AccessRules::default()
         };
         Ok(Self {
             until_us,

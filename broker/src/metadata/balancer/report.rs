@@ -26,9 +26,10 @@ impl ClusterSurvey<'_> {
             settled: true,
             limited: false,
         };
-        let steps = match dry_run {
-            true => plan_to_end(self.input.clone(), everything),
-            false => Vec::new(),
+        let steps = if dry_run {
+            plan_to_end(self.input.clone(), everything)
+        } else {
+            Vec::new()
         };
         let steps: Vec<_> = steps
             .iter()

@@ -105,9 +105,10 @@ impl Balancing {
             let (group, reason) = (GroupId::new(reader.u32()?), MoveReason::new(reader.u16()?));
             distinct &= balancing.reasons.insert(group, reason).is_none();
         }
-        match distinct {
-            true => Ok(balancing),
-            false => Err(CodecError::Invalid("a broker or a partition appears twice")),
+        if distinct {
+            Ok(balancing)
+        } else {
+            Err(CodecError::Invalid("a broker or a partition appears twice"))
         }
     }
 }

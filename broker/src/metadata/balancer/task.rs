@@ -315,9 +315,10 @@ impl Balancer {
                 .is_some_and(|broker| broker.disk.is_some())
         });
         drop(seen);
-        let loads = match is_known {
-            true => BTreeMap::new(),
-            false => self.context.fetch_loads().await,
+        let loads = if is_known {
+            BTreeMap::new()
+        } else {
+            self.context.fetch_loads().await
         };
         let report = self.with_observations(move |context, seen, now| {
             seen.record_loads(

@@ -95,12 +95,11 @@ impl Metadata {
     ) -> Result<GroupSet, MetadataError> {
         let name = wanted.name.as_str();
         let before = self.topology().consumer_group(name).cloned();
-        let after = match wanted.create {
-            true => self.consumer_group(name, &wanted.settings, by).await?,
-            false => {
-                self.alter_consumer_group(name, &wanted.settings, by)
-                    .await?
-            }
+        let after = if wanted.create {
+            self.consumer_group(name, &wanted.settings, by).await?
+        } else {
+            self.alter_consumer_group(name, &wanted.settings, by)
+                .await?
         };
         Ok(GroupSet {
             changed: before.as_ref() != Some(&after),
@@ -179,9 +178,10 @@ fn check_settings(group: &ConsumerGroup, expected: &[GroupSetting]) -> Result<()
         let has = group.settings.get(name.as_str());
         let wants = wanted.get(name.as_str());
         if has != wants {
-            let other_way = match GroupSettings::can_change(name.as_str()) {
-                true => "change it with `quorate group set`",
-                false => "use another group",
+            let other_way = if GroupSettings::can_change(name.as_str()) {
+                "change it with `quorate group set`"
+            } else {
+                "use another group"
             };
             let detail = format!(
                 "the consumer group {} has {name} = {}, not {}: leave this setting out, or {other_way}",

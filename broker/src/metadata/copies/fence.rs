@@ -36,12 +36,13 @@ impl Topology {
 impl Metadata {
     /// Refuses a change of a client while the cluster is fenced.
     pub(crate) fn check_fence(&self) -> Result<(), MetadataError> {
-        match self.shared.applied.topology.borrow().fenced {
-            false => Ok(()),
-            true => Err(MetadataError::new(
+        if self.shared.applied.topology.borrow().fenced {
+            Err(MetadataError::new(
                 ErrorCode::READ_ONLY_TOPIC,
                 Fence::REFUSAL.to_owned(),
-            )),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -56,9 +57,10 @@ impl Metadata {
         if changed && !dry_run {
             self.propose_and_apply(Command::SetFence(fenced)).await?;
         }
-        let detail = match fenced {
-            true => "the cluster is fenced, and refuses publishers, consumer groups and new topics",
-            false => "the cluster is not fenced",
+        let detail = if fenced {
+            "the cluster is fenced, and refuses publishers, consumer groups and new topics"
+        } else {
+            "the cluster is not fenced"
         };
         let detail = Text::clipped(detail);
         Ok(ClusterChanged { changed, detail })

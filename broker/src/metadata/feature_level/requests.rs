@@ -35,9 +35,10 @@ impl Metadata {
     /// # Errors
     /// The level is lower. The error says how to raise it.
     pub async fn require_feature_level(&self, needed: u16) -> Result<(), MetadataError> {
-        match self.reaches_level(needed, WAIT_TIME_MAX).await {
-            true => Ok(()),
-            false => Err(MetadataError::needs_higher_level(self.feature_level())),
+        if self.reaches_level(needed, WAIT_TIME_MAX).await {
+            Ok(())
+        } else {
+            Err(MetadataError::needs_higher_level(self.feature_level()))
         }
     }
 
@@ -63,11 +64,12 @@ impl Metadata {
             self.propose(Command::RaiseLevel { level }).await?;
             self.reaches_level(level, APPLY_TIME_MAX).await;
         }
-        let mut detail = match changed {
-            true => format!(
+        let mut detail = if changed {
+            format!(
                 "the cluster gets feature level {level}, and brokers of an earlier version can no longer join"
-            ),
-            false => format!("the cluster has feature level {level}, the newest of this version"),
+            )
+        } else {
+            format!("the cluster has feature level {level}, the newest of this version")
         };
         if stays_still {
             detail.push_str(

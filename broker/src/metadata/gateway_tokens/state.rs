@@ -191,9 +191,10 @@ impl GatewayTokens {
             .tokens
             .values()
             .filter(|known| known.login == token.login);
-        let what = match token.login {
-            true => "unused login links: withdraw some with `quorate gateway token --withdraw ID`",
-            false => "gateway tokens: withdraw some with `quorate gateway token --withdraw ID`",
+        let what = if token.login {
+            "unused login links: withdraw some with `quorate gateway token --withdraw ID`"
+        } else {
+            "gateway tokens: withdraw some with `quorate gateway token --withdraw ID`"
         };
         check_room(alike.count(), what)?;
         let mut revoked = revocations.list.iter();

@@ -175,8 +175,8 @@ impl Placement {
                 .candidates
                 .iter()
                 .filter(|(id, _)| !taken.contains(id) && !excluded.contains(id));
-            let (id, _) = match self.spreads {
-                true => free.min_by_key(|(id, load)| {
+            let (id, _) = if self.spreads {
+                free.min_by_key(|(id, load)| {
                     let down = load.fitness == Fitness::Down;
                     let cannot_lead = needs_leader && !load.may_lead;
                     let leads = needs_leader.then_some(load.leads);
@@ -194,8 +194,9 @@ impl Placement {
                         leads,
                         tie_breaker,
                     )
-                }),
-                false => free.min_by_key(|(id, load)| (load.replicas.cluster, **id)),
+                })
+            } else {
+                free.min_by_key(|(id, load)| (load.replicas.cluster, **id))
             }?;
             taken.push(*id);
             Some(*id)

@@ -16,9 +16,10 @@ impl State {
         &mut self,
         principal: PrincipalKey,
     ) -> Result<Effect, MetadataError> {
-        let block = match self.feature_level >= RANGES_LEVEL {
-            true => Arc::make_mut(&mut self.producers).allocate_in_range(principal),
-            false => Arc::make_mut(&mut self.producers).allocate_block(principal),
+        let block = if self.feature_level >= RANGES_LEVEL {
+            Arc::make_mut(&mut self.producers).allocate_in_range(principal)
+        } else {
+            Arc::make_mut(&mut self.producers).allocate_block(principal)
         };
         block.map(Effect::ProducerIds).map_err(exhausted_error)
     }

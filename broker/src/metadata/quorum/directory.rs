@@ -64,12 +64,11 @@ impl BrokerDirectory {
     pub(crate) fn holders(&self) -> Vec<(ReplicaId, BrokerId)> {
         let state = self.applied.state.read();
         let brokers = state.topology.brokers();
-        let mut replicas: BTreeMap<_, _> = match brokers.is_empty() {
-            true => self.origin.replicas().collect(),
-            false => {
-                let brokers = brokers.iter();
-                brokers.map(|(id, broker)| (*id, broker.replica)).collect()
-            }
+        let mut replicas: BTreeMap<_, _> = if brokers.is_empty() {
+            self.origin.replicas().collect()
+        } else {
+            let brokers = brokers.iter();
+            brokers.map(|(id, broker)| (*id, broker.replica)).collect()
         };
         replicas.extend(joined_later(&self.origin, &state));
         let received = self.received.read();
@@ -99,9 +98,10 @@ impl BrokerDirectory {
     pub(crate) fn members(&self) -> Vec<Member> {
         let state = self.applied.state.read();
         let brokers = state.topology.brokers();
-        let known = match brokers.is_empty() {
-            true => members_from_seeds(&self.origin.seeds),
-            false => brokers.iter().map(member_of_record).collect(),
+        let known = if brokers.is_empty() {
+            members_from_seeds(&self.origin.seeds)
+        } else {
+            brokers.iter().map(member_of_record).collect()
         };
         let mut members: BTreeMap<_, _> = known
             .into_iter()

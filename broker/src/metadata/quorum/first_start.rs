@@ -95,11 +95,10 @@ pub(crate) async fn join_or_bootstrap(
             tokio::time::sleep(PAUSE).await;
         }
     };
-    let what = match own.is_empty() {
-        true => "for the list of members",
-        false => {
-            "for the list of members, or for every listed broker to answer that it has no cluster"
-        }
+    let what = if own.is_empty() {
+        "for the list of members"
+    } else {
+        "for the list of members, or for every listed broker to answer that it has no cluster"
     };
     log_while_waiting(what, || reasons.lock().clone(), rounds).await
 }

@@ -342,17 +342,19 @@ impl RetryState {
     /// The error after an attempt that failed permanently. An earlier attempt may still be
     /// committed.
     fn final_error(&self, error: MetadataError) -> MetadataError {
-        match self.uncertain {
-            true => MetadataError::new(ErrorCode::AMBIGUOUS_COMMIT, error.detail),
-            false => error,
+        if self.uncertain {
+            MetadataError::new(ErrorCode::AMBIGUOUS_COMMIT, error.detail)
+        } else {
+            error
         }
     }
 
     /// The error at the deadline.
     fn into_error(self) -> MetadataError {
-        let code = match self.uncertain {
-            true => ErrorCode::AMBIGUOUS_COMMIT,
-            false => ErrorCode::LEADER_UNKNOWN,
+        let code = if self.uncertain {
+            ErrorCode::AMBIGUOUS_COMMIT
+        } else {
+            ErrorCode::LEADER_UNKNOWN
         };
         let detail = format!(
             "the metadata group did not answer in time: {}",

@@ -28,9 +28,10 @@ impl VoterChoice {
     pub(super) fn count(&self, brokers: usize) -> usize {
         let wanted = voters_wanted(brokers);
         let survives = |voters: usize| 2 * self.zones.allowed(voters) < voters;
-        match wanted > 3 && !survives(wanted) && survives(3) && !self.zones.is_partial() {
-            true => 3,
-            false => wanted,
+        if wanted > 3 && !survives(wanted) && survives(3) && !self.zones.is_partial() {
+            3
+        } else {
+            wanted
         }
     }
 

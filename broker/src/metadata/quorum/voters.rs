@@ -226,9 +226,10 @@ fn sync_state(replica: ReplicaId, now: &Inspection) -> SyncState {
         let lag = now.last.get().saturating_sub(progress.matched.get());
         progress.active && !progress.snapshot && lag <= LAG_MAX
     });
-    match current {
-        true => SyncState::Current,
-        false => SyncState::Behind,
+    if current {
+        SyncState::Current
+    } else {
+        SyncState::Behind
     }
 }
 

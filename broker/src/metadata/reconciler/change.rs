@@ -60,12 +60,12 @@ impl ReconcilerContext {
             PlanCommand::RemoveBroker { .. } => plan = self.placed(plan),
             _ => {}
         }
-        let reason = match change.kind == ClusterChangeKind::FORCED_MOVE
-            || is_repair(&command, &before, &up)
-        {
-            true => MoveReason::REPAIR,
-            false => MoveReason::REQUESTED,
-        };
+        let reason =
+            if change.kind == ClusterChangeKind::FORCED_MOVE || is_repair(&command, &before, &up) {
+                MoveReason::REPAIR
+            } else {
+                MoveReason::REQUESTED
+            };
         let checked = self.check_new_replicas(plan, rooms, reason)?;
         let mut effect = describe_effect(&command, &checked);
         let mut notes = Vec::from_iter(checked.unchecked_disks(rooms, &up));

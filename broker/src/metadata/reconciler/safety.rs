@@ -213,9 +213,10 @@ fn check_move(
     up: &BTreeSet<BrokerId>,
 ) -> Result<(), MetadataError> {
     if let Some(absent) = to.iter().find(|broker| !up.contains(broker)) {
-        let state = match topology.brokers.contains_key(absent) {
-            true => "down",
-            false => "not a member of the cluster",
+        let state = if topology.brokers.contains_key(absent) {
+            "down"
+        } else {
+            "not a member of the cluster"
         };
         return Err(refused(format!(
             "broker {absent} is {state}, so it cannot take a replica"

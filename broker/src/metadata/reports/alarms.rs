@@ -150,12 +150,13 @@ pub(crate) fn few_replicas(topology: &Topology) -> Vec<Alarm> {
     let named = short.by_ref().take(TOPIC_ALARMS_MAX).map(|(topic, fewest)| {
         let name = &topic.name;
         let has = counted(fewest, "replica");
-        match topic.partitions.iter().all(|assignment| assignment.planned().len() >= wanted) {
-            true => format!("topic {name} has {has}; the others are being copied"),
-            false => format!(
+        if topic.partitions.iter().all(|assignment| assignment.planned().len() >= wanted) {
+            format!("topic {name} has {has}; the others are being copied")
+        } else {
+            format!(
                 "topic {name} has {has}, from when the cluster had fewer brokers: run `quorate topic set {name} --replicas \
                  {wanted}`"
-            ),
+            )
         }
     });
     let mut texts: Vec<_> = named.collect();

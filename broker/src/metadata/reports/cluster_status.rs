@@ -62,9 +62,10 @@ impl StatusBuilder<'_> {
             kept.unwrap_or_else(|| self.counts.count(&self.topology, self.leaders, now));
         let brokers = self.brokers(&states, &counts_by_broker);
         let alarms = self.alarms(&states, &brokers);
-        let (partitions, more) = match request.partitions {
-            true => self.partitions(request.after.as_ref()),
-            false => (Vec::new(), false),
+        let (partitions, more) = if request.partitions {
+            self.partitions(request.after.as_ref())
+        } else {
+            (Vec::new(), false)
         };
         let metadata_leader = self.proposer.leader();
         let health = health(totals, metadata_leader, &brokers, &alarms);

@@ -84,9 +84,10 @@ impl CredentialCommand {
 
 /// The later of a command's time and the newest issue time before that command.
 pub(crate) fn covering(time_us: u64, last_issued_us: u64) -> u64 {
-    match last_issued_us.saturating_sub(time_us) > AHEAD_US_MAX {
-        true => time_us,
-        false => time_us.max(last_issued_us),
+    if last_issued_us.saturating_sub(time_us) > AHEAD_US_MAX {
+        time_us
+    } else {
+        time_us.max(last_issued_us)
     }
 }
 

@@ -60,9 +60,10 @@ impl Metadata {
             issued_until_us: self.shared.clock.now_micros(),
             banned: wanted.ban,
         };
-        match wanted.undo {
-            true => self.undo_revocation(&revocation, wanted.dry_run).await,
-            false => self.revoke(&revocation, wanted.dry_run).await,
+        if wanted.undo {
+            self.undo_revocation(&revocation, wanted.dry_run).await
+        } else {
+            self.revoke(&revocation, wanted.dry_run).await
         }
     }
 

@@ -64,9 +64,10 @@ async fn read_index(proposer: &Proposer, refusals_wait: bool) -> Result<LogIndex
     // An earlier version tells its position only in the outcome of a command, which is too costly
     // for an idle cluster. But it confirms its leadership before it lists the members, and by then
     // it has sent what is committed, unless the link is slow.
-    match refusals_wait {
-        true => proposer.catch_up().await.map_err(|_| NO_ANSWER)?,
-        false => drop(ask(Op::PEER_JOIN).await.map_err(|_| NO_ANSWER)?),
+    if refusals_wait {
+        proposer.catch_up().await.map_err(|_| NO_ANSWER)?;
+    } else {
+        drop(ask(Op::PEER_JOIN).await.map_err(|_| NO_ANSWER)?);
     }
     Ok(group.inspect().await.ok_or(NOT_APPLIED)?.last)
 }

@@ -83,12 +83,11 @@ const ISSUERS: u8 = 26;
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
     let has_parts = state.feature_level > 1;
-    match has_parts {
-        true => {
-            writer.u16(VERSION_2);
-            writer.u16(state.feature_level);
-        }
-        false => writer.u16(VERSION_1),
+    if has_parts {
+        writer.u16(VERSION_2);
+        writer.u16(state.feature_level);
+    } else {
+        writer.u16(VERSION_1);
     }
     writer.u32(state.next_group);
     writer.u64(state.next_replica);
@@ -483,11 +482,12 @@ fn decode_assignment(reader: &mut Reader<'_>) -> Result<Assignment, CodecError> 
         tag: GroupTag::new(reader.u64()?),
         initial_voters: decode_ids(reader)?,
         replicas: decode_replicas(reader)?,
-        moving: match decode_flag(reader)? {
-            true => Some(PlannedMove {
+        moving: if decode_flag(reader)? {
+            Some(PlannedMove {
                 to: decode_replicas(reader)?,
-            }),
-            false => None,
+            })
+        } else {
+            None
         },
     })
 }

@@ -89,9 +89,10 @@ pub(crate) fn decode_broker(reader: &mut Reader<'_>) -> Result<BrokerRecord, Cod
         client_address: decode_address(reader)?,
         peer_address: decode_address(reader)?,
         replica: ReplicaId::new(reader.u64()?),
-        storage: match decode_flag(reader)? {
-            true => Some(StorageId::new(reader.u128()?)),
-            false => None,
+        storage: if decode_flag(reader)? {
+            Some(StorageId::new(reader.u128()?))
+        } else {
+            None
         },
         draining: decode_flag(reader)?,
         leaving: decode_flag(reader)?,

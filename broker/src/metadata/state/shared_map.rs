@@ -267,9 +267,10 @@ mod tests {
             for (step, (sets, first, count, stride)) in steps.into_iter().enumerate() {
                 for key in (first..KEYS.min(first + count)).step_by(stride) {
                     let value = Arc::new((key, step));
-                    match sets {
-                        true => assert_eq!(map.insert(key, Arc::clone(&value)), model.insert(key, value)),
-                        false => assert_eq!(map.remove(&key), model.remove(&key)),
+                    if sets {
+                        assert_eq!(map.insert(key, Arc::clone(&value)), model.insert(key, value))
+                    } else {
+                        assert_eq!(map.remove(&key), model.remove(&key))
                     }
                 }
                 assert_eq!(map.len(), model.len());

@@ -116,9 +116,10 @@ impl Metadata {
     }
 
     async fn check_cap(&self, settings: &TopicSettings) -> Result<(), MetadataError> {
-        match settings.dedup_ids_max > DEDUP_IDS_MAX {
-            true => self.require_feature_level(ID_FILES_LEVEL).await,
-            false => Ok(()),
+        if settings.dedup_ids_max > DEDUP_IDS_MAX {
+            self.require_feature_level(ID_FILES_LEVEL).await
+        } else {
+            Ok(())
         }
     }
 

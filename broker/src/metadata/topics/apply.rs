@@ -42,9 +42,10 @@ impl State {
             let detail = format!("topic {name} already exists");
             return Err(MetadataError::new(ErrorCode::ALREADY_EXISTS, detail));
         }
-        let replicas = match is_copy {
-            true => replicas,
-            false => self.check_quota_of_new(name, partitions, replicas)?,
+        let replicas = if is_copy {
+            replicas
+        } else {
+            self.check_quota_of_new(name, partitions, replicas)?
         };
         if self.topology.topics.len() >= TOPICS_MAX {
             let detail = format!("the cluster has {TOPICS_MAX} topics: delete one first");

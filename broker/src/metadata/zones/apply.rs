@@ -21,9 +21,12 @@ impl State {
             return Err(not_member(id));
         }
         if self.topology.zone_of(id) != zone {
-            self.update_topology(|topology| match zone.is_empty() {
-                true => drop(topology.zones.remove(&id)),
-                false => drop(topology.zones.insert(id, zone)),
+            self.update_topology(|topology| {
+                if zone.is_empty() {
+                    drop(topology.zones.remove(&id))
+                } else {
+                    drop(topology.zones.insert(id, zone))
+                }
             });
         }
         Ok(self.unchanged())

@@ -180,9 +180,10 @@ impl ZoneWatch {
             return Some(ZoneList { zones });
         }
         let voters = self.voters().await?;
-        let survey = match wanted.partitions {
-            true => self.survey(&topology),
-            false => Arc::default(),
+        let survey = if wanted.partitions {
+            self.survey(&topology)
+        } else {
+            Arc::default()
         };
         let mut members: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for id in topology.brokers.keys() {

@@ -131,9 +131,10 @@ impl Dedup {
     /// Writes an empty window in the place of one with files, which differs between replicas.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         self.producers.encode(writer);
-        match self.window.has_files_part() {
-            true => IdWindow::new(self.window.limits()).encode(writer),
-            false => self.window.encode(writer),
+        if self.window.has_files_part() {
+            IdWindow::new(self.window.limits()).encode(writer)
+        } else {
+            self.window.encode(writer)
         }
     }
 

@@ -88,9 +88,10 @@ impl Partition {
             return self.order_compaction(&settings, now_micros, reclaim).await;
         }
         let limits = retention::Limits::new(&settings).of_records(self.shared.reads.history);
-        let limits = match self.is_read_only() {
-            true => limits.unlimited(),
-            false => limits,
+        let limits = if self.is_read_only() {
+            limits.unlimited()
+        } else {
+            limits
         };
         let limits = limits.deleted_below(self.shared.progress.deleted_below(), reclaim);
         let mut segments = self.shared.group.reader().segments();
@@ -138,9 +139,10 @@ impl Partition {
             return Ok(None);
         };
         let (log_start, _) = self.shared.progress.range();
-        let step = match first > log_start {
-            true => Some(self.propose_step(RetentionStep::Hide(first)).await?),
-            false => None,
+        let step = if first > log_start {
+            Some(self.propose_step(RetentionStep::Hide(first)).await?)
+        } else {
+            None
         };
         self.shared.hidden_before.store(micros, Ordering::Relaxed);
         Ok(step)
@@ -223,9 +225,10 @@ impl Partition {
             at_once = at_once.max(first_kept(now_micros).await?);
             later = later.max(first_kept(now_micros.saturating_add(PREVIEW_AHEAD_MICROS)).await?);
         }
-        let end = match self.is_compacted() || self.is_read_only() {
-            true => first,
-            false => self.shared.progress.range().1.max(first),
+        let end = if self.is_compacted() || self.is_read_only() {
+            first
+        } else {
+            self.shared.progress.range().1.max(first)
         };
         let at_once = at_once.clamp(first, end);
         let later = later.clamp(at_once, end);

@@ -68,9 +68,10 @@ impl Partition {
         let progress = &self.shared.progress;
         let (_, high_watermark) = progress.range();
         let elsewhere = Offset::new(progress.committed_elsewhere.load(Ordering::Relaxed));
-        match self.topic_allows_followers() {
-            true => high_watermark.max(elsewhere),
-            false => high_watermark,
+        if self.topic_allows_followers() {
+            high_watermark.max(elsewhere)
+        } else {
+            high_watermark
         }
     }
 

@@ -114,15 +114,17 @@ impl Model {
             .find(|admitted| admitted.batch.base == batch.base)
         {
             let same = first.batch.values == batch.values && first.batch.ids == batch.ids;
-            return Some(match same {
-                true => Expected::Duplicate(Some(first.base_offset), first.index > applied),
-                false => Expected::Code(ErrorCode::SEQUENCE_REUSED),
+            return Some(if same {
+                Expected::Duplicate(Some(first.base_offset), first.index > applied)
+            } else {
+                Expected::Code(ErrorCode::SEQUENCE_REUSED)
             });
         }
         let older = batch.base + batch.values.len() as u64 <= known[0].batch.base;
-        Some(match older {
-            true => Expected::Duplicate(None, false),
-            false => Expected::Code(ErrorCode::SEQUENCE_REUSED),
+        Some(if older {
+            Expected::Duplicate(None, false)
+        } else {
+            Expected::Code(ErrorCode::SEQUENCE_REUSED)
         })
     }
 }

@@ -354,9 +354,10 @@ impl<M: StateMachine> IoScheduler<M> {
                 return;
             }
         }
-        match self.can_share_flush(files) {
-            true => self.share_flush(files),
-            false => self.work_alone(files),
+        if self.can_share_flush(files) {
+            self.share_flush(files)
+        } else {
+            self.work_alone(files)
         }
     }
 

@@ -64,9 +64,10 @@ impl<M: StateMachine> IoScheduler<M> {
             let mut alone = Vec::new();
             self.guarded(|| self.flush_together(&groups, &mut alone));
             for files in &groups {
-                match alone.iter().any(|other| Arc::ptr_eq(other, files)) {
-                    true => self.work_alone(files),
-                    false => self.dispatch(files),
+                if alone.iter().any(|other| Arc::ptr_eq(other, files)) {
+                    self.work_alone(files)
+                } else {
+                    self.dispatch(files)
                 }
             }
         }

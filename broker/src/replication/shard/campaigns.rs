@@ -103,10 +103,12 @@ impl Campaigns {
         self.due.sort_unstable();
         let mut running = self.running;
         self.due.into_iter().map(move |(rank, group)| {
-            let max = match rank.is_unused {
-                false => CAMPAIGNS_MAX + CAMPAIGNS_IN_USE_MAX,
-                true if self.yielding > 0 => CAMPAIGNS_YIELDING_MAX,
-                true => CAMPAIGNS_MAX,
+            let max = if !rank.is_unused {
+                CAMPAIGNS_MAX + CAMPAIGNS_IN_USE_MAX
+            } else if self.yielding > 0 {
+                CAMPAIGNS_YIELDING_MAX
+            } else {
+                CAMPAIGNS_MAX
             };
             let starts = running < max;
             running += usize::from(starts);
@@ -127,9 +129,10 @@ impl<M: StateMachine> Replica<M> {
         let raft = &self.raw.raft;
         let is_silent =
             raft.leader_id == INVALID_ID || 2 * raft.election_elapsed >= raft.election_timeout();
-        match self.is_leader() {
-            true => self.is_campaigning(),
-            false => is_silent && raft.promotable() && self.campaign_rank.attempts <= 1,
+        if self.is_leader() {
+            self.is_campaigning()
+        } else {
+            is_silent && raft.promotable() && self.campaign_rank.attempts <= 1
         }
     }
 

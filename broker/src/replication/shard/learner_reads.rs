@@ -105,11 +105,10 @@ impl<M: StateMachine> Shard<M> {
 
 impl<M: StateMachine> Replica<M> {
     pub(super) fn earn_reads(&mut self, appended: &[Entry]) {
-        self.earned_bytes = match self.membership.learners.is_empty() {
-            true => 0,
-            false => {
-                (self.earned_bytes + bytes_of(appended)).min(PAGES_EARNED_MAX * self.limits.page)
-            }
+        self.earned_bytes = if self.membership.learners.is_empty() {
+            0
+        } else {
+            (self.earned_bytes + bytes_of(appended)).min(PAGES_EARNED_MAX * self.limits.page)
         };
     }
 

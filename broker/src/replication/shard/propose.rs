@@ -71,9 +71,10 @@ impl<M: StateMachine> Replica<M> {
 
     /// The time of an entry that follows one of the time `last`.
     pub(super) fn append_time(&mut self, now: HybridTime, last: HybridTime) -> HybridTime {
-        match self.machine.clock_stands() {
-            true => last,
-            false => self.time.next(now, last),
+        if self.machine.clock_stands() {
+            last
+        } else {
+            self.time.next(now, last)
         }
     }
 
@@ -156,9 +157,10 @@ impl<M: StateMachine> Replica<M> {
             return None;
         }
         self.preparing = !self.machine.prepare(proposal, slot);
-        match self.preparing {
-            true => None,
-            false => self.waiting.pop_front(),
+        if self.preparing {
+            None
+        } else {
+            self.waiting.pop_front()
         }
     }
 

@@ -139,9 +139,10 @@ impl Node {
     }
 
     fn segment_capacity(&self) -> u64 {
-        match self.resized {
-            true => 900 * (1 + (self.starts + self.id) % 4),
-            false => 1800,
+        if self.resized {
+            900 * (1 + (self.starts + self.id) % 4)
+        } else {
+            1800
         }
     }
 

@@ -128,10 +128,7 @@ impl SubscriptionFilter {
         }
         let parts = plain.slices(&found.ranges);
         let bytes: usize = parts.iter().map(RecordBatch::len).sum();
-        match bytes < batch.len() {
-            true => parts,
-            false => whole(),
-        }
+        if bytes < batch.len() { parts } else { whole() }
     }
 
     /// A frame that reports the offsets skipped before `next`. `None` if they are reported already.
@@ -160,9 +157,10 @@ impl SubscriptionFilter {
         // not delayed.
         let is_first = at_end && !self.was_at_end;
         self.was_at_end |= at_end;
-        let time = match is_first {
-            true => Duration::ZERO,
-            false => self.reported_at + REPORT_AFTER,
+        let time = if is_first {
+            Duration::ZERO
+        } else {
+            self.reported_at + REPORT_AFTER
         };
         (self.reported < next).then_some(time)
     }

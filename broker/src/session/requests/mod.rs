@@ -308,9 +308,10 @@ fn check_fence(session: &Session, request: &ClientRequest) -> Result<(), Refusal
         R::RenewCertificate(..) | R::JoinCluster(..) => session.identity().role() != Role::Admin,
         _ => false,
     };
-    match is_forbidden {
-        true => Ok(session.service().metadata().check_fence()?),
-        false => Ok(()),
+    if is_forbidden {
+        Ok(session.service().metadata().check_fence()?)
+    } else {
+        Ok(())
     }
 }
 

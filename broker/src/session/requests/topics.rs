@@ -370,9 +370,10 @@ fn unknown_topic(session: &Session, name: &str) -> Refusal {
         .filter(|topic| may_see(topic))
         .map(|topic| topic.name.as_str());
     let similar = similar_names(name, known);
-    let detail = match similar.is_empty() {
-        true => format!("there is no topic {name}"),
-        false => format!("there is no topic {name}; similar: {}", similar.join(", ")),
+    let detail = if similar.is_empty() {
+        format!("there is no topic {name}")
+    } else {
+        format!("there is no topic {name}; similar: {}", similar.join(", "))
     };
     Refusal::new(ErrorCode::UNKNOWN_TOPIC, detail)
 }

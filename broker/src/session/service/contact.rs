@@ -27,14 +27,13 @@ impl Service {
             let left = silence_max.saturating_sub(metadata.unconfirmed_for());
             let is_over = left.is_zero();
             if is_over != self.is_cut_off() {
-                match is_over {
-                    true => tracing::warn!(
+                if is_over {
+                    tracing::warn!(
                         ?silence_max,
                         "no contact to the metadata's leader for too long; disconnecting all clients"
-                    ),
-                    false => {
-                        tracing::info!("contact to the metadata's leader again; accepting clients")
-                    }
+                    );
+                } else {
+                    tracing::info!("contact to the metadata's leader again; accepting clients")
                 }
                 self.set_cut_off(is_over);
             }

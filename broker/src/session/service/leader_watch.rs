@@ -48,9 +48,10 @@ impl Service {
                 let clients = self.metadata().client_watchers();
                 clients.notify_topic(topic.id, &topic.name);
             }
-            let pause = match changed.is_empty() {
-                true => COMPARE_INTERVAL,
-                false => NOTIFY_INTERVAL,
+            let pause = if changed.is_empty() {
+                COMPARE_INTERVAL
+            } else {
+                NOTIFY_INTERVAL
             };
             tokio::time::sleep(pause).await;
             if version.changed().await.is_err() {

@@ -157,9 +157,10 @@ impl CreditBudget {
 
     /// What is left for an identity that holds `held` bytes.
     fn left_for(&self, held: u64) -> u64 {
-        match held <= self.total / SMALL_PART {
-            true => self.left(),
-            false => self.left().saturating_sub(self.total / RESERVED_PART),
+        if held <= self.total / SMALL_PART {
+            self.left()
+        } else {
+            self.left().saturating_sub(self.total / RESERVED_PART)
         }
     }
 

@@ -39,9 +39,10 @@ async fn power_cuts_lose_and_repeat_no_message() {
     for seed in 0..cuts {
         let random = u64::from(crc32c(&u64::to_le_bytes(seed)));
         let forwards = seed % 10 == 9;
-        let opening = match forwards {
-            true => station.admin.spool(&station.dir, TOPIC),
-            false => station.offline(),
+        let opening = if forwards {
+            station.admin.spool(&station.dir, TOPIC)
+        } else {
+            station.offline()
         };
         disk.volume
             .stop_after(random % 24 + if forwards { 12 } else { 0 });

@@ -187,9 +187,10 @@ async fn forward(opening: OpenSpool, numbers: Range<u64>) -> SpoolStatus {
     let drained = spool.drain(PATIENCE).await;
     spool.close().await.unwrap();
     let status = spool.status().await.unwrap();
-    match status.lost_by_cluster > before {
-        true => assert_eq!(drained.unwrap_err().kind(), ErrorKind::SpoolLost),
-        false => drained.unwrap(),
+    if status.lost_by_cluster > before {
+        assert_eq!(drained.unwrap_err().kind(), ErrorKind::SpoolLost);
+    } else {
+        drained.unwrap();
     }
     status
 }

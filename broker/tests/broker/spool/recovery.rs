@@ -147,9 +147,10 @@ async fn drain_with_crashes(station: &Station, first: u64, stops: &[u64]) -> u64
         .await
         .unwrap();
     for number in 0..MESSAGES {
-        let message = match number == REJECTED {
-            true => Message::new(vec![1; 70_000]).partition(9),
-            false => message(first + number),
+        let message = if number == REJECTED {
+            Message::new(vec![1; 70_000]).partition(9)
+        } else {
+            message(first + number)
         };
         spool.send(message).await.unwrap();
     }

@@ -36,9 +36,10 @@ impl SimulatedDirectory {
     }
 
     fn volume(&self) -> io::Result<&SimulatedStorage> {
-        match self.ended.load(Ordering::Relaxed) {
-            true => Err(io::Error::other("the process has ended")),
-            false => Ok(&self.volume),
+        if self.ended.load(Ordering::Relaxed) {
+            Err(io::Error::other("the process has ended"))
+        } else {
+            Ok(&self.volume)
         }
     }
 }
@@ -55,10 +56,12 @@ impl SpoolDirectory for SimulatedDirectory {
 
     fn open(&self, name: &str, for_writing: bool) -> io::Result<Box<dyn SpoolFile>> {
         let (volume, path) = (self.volume()?, Path::new(ROOT).join(name));
-        let access = match for_writing {
-            false => Access::Read,
-            true if volume.exists(&path)? => Access::Write,
-            true => Access::CreateNew,
+        let access = if !for_writing {
+            Access::Read
+        } else if volume.exists(&path)? {
+            Access::Write
+        } else {
+            Access::CreateNew
         };
         Ok(Box::new(VolumeFile(volume.open(&path, access)?)))
     }

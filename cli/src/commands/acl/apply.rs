@@ -79,9 +79,10 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
                 }
             }
             for rule in &missing {
-                change = match rule.denies {
-                    true => change.deny(&rule.principals, &rule.actions, &rule.on),
-                    false => change.allow(&rule.principals, &rule.actions, &rule.on),
+                change = if rule.denies {
+                    change.deny(&rule.principals, &rule.actions, &rule.on)
+                } else {
+                    change.allow(&rule.principals, &rule.actions, &rule.on)
                 };
                 change = change.note(&rule.note);
             }

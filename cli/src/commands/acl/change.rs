@@ -122,9 +122,10 @@ pub(super) fn add(
         let admin = client.admin();
         let mut change = admin.change_access();
         for (actions, on) in &rules {
-            change = match denies {
-                true => change.deny(&principals, actions, on),
-                false => change.allow(&principals, actions, on),
+            change = if denies {
+                change.deny(&principals, actions, on)
+            } else {
+                change.allow(&principals, actions, on)
             };
             change = change.note(&note);
         }

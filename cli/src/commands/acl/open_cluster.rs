@@ -49,9 +49,10 @@ impl OpenCluster {
             .map(|rule| rule.id.to_string())
             .collect();
         let first = ids.first()?;
-        let except = match rules.iter().any(|rule| rule.denies) {
-            true => ", unless a rule denies it",
-            false => "",
+        let except = if rules.iter().any(|rule| rule.denies) {
+            ", unless a rule denies it"
+        } else {
+            ""
         };
         Some(Self {
             message: format!(

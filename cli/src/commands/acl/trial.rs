@@ -26,9 +26,10 @@ pub(super) fn end(
         if output.is_json() {
             output.object(&serde_json::json!({ "kept": keep }))?;
         } else {
-            output.line(match keep {
-                true => "the new rules are kept",
-                false => "the previous rules are restored",
+            output.line(if keep {
+                "the new rules are kept"
+            } else {
+                "the previous rules are restored"
             })?;
         }
         Ok(Exit::Done)

@@ -148,9 +148,10 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
 }
 
 fn stopped(arguments: &Arguments) -> Result<Exit, Failure> {
-    match arguments.follow {
-        true => Ok(Exit::Done),
-        false => Err(Failure::silent(Exit::Interrupted)),
+    if arguments.follow {
+        Ok(Exit::Done)
+    } else {
+        Err(Failure::silent(Exit::Interrupted))
     }
 }
 

@@ -39,9 +39,10 @@ impl Recipients {
         }
         let mut keys = Vec::new();
         for value in &self.recipient {
-            keys.extend(match is_key_text(value) && !Path::new(value).exists() {
-                true => parse("--recipient", value)?,
-                false => read("--recipient", Path::new(value))?,
+            keys.extend(if is_key_text(value) && !Path::new(value).exists() {
+                parse("--recipient", value)?
+            } else {
+                read("--recipient", Path::new(value))?
             });
         }
         store.with_recipients(keys).map_err(|error| usage(&error))
@@ -84,9 +85,10 @@ impl Identities {
 
     /// For a command that needs no key, and checks one that is given.
     pub(crate) fn apply_if_given(&self, store: Store) -> Result<Store, Failure> {
-        match self.identity.is_empty() {
-            true => Ok(store.without_decryption()),
-            false => self.apply(store),
+        if self.identity.is_empty() {
+            Ok(store.without_decryption())
+        } else {
+            self.apply(store)
         }
     }
 }

@@ -84,17 +84,19 @@ pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failur
             Some(point) => Box::pin(Backup::prune_before(store, point, dry_run)).await?,
             None => Box::pin(Backup::prune(store, arguments.keep, dry_run)).await?,
         };
-        match output.is_json() {
-            true => output.object(&PruneOutput {
+        if output.is_json() {
+            output.object(&PruneOutput {
                 dry_run,
                 points: expiry.points,
                 files: expiry.files,
                 bytes: expiry.bytes,
                 oldest_point: expiry.oldest_point,
                 held_back: expiry.held_back.as_deref(),
-            })?,
-            false if dry_run => output.line(format_args!("would delete {}", describe(&expiry)))?,
-            false => output.line(format_args!("deleted {}", describe(&expiry)))?,
+            })?
+        } else if dry_run {
+            output.line(format_args!("would delete {}", describe(&expiry)))?
+        } else {
+            output.line(format_args!("deleted {}", describe(&expiry)))?
         }
         Ok(exit_of(&expiry, output))
     })

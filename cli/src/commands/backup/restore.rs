@@ -248,9 +248,10 @@ async fn restore(
             if plan.replaces_rules() {
                 output.note("the cluster may already have the access rules and quotas of the backup");
             }
-            output.note(match plan.has_begun() {
-                true => "the restore has stopped: any topic that it has created stays read-only, and the same command continues",
-                false => "the restore has stopped before it created a topic",
+            output.note(if plan.has_begun() {
+                "the restore has stopped: any topic that it has created stays read-only, and the same command continues"
+            } else {
+                "the restore has stopped before it created a topic"
             });
             Failure::from(error)
         })?;
@@ -276,9 +277,10 @@ async fn restore(
         dry_run: arguments.dry_run,
         lacks: &plan.lacks,
     };
-    match output.is_json() {
-        true => output.object(&restored)?,
-        false => print(&restored, &plan, arguments, output)?,
+    if output.is_json() {
+        output.object(&restored)?;
+    } else {
+        print(&restored, &plan, arguments, output)?;
     }
     Ok(if plan.lacks.is_empty() {
         Exit::Done

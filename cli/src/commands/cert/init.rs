@@ -59,11 +59,12 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<(), F
                 "{dir} has the CAs of cluster `{found}`, not `{cluster}`; correct --cluster or --out"
             )));
         }
-        return match output.is_json() {
-            true => output.object(&ExistingOutput { cluster, dir }),
-            false => output.line(format_args!(
+        return if output.is_json() {
+            output.object(&ExistingOutput { cluster, dir })
+        } else {
+            output.line(format_args!(
                 "CAs of cluster `{cluster}` exist already in {dir}"
-            )),
+            ))
         };
     }
     let broker = |(name, hosts): (String, String)| BrokerRequest {

@@ -81,15 +81,17 @@ pub(super) fn run(mut arguments: Arguments, invocation: &Invocation) -> Result<E
         let Some(principal) = &arguments.principal else {
             return list(admin.revocations().await?, output);
         };
-        let change = match arguments.undo {
-            true => admin.undo_revocation(principal),
-            false => admin.revoke(principal),
+        let change = if arguments.undo {
+            admin.undo_revocation(principal)
+        } else {
+            admin.revoke(principal)
         };
         let change = change.serial(&arguments.serial);
         let change = if arguments.ban { change.ban() } else { change };
-        let change = match arguments.dry_run {
-            true => change.dry_run(),
-            false => change,
+        let change = if arguments.dry_run {
+            change.dry_run()
+        } else {
+            change
         };
         print(change.report().await?, &arguments, output)
     }))

@@ -108,9 +108,12 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     };
     let settings = invocation.settings(cluster.target, Some(cluster.private_key))?;
     let output = &invocation.output;
-    let fetch = async |client: &Client| match arguments.dry_run {
-        true => Ok(client.admin().balance_dry_run().await?),
-        false => Ok(client.admin().balance().await?),
+    let fetch = async |client: &Client| {
+        if arguments.dry_run {
+            Ok(client.admin().balance_dry_run().await?)
+        } else {
+            Ok(client.admin().balance().await?)
+        }
     };
     let show = |report: &_| balance_report::show(report, arguments.dry_run, output);
     if arguments.watch {
@@ -123,9 +126,10 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         ));
     }
     runtime::run(settings.with_client(async |client| {
-        match changes.is_empty() {
-            true => show(&fetch(client).await?)?,
-            false => print(&change(&client.admin(), &changes).await?, output)?,
+        if changes.is_empty() {
+            show(&fetch(client).await?)?;
+        } else {
+            print(&change(&client.admin(), &changes).await?, output)?;
         }
         Ok(Exit::Done)
     }))
@@ -146,8 +150,9 @@ fn change(admin: &Admin, changes: &[BalancerSetting]) -> SetBalancing {
 }
 
 fn print(settings: &BalanceSettings, output: &Output) -> Result<(), Failure> {
-    match output.is_json() {
-        true => output.object(&BalanceSettingsView::from(settings)),
-        false => output.line(balance_report::settings_line(settings)),
+    if output.is_json() {
+        output.object(&BalanceSettingsView::from(settings))
+    } else {
+        output.line(balance_report::settings_line(settings))
     }
 }

@@ -120,9 +120,10 @@ pub(super) fn settings_line(settings: &BalanceSettings) -> String {
 
 /// Says that a list is not complete, if so.
 fn first(shown: usize, total: u32) -> String {
-    match u32::try_from(shown) == Ok(total) {
-        true => String::new(),
-        false => format!(" (the first {shown} of {total})"),
+    if u32::try_from(shown) == Ok(total) {
+        String::new()
+    } else {
+        format!(" (the first {shown} of {total})")
     }
 }
 

@@ -22,9 +22,10 @@ pub(super) async fn change(
             .iter()
             .filter_map(|zone| zone.name.as_deref())
             .collect();
-        let help = match known.is_empty() {
-            true => "no broker has a zone: set node.zone".to_owned(),
-            false => format!("the cluster has the zones {}", known.join(", ")),
+        let help = if known.is_empty() {
+            "no broker has a zone: set node.zone".to_owned()
+        } else {
+            format!("the cluster has the zones {}", known.join(", "))
         };
         return Err(Failure::usage(format!("no broker is in zone {zone}")).with_help(help));
     }
@@ -37,9 +38,10 @@ pub(super) async fn change(
     }
     let mut changed: Vec<&str> = Vec::new();
     for broker in &inside {
-        let request = match drains {
-            true => admin.drain_broker(broker.id),
-            false => admin.undrain_broker(broker.id),
+        let request = if drains {
+            admin.drain_broker(broker.id)
+        } else {
+            admin.undrain_broker(broker.id)
         };
         match if dry_run { request.dry_run() } else { request }.await {
             Ok(done) => changed.extend(done.changed.then_some(broker.name.as_str())),

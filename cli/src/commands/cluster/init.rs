@@ -38,9 +38,10 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let node = &config.node;
     let output = &invocation.output;
     let peers = config.peers.iter().map(|peer| peer.id.get());
-    let brokers = match config.peers.is_empty() {
-        true => vec![node.id.get()],
-        false => peers.collect(),
+    let brokers = if config.peers.is_empty() {
+        vec![node.id.get()]
+    } else {
+        peers.collect()
     };
     let name = node.name.as_str();
     let data_dir = node.data_dir.display().to_string();

@@ -89,14 +89,15 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         "{name} joins with an empty data directory once `quorate cluster replace {id}` has been run"
     ))?;
     output.flush()?;
-    match started {
-        true => output.note(
+    if started {
+        output.note(
             "it runs as the service quorate; `quorate cluster status` shows when it is refilled",
-        ),
-        false => output.note(format_args!(
+        );
+    } else {
+        output.note(format_args!(
             "start it with: quorate serve --config {}",
             shell_word(file.display())
-        )),
+        ));
     }
     Ok(Exit::Done)
 }

@@ -76,19 +76,18 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     runtime::run(settings.with_client(async |client| {
         let status = client.admin().cluster_status().await?;
         let brokers = in_order(client, &status, arguments.broker.as_deref()).await?;
-        match arguments.dry_run {
-            true => dry_run(client, &status, &brokers, output).await,
-            false => {
-                restart(
-                    SyncWait {
-                        client,
-                        output,
-                        timeout,
-                    },
-                    &brokers,
-                )
-                .await
-            }
+        if arguments.dry_run {
+            dry_run(client, &status, &brokers, output).await
+        } else {
+            restart(
+                SyncWait {
+                    client,
+                    output,
+                    timeout,
+                },
+                &brokers,
+            )
+            .await
         }
     }))
 }
@@ -199,10 +198,11 @@ fn just_started(broker: &BrokerStatus) -> Option<String> {
 
 /// Adds advice to the error of a start check or a restart request.
 fn with_advice(error: quorate::Error) -> Failure {
-    match error.code() == quorate::ErrorCode::PRECONDITION_FAILED {
-        true => Failure::from(error)
-            .with_help("fix the problem on the broker's host until `quorate serve --check` passes, then run this again"),
-        false => Failure::from(error),
+    if error.code() == quorate::ErrorCode::PRECONDITION_FAILED {
+        Failure::from(error)
+            .with_help("fix the problem on the broker's host until `quorate serve --check` passes, then run this again")
+    } else {
+        Failure::from(error)
     }
 }
 
@@ -231,10 +231,14 @@ async fn restart_one(wait: SyncWait<'_>, broker: &BrokerStatus) -> Result<(), Fa
         ),
         asked => drop(asked.map_err(with_advice)?),
     }
-    let not_back = |now: &BrokerStatus| match now.id == broker.id {
-        true if now.uptime >= clock::since(began) => Some(format!("{name} has not stopped yet")),
-        true => just_started(now),
-        false => None,
+    let not_back = |now: &BrokerStatus| {
+        if now.id != broker.id {
+            None
+        } else if now.uptime >= clock::since(began) {
+            Some(format!("{name} has not stopped yet"))
+        } else {
+            just_started(now)
+        }
     };
     let status = wait
         .until(&format!("broker {}", broker.id), not_back)

@@ -36,21 +36,21 @@ pub(crate) struct Arguments {
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
     let output = &invocation.output;
-    match arguments.watch {
-        true => {
-            let show = |report: &StatusReport| report.show(output);
-            runtime::run(watch(arguments.interval, &settings, output, fetch, show))
-        }
-        false => runtime::run(once(&settings, output)),
+    if arguments.watch {
+        let show = |report: &StatusReport| report.show(output);
+        runtime::run(watch(arguments.interval, &settings, output, fetch, show))
+    } else {
+        runtime::run(once(&settings, output))
     }
 }
 
 async fn once(settings: &Settings, output: &Output) -> Result<Exit, Failure> {
     let report = settings.with_client(fetch).await?;
     report.show(output)?;
-    match report.is_down() {
-        true => Ok(Exit::Failed),
-        false => Ok(Exit::Done),
+    if report.is_down() {
+        Ok(Exit::Failed)
+    } else {
+        Ok(Exit::Done)
     }
 }
 

@@ -71,18 +71,20 @@ impl SyncWait<'_> {
 
     /// `noted`: the time and the text of the last line.
     fn note(&self, missing: &str, noted: &mut (Instant, String)) {
-        let pause = match missing == noted.1 {
-            true => REPEAT_INTERVAL,
-            false => NOTE_INTERVAL,
+        let pause = if missing == noted.1 {
+            REPEAT_INTERVAL
+        } else {
+            NOTE_INTERVAL
         };
         if clock::since(noted.0) < pause || self.output.is_quiet() {
             return;
         }
         *noted = (clock::now(), missing.to_owned());
         let line = format!("waiting: {missing}");
-        match self.output.is_json() {
-            true => self.output.remark(&line, STATUS_HELP),
-            false => self.output.note(line),
+        if self.output.is_json() {
+            self.output.remark(&line, STATUS_HELP)
+        } else {
+            self.output.note(line)
         }
     }
 }

@@ -55,9 +55,10 @@ pub(super) fn run(
     let settings = arguments.settings(&invocation.overrides)?;
     let current = contexts.add(&arguments.name, &settings.pairs())?;
     runtime::run(async {
-        let cluster = match arguments.no_check {
-            true => None,
-            false => Some(cluster(&settings).await?),
+        let cluster = if arguments.no_check {
+            None
+        } else {
+            Some(cluster(&settings).await?)
         };
         contexts.save()?;
         let name = arguments.name.as_str();
@@ -130,9 +131,10 @@ fn print(added: &Added<'_>, output: &Output) -> Result<(), Failure> {
         return output.object(added);
     }
     let name = added.name;
-    let what = match added.current {
-        true => "added and selected",
-        false => "added",
+    let what = if added.current {
+        "added and selected"
+    } else {
+        "added"
     };
     let cluster = added.cluster.as_deref();
     let cluster = cluster.map_or_else(String::new, |name| format!(" for cluster `{name}`"));

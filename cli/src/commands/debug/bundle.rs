@@ -86,13 +86,14 @@ fn write(
             summary.insert("file".to_owned(), path.display().to_string().into());
         }
         let files = encoding::counted(content.files.len(), "file");
-        match output.is_json() {
-            true => output.object(&summary)?,
-            false => output.line(format_args!(
+        if output.is_json() {
+            output.object(&summary)?
+        } else {
+            output.line(format_args!(
                 "wrote {}: {files}, {} bytes",
                 path.display(),
                 packed.len()
-            ))?,
+            ))?
         }
     }
     output.flush()?;

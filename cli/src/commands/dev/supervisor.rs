@@ -83,10 +83,11 @@ impl BrokerTask {
             result = self.keep_running() => return result,
             stopped = stop.wait_for(|stop| *stop) => stopped.is_ok(),
         };
-        match stopped {
-            true => self.broker.stop().await,
+        if stopped {
+            self.broker.stop().await
+        } else {
             // The supervisor was dropped. Dropping the broker kills it.
-            false => Ok(()),
+            Ok(())
         }
     }
 

@@ -215,9 +215,10 @@ async fn resolved(address: &str) -> String {
 fn same_cluster(cluster: &Cluster, identity: Option<&Identity>) -> Check {
     // A broker accepts a certificate that does not name its cluster only through an identity rule.
     let name = &cluster.name;
-    let same = match identity.is_some_and(|identity| identity.cluster() == name) {
-        true => ", the same as in the certificate",
-        false => "",
+    let same = if identity.is_some_and(|identity| identity.cluster() == name) {
+        ", the same as in the certificate"
+    } else {
+        ""
     };
     let id = cluster
         .id

@@ -39,11 +39,12 @@ pub(super) async fn create(
     let created = admin
         .create_gateway_token(kind, principal, &hash, ttl)
         .await;
-    let created = created.map_err(|error| match is_too_old(&error) {
-        true => Failure::from(error).with_help(
+    let created = created.map_err(|error| if is_too_old(&error) {
+        Failure::from(error).with_help(
             "upgrade all brokers and run `quorate cluster finalize`; until then use --tokens-file, or --login-dir and --url",
-        ),
-        false => Failure::from(error),
+        )
+    } else {
+        Failure::from(error)
     })?;
     Ok((secret, created))
 }

@@ -86,12 +86,13 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<(), 
     if let Some(id) = &arguments.withdraw {
         return stored::with_admin(options, invocation, async |admin| {
             let token = StoredToken::from(admin.withdraw_gateway_token(id).await?);
-            match output.is_json() {
-                true => output.object(&token),
-                false => output.line(format_args!(
+            if output.is_json() {
+                output.object(&token)
+            } else {
+                output.line(format_args!(
                     "withdrew {} {id} of {}",
                     token.kind, token.principal
-                )),
+                ))
             }
         });
     }

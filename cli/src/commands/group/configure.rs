@@ -124,9 +124,10 @@ fn show(change: &GroupAction, group: &ConfiguredGroup, output: &Output) -> Resul
         output.object(&ConfiguredGroupView::from(group))?;
         return Ok(Exit::Done);
     }
-    let result = match group.changed {
-        true => change.done,
-        false => change.unchanged,
+    let result = if group.changed {
+        change.done
+    } else {
+        change.unchanged
     };
     output.line(format_args!("group {} {result}", group.name))?;
     for (name, value) in &group.settings {

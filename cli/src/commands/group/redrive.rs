@@ -71,9 +71,10 @@ async fn redrive(
         output.object(&RedriveView::new(name, arguments.dry_run, records))?;
         return Ok(Exit::Done);
     }
-    let (what, done) = match arguments.dead_letters {
-        true => ("dead letter", "moved back"),
-        false => ("message", "delivered again"),
+    let (what, done) = if arguments.dead_letters {
+        ("dead letter", "moved back")
+    } else {
+        ("message", "delivered again")
     };
     let counted = encoding::counted(records, what);
     output.line(format_args!("{counted} of group {name} {done}"))?;

@@ -222,9 +222,10 @@ fn kubernetes(
     identity: &IdentityParts,
     grace: Duration,
 ) -> String {
-    let (unsatisfiable, zone_variable) = match arguments.zones {
-        true => ("DoNotSchedule", ZONE_VARIABLE),
-        false => ("ScheduleAnyway", ""),
+    let (unsatisfiable, zone_variable) = if arguments.zones {
+        ("DoNotSchedule", ZONE_VARIABLE)
+    } else {
+        ("ScheduleAnyway", "")
     };
     let is_chosen = settings.contains_key("gateway.tunnel");
     let tunnel_variable = if is_chosen { "" } else { TUNNEL_VARIABLE };
@@ -266,20 +267,22 @@ fn is_label(text: &str, characters_max: usize) -> bool {
 /// The name of a Service begins with a letter.
 fn name(text: &str) -> Result<String, String> {
     let letter_first = text.starts_with(|first: char| first.is_ascii_lowercase());
-    match letter_first && is_label(text, NAME_CHARACTERS_MAX) {
-        true => Ok(text.to_owned()),
-        false => Err(format!(
+    if letter_first && is_label(text, NAME_CHARACTERS_MAX) {
+        Ok(text.to_owned())
+    } else {
+        Err(format!(
             "use at most {NAME_CHARACTERS_MAX} of a-z, 0-9 and -, with a letter first and no - last"
-        )),
+        ))
     }
 }
 
 fn namespace(text: &str) -> Result<String, String> {
-    match is_label(text, NAMESPACE_CHARACTERS_MAX) {
-        true => Ok(text.to_owned()),
-        false => Err(format!(
+    if is_label(text, NAMESPACE_CHARACTERS_MAX) {
+        Ok(text.to_owned())
+    } else {
+        Err(format!(
             "use at most {NAMESPACE_CHARACTERS_MAX} of a-z, 0-9 and -, with no - first or last"
-        )),
+        ))
     }
 }
 
@@ -294,9 +297,10 @@ fn quantity(text: &str) -> Result<String, String> {
 
 fn image(text: &str) -> Result<String, String> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/:@".contains(&byte);
-    match !text.is_empty() && text.bytes().all(allowed) {
-        true => Ok(text.to_owned()),
-        false => Err("expected an image such as registry.example.com/quorate:0.5.0".to_owned()),
+    if !text.is_empty() && text.bytes().all(allowed) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected an image such as registry.example.com/quorate:0.5.0".to_owned())
     }
 }
 

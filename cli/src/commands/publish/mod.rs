@@ -141,9 +141,10 @@ fn newest(text: &str) -> Result<NewestOffset, String> {
 
 /// Rejects a duration that overflows when added to the current time.
 fn check_overflow(duration: Option<Duration>, option: &str) -> Result<Option<Duration>, Failure> {
-    match duration.is_some_and(|duration| clock::wall().checked_add(duration).is_none()) {
-        true => Err(Failure::usage(format!("{option} is too long"))),
-        false => Ok(duration),
+    if duration.is_some_and(|duration| clock::wall().checked_add(duration).is_none()) {
+        Err(Failure::usage(format!("{option} is too long")))
+    } else {
+        Ok(duration)
     }
 }
 

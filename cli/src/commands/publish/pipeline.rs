@@ -264,9 +264,10 @@ async fn report_all(
 
 /// If the reader of standard output is gone, publishing stops, which is reported as an error.
 fn stopped(failure: Failure) -> Failure {
-    match failure.is_silent() {
-        true => output_closed(),
-        false => failure,
+    if failure.is_silent() {
+        output_closed()
+    } else {
+        failure
     }
 }
 

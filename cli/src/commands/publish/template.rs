@@ -36,9 +36,10 @@ impl Template {
         value: Vec<u8>,
         now: impl Fn() -> SystemTime,
     ) -> Message {
-        let mut message = match self.deletes {
-            true => Message::empty(),
-            false => Message::new(value),
+        let mut message = if self.deletes {
+            Message::empty()
+        } else {
+            Message::new(value)
         };
         if let Some(key) = &self.key {
             message = message.key(key.clone());

@@ -64,9 +64,10 @@ async fn ask_and_delete(
         ]
     });
     output.table(&["PARTITION", "FROM", "TO"], rows.collect())?;
-    let what = match options.dry_run {
-        true => "would be deleted",
-        false => "deleted",
+    let what = if options.dry_run {
+        "would be deleted"
+    } else {
+        "deleted"
     };
     output.note(format_args!("{} records {what}", count(&deleted)));
     Ok(Exit::Done)

@@ -235,9 +235,10 @@ async fn ends(client: &Client, copy: &CopyOf, dry_run: bool) -> quorate::Result<
             let stored = client
                 .copies()
                 .partition(&copy.name, copy.id, partition.partition.get());
-            ends.push(match copy.read_only {
-                true => partition.high_watermark.get(),
-                false => stored.promoted().await?.get(),
+            ends.push(if copy.read_only {
+                partition.high_watermark.get()
+            } else {
+                stored.promoted().await?.get()
             });
         }
         return Ok(ends);

@@ -180,13 +180,14 @@ fn show(
         replicas,
         ..
     } = altered;
-    match altered.changed {
-        true => output.line(format_args!(
+    if altered.changed {
+        output.line(format_args!(
             "topic {topic} {what}: {}, {}",
             counted(*partitions, "partition"),
             counted(*replicas, "replica")
-        ))?,
-        false => output.line(format_args!("topic {topic}: nothing to change"))?,
+        ))?;
+    } else {
+        output.line(format_args!("topic {topic}: nothing to change"))?;
     }
     for line in details(altered, changes) {
         output.line(line)?;

@@ -186,9 +186,10 @@ impl WorkProgress<'_> {
         let mut exit = Exit::Done;
         let result = loop {
             let signal = async {
-                match is_signalled {
-                    true => stop.interrupted().await,
-                    false => stop.requested().await,
+                if is_signalled {
+                    stop.interrupted().await
+                } else {
+                    stop.requested().await
                 }
             };
             tokio::select! {

@@ -75,9 +75,10 @@ pub(crate) fn run() -> Result<Exit, Failure> {
                 .filter(|number| *number > 1)
                 .and_then(Pid::from_raw)
                 .ok_or_else(|| Failure::usage("only `quorate work` starts this command"))?;
-            match line.starts_with('+') {
-                true => groups.insert(group),
-                false => groups.remove(&group),
+            if line.starts_with('+') {
+                groups.insert(group);
+            } else {
+                groups.remove(&group);
             };
         }
         let killed: Vec<_> = groups.into_iter().map(kill_group).collect();

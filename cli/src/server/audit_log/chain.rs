@@ -116,9 +116,10 @@ impl ChainEnd {
             action: &event.action,
             on: &event.on,
             detail: &event.detail,
-            result: match event.code.is_ok() {
-                true => "ok".to_owned(),
-                false => event.code.to_string(),
+            result: if event.code.is_ok() {
+                "ok".to_owned()
+            } else {
+                event.code.to_string()
             },
             reason: &event.reason,
             session: &event.session,

@@ -79,9 +79,10 @@ impl AuditFile {
     /// Refuses the names of a process's own streams, which are something else in each process.
     pub(crate) fn check_name(path: &Path) -> io::Result<()> {
         let streams = ["/dev/stdout", "/dev/stderr", "/dev/tty", "/dev/fd", "/proc"];
-        match streams.iter().any(|stream| path.starts_with(stream)) {
-            true => Err(not_a_file()),
-            false => Ok(()),
+        if streams.iter().any(|stream| path.starts_with(stream)) {
+            Err(not_a_file())
+        } else {
+            Ok(())
         }
     }
 
@@ -187,9 +188,10 @@ impl FileWriter {
             self.cut = false;
         }
         let (line, end) = self.end.next(&self.broker, event, lost);
-        let text = match self.cut {
-            true => format!("\n{line}\n"),
-            false => format!("{line}\n"),
+        let text = if self.cut {
+            format!("\n{line}\n")
+        } else {
+            format!("{line}\n")
         };
         let written = self.file.write_all(text.as_bytes());
         self.cut = written.is_err();

@@ -364,11 +364,12 @@ impl Arguments {
 
     fn check_skeleton(&self, params: &Params) -> Result<(), Failure> {
         let comparable = matches!(params.mode, Mode::Pub | Mode::E2e) && params.rate == 0.0;
-        match self.skeleton && !comparable {
-            true => Err(Failure::usage(
+        if self.skeleton && !comparable {
+            Err(Failure::usage(
                 "--skeleton supports only `pub` and `e2e` with --rate 0",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

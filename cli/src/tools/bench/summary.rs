@@ -94,9 +94,10 @@ fn print_rates(results: &Results, output: &Output) -> Result<(), Failure> {
     if results.is_too_short() {
         return Ok(());
     }
-    let saturated = match results.saturated {
-        true => "  SATURATED: the rate was not reached",
-        false => "",
+    let saturated = if results.saturated {
+        "  SATURATED: the rate was not reached"
+    } else {
+        ""
     };
     output.line(format_args!(
         "{} messages/s  {:.1} MB/s  over {:.1} s{saturated}",
@@ -177,9 +178,10 @@ fn print_members(found: &MemberCosts, output: &Output) -> Result<(), Failure> {
 
 fn print_failover(found: &Failover, output: &Output) -> Result<(), Failure> {
     let leader = found.new_leader.as_deref().unwrap_or("no broker");
-    let kill = match found.by_us {
-        true => "killed",
-        false => "to be killed by the user",
+    let kill = if found.by_us {
+        "killed"
+    } else {
+        "to be killed by the user"
     };
     output.line(format_args!(
         "{} {kill} after {:.0} s, new leader {leader}: {:.0} ms without an ack, {:.0} ms without a \
@@ -468,9 +470,10 @@ fn print_comparison(rows: &[Comparison], output: &Output) -> Result<(), Failure>
 
 /// Prints nothing if there are no rows.
 fn table(output: &Output, head: &[&str], rows: Vec<Vec<String>>) -> Result<(), Failure> {
-    match rows.is_empty() {
-        true => Ok(()),
-        false => output.table(head, rows),
+    if rows.is_empty() {
+        Ok(())
+    } else {
+        output.table(head, rows)
     }
 }
 

@@ -46,10 +46,11 @@ async fn demonstrate(arguments: &Arguments, invocation: &Invocation) -> Result<E
             () = invocation.output.closed() => Err(Failure::silent(Exit::Done)),
         }
     };
-    let stopped = match arguments.keep {
-        true => local::stop(&mut brokers).await,
+    let stopped = if arguments.keep {
+        local::stop(&mut brokers).await
+    } else {
         // Temporary brokers are killed, not drained.
-        false => local::kill(&mut brokers).await,
+        local::kill(&mut brokers).await
     };
     let removed = layout.remove_if_temporary();
     if arguments.keep {
@@ -59,8 +60,7 @@ async fn demonstrate(arguments: &Arguments, invocation: &Invocation) -> Result<E
     }
     let result = result?;
     result.print(&invocation.output)?;
-    stopped.and(removed).map(|()| match result.ok {
-        true => Exit::Done,
-        false => Exit::Failed,
-    })
+    stopped
+        .and(removed)
+        .map(|()| if result.ok { Exit::Done } else { Exit::Failed })
 }

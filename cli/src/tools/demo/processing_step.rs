@@ -47,9 +47,10 @@ pub(super) fn busy_time(text: &str) -> Result<RangeInclusive<Duration>, String> 
     let (low, high) = text.split_once("..").unwrap_or((text, text));
     let low = values::duration(low)?;
     let high = values::duration(high)?;
-    match low <= high {
-        true => Ok(low..=high),
-        false => Err("the first duration must not be longer than the second".to_owned()),
+    if low <= high {
+        Ok(low..=high)
+    } else {
+        Err("the first duration must not be longer than the second".to_owned())
     }
 }
 

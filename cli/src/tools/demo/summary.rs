@@ -129,9 +129,10 @@ impl DemoResult {
             "broker-{killed} killed: first ack from broker-{new_leader} after {gap_ms} ms; after its \
              restart in sync within {rejoin_ms} ms and leader again within {return_ms} ms"
         ))?;
-        output.line(match self.ok {
-            true => "no message lost, duplicated or out of order",
-            false => "FAILED: messages were lost, duplicated or out of order",
+        output.line(if self.ok {
+            "no message lost, duplicated or out of order"
+        } else {
+            "FAILED: messages were lost, duplicated or out of order"
         })
     }
 }

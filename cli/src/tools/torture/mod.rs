@@ -62,9 +62,10 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         )));
     }
     let run = |namespace| runtime::run(test(arguments, invocation, namespace));
-    match arguments.power_cuts {
-        true => power::isolate(arguments.file_system, |namespace| run(Some(namespace))),
-        false => run(None),
+    if arguments.power_cuts {
+        power::isolate(arguments.file_system, |namespace| run(Some(namespace)))
+    } else {
+        run(None)
     }
 }
 
@@ -138,10 +139,7 @@ async fn test(
     }
     layout.remove_if_temporary()?;
     summary.print(&invocation.output)?;
-    Ok(match summary.ok {
-        true => Exit::Done,
-        false => Exit::Failed,
-    })
+    Ok(if summary.ok { Exit::Done } else { Exit::Failed })
 }
 
 /// The brokers, not started yet, and the network between them.

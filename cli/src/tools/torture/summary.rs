@@ -223,12 +223,12 @@ impl Summary {
             output.line(format_args!("data, logs and findings: {data}"))?;
         }
         let inconclusive = self.power_cuts.is_some_and(|cuts| !cuts.is_conclusive());
-        output.line(match self.ok {
-            true => "no message lost, duplicated or out of order",
-            false if inconclusive && self.violations.is_empty() => {
-                "FAILED: the test is inconclusive"
-            }
-            false => "FAILED: a guarantee was broken",
+        output.line(if self.ok {
+            "no message lost, duplicated or out of order"
+        } else if inconclusive && self.violations.is_empty() {
+            "FAILED: the test is inconclusive"
+        } else {
+            "FAILED: a guarantee was broken"
         })
     }
 }

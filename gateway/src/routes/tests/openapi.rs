@@ -90,11 +90,10 @@ fn operation(path: &str, guard: Guard, signature: &Signature, schemas: &mut Sche
         operation["security"] = json!([]);
     }
     if types.is_fallible || !is_public {
-        let content = match path.starts_with("/v1/") {
-            true => {
-                json!({"application/problem+json": {"schema": schemas.response::<ProblemDetails<'_>>()}})
-            }
-            false => json!({JSON: {"schema": schemas.response::<UnversionedError<'_>>()}}),
+        let content = if path.starts_with("/v1/") {
+            json!({"application/problem+json": {"schema": schemas.response::<ProblemDetails<'_>>()}})
+        } else {
+            json!({JSON: {"schema": schemas.response::<UnversionedError<'_>>()}})
         };
         operation["responses"]["default"] =
             json!({"description": "The error.", "content": content});

@@ -156,9 +156,10 @@ async fn one_per_partition_lets_no_record_overtake_a_retry() {
         }
         let delivery = json!([message["offset"], message["attempt"]]);
         let receipt = &message["receipt"];
-        let settle = match delivery == json!([1, 1]) {
-            true => json!({"type":"settle","nack":[{"receipt":receipt,"delay_ms":0}]}),
-            false => json!({"type":"settle","ack":[receipt]}),
+        let settle = if delivery == json!([1, 1]) {
+            json!({"type":"settle","nack":[{"receipt":receipt,"delay_ms":0}]})
+        } else {
+            json!({"type":"settle","ack":[receipt]})
         };
         socket.ask(settle).await;
         deliveries.push(delivery);

@@ -83,9 +83,10 @@ impl ConfigureGroup {
     pub async fn effects(&self) -> Result<Vec<String>> {
         let wanted = by_name(&self.request()?.settings);
         Ok(
-            match wanted.get("release").is_some_and(|value| value == "true") {
-                true => self.admin.effects_of_release(&self.name, &wanted).await,
-                false => Vec::new(),
+            if wanted.get("release").is_some_and(|value| value == "true") {
+                self.admin.effects_of_release(&self.name, &wanted).await
+            } else {
+                Vec::new()
             },
         )
     }

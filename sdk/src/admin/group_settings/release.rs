@@ -86,9 +86,10 @@ impl Admin {
         group: &str,
         wanted: &BTreeMap<String, String>,
     ) -> Vec<String> {
-        match skips_records(wanted) {
-            true => vec![SKIPPED.to_owned()],
-            false => self.effects(group, Proposed::Release).await,
+        if skips_records(wanted) {
+            vec![SKIPPED.to_owned()]
+        } else {
+            self.effects(group, Proposed::Release).await
         }
     }
 

@@ -34,10 +34,12 @@ impl Assigned {
     pub(in crate::group) fn commit_wait(&self, broker: BrokerId) -> Duration {
         let state = self.state.lock();
         let interval = self.options.commit_interval;
-        match state.is_work_queue() {
-            _ if state.is_urgent(broker) || state.starving => Duration::ZERO,
-            true => interval.min(WAIT_MAX),
-            false => interval,
+        if state.is_urgent(broker) || state.starving {
+            Duration::ZERO
+        } else if state.is_work_queue() {
+            interval.min(WAIT_MAX)
+        } else {
+            interval
         }
     }
 

@@ -366,24 +366,21 @@ async fn ask_broker(
     question: &AnswerLeases,
     limit: Duration,
 ) -> Result<Option<LeasesAnswered>> {
-    let answer = match link.knows_failing_jobs {
-        true => {
-            core.request(link, rpc::ANSWER_LEASES, question, limit)
-                .await
-        }
+    let answer = if link.knows_failing_jobs {
+        core.request(link, rpc::ANSWER_LEASES, question, limit)
+            .await
+    } else {
         // Such a broker has no leases, and leaves dead letters to the next member.
-        false => {
-            let answer = core
-                .request(link, rpc::SETTLE_LOANS, &question.answers, limit)
-                .await;
-            answer.map(|settled: LoansSettled| LeasesAnswered {
-                settled,
-                topic: Text::default(),
-                dead_letter: Text::default(),
-                generation: Generation::default(),
-                to_copy: Bounded::empty(),
-            })
-        }
+        let answer = core
+            .request(link, rpc::SETTLE_LOANS, &question.answers, limit)
+            .await;
+        answer.map(|settled: LoansSettled| LeasesAnswered {
+            settled,
+            topic: Text::default(),
+            dead_letter: Text::default(),
+            generation: Generation::default(),
+            to_copy: Bounded::empty(),
+        })
     };
     match answer {
         Ok(reply) => Ok(reply.settled.decided.then_some(reply)),

@@ -248,9 +248,10 @@ fn check_compacted(files: &[SnapshotFile]) -> Result<(), &'static str> {
         Some(SnapshotFileKind::KEYS),
     );
     let whole = head == expected && kinds.all(|kind| kind == SnapshotFileKind::PART);
-    match files.is_empty() || whole {
-        true => Ok(()),
-        false => Err("the compacted files are not complete"),
+    if files.is_empty() || whole {
+        Ok(())
+    } else {
+        Err("the compacted files are not complete")
     }
 }
 

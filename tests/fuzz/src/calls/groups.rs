@@ -146,11 +146,12 @@ pub fn configure(given: &mut Given<'_>) {
     let creates = given.one_of(&[false, true]);
     call_for_text(given, |client, timeout, json| {
         let group = group.pointer();
-        match creates {
+        if creates {
             // SAFETY: the group is NULL or NUL-terminated, `json` is NULL or writable.
-            true => unsafe { quorate_group_create(client, group, config, timeout, json) },
+            unsafe { quorate_group_create(client, group, config, timeout, json) }
+        } else {
             // SAFETY: as above.
-            false => unsafe { quorate_group_alter(client, group, config, timeout, json) },
+            unsafe { quorate_group_alter(client, group, config, timeout, json) }
         }
     });
 }
@@ -188,13 +189,12 @@ pub fn drop_or_move(given: &mut Given<'_>) {
     let timeout = given.timeout();
     let mut count = 1;
     let out = &raw mut count;
-    let status = match given.one_of(&[false, true]) {
+    let status = if given.one_of(&[false, true]) {
         // SAFETY: the texts are NULL or NUL-terminated, `out` is writable.
-        true => unsafe { quorate_group_drop(client, group, records, timeout, out) },
+        unsafe { quorate_group_drop(client, group, records, timeout, out) }
+    } else {
         // SAFETY: as above.
-        false => unsafe {
-            quorate_group_redrive_dead_letters(client, group, dry_run, timeout, out)
-        },
+        unsafe { quorate_group_redrive_dead_letters(client, group, dry_run, timeout, out) }
     };
     assert!(is_ok(status) || count == 0);
 }

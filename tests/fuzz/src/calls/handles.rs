@@ -74,9 +74,10 @@ pub fn limit<T>(given: &mut Given<'_>, kind: HandleKind, handle: *mut T) -> i32 
         HandleKind::Client => CallPace::Slowest,
         _ => CallPace::Slow,
     };
-    match given.pace < needed && handles().is_shared(kind, handle) {
-        true => i32::MIN,
-        false => given.limit(),
+    if given.pace < needed && handles().is_shared(kind, handle) {
+        i32::MIN
+    } else {
+        given.limit()
     }
 }
 

@@ -146,11 +146,11 @@ fn set_callback(given: &mut Given<'_>) {
     let producer: *mut quorate_producer_t = choose(given, HandleKind::Producer);
     // A callback cannot be removed, and would prevent other inputs from polling the shared
     // producer.
-    let function =
-        match given.byte() != 0xFF && !handles().is_shared(HandleKind::Producer, producer) {
-            true => Some(callback as _),
-            false => None,
-        };
+    let function = if given.byte() != 0xFF && !handles().is_shared(HandleKind::Producer, producer) {
+        Some(callback as _)
+    } else {
+        None
+    };
     // SAFETY: the function uses its context only as a handle.
     is_ok(unsafe { quorate_producer_set_callback(producer, function, producer.cast()) });
 }

@@ -72,11 +72,12 @@ fn next(given: &mut Given<'_>) {
         0xFF => null_mut(),
         _ => &raw mut batch,
     };
-    let taken = is_ok(match max == 1 && given.byte() % 2 == 1 {
+    let taken = is_ok(if max == 1 && given.byte() % 2 == 1 {
         // SAFETY: `out` is NULL or writable.
-        true => unsafe { quorate_consumer_next_independent(consumer, timeout, out) },
+        unsafe { quorate_consumer_next_independent(consumer, timeout, out) }
+    } else {
         // SAFETY: as above.
-        false => unsafe { quorate_consumer_next(consumer, max, timeout, out) },
+        unsafe { quorate_consumer_next(consumer, max, timeout, out) }
     });
     assert_eq!(taken, !batch.is_null());
     keep(batch, max);
@@ -203,9 +204,10 @@ fn advance(given: &mut Given<'_>) {
 fn close(given: &mut Given<'_>) {
     let consumer = choose(given, HandleKind::Consumer);
     let timeout = limit(given, HandleKind::Consumer, consumer);
-    let closed = match given.one_of(&[false, true]) {
-        true => quorate_consumer_leave(consumer, timeout),
-        false => quorate_consumer_close(consumer, timeout),
+    let closed = if given.one_of(&[false, true]) {
+        quorate_consumer_leave(consumer, timeout)
+    } else {
+        quorate_consumer_close(consumer, timeout)
     };
     if is_ok(closed) {
         handles().note_closed(consumer);

@@ -51,9 +51,10 @@ fn config_set(given: &mut Given<'_>) {
     let config = choose(given, HandleKind::Config);
     let key = given.text();
     let value = given.text();
-    let value = match key.contains("servers") {
-        true => SERVERS.as_ptr(),
-        false => value.pointer(),
+    let value = if key.contains("servers") {
+        SERVERS.as_ptr()
+    } else {
+        value.pointer()
     };
     // SAFETY: both texts are NULL or NUL-terminated.
     is_ok(unsafe { quorate_config_set(config, key.pointer(), value) });

@@ -153,9 +153,10 @@ impl FailedAttempts {
     /// Maximum records in the next lease. A member restarts the attempt count of any record that
     /// its lease does not list, so all failed records must fit the list.
     pub(super) fn lease_records_max(&self) -> u64 {
-        match self.records.len() > LISTED_MAX {
-            true => LISTED_MAX as u64,
-            false => u64::MAX,
+        if self.records.len() > LISTED_MAX {
+            LISTED_MAX as u64
+        } else {
+            u64::MAX
         }
     }
 

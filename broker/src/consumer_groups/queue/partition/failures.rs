@@ -167,9 +167,10 @@ impl QueuePartition {
     pub(crate) fn end_waits(&mut self, now: Duration, attempts_max: u32) {
         while let Some((offset, had_receipt_lease)) = self.failed.take_due(now) {
             let attempts = self.failed.attempts(offset);
-            match had_receipt_lease && attempts_max > 0 && attempts >= attempts_max {
-                true => self.park(offset, attempts, "the lease ended without an answer"),
-                false => self.free.insert(offset, offset.next()),
+            if had_receipt_lease && attempts_max > 0 && attempts >= attempts_max {
+                self.park(offset, attempts, "the lease ended without an answer")
+            } else {
+                self.free.insert(offset, offset.next())
             }
         }
     }

@@ -60,9 +60,10 @@ impl KeyOrder {
 
     /// The offset from which keys are to be read now, if there are records up to `end`.
     pub(super) fn take_read(&mut self, end: Offset, delayed: u64) -> Option<Offset> {
-        let enough = match self.ready.is_empty() {
-            true => self.is_full(delayed),
-            false => self.keys.len() as u64 >= KNOWN_ENOUGH + delayed.min(DELAYED_MAX),
+        let enough = if self.ready.is_empty() {
+            self.is_full(delayed)
+        } else {
+            self.keys.len() as u64 >= KNOWN_ENOUGH + delayed.min(DELAYED_MAX)
         };
         if self.reading || enough || self.end >= end {
             return None;

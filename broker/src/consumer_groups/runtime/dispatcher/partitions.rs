@@ -142,12 +142,13 @@ impl Dispatcher {
             assert!(topology.topic(*topic).is_some(), "{missed} a deleted topic");
         }
         for (key, led) in &all.led {
-            let is_known = match consumed.contains(key) {
-                true => known
+            let is_known = if consumed.contains(key) {
+                known
                     .led
                     .get(key)
-                    .is_some_and(|known| known.term == led.term),
-                false => used.contains(&key.0),
+                    .is_some_and(|known| known.term == led.term)
+            } else {
+                used.contains(&key.0)
             };
             assert!(is_known, "{missed} a new leadership of {key:?}");
         }

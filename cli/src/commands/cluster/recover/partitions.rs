@@ -68,9 +68,10 @@ impl Recovery {
             );
             // The log that such a topic has on disk is always empty.
             let is_in_memory = topic.settings.storage == StorageMode::MEMORY;
-            let copied = match is_in_memory {
-                true => Ok(None),
-                false => self.copy(place, &mut files, &mut point.last).await?,
+            let copied = if is_in_memory {
+                Ok(None)
+            } else {
+                self.copy(place, &mut files, &mut point.last).await?
             };
             match copied {
                 Ok(Some(summary)) => self.describe(summary, &mut point, &mut report),

@@ -105,9 +105,10 @@ impl LoopDisk {
                 fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/loop/backing_file"))?;
             let attached = fs::metadata(attached.trim_end_matches('\n'))?;
             let image = fs::metadata(&self.image)?;
-            match (attached.dev(), attached.ino()) == (image.dev(), image.ino()) {
-                true => Ok(root),
-                false => Err(io::Error::other("its loop device has another file")),
+            if (attached.dev(), attached.ino()) == (image.dev(), image.ino()) {
+                Ok(root)
+            } else {
+                Err(io::Error::other("its loop device has another file"))
             }
         };
         verified().map_err(|error| {
@@ -128,9 +129,10 @@ impl LoopDisk {
             for file in some {
                 let used = used_pages(&self.dir.join(file)).map_err(failed)?;
                 let end = page_near_end(used, &mut random) + 1;
-                let start = match random.percent(50) {
-                    true => 0,
-                    false => page_near_end(end, &mut random),
+                let start = if random.percent(50) {
+                    0
+                } else {
+                    page_near_end(end, &mut random)
                 };
                 let (offset, length) = (start * PAGE_BYTES, (end - start) * PAGE_BYTES);
                 let open = format!("open -r {}", file.display());
@@ -172,9 +174,10 @@ fn used_pages(path: &Path) -> io::Result<u64> {
         let middle = low.midpoint(high);
         let mut start = [0; 512];
         let read = file.read_at(&mut start, middle * PAGE_BYTES)?;
-        match start.iter().take(read).any(|byte| *byte != 0) {
-            true => low = middle + 1,
-            false => high = middle,
+        if start.iter().take(read).any(|byte| *byte != 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
         }
     }
     Ok(low)
@@ -183,9 +186,10 @@ fn used_pages(path: &Path) -> io::Result<u64> {
 /// One of so many pages; 0 if there is none. Half of the draws prefer the last pages, which are the
 /// dirty ones of a log.
 fn page_near_end(pages: u64, random: &mut Random) -> u64 {
-    let among = match random.percent(50) {
-        true => pages,
-        false => pages.min(2 << random.below(6)),
+    let among = if random.percent(50) {
+        pages
+    } else {
+        pages.min(2 << random.below(6))
     };
     pages.saturating_sub(1 + random.below(among))
 }
