@@ -125,7 +125,9 @@ impl SparseIndex {
             && fields.u64()? == seal.frames_end;
         let count = in_memory(fields.u64()?);
         let len = count.checked_mul(ENTRY_LEN)?.checked_add(HEAD_LEN + 4)?;
-        (fits && len == bytes.len()).then_some(())?;
+        if !fits || len != bytes.len() {
+            return None;
+        }
         let mut entries = Vec::with_capacity(count);
         while !fields.is_empty() {
             entries.push(IndexEntry {

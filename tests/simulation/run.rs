@@ -207,7 +207,9 @@ impl Run {
             if let Some(setup) = setup {
                 let endured = self.endure(setup);
                 endured.map_err(|what| self.violated(&what)).ok()?;
-                self.violations.is_empty().then_some(())?;
+                if !self.violations.is_empty() {
+                    return None;
+                }
             } else {
                 self.work(options.scenario.is_none() && !self.nemesis.has_faults());
                 match options.scenario {

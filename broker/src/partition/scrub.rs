@@ -214,7 +214,9 @@ impl Scrubber {
         work: Remaining,
     ) -> Option<Result<Option<Remaining>, ReadError>> {
         let open = self.registry.by_group(partition.spec().group)?;
-        (open.spec().replica == partition.spec().replica).then_some(())?;
+        if open.spec().replica != partition.spec().replica {
+            return None;
+        }
         let (sender, receiver) = oneshot::channel();
         let log = partition.log().clone();
         // The scrubber may have been stopped.

@@ -202,11 +202,15 @@ impl KeyTable {
         trailer.truncate(count);
         let table = (|| {
             let mut fields = FieldReader::new(checked(&trailer)?);
-            (fields.bytes(MAGIC.len())? == MAGIC).then_some(())?;
+            if fields.bytes(MAGIC.len())? != MAGIC {
+                return None;
+            }
             let root = fields.u64()?;
             let pages = fields.u64()?;
             let entries = fields.u64()?;
-            (pages.checked_mul(PAGE_BYTES as u64)? == at).then_some(())?;
+            if pages.checked_mul(PAGE_BYTES as u64)? != at {
+                return None;
+            }
             Some(Self {
                 path: path.into(),
                 file,

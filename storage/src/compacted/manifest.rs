@@ -111,7 +111,9 @@ impl Manifest {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader::new(checked(bytes)?);
-        (fields.bytes(MAGIC.len())? == MAGIC).then_some(())?;
+        if fields.bytes(MAGIC.len())? != MAGIC {
+            return None;
+        }
         let mut manifest = Self {
             order: CompactionOrder {
                 pass: fields.u64()?,

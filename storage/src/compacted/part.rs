@@ -60,7 +60,9 @@ impl PartHead {
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader::new(checked(bytes)?);
-        (fields.bytes(MAGIC.len())? == MAGIC).then_some(())?;
+        if fields.bytes(MAGIC.len())? != MAGIC {
+            return None;
+        }
         let group = fields.u32()?;
         let tag = fields.u64()?;
         let topic_hash = fields.u32()?;
@@ -383,7 +385,9 @@ fn decode_tail(tail: &[u8]) -> Option<Vec<BlockStart>> {
     let (index, end) = body.split_at_checked(tail.len().checked_sub(END_BYTES)?)?;
     let mut end = FieldReader::new(end);
     let count = in_memory(end.u32()?.into());
-    (count.checked_mul(INDEXED_BYTES)? == index.len()).then_some(())?;
+    if count.checked_mul(INDEXED_BYTES)? != index.len() {
+        return None;
+    }
     let mut fields = FieldReader::new(index);
     let mut blocks = Vec::with_capacity(count);
     while !fields.is_empty() {

@@ -65,7 +65,9 @@ impl IdStart {
 
     fn decode(bytes: &[u8], tag: GroupTag) -> Option<Self> {
         let mut fields = FieldReader::new(checked(bytes)?);
-        (fields.bytes(MAGIC.len())? == MAGIC && fields.u64()? == tag.get()).then_some(())?;
+        if fields.bytes(MAGIC.len())? != MAGIC || fields.u64()? != tag.get() {
+            return None;
+        }
         Some(Self {
             offset: Offset::new(fields.u64()?),
             cut: HybridTime::new(fields.u64()?),

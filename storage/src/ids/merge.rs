@@ -39,7 +39,9 @@ fn merged_shape(tables: &[Arc<IdTable>], limits: IdMergeLimits) -> Option<TableS
     };
     for table in tables {
         // Pages are copied as they are, so all their ids must count.
-        (table.shape.first == shape.end && table.end == table.shape.end).then_some(())?;
+        if table.shape.first != shape.end || table.end != table.shape.end {
+            return None;
+        }
         shape.end = table.end;
         shape.ids += table.shape.ids;
         shape.id_pages += table.shape.id_pages;

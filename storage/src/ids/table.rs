@@ -80,7 +80,9 @@ impl TableShape {
 
     fn decode(footer: &Page) -> Option<(Self, u32)> {
         let mut fields = FieldReader::new(footer);
-        (fields.bytes(MAGIC.len())? == MAGIC).then_some(())?;
+        if fields.bytes(MAGIC.len())? != MAGIC {
+            return None;
+        }
         let shape = Self {
             tag: GroupTag::new(fields.u64()?),
             first: Offset::new(fields.u64()?),

@@ -72,7 +72,9 @@ impl SharedLog {
         let path = index_path(&self.dir, base);
         let file = self.storage.open(&path, Access::Read).ok()?;
         let len = file.len().ok()?;
-        (len <= SparseIndex::file_len_max(seal.frames_end)).then_some(())?;
+        if len > SparseIndex::file_len_max(seal.frames_end) {
+            return None;
+        }
         let mut bytes = vec![0; in_memory(len)];
         let count = file.read_at(&mut bytes, 0).ok()?;
         SparseIndex::decode(bytes.get(..count)?, seal)

@@ -172,7 +172,9 @@ impl OpenSegment<'_> {
         }
         // The journal has a later entry, but not the next one.
         let copy = copy.filter(|copy| copy.entry.index > cursor.next_index)?;
-        (copy.entry.term() >= cursor.term).then_some(())?;
+        if copy.entry.term() < cursor.term {
+            return None;
+        }
         // The entries between them had flushes of their own, so the file may have some of them.
         if self.find_frame(group, copy.entry.index) {
             let last = self.cursor.next_index.prev();

@@ -53,7 +53,9 @@ impl Footer {
     /// The position where the footer begins, from the last bytes of the file. Not checked yet.
     pub(crate) fn begins_at(trailer: &[u8]) -> Option<u64> {
         let mut fields = FieldReader::new(trailer);
-        (fields.bytes(MAGIC.len())? == MAGIC).then_some(())?;
+        if fields.bytes(MAGIC.len())? != MAGIC {
+            return None;
+        }
         // The count, the last index, the next offset and two times come before the position.
         fields.bytes(5 * 8)?;
         fields.u64()
@@ -65,7 +67,9 @@ impl Footer {
         let terms_len = bytes.len().checked_sub(TRAILER_LEN)?;
         let (terms, trailer) = body.split_at_checked(terms_len)?;
         let mut fields = FieldReader::new(trailer);
-        (fields.bytes(MAGIC.len())? == MAGIC).then_some(())?;
+        if fields.bytes(MAGIC.len())? != MAGIC {
+            return None;
+        }
         let mut footer = Self {
             count: fields.u64()?,
             last_index: LogIndex::new(fields.u64()?),
@@ -80,7 +84,9 @@ impl Footer {
         let count = in_memory(u64::from(fields.u32()?));
         footer.chain = fields.u32()?;
         footer.file_crc = fields.u32()?;
-        (count.checked_mul(TERM_LEN)? == terms_len).then_some(())?;
+        if count.checked_mul(TERM_LEN)? != terms_len {
+            return None;
+        }
         let mut terms = FieldReader::new(terms);
         while !terms.is_empty() {
             footer

@@ -121,7 +121,9 @@ impl BatchSummary {
         let mut crc = Crc::new();
         crc.update(stamped);
         crc.update(fixed);
-        (crc.value() == header_crc).then_some(())?;
+        if crc.value() != header_crc {
+            return None;
+        }
         let body_crc = fields.u32()?;
         fields.bytes(16)?;
         let record_count = fields.u32()?;

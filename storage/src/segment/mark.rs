@@ -58,7 +58,9 @@ impl DurableMark {
         let sector = page.get(usize::try_from(at).ok()?..)?.get(..MARK_LEN)?;
         let mut fields = FieldReader::new(checked(sector)?);
         let ours = fields.u32()? == MAGIC && fields.u32()? == fingerprint;
-        ours.then_some(())?;
+        if !ours {
+            return None;
+        }
         Some(Self {
             length: fields.u64()?,
             last_index: LogIndex::new(fields.u64()?),

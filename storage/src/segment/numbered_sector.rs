@@ -23,6 +23,8 @@ pub(super) fn decode(page: &[u8], at: u64, magic: u32, fingerprint: u32) -> Opti
     let at = usize::try_from(at).ok()?;
     let mut fields = FieldReader::new(checked(page.get(at..)?.get(..LEN)?)?);
     let ours = fields.u32()? == magic && fields.u32()? == fingerprint;
-    ours.then_some(())?;
+    if !ours {
+        return None;
+    }
     fields.u64()
 }

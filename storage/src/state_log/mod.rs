@@ -244,12 +244,18 @@ struct Block {
 
 fn decode_block(bytes: &[u8]) -> Option<Block> {
     let mut head = FieldReader::new(bytes);
-    (head.u32()? == BLOCK_MAGIC).then_some(())?;
+    if head.u32()? != BLOCK_MAGIC {
+        return None;
+    }
     let count = in_memory(u64::from(head.u32()?));
-    (count <= RECORDS_MAX).then_some(())?;
+    if count > RECORDS_MAX {
+        return None;
+    }
     let len = block_len(count);
     let (whole, padding) = bytes.get(..len)?.split_at_checked(len - 4)?;
-    (padding == [0; 4]).then_some(())?;
+    if padding != [0; 4] {
+        return None;
+    }
     let mut fields = FieldReader::new(checked(whole)?);
     fields.u64()?;
     let durable = fields.u64()?;

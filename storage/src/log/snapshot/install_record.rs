@@ -141,7 +141,9 @@ fn read_record(storage: &dyn Storage, path: &Path) -> Result<Vec<SnapshotFile>, 
 
 fn decode(bytes: &[u8]) -> Option<Vec<SnapshotFile>> {
     let mut fields = FieldReader::new(checked(bytes)?);
-    (fields.bytes(MAGIC.len())? == MAGIC).then_some(())?;
+    if fields.bytes(MAGIC.len())? != MAGIC {
+        return None;
+    }
     let mut files = Vec::new();
     while !fields.is_empty() {
         files.push(SnapshotFile {
