@@ -64,7 +64,8 @@ impl LongestGap {
     fn note(&mut self, now: MonotonicTime) {
         let gap = now.since(self.last);
         if self.last != MonotonicTime::default() && gap > self.longest {
-            (self.since, self.longest) = (self.last, gap);
+            self.since = self.last;
+            self.longest = gap;
         }
         self.last = now;
     }

@@ -81,7 +81,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .filter(|one| one.replicas.contains(&0))
         .count();
     if let Some(lost) = cluster.brokers.first_mut() {
-        (lost.up, lost.lost) = (false, true);
+        lost.up = false;
+        lost.lost = true;
     }
     for partition in &mut cluster.partitions {
         partition.in_sync.retain(|at| *at != 0);
@@ -109,7 +110,8 @@ fn settle(title: &str, cluster: &mut ClusterInput, fewest: Option<usize>) {
             .iter()
             .filter(|step| step.reason == MoveReason::LEADERS)
             .count();
-        (moves, transfers) = (moves + steps.len() - leaders, transfers + leaders);
+        moves = moves + steps.len() - leaders;
+        transfers = transfers + leaders;
         cluster.start(&steps);
         cluster.complete_moves();
     }

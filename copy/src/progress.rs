@@ -60,6 +60,9 @@ impl CopyProgress {
 
     /// Begins a round or run of this size.
     pub fn begin(&self, total: u64) {
-        self.update(|counters| (counters.total, counters.done) = (total, 0));
+        self.update(|counters| {
+            counters.total = total;
+            counters.done = 0;
+        });
     }
 }

@@ -360,7 +360,8 @@ impl From<Error> for Problem {
         // The brokers have refused the certificate of this gateway, as after the removal of its
         // broker. The caller's credentials work at another one.
         if status == StatusCode::UNAUTHORIZED {
-            (status, name) = (StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE");
+            status = StatusCode::SERVICE_UNAVAILABLE;
+            name = "UNAVAILABLE";
             retry_after = Some(Duration::from_secs(1));
         }
         let detail = match (error.outcome(), error.help()) {

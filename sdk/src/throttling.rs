@@ -58,7 +58,8 @@ pub(crate) async fn within_unthrottled<T>(
             return Some(done);
         }
         let total = throttled.lock().total;
-        (left, counted) = (total.saturating_sub(counted), total);
+        left = total.saturating_sub(counted);
+        counted = total;
         if left.is_zero() {
             return None;
         }

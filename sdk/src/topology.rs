@@ -349,7 +349,8 @@ impl Topology {
             };
             lead.confirmed = confirmed;
             let differs = (info.leader, info.term) != (Some(leader), term);
-            (info.leader, info.term) = (Some(leader), term);
+            info.leader = Some(leader);
+            info.term = term;
             if confirmed {
                 changes.led(&entry.info.name, info, lead);
             }
@@ -498,10 +499,14 @@ fn merge(
         match (said, known) {
             (Some(said), _) => {
                 lead.confirmed = false;
-                (info.leader, info.term) = (said.leader, said.term);
+                info.leader = said.leader;
+                info.term = said.term;
                 changes.led(&shape.name, info, &mut lead);
             }
-            (None, Some((known, _))) => (info.leader, info.term) = (known.leader, known.term),
+            (None, Some((known, _))) => {
+                info.leader = known.leader;
+                info.term = known.term;
+            }
             (None, None) => {}
         }
         leads.push(lead);

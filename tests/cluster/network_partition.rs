@@ -111,7 +111,7 @@ async fn doctor_finds_leaders_that_a_broker_cannot_see() {
     eventually("every broker misses a leader", async || {
         for id in [1, 2, 3].map(BrokerId::new) {
             let status = client.admin().cluster_status_at(id).await.ok()?;
-            if status.partitions.leaderless <= 0 {
+            if status.partitions.leaderless == 0 {
                 return None;
             }
         }

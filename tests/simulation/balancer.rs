@@ -42,7 +42,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
         Step::Wait(5),
         Step::Balanced,
     ],
-    prepare: |plan| (plan.brokers, plan.partitions, plan.balancing) = (4, 3, true),
+    prepare: |plan| {
+        plan.brokers = 4;
+        plan.partitions = 3;
+        plan.balancing = true;
+    },
 }];
 
 /// What the brokers have applied.

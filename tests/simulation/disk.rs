@@ -127,7 +127,8 @@ impl Disk {
     /// unflushed data.
     pub(crate) fn crash(&self, power_cut: bool) {
         let mut state = self.state.lock();
-        (state.changes_left, state.fails_at_append) = (None, false);
+        state.changes_left = None;
+        state.fails_at_append = false;
         state.aim = state.later_aims.pop();
         if let Some(Aim::Changes(changes)) = state.aim {
             state.changes_left = Some(changes);
@@ -330,11 +331,14 @@ impl Disk {
         self.limit_space(None);
         self.volume().fail_sync_after(u64::MAX);
         let mut state = self.state.lock();
-        (state.stalled_until, state.changes_left) = (Duration::ZERO, None);
+        state.stalled_until = Duration::ZERO;
+        state.changes_left = None;
         state.fails_at_append = false;
-        (state.aim, state.later_aims) = (None, Vec::new());
+        state.aim = None;
+        state.later_aims = Vec::new();
         state.failing = [false; 2];
-        (state.hang, state.sector) = (None, None);
+        state.hang = None;
+        state.sector = None;
     }
 
     /// The volume, without delays and faults.

@@ -31,8 +31,14 @@ pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
         Step::Served,
     ],
     prepare: |plan| {
-        (plan.partitions, plan.replicas, plan.pace, plan.window) = (3, 3, 30, 8);
-        (plan.flushed, plan.weak_ack, plan.tasks, plan.spares) = (true, None, &[], 0);
+        plan.partitions = 3;
+        plan.replicas = 3;
+        plan.pace = 30;
+        plan.window = 8;
+        plan.flushed = true;
+        plan.weak_ack = None;
+        plan.tasks = &[];
+        plan.spares = 0;
         plan.retention_bytes = None;
     },
 }];

@@ -362,7 +362,10 @@ async fn catch_up(client: &Client, shared: &Shared) -> Option<GroupDescription> 
                 let whole = group.partitions.len() == shared.plan.partitions as usize;
                 match lag {
                     0 if whole => return Some(group),
-                    lag if whole && lag <= most / 2 => (most, since) = (lag, clock::now()),
+                    lag if whole && lag <= most / 2 => {
+                        most = lag;
+                        since = clock::now();
+                    }
                     _ => {}
                 }
             }

@@ -123,7 +123,10 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
     let mut plan = Plan::draw(options.seed, options.brokers);
     if let Some(scenario) = options.scenario {
         // Scenarios stop brokers themselves, so the random parts of the plan are fixed.
-        (plan.replicas, plan.spares, plan.tasks, plan.flushed) = (3, 0, &[], true);
+        plan.replicas = 3;
+        plan.spares = 0;
+        plan.tasks = &[];
+        plan.flushed = true;
         plan.zones = 0;
         (scenario.prepare)(&mut plan);
     } else if options.lasting {

@@ -267,7 +267,8 @@ impl World {
         }
         self.brokers[at].kill(false);
         self.brokers[at].renew(InitMode::Replace);
-        (self.duties[at], self.restarts[at]) = (Duty::Lost, None);
+        self.duties[at] = Duty::Lost;
+        self.restarts[at] = None;
         self.machines.report(id_of(at));
     }
 
@@ -282,7 +283,8 @@ impl World {
             Order::Release(id) => drop(self.leaving.insert(at(id))),
             Order::Clear(id) => {
                 self.brokers[at(id)].kill(false);
-                (self.duties[at(id)], self.restarts[at(id)]) = (Duty::Spare, None);
+                self.duties[at(id)] = Duty::Spare;
+                self.restarts[at(id)] = None;
                 self.leaving.remove(&at(id));
             }
         }

@@ -54,7 +54,8 @@ impl BatchFrame {
             let Some(next) = message.and_then(|message| message.get(payload..)) else {
                 break;
             };
-            (rest, count) = (next, count + 1);
+            rest = next;
+            count = count + 1;
         }
         count
     }

@@ -81,7 +81,8 @@ async fn settled_bytes(client: &Client, topic: &str) -> Result<u64, BenchError> 
         let found = client.admin().topic(topic).await?.summary.bytes;
         let now = MonotonicTime::now();
         if found != bytes {
-            (bytes, since) = (found, now);
+            bytes = found;
+            since = now;
         }
         if now.since(since) >= SETTLED || now.since(began) >= SETTLING_MAX {
             return Ok(bytes);

@@ -67,7 +67,8 @@ async fn fill_and_read(context: &RunContext<'_>) -> Result<(f64, WorkloadResult)
     read.outcome.published = filled.outcome.published;
     let mut result = catch_up::read_results(context.params, read)?;
     let results = &mut result.results;
-    (results.sent, results.acked) = (counts.sent, counts.acked);
+    results.sent = counts.sent;
+    results.acked = counts.acked;
     results.errors += counts.errors;
     let mut totals = filled.outcome.worker_totals.into_iter();
     results.first_error = totals

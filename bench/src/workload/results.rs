@@ -38,7 +38,9 @@ impl Results {
     /// value.
     pub(crate) fn without_short_rates(mut self) -> Self {
         if self.duration_s < RATE_SECONDS_MIN {
-            (self.msgs_per_s, self.mb_per_s, self.deliveries_per_s) = (0.0, 0.0, 0.0);
+            self.msgs_per_s = 0.0;
+            self.mb_per_s = 0.0;
+            self.deliveries_per_s = 0.0;
         }
         self
     }

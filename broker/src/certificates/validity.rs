@@ -180,7 +180,8 @@ impl ValidityCheck {
         if self.contrary < CHECKS_TO_CHANGE {
             return None;
         }
-        (self.state, self.contrary) = (now, 0);
+        self.state = now;
+        self.contrary = 0;
         Some(now)
     }
 }

@@ -119,7 +119,8 @@ impl TimeSelector {
         let running = seen.monotonic.saturating_sub(self.began);
         // A broker may learn only after its start that the cluster has other members.
         if self.alone && seen.brokers > 1 && running < CONFIRMATION {
-            (self.confirmed, self.settled) = (false, false);
+            self.confirmed = false;
+            self.settled = false;
         }
         self.alone = seen.brokers == 1;
         let agreed = seen.agreed();
@@ -245,7 +246,8 @@ mod tests {
     fn small_difference_is_followed_slowly() {
         let mut cluster = Cluster::new(3, 0, &[0, 0]);
         cluster.ahead_after(1);
-        (cluster.own, cluster.others) = (400_000, vec![400_000, 0]);
+        cluster.own = 400_000;
+        cluster.others = vec![400_000, 0];
         assert_eq!(cluster.ahead_after(1), 50_000, "a second later");
         assert_eq!(cluster.ahead_after(7), 400_000);
     }
@@ -288,7 +290,8 @@ mod tests {
     fn broker_takes_peers_time_when_it_learns_of_them() {
         let mut cluster = Cluster::new(1, 5 * HOURS, &[]);
         assert_eq!(cluster.ahead_after(2), 5 * HOURS);
-        (cluster.brokers, cluster.others) = (3, vec![0, 0]);
+        cluster.brokers = 3;
+        cluster.others = vec![0, 0];
         assert_eq!(cluster.ahead_after(1), 0);
     }
 
@@ -319,7 +322,8 @@ mod tests {
         cluster.others.clear();
         assert_eq!(cluster.ahead_after(40), 0, "the other broker is down");
         assert!(cluster.selector.is_settled());
-        (cluster.own, cluster.others) = (40 * HOURS, vec![39 * HOURS]);
+        cluster.own = 40 * HOURS;
+        cluster.others = vec![39 * HOURS];
         assert_eq!(cluster.ahead_after(40), 0);
     }
 

@@ -119,7 +119,8 @@ impl ProcessHistory {
         let replaced = self.storage.is_some() && !fits;
         if replaced {
             // Each data directory counts its own starts.
-            (self.storage, self.count) = (None, 0);
+            self.storage = None;
+            self.count = 0;
         }
         replaced
     }

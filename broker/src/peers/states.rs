@@ -105,7 +105,8 @@ impl PeerHealth {
         if connected {
             self.last_response = now;
             self.state.lost = None;
-            (self.state.denies_membership, self.state.fences) = (false, false);
+            self.state.denies_membership = false;
+            self.state.fences = false;
         }
     }
 

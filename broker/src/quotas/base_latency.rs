@@ -46,7 +46,8 @@ impl KnownBase {
 
     fn add(&mut self, now: Duration, base: Duration) {
         if base > self.get(now) {
-            (self.highest, self.until) = (base, now + KNOWN_FOR);
+            self.highest = base;
+            self.until = now + KNOWN_FOR;
         }
     }
 }
@@ -97,7 +98,8 @@ impl BaseLatency {
             self.samples.sort_unstable();
             let [_, _, median, ..] = self.samples;
             if now >= self.period_end {
-                (self.lowest, self.period_end) = ([None, self.lowest[0]], now + BASE_PERIOD);
+                self.lowest = [None, self.lowest[0]];
+                self.period_end = now + BASE_PERIOD;
             }
             self.lowest[0] = Some(self.lowest[0].map_or(median, |lowest| lowest.min(median)));
         }

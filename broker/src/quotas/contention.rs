@@ -112,7 +112,9 @@ impl IdentityLoad {
             return false;
         }
         let is_slow = is_steady && self.slow_acks * 2 > self.acks;
-        (self.acks, self.slow_acks, self.acks_since) = (0, 0, now);
+        self.acks = 0;
+        self.slow_acks = 0;
+        self.acks_since = now;
         is_slow
     }
 

@@ -113,7 +113,8 @@ impl StorageGate {
     ) -> Result<(), String> {
         let version = self.accounts.version.load(Ordering::Acquire);
         if version != self.version {
-            (self.version, self.account) = (version, self.accounts.of(&self.topic));
+            self.version = version;
+            self.account = self.accounts.of(&self.topic);
         }
         let Some(account) = &self.account else {
             return Ok(());

@@ -133,13 +133,15 @@ pub(super) fn inbound(
             commit,
             ..
         } => {
-            (out.index, out.log_term, out.commit) =
-                (previous.get(), previous_term.get(), commit.get());
+            out.index = previous.get();
+            out.log_term = previous_term.get();
+            out.commit = commit.get();
             out.set_entries(entries.into());
             MessageType::MsgAppend
         }
         PeerBody::Appended { index, commit } => {
-            (out.index, out.commit) = (index.get(), commit.get());
+            out.index = index.get();
+            out.commit = commit.get();
             MessageType::MsgAppendResponse
         }
         PeerBody::Mismatch {
@@ -148,21 +150,27 @@ pub(super) fn inbound(
             hint,
             hint_term,
         } => {
-            (out.index, out.commit) = (index.get(), commit.get());
-            (out.reject, out.reject_hint, out.log_term) = (true, hint.get(), hint_term.get());
+            out.index = index.get();
+            out.commit = commit.get();
+            out.reject = true;
+            out.reject_hint = hint.get();
+            out.log_term = hint_term.get();
             MessageType::MsgAppendResponse
         }
         PeerBody::Heartbeat { commit, context } => {
-            (out.commit, out.context) = (commit.get(), context_bytes(*context));
+            out.commit = commit.get();
+            out.context = context_bytes(*context);
             MessageType::MsgHeartbeat
         }
         PeerBody::HeartbeatReply { commit, context } => {
-            (out.commit, out.context) = (commit.get(), context_bytes(*context));
+            out.commit = commit.get();
+            out.context = context_bytes(*context);
             MessageType::MsgHeartbeatResponse
         }
         PeerBody::Snapshot { index, term } => {
             let metadata = out.mut_snapshot().mut_metadata();
-            (metadata.index, metadata.term) = (index.get(), term.get());
+            metadata.index = index.get();
+            metadata.term = term.get();
             // The engine gets a snapshot only to move its commit index, but requires itself among
             // the voters.
             metadata.mut_conf_state().voters = vec![message.to.get()];
@@ -188,8 +196,10 @@ fn inbound_vote(out: &mut eraftpb::Message, body: &PeerBody) -> Option<MessageTy
             commit,
             commit_term,
         } => {
-            (out.index, out.log_term) = (last.get(), last_term.get());
-            (out.commit, out.commit_term) = (commit.get(), commit_term.get());
+            out.index = last.get();
+            out.log_term = last_term.get();
+            out.commit = commit.get();
+            out.commit_term = commit_term.get();
             if transfer {
                 out.context = bytes::Bytes::from_static(TRANSFER);
             }
@@ -205,7 +215,9 @@ fn inbound_vote(out: &mut eraftpb::Message, body: &PeerBody) -> Option<MessageTy
             commit,
             commit_term,
         } => {
-            (out.reject, out.commit, out.commit_term) = (!granted, commit.get(), commit_term.get());
+            out.reject = !granted;
+            out.commit = commit.get();
+            out.commit_term = commit_term.get();
             Some(if pre {
                 MessageType::MsgRequestPreVoteResponse
             } else {

@@ -33,7 +33,8 @@ impl LogTime {
         };
         let micros = last.micros() + (passed >> 1).min(STEP_MICROS_MAX);
         let time = HybridTime::from_parts(micros, 0).max(last);
-        (self.given, self.clock) = (time, now);
+        self.given = time;
+        self.clock = now;
         time
     }
 }

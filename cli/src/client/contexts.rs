@@ -294,7 +294,8 @@ fn rewritten(text: &str, before: &Table, after: &Table) -> String {
             .next()
             .is_some_and(|key| key.trim() == CURRENT);
         if is_current && place.is_none() {
-            (place, former) = (Some(lines.len()), Some(line));
+            place = Some(lines.len());
+            former = Some(line);
         } else if is_kept {
             lines.push(line)
         } else if line.is_empty() || line.starts_with('#') {

@@ -171,9 +171,11 @@ async fn write_topic(
     let mut partition = PartitionPoint::default();
     for batch in batches.map(|number| batch(id, number)) {
         files.push(PartitionId::new(0), &batch).await.unwrap();
-        (partition.end, partition.last) = (batch.next_offset(), Some(LastBatch::of(&batch)));
+        partition.end = batch.next_offset();
+        partition.last = Some(LastBatch::of(&batch));
     }
-    (partition.term, partition.read_us) = (Term::new(1), time_us);
+    partition.term = Term::new(1);
+    partition.read_us = time_us;
     let mut topic = TopicPoint {
         name: format!("busy-{id:02}"),
         id: TopicId::new(id),
@@ -256,8 +258,8 @@ async fn costs(
         .await;
     assert_eq!(state.unwrap().end.get(), batches * RECORDS_PER_BATCH);
     let mut options = S3Options::default();
-    (options.endpoint, options.keys) =
-        (Some(endpoint), Some(("id".to_owned(), "secret".to_owned())));
+    options.endpoint = Some(endpoint);
+    options.keys = Some(("id".to_owned(), "secret".to_owned()));
     let began = std::time::Instant::now();
     follow(
         Store::at("s3://b/prod", &options).unwrap(),

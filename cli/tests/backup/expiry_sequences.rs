@@ -361,7 +361,8 @@ impl Run {
                 .or_insert_with(|| bytes.clone());
             ensure(*first == bytes, "the name of a file is used again")?;
         }
-        (self.checked, self.checked_points) = (stored, *backup.points().end());
+        self.checked = stored;
+        self.checked_points = *backup.points().end();
         let verified = backup.verify(&CopyProgress::default()).await.unwrap();
         ensure(
             verified.damaged == 0,
@@ -380,7 +381,8 @@ impl Run {
         for (topic, values) in expected.values {
             let (name, mut options) = (self.name(), RestoreOptions::default());
             options.topics = TopicPatterns::new([topic].into_iter()).ok();
-            (options.time, options.rename) = (RestoreTime::Point(number), Some(name.clone()));
+            options.time = RestoreTime::Point(number);
+            options.rename = Some(name.clone());
             let restored = Box::pin(async {
                 let mut plan = RestorePlan::new(vec![backup.clone()], &options).await?;
                 plan.check(&target).await?;

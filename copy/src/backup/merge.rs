@@ -231,7 +231,8 @@ fn ripe_end(mut run: &[Piece]) -> &[Piece] {
         if first.bytes * GROWTH <= bytes {
             return run;
         }
-        (bytes, run) = (bytes - first.bytes, rest);
+        bytes = bytes - first.bytes;
+        run = rest;
     }
     &[]
 }

@@ -261,7 +261,8 @@ impl<'a> TopicWriter<'a> {
                 continue;
             };
             if held.read_us == 0 {
-                (held.start, held.read_us) = (span.start, file.header.round_us);
+                held.start = span.start;
+                held.read_us = file.header.round_us;
             }
             held.end = span.end;
             held.last = Some(span.last());

@@ -351,7 +351,8 @@ impl Verifier<'_> {
                 self.next_bad = self.next_bad.or(Some(number));
                 self.found.good_since_us = None;
             } else {
-                (self.last_good, self.next_bad) = (Some(number), None);
+                self.last_good = Some(number);
+                self.next_bad = None;
                 self.found.good_since_us = self.found.good_since_us.or(Some(finished_us));
             }
         }
@@ -379,7 +380,8 @@ impl Verifier<'_> {
                 Err(Error::Damaged { .. }) => Point::default(),
                 other => other?,
             };
-            (self.oldest, seen) = (now.head.oldest_point, now);
+            self.oldest = now.head.oldest_point;
+            seen = now;
         }
         problems.retain_mut(|problem| {
             let first = match problem.series {
@@ -435,7 +437,8 @@ impl Verifier<'_> {
             self.find_first_good().await?;
         }
         if let Some((point, notes)) = last_good {
-            (self.found.last_good, self.found.notes) = (Some(point), notes);
+            self.found.last_good = Some(point);
+            self.found.notes = notes;
         }
         Ok(Some(self.found))
     }

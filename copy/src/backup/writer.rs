@@ -197,7 +197,8 @@ impl BackupWriter {
             .retain(|(series, number)| is_current(series, *number));
         self.unmerged
             .retain(|series, small| is_current(series, small.end));
-        (self.unchecked, self.may_have_leftovers) = (false, false);
+        self.unchecked = false;
+        self.may_have_leftovers = false;
         if notes.unused_file.is_some() {
             self.unused = OnceCell::new();
         }
@@ -212,7 +213,8 @@ impl BackupWriter {
     /// # Errors
     /// As for [`Self::open`].
     pub async fn reload(&mut self) -> Result<()> {
-        (self.unchecked, self.may_have_leftovers) = (true, true);
+        self.unchecked = true;
+        self.may_have_leftovers = true;
         let found = Backup::find(self.backup.store.clone()).await?;
         let known = self.backup.head.newest_point;
         // The kernel locks a directory and not its path, where a file system may have been mounted
@@ -235,7 +237,8 @@ impl BackupWriter {
         let Backup { store, head, .. } = &self.backup;
         let backup = load(store.clone(), &head.cluster, head.cluster_id).await?;
         if backup.head.newest_point != known || is_other {
-            (self.unused, self.unmerged) = (OnceCell::new(), BTreeMap::new());
+            self.unused = OnceCell::new();
+            self.unmerged = BTreeMap::new();
             (self.previous, self.previous_notes) = newest_of(&backup).await?;
             self.first_files.lock().clear();
             self.damaged.lock().clear();

@@ -82,7 +82,8 @@ impl SealedPoint {
         let block = STANDARD.decode(self.sealed).map_err(|_| damaged())?;
         let text = unpack(cipher.open(name, block.into(), associated)?).ok_or_else(damaged)?;
         let mut hidden: Hidden = serde_json::from_slice(&text).map_err(|_| damaged())?;
-        (point.groups, point.access) = (hidden.groups, hidden.access);
+        point.groups = hidden.groups;
+        point.access = hidden.access;
         for (reason, whole) in reasons(point).zip(hidden.incomplete) {
             *reason = whole;
         }

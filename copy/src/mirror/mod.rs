@@ -212,7 +212,8 @@ impl Mirror {
             result.add(lack);
         }
         self.route.source.record(Some(&result));
-        (round.lacks, round.missed) = (result.lacks, result.missed);
+        round.lacks = result.lacks;
+        round.missed = result.missed;
         Ok(round)
     }
 

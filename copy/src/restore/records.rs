@@ -85,7 +85,8 @@ impl PlannedTopic {
             }
         }
         restore.copy.finish(&self.point.partitions).await?;
-        (self.copy, self.oldest_us) = (Some(restore.copy.id()), restore.oldest_us);
+        self.copy = Some(restore.copy.id());
+        self.oldest_us = restore.oldest_us;
         self.is_complete &= lacks.is_empty();
         Ok(lacks)
     }

@@ -122,7 +122,8 @@ impl Reading<'_> {
         point.positions.clone_from(&wanted.positions);
         point.incomplete = match result {
             Ok(()) => {
-                (point.term, point.read_us) = (wanted.term, self.round_us);
+                point.term = wanted.term;
+                point.read_us = self.round_us;
                 None
             }
             Err(Unfinished::Failed(why)) => Some(why),
@@ -138,7 +139,8 @@ impl Reading<'_> {
     async fn read(&mut self, wanted: &PartitionPoint) -> Result<(), Unfinished> {
         let is_new = self.held.read_us == 0 && self.held.end == Offset::ZERO;
         if is_new {
-            (self.held.start, self.held.end) = (wanted.start, wanted.start);
+            self.held.start = wanted.start;
+            self.held.end = wanted.start;
         }
         self.check_history(wanted).await?;
         self.delete_below(wanted.start).await?;

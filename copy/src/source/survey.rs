@@ -207,7 +207,9 @@ fn partition(
         (Err(error), _) | (_, Err(error)) => point.incomplete = Some(error.to_string()),
         (Ok(earlier), Ok(state)) => {
             if let Some((state, _)) = state {
-                (point.start, point.end, point.term) = (state.log_start, state.end, state.term);
+                point.start = state.log_start;
+                point.end = state.end;
+                point.term = state.term;
             }
             let positions = earlier.into_iter().flat_map(|(state, _)| state.positions);
             let positions = positions.map(|(group, position)| PositionPoint::of(group, &position));

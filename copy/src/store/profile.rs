@@ -96,7 +96,8 @@ fn section(text: &str, name: &str) -> BTreeMap<String, String> {
         if let Some((header, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             let header = header.trim();
             let header = header.strip_prefix("profile ").unwrap_or(header);
-            (inside, parent) = (header.trim().trim_matches('"') == name, None);
+            inside = header.trim().trim_matches('"') == name;
+            parent = None;
         } else if let Some((setting, value)) = line.split_once('=')
             && inside
             && !line.starts_with(['#', ';'])

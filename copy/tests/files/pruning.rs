@@ -43,7 +43,8 @@ async fn point_from_the_future_neither_ages_nor_keeps_others() {
     let mut add_at = async |finished_us| {
         end += 1;
         let mut point = round(&writer, 0, end, 10).await;
-        (point.time_us, point.finished_us) = (finished_us, finished_us);
+        point.time_us = finished_us;
+        point.finished_us = finished_us;
         writer.commit(point).await.unwrap();
     };
     for finished_us in [
@@ -74,7 +75,8 @@ async fn files_are_followed_beyond_one_window_of_points() {
     let mut writer = writer(dir.path()).await;
     let mut point = round(&writer, 0, 1, 10).await;
     let mut wide = point.topics[0].clone();
-    (wide.id, wide.files) = (TopicId::new(10), Default::default());
+    wide.id = TopicId::new(10);
+    wide.files = Default::default();
     wide.partitions = vec![Default::default(); 65_536];
     point.topics.push(wide);
     writer.commit(point).await.unwrap();

@@ -135,7 +135,8 @@ impl JwtVerifier {
                     tracing::info!(keys = keys.len(), "loaded the keys for JWTs");
                     *self.keys.write() = keys;
                     self.reloaded.send_replace(());
-                    (loaded, refusal) = (version, None);
+                    loaded = version;
+                    refusal = None;
                 }
                 Err(error) if refusal.as_ref() == Some(&error) => {}
                 Err(error) => {

@@ -121,7 +121,9 @@ impl LoadedTokens {
         match load(path, &|name| host.named(name)) {
             Ok((callers, version)) => {
                 tracing::info!(tokens = callers.len(), "reloaded the token file");
-                (self.callers, self.version, self.refusal) = (callers, version, None);
+                self.callers = callers;
+                self.version = version;
+                self.refusal = None;
             }
             Err(error) => {
                 // A file that other users can access grants nothing, but a token that was removed

@@ -182,7 +182,8 @@ mod tests {
             for (at, connections) in samples {
                 let mut rates = ClusterRates::default();
                 let own = rates.principals.entry("client/a".to_owned()).or_default();
-                (own.connections, own.is_listed) = (*connections, true);
+                own.connections = *connections;
+                own.is_listed = true;
                 hour.push(*at, &rates);
             }
             hour.push(900, &ClusterRates::default());

@@ -232,7 +232,8 @@ mod tests {
             let clients = |published| {
                 let (mut clients, mut own) = (PeerClients::default(), PrincipalCounters::default());
                 own.principal = Text::clipped("client/a");
-                (own.connections, own.published) = (1, published);
+                own.connections = 1;
+                own.published = published;
                 clients.principals = Bounded::clipped([own]);
                 clients
             };

@@ -99,7 +99,8 @@ impl StreamPace {
 
     /// Stops throttling. Returns the bytes that were not charged yet.
     pub(crate) fn cancel(&mut self) -> u64 {
-        (self.turns, self.delay) = (None, None);
+        self.turns = None;
+        self.delay = None;
         std::mem::take(&mut self.owed)
     }
 

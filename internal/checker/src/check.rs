@@ -344,7 +344,8 @@ mod tests {
         log.swap(1, 2);
         log[1].position.offset = 1;
         log[2].position.offset = 2;
-        (log[1].time, log[2].time) = (101, 102);
+        log[1].time = 101;
+        log[2].time = 102;
         assert_eq!(found(&history, &log, 3), "I1 I1 I6");
         let (history, mut log, _) = example();
         log[1].content = Content::of(b"other");

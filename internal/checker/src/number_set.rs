@@ -82,7 +82,8 @@ impl NumberSet {
         }
         // Messages with keys mostly arrive out of sequence, so the limit is looked up only once a
         // successor follows.
-        (self.growing, self.limit) = (after..after, after);
+        self.growing = after..after;
+        self.limit = after;
         let before = self.rest.len();
         self.rest.insert(Offset::new(number), Offset::new(after));
         self.rest.len() > before

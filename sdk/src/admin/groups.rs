@@ -252,7 +252,8 @@ impl Admin {
             if !link.knows_failing_jobs && part.members.len() == PAGE {
                 missing = Some(earlier_version(link, "lists only 1,024 members of a group"));
             }
-            (found.created, found.settings) = (part.created, part.settings);
+            found.created = part.created;
+            found.settings = part.settings;
             found.partitions.extend(part.partitions);
             for member in part.members {
                 let connected = member.connected;

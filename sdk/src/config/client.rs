@@ -310,7 +310,8 @@ impl ClientOptions {
             "cert_file" | "cert_pem" => self.cert = Some(source),
             _ => self.key = Some(source),
         }
-        (self.identity_origin, self.known_cluster_id) = (None, None);
+        self.identity_origin = None;
+        self.known_cluster_id = None;
     }
 }
 

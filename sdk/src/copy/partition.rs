@@ -223,7 +223,8 @@ impl StoredPartition {
                 Ok(None) => {}
                 Err(error) => match error.offsets() {
                     Some((start, _)) if start > from => {
-                        (from, log_start) = (start.min(until), start)
+                        from = start.min(until);
+                        log_start = start;
                     }
                     _ => return Err(error),
                 },

@@ -334,7 +334,8 @@ impl CopyWindow {
     /// end, so they are all repeated.
     fn resume_at(&mut self, end: Offset) -> Result<()> {
         let Some(stored) = self.stored else {
-            (self.stored, self.end) = (Some(end), end);
+            self.stored = Some(end);
+            self.end = end;
             return Ok(());
         };
         let mut items = self.sent.iter().chain(&self.unsent);
@@ -353,7 +354,8 @@ impl CopyWindow {
             item.expected = item.expected.max(end);
         }
         self.unsent_bytes = self.unsent.iter().map(CopyItem::bytes).sum();
-        (self.stored, self.sent_bytes) = (Some(end), 0);
+        self.stored = Some(end);
+        self.sent_bytes = 0;
         Ok(())
     }
 }

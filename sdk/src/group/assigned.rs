@@ -162,7 +162,8 @@ impl Assigned {
     pub(super) fn connect(&self, broker: BrokerId, knows_failing_jobs: bool, rtt: Duration) {
         let mut state = self.state.lock();
         let session = state.brokers.entry(broker).or_default();
-        (session.knows_failing_jobs, session.rtt) = (knows_failing_jobs, rtt);
+        session.knows_failing_jobs = knows_failing_jobs;
+        session.rtt = rtt;
         session.fetch.connect();
         // The broker assigns again on this stream whatever the member has given up.
         session.expired = false;

@@ -49,7 +49,8 @@ pub(super) struct CircuitBreaker {
 impl CircuitBreaker {
     /// The application was able to handle a record.
     pub(super) fn succeeded(&mut self) {
-        (self.failures, self.retries) = (0, 0);
+        self.failures = 0;
+        self.retries = 0;
     }
 
     /// `is_cheap`: this was a first attempt, and a trial with such a record costs it little.

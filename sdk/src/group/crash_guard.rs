@@ -85,7 +85,8 @@ impl CrashGuard {
     /// A broker has named suspects, for which the application may wait this long.
     pub(super) fn allow(&mut self, now: Duration, time: Duration) {
         if now >= self.held.0 + SPENT_MEMORY {
-            (self.allowed, self.spent) = (Duration::ZERO, Duration::ZERO);
+            self.allowed = Duration::ZERO;
+            self.spent = Duration::ZERO;
         }
         self.allowed = self.allowed.max(time);
     }
@@ -176,7 +177,8 @@ impl CrashGuard {
     }
 
     fn give_up(&mut self) {
-        (self.first_left, self.spent) = (0, self.spent.max(self.allowed));
+        self.first_left = 0;
+        self.spent = self.spent.max(self.allowed);
     }
 
     /// Announces the only record that is in flight, or is about to be.

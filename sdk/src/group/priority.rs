@@ -70,7 +70,8 @@ impl TopicPriority {
 
     /// Counts a delivery from the topic at this position. Returns the number of the record, from 1.
     pub(super) fn delivered(&mut self, position: usize) -> u64 {
-        (self.last, self.waits_until) = (position, None);
+        self.last = position;
+        self.waits_until = None;
         self.turn += 1;
         self.turn
     }

@@ -231,7 +231,8 @@ impl StallDetector {
             return Duration::MAX;
         };
         if self.answers != answers || self.since.is_zero() {
-            (self.answers, self.since) = (answers, now);
+            self.answers = answers;
+            self.since = now;
         }
         if now.saturating_sub(self.since) >= ANSWER_WAIT {
             if now >= lane.throttled_until() {

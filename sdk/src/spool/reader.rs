@@ -61,7 +61,9 @@ impl SpoolReader {
             .saturating_sub(1);
         for file in files.iter().skip(start).filter(|file| file.first >= first) {
             if file.first != self.at.file {
-                (self.at.file, self.at.position, self.scanner) = (file.first, 0, None);
+                self.at.file = file.first;
+                self.at.position = 0;
+                self.scanner = None;
             }
             let read = self.read_in(*file);
             let failed = |error| {

@@ -117,7 +117,8 @@ impl SpoolRouter {
             if first > next {
                 // Missing messages get a chunk of their own, so that they are counted exactly.
                 if next == from {
-                    (draft.chunk.damaged, next) = (true, first);
+                    draft.chunk.damaged = true;
+                    next = first;
                 }
                 break;
             }
@@ -129,7 +130,8 @@ impl SpoolRouter {
                     self.route(&mut draft, number, record, frame.partition)
                 }
             })?;
-            (next, bytes) = (frame.end(), bytes + frame.batch.len());
+            next = frame.end();
+            bytes = bytes + frame.batch.len();
         }
         for (partition, batch) in draft.open {
             draft.chunk.batches.extend(self.seal(partition, batch));

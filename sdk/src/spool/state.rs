@@ -111,7 +111,8 @@ impl SpoolState {
     /// it asks the partitions for the positions, and learns again which messages they do not
     /// accept.
     pub(super) fn shortened(mut self) -> Self {
-        (self.skipped, self.obstacle) = (BTreeSet::new(), None);
+        self.skipped = BTreeSet::new();
+        self.obstacle = None;
         if let Some(binding) = &mut self.binding {
             binding.positions.clear();
         }

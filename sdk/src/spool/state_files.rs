@@ -123,6 +123,7 @@ pub(super) fn resumed_state(
     if let Some(epoch) = state.epochs.last_mut().filter(|_| state.sending) {
         epoch.sent_below = contents.end;
     }
-    (state.sending, state.obstacle) = (false, None);
+    state.sending = false;
+    state.obstacle = None;
     Ok(state)
 }

@@ -241,7 +241,8 @@ impl SpoolStore {
         if let Err(cause) = self.directory.files.sync_names() {
             return Err(self.fail(&cause));
         }
-        (self.newest, self.flushed_len) = (Some(created), 0);
+        self.newest = Some(created);
+        self.flushed_len = 0;
         self.ledger.send_modify(|ledger| ledger.files.push(file));
         Ok(file)
     }

@@ -322,8 +322,10 @@ impl FakeCluster {
     /// Makes the log forget all producers so far. With `names_taken`, those with a name have a
     /// successor.
     pub(crate) fn forget_producers(&self, names_taken: bool) {
-        self.shared
-            .change(|state| (state.forgotten, state.names_taken) = (state.producers, names_taken));
+        self.shared.change(|state| {
+            state.forgotten = state.producers;
+            state.names_taken = names_taken;
+        });
     }
 
     /// Makes a broker name another one as the leader.

@@ -116,7 +116,9 @@ impl IdFiles {
         self.directory.write_start(start)?;
         let mut requests = self.requests.lock();
         requests.tables = Arc::new(IdTables::new(start, Vec::new()));
-        (requests.start, requests.new, requests.damage) = (start, None, None);
+        requests.start = start;
+        requests.new = None;
+        requests.damage = None;
         Ok(())
     }
 

@@ -169,7 +169,9 @@ impl StateLog {
         if self.end > long.max(compact.saturating_mul(4)) {
             match rewrite(&*self.storage, &self.path, &self.states) {
                 Ok((file, end)) => {
-                    (self.file, self.end, self.durable) = (file, end, end);
+                    self.file = file;
+                    self.end = end;
+                    self.durable = end;
                     return Ok(());
                 }
                 Err(Fault::Temporary { .. }) => {}

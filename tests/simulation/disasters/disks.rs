@@ -86,7 +86,10 @@ pub(super) const ALL: &[Scenario] = &[
             Start(2),
         ],
     )
-    .with(|plan| (plan.partitions, plan.pace) = (1, 10)),
+    .with(|plan| {
+        plan.partitions = 1;
+        plan.pace = 10;
+    }),
     scenario(
         "iggy-4135",
         3,

@@ -54,7 +54,8 @@ impl Scenario {
 }
 
 fn replace_brokers(plan: &mut Plan) {
-    (plan.spares, plan.tasks) = (1, &[Task::Exchange]);
+    plan.spares = 1;
+    plan.tasks = &[Task::Exchange];
 }
 
 fn recreate_topics(plan: &mut Plan) {

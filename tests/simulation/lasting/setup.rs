@@ -162,14 +162,19 @@ impl Setup {
 
 /// Makes the workload light, and gives every partition a majority without the victim.
 pub(crate) fn prepare(plan: &mut Plan) {
-    (plan.replicas, plan.spares, plan.tasks, plan.flushed) = (3, 0, &[], true);
-    (plan.producers, plan.pace) = (2, 200);
+    plan.replicas = 3;
+    plan.spares = 0;
+    plan.tasks = &[];
+    plan.flushed = true;
+    plan.producers = 2;
+    plan.pace = 200;
     // With two zones, one has two replicas of each partition.
     if plan.zones > 0 {
         plan.zones = 3;
     }
     // The replicas come from a fourth broker.
     if Kind::of(plan.seed) == Kind::SlowMove {
-        (plan.brokers, plan.zones) = (plan.brokers.max(4), 0);
+        plan.brokers = plan.brokers.max(4);
+        plan.zones = 0;
     }
 }

@@ -17,7 +17,8 @@ const SKIPPED_MAX: u64 = 1 << 26;
 fn check_range(settle: &Settle, reach: Offset, high_watermark: Offset) -> Result<(), &'static str> {
     let (mut last, mut settled) = (Offset::ZERO, 0);
     for (from, to) in offset_ranges(settle.from, &settle.settled) {
-        (last, settled) = (to, settled + to.distance_from(from.max(reach)));
+        last = to;
+        settled = settled + to.distance_from(from.max(reach));
     }
     let failed = settle.failed.iter().map(|failed| failed.offset.next());
     let last = failed.fold(last, Offset::max);

@@ -85,8 +85,10 @@ impl MemberLoad {
     pub(super) fn add_lease(&mut self, lease: u64, key: PartitionKey, records: u64, alone: bool) {
         self.leased += records;
         self.lease_count += 1;
-        (self.reading, self.alone) = (true, alone);
-        (self.last, self.last_lease) = (key, lease);
+        self.reading = true;
+        self.alone = alone;
+        self.last = key;
+        self.last_lease = lease;
     }
 
     /// Completes the read of a lease: `bytes` were sent, and `unsent` records were not.
@@ -102,7 +104,8 @@ impl MemberLoad {
         self.bytes = self.bytes.saturating_sub(bytes);
         self.leased = self.leased.saturating_sub(records);
         if self.leased == 0 {
-            (self.bytes, self.alone) = (0, false);
+            self.bytes = 0;
+            self.alone = false;
         }
     }
 }

@@ -257,7 +257,8 @@ impl World {
         }
         if now >= self.clients[at].valid_until {
             let client = &mut self.clients[at];
-            (client.held, client.done) = (BTreeSet::new(), BTreeSet::new());
+            client.held = BTreeSet::new();
+            client.done = BTreeSet::new();
             client.handed_on.clear();
             client.unconfirmed.clear();
             // A member that has given up its records joins again.

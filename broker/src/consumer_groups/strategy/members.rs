@@ -163,7 +163,8 @@ impl Members {
     /// its application has crashed.
     pub(crate) fn will_not_return(&mut self, stream: StreamNumber, aborted: bool) {
         if let Some(member) = self.of_mut(stream) {
-            (member.joining.stays, member.aborted) = (false, aborted);
+            member.joining.stays = false;
+            member.aborted = aborted;
         }
     }
 
@@ -201,7 +202,8 @@ impl Members {
     pub(crate) fn closed(&mut self, stream: StreamNumber, finished: bool) -> Option<MemberId> {
         let id = self.streams.remove(&stream)?;
         let member = self.by_id.get_mut(&id)?;
-        (member.stream, member.finished) = (None, finished);
+        member.stream = None;
+        member.finished = finished;
         if !finished || member.joining.stays {
             return None;
         }

@@ -50,7 +50,8 @@ mod tests {
             now = due.max(now);
             let left = remainder_to_persist(now, end, stored).unwrap();
             notes.push(left.as_millis());
-            (stored, end) = (left, now + left);
+            stored = left;
+            end = now + left;
         }
         assert_eq!(notes, [15_000, 7_500, 3_750, 1_875]);
         assert_eq!(end, session);

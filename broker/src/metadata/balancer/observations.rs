@@ -179,7 +179,8 @@ impl Observations {
                 traffic
                     .appending
                     .record(*id, now, led.written, 2 * times.round);
-                (traffic.copied, traffic.reported) = (led.copied, now);
+                traffic.copied = led.copied;
+                traffic.reported = now;
             }
         }
         self.traffic

@@ -105,7 +105,8 @@ impl Placement {
     /// Continues with the topic that has these partitions.
     pub(in crate::metadata) fn begin_topic(&mut self, partitions: &[Assignment]) {
         for candidate in self.candidates.values_mut() {
-            (candidate.replicas.topic, candidate.leads.topic) = (0, 0);
+            candidate.replicas.topic = 0;
+            candidate.leads.topic = 0;
         }
         for assignment in partitions.iter().filter(|_| self.spreads) {
             for (rank, held) in assignment.planned().iter().enumerate() {

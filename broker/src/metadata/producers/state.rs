@@ -309,7 +309,8 @@ impl ProducerIds {
         if let Some(owned) = self.named.get_mut(&owner)
             && let Some(stored) = owned.names.get_mut(name)
         {
-            (owned.principal, stored.opened_us) = (principal, now_us);
+            owned.principal = principal;
+            stored.opened_us = now_us;
         } else {
             unreachable!("the name was claimed");
         }

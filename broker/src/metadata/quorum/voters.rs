@@ -123,7 +123,8 @@ pub(crate) async fn maintain_voters(
                 topology.brokers != known.brokers || topology.zones != known.zones
             });
             if let Ok(Ok(topology)) = timeout(pause, changed).await {
-                (known, quick_checks) = (Arc::clone(&topology), QUICK_CHECKS);
+                known = Arc::clone(&topology);
+                quick_checks = QUICK_CHECKS;
             }
             check_membership(&proposer, &mut absences, clock.monotonic()).await;
         }

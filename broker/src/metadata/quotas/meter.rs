@@ -259,7 +259,8 @@ impl StorageMeter {
             info.pattern = Text::clipped(pattern);
             info.limits = metered.quota.limits;
             info.bytes = metered.account.stored();
-            (info.topics, info.partitions) = (metered.quota.topics, metered.quota.partitions);
+            info.topics = metered.quota.topics;
+            info.partitions = metered.quota.partitions;
             info
         });
         infos.collect()

@@ -191,7 +191,8 @@ impl<K: Ord, V> SharedMap<K, Arc<V>> {
                 // Both sides reach a shared chunk in the same step, because it begins with the same
                 // key.
                 _ if ptr::eq(old, new) => {
-                    (old, new) = (&[], &[]);
+                    old = &[];
+                    new = &[];
                     continue;
                 }
                 (Some((old_key, _)), Some((new_key, _))) => old_key.cmp(new_key),

@@ -444,7 +444,8 @@ fn quotas_have_stable_bytes() {
 fn topic_quotas_have_stable_bytes_and_need_level_4() {
     let command = Command::TopicQuota(quota("o*", |quota| {
         quota.bytes = Some(100 << 30);
-        (quota.partitions, quota.min_replicas) = (Some(200), Some(3));
+        quota.partitions = Some(200);
+        quota.min_replicas = Some(3);
     }));
     let logged = logged(60, command.clone());
     let bytes = LoggedCommand::encode(logged.command_id, &logged.command);

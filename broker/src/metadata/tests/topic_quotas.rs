@@ -155,7 +155,8 @@ fn topic_gets_no_fewer_replicas_than_its_quota_requires() {
 fn copy_counts_against_its_quota_and_is_not_refused() {
     let mut cluster = Cluster::of(1);
     cluster.limit("*", |quota| {
-        (quota.partitions, quota.min_replicas) = (Some(2), Some(3))
+        quota.partitions = Some(2);
+        quota.min_replicas = Some(3);
     });
     let (source, topic) = (TopicId::new(999), Box::new(cluster.creation("copy", 3, 1)));
     cluster

@@ -206,7 +206,8 @@ impl State {
             }
             let before = &topic;
             let mut topic = Topic::clone(before);
-            (topic.epoch, topic.settings) = (epoch, settings);
+            topic.epoch = epoch;
+            topic.settings = settings;
             for (number, assignment) in topic.partitions.iter_mut().enumerate() {
                 if let Some(moving) = moves.get(&number) {
                     assignment.moving = Some(moving.clone());

@@ -111,7 +111,8 @@ impl FiledIds {
         }
         let shared = Arc::clone(&self.shared);
         files.on_change(Arc::new(move || shared.resume()));
-        (self.adding, self.forgotten) = (None, Offset::ZERO);
+        self.adding = None;
+        self.forgotten = Offset::ZERO;
         self.adopt(files.tables(), window);
         self.files = Some((files, Arc::clone(log.storage())));
         Ok(())

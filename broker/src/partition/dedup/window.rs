@@ -399,10 +399,8 @@ impl IdWindow {
                 IdPosition { offset, term, time },
                 self.ids.range(from..to).map(id_of),
             );
-            (end, from) = (
-                Offset::new(offset.get().saturating_add(run.count.into())),
-                to,
-            );
+            end = Offset::new(offset.get().saturating_add(run.count.into()));
+            from = to;
         }
         (new, end)
     }

@@ -431,7 +431,8 @@ impl<M: StateMachine> IoScheduler<M> {
     fn give_up(&self, files: &GroupFiles, poison: Poison) {
         self.fail(poison);
         let mut queue = files.queue.lock();
-        (queue.running, queue.close) = (false, None);
+        queue.running = false;
+        queue.close = None;
     }
 
     fn next_step(&self, files: &GroupFiles) -> Option<IoStep> {
@@ -535,7 +536,8 @@ impl<M: StateMachine> IoScheduler<M> {
             Err(WriteError::Temporary { path, source }) => {
                 let mut queue = files.queue.lock();
                 queue.writes.push_front(job);
-                (queue.running, queue.full) = (false, true);
+                queue.running = false;
+                queue.full = true;
                 // A group closes without waiting for space: the writes that are lost were never
                 // acknowledged.
                 queue.close = None;

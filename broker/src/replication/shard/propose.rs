@@ -129,7 +129,8 @@ impl<M: StateMachine> Replica<M> {
                         Some(reply) if at_once => early.push((slot.index, reply, responder)),
                         reply => self.tickets.add(slot.index, reply, responder),
                     }
-                    (slot.index, slot.next_offset) = (slot.index.next(), entry.batch.next_offset());
+                    slot.index = slot.index.next();
+                    slot.next_offset = entry.batch.next_offset();
                     slot.append_time = slot.append_time.max(entry.batch.append_time());
                     entries.push(self.stage(entry)?);
                 }

@@ -67,7 +67,8 @@ impl<M: StateMachine> Replica<M> {
         if let Some((state, paused)) = muted {
             let progress = self.raw.raft.mut_prs().get_mut(message.from.get());
             let progress = progress.expect("the reply to a heartbeat removes no member");
-            (progress.state, progress.paused) = (state, paused);
+            progress.state = state;
+            progress.paused = paused;
         }
         if led && !self.leads_as_announced() {
             // From here on, the entry that is committed at an index may be another leader's.

@@ -307,7 +307,8 @@ impl Iterator for ChunkPositions<'_> {
                 self.at = Some(at.saturating_add(SNAPSHOT_CHUNK_BYTES_MAX as u64));
                 return Some((self.file, at));
             }
-            (self.file, self.at) = (self.file + 1, None);
+            self.file = self.file + 1;
+            self.at = None;
         }
     }
 }

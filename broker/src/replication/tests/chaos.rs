@@ -104,7 +104,9 @@ fn a_dead_disk_is_replaced_under_faults() {
 fn duplicated_messages_do_no_harm_during_transfers() {
     let total = run("unruly", 120, 1200, |seed| {
         let mut sim = Sim::with_tail(seed, &VOTERS, if seed % 3 == 0 { 0 } else { 1 << 20 });
-        (sim.reordering, sim.transferring, sim.trimming) = (true, true, seed % 2 == 0);
+        sim.reordering = true;
+        sim.transferring = true;
+        sim.trimming = seed % 2 == 0;
         sim
     });
     assert!(total.transfers > 0 && total.duplicated > 0);
@@ -115,7 +117,8 @@ fn duplicated_messages_do_no_harm_during_transfers() {
 fn five_voters_agree() {
     let total = run("five", 40, 1500, |seed| {
         let mut sim = Sim::new(seed, &[1, 2, 3, 4, 5]);
-        (sim.transferring, sim.trimming) = (true, true);
+        sim.transferring = true;
+        sim.trimming = true;
         sim
     });
     assert!(total.ahead > 0 && total.acked > 0);
@@ -127,7 +130,9 @@ fn five_voters_agree() {
 fn reads_are_never_stale_when_leaders_change() {
     let total = run("reads", 120, 1500, |seed| {
         let mut sim = Sim::with_tail(seed, &VOTERS, if seed % 3 == 0 { 0 } else { 1 << 20 });
-        (sim.reading, sim.transferring, sim.reordering) = (true, true, seed % 2 == 0);
+        sim.reading = true;
+        sim.transferring = true;
+        sim.reordering = seed % 2 == 0;
         sim.isolating = seed % 4 < 2;
         sim
     });

@@ -14,7 +14,8 @@ impl Sim {
     /// their logs and states.
     pub(super) fn converge(&mut self) {
         self.reordering = false;
-        (self.isolating, self.silent) = (false, None);
+        self.isolating = false;
+        self.silent = None;
         for _ in 0..300 {
             self.round();
             if self.settled() {

@@ -308,7 +308,8 @@ fn follower_is_enrolled_only_while_its_leader_leads() {
             disturb(&mut brokers, &mut rng);
             brokers.run(1);
         }
-        (brokers.cuts, brokers.loses_frames) = (Vec::new(), false);
+        brokers.cuts = Vec::new();
+        brokers.loses_frames = false;
         VOTERS.into_iter().for_each(|id| brokers.sim.restart(id));
         brokers.run(2 * SETTLING);
         assert_eq!(brokers.enrolled(), VOTERS, "seed {seed}");
@@ -329,7 +330,10 @@ fn disturb(brokers: &mut Brokers, rng: &mut Rng) {
             let transfer = Input::Request(GroupRequest::Transfer { group, to });
             brokers.sim.feed(leader, vec![transfer]);
         }
-        12..50 => (brokers.cuts, brokers.loses_frames) = (Vec::new(), false),
+        12..50 => {
+            brokers.cuts = Vec::new();
+            brokers.loses_frames = false;
+        }
         50..150 => brokers.sim.restart(id),
         _ => {}
     }

@@ -194,7 +194,10 @@ impl QuietRun {
             8 | 9 => self.sim.read_somewhere(),
             10 | 11 => self.sim.silent = Some(id),
             12 | 13 => self.one_way_cut = Some((id, other)),
-            14..26 => (self.sim.silent, self.one_way_cut) = (None, None),
+            14..26 => {
+                self.sim.silent = None;
+                self.one_way_cut = None;
+            }
             26 => self.sim.crash(id),
             27 => self.sim.hang_up(id),
             28 => {

@@ -269,7 +269,9 @@ impl StateMachine for TestMachine {
             return Ok(());
         }
         let number = |at: usize| u64::from_le_bytes(state[at..at + 8].try_into().unwrap());
-        (self.hash, self.count, self.applied) = (number(0), number(8), LogIndex::new(number(16)));
+        self.hash = number(0);
+        self.count = number(8);
+        self.applied = LogIndex::new(number(16));
         Ok(())
     }
 }

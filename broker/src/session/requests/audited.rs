@@ -93,13 +93,15 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
                 (false, true) => "certificate.ban".clone_into(name),
                 (false, false) => {}
             }
-            (*on, *detail) = (wanted.principal.to_string(), wanted.serial.to_string());
+            *on = wanted.principal.to_string();
+            *detail = wanted.serial.to_string();
         }
         ClientRequest::ChangeQuota(wanted, _) => {
             if wanted.remove {
                 "quota.remove".clone_into(name);
             }
-            (*on, *detail) = (wanted.principals.to_string(), quotas::limits(wanted));
+            *on = wanted.principals.to_string();
+            *detail = quotas::limits(wanted);
         }
         ClientRequest::ChangeBalancing(wanted, _) => describe_balancing(wanted, &mut action),
         _ => describe_token(request, &mut action),
@@ -150,7 +152,8 @@ fn describe_token(request: &ClientRequest, action: &mut AuditedAction) {
         }
         ClientRequest::WithdrawGatewayToken(wanted, _) => *detail = wanted.id.to_string(),
         ClientRequest::RestoreRevocation(wanted, _) => {
-            (*on, *detail) = (wanted.principal.to_string(), wanted.serial.to_string());
+            *on = wanted.principal.to_string();
+            *detail = wanted.serial.to_string();
         }
         _ => {}
     }

@@ -121,7 +121,8 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let mut options = RestoreOptions::default();
     options.topics = patterns(&arguments.topics)?;
     options.rename.clone_from(&arguments.rename);
-    (options.allow_empty, options.rules) = (arguments.allow_empty, arguments.rules);
+    options.allow_empty = arguments.allow_empty;
+    options.rules = arguments.rules;
     options.skip_existing = arguments.skip_existing;
     options.time = match (arguments.point, arguments.until) {
         (Some(number), _) => RestoreTime::Point(number),

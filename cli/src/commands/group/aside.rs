@@ -54,7 +54,8 @@ async fn pages(
         match page.await {
             Ok(page) => {
                 all.records.extend(page.records);
-                (all.total, all.next) = (page.total, page.next);
+                all.total = page.total;
+                all.next = page.next;
             }
             Err(error) => return Ok((all, Some(error))),
         }

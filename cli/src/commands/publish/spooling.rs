@@ -188,7 +188,8 @@ async fn drain_while_answered(spool: &Spool) {
             return;
         };
         if status.waiting < waiting {
-            (waiting, since) = (status.waiting, clock::now());
+            waiting = status.waiting;
+            since = clock::now();
         }
         let is_offline = status
             .error

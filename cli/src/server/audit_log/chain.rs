@@ -168,7 +168,8 @@ pub(crate) struct ChainCheck {
 impl ChainCheck {
     /// Restarts line numbers at 1.
     pub(crate) const fn begin_file(&mut self) {
-        (self.at, self.whole_at) = (0, 0);
+        self.at = 0;
+        self.whole_at = 0;
     }
 
     /// Checks the next line, without its line break.

@@ -50,8 +50,14 @@ impl OtherBrokers {
     fn note(&mut self, id: BrokerId, reached: Result<(), String>) {
         let known = self.0.entry(id).or_default();
         match reached {
-            Ok(()) => (known.rounds_left, known.failures) = (ROUNDS_TRUSTED, 0),
-            Err(cause) => (known.cause, known.failures) = (cause, known.failures.saturating_add(1)),
+            Ok(()) => {
+                known.rounds_left = ROUNDS_TRUSTED;
+                known.failures = 0;
+            }
+            Err(cause) => {
+                known.cause = cause;
+                known.failures = known.failures.saturating_add(1);
+            }
         }
     }
 

@@ -103,7 +103,8 @@ async fn test(
         let plan = FaultPlan::new(seed, arguments.brokers, load);
         let steps = StepReporter::of_progress(&invocation.output);
         let mut runner = RoundRunner::new(arguments, injector, plan, steps, seed);
-        (runner.other, runner.power) = (other, power);
+        runner.other = other;
+        runner.power = power;
         let result = tokio::select! {
             result = run_rounds(&mut runner, &layout, &mut summary) => result,
             () = stop.requested() => Err(Failure::silent(Exit::Interrupted)),

@@ -28,7 +28,8 @@ impl Assigned {
         let mut state = self.state.lock();
         state.notices = None;
         for owned in state.partitions.values_mut() {
-            (owned.is_noticed, owned.notice) = (false, None);
+            owned.is_noticed = false;
+            owned.notice = None;
         }
         state.brokers.values_mut().for_each(BrokerSession::hurry);
         drop(state);

@@ -45,8 +45,10 @@ impl AssignedState {
 
     /// Notes that the application has what it has waited for.
     pub(super) fn stop_starving(&mut self) {
-        (self.starving, self.is_standby) = (false, false);
-        (self.batch.wanted, self.batch.round) = (0, None);
+        self.starving = false;
+        self.is_standby = false;
+        self.batch.wanted = 0;
+        self.batch.round = None;
     }
 
     /// Notes that a record was delivered. If the application is slow, other members may get the
@@ -85,11 +87,14 @@ impl AssignedState {
             if self.partitions.values().any(|owned| owned.broker == *id) {
                 session.received.window = self.rate.window;
                 let recent = session.received.recent(now);
-                (leaders, all, rtt) = (leaders + 1, all + recent, rtt.max(session.rtt));
+                leaders = leaders + 1;
+                all = all + recent;
+                rtt = rtt.max(session.rtt);
                 sent = sent.or_else(|| (*id == broker).then_some(recent));
             }
         }
-        (self.rate.window, self.collecting.window) = (rtt * ROUND_TRIPS, rtt * ROUND_TRIPS);
+        self.rate.window = rtt * ROUND_TRIPS;
+        self.collecting.window = rtt * ROUND_TRIPS;
         sent.map_or_else(|| ahead.min(1), |sent| share(ahead, leaders, (sent, all)))
     }
 
@@ -109,7 +114,8 @@ impl AssignedState {
             return true;
         };
         if now >= since + OFFER_TIME {
-            (self.offered, self.is_standby) = (None, true);
+            self.offered = None;
+            self.is_standby = true;
             // The batch has to ask for these records again.
             self.batch.round = None;
             self.partitions

@@ -61,7 +61,8 @@ impl AssignedState {
     /// asks for those that no other member wants.
     pub(super) fn stand_by(&mut self, now: Duration) {
         if self.batch.polled > 0 && self.is_work_queue() && !self.starving && self.speed(now) == 0 {
-            (self.starving, self.is_standby) = (true, true);
+            self.starving = true;
+            self.is_standby = true;
             self.batch.wanted = self.batch.polled;
             self.brokers.values_mut().for_each(BrokerSession::hurry);
         }

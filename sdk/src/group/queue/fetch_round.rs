@@ -111,7 +111,8 @@ impl BrokerFetch {
     }
 
     pub(crate) fn disconnect(&mut self) {
-        (self.step, self.is_absent) = (FetchStep::Idle, true);
+        self.step = FetchStep::Idle;
+        self.is_absent = true;
     }
 
     /// Until when a round that ends at `until` waits for this broker. `None` if it does not.

@@ -379,7 +379,9 @@ impl QueuePartition {
         }
         let records = held.len();
         if let Some(leases) = self.members.get_mut(&id) {
-            (leases.has_claimed, leases.known, leases.held) = (true, true, held);
+            leases.has_claimed = true;
+            leases.known = true;
+            leases.held = held;
         }
         self.find_unknown();
         records

@@ -54,7 +54,8 @@ impl QueuePartition {
                 .unwrap_or_default();
             let end = last_heartbeat.max(leases.since) + leases.session;
             if let Some(left) = remainder_to_persist(now, end, leases.session) {
-                (leases.session, leases.since) = (left, now);
+                leases.session = left;
+                leases.since = now;
                 self.changes.push(CursorChange::Hold {
                     member: *id,
                     session_ms: stored_ms(left),
@@ -81,7 +82,9 @@ impl QueuePartition {
             return false;
         };
         leases.session = session;
-        (leases.stored, leases.has_claimed, leases.assigned) = (false, false, None);
+        leases.stored = false;
+        leases.has_claimed = false;
+        leases.assigned = None;
         self.changes.push(CursorChange::Hold {
             member: id,
             session_ms: stored_ms(session),

@@ -35,7 +35,9 @@ pub(super) struct FakeMember {
 
 impl FakeMember {
     pub(super) fn disconnect(&mut self) {
-        (self.leader, self.stream, self.sent) = (0, None, None);
+        self.leader = 0;
+        self.stream = None;
+        self.sent = None;
         self.assignments.clear();
     }
 }

@@ -138,7 +138,8 @@ fn skew(cluster: &ClusterInput, holders: usize, weight: fn(&PartitionInput) -> f
 }
 
 fn lose(cluster: &mut ClusterInput, at: usize) {
-    (cluster.brokers[at].up, cluster.brokers[at].lost) = (false, true);
+    cluster.brokers[at].up = false;
+    cluster.brokers[at].lost = true;
     for partition in &mut cluster.partitions {
         partition.in_sync.retain(|other| *other != at);
     }
@@ -176,7 +177,8 @@ fn steps_begin_above_one_margin_and_end_at_a_lower_one() {
     let moves_with = |more: usize, moving: bool, pinned: bool| {
         let mut uneven = cluster(6, 1, 204);
         uneven.partitions.extend(cluster(3, 1, more).partitions);
-        (uneven.partitions[0].moving, uneven.partitions[0].pinned) = (moving, pinned);
+        uneven.partitions[0].moving = moving;
+        uneven.partitions[0].pinned = pinned;
         moves(&plan(&uneven, ALL).steps)
     };
     assert_eq!(moves_with(6, false, false), 0);
@@ -263,7 +265,8 @@ fn lost_broker_is_replaced_within_its_zone_only() {
 #[test]
 fn replica_that_its_leader_reaches_is_not_lost() {
     let mut cluster = cluster(4, 1, 8);
-    (cluster.brokers[0].up, cluster.brokers[0].lost) = (false, true);
+    cluster.brokers[0].up = false;
+    cluster.brokers[0].lost = true;
     assert_eq!(plan(&cluster, ALL).steps, []);
 }
 

@@ -143,7 +143,9 @@ impl Recovery {
         point: &mut PartitionPoint,
         report: &mut RecoveredPartition,
     ) {
-        (point.start, point.end, point.term) = (summary.start, summary.end, summary.term);
+        point.start = summary.start;
+        point.end = summary.end;
+        point.term = summary.term;
         point.read_us = summary.time.micros().max(1);
         for group in self.survivor.topology().consumer_groups() {
             let position = summary.positions.iter().find(|(id, _)| *id == group.id);

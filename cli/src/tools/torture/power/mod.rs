@@ -120,7 +120,8 @@ impl PowerSupply {
             host::write_boot_id(&self.boot_id, attempt)?;
             self.start(injector, &all).await?;
             topic.count(&mut loss).await?;
-            (self.counts.control_acked, self.counts.control_lost) = (loss.acked, loss.lost);
+            self.counts.control_acked = loss.acked;
+            self.counts.control_lost = loss.lost;
             intact.retain(|id| !loss.brokers.contains(&BrokerId::new(*id)));
             if intact.is_empty() {
                 self.counts.real = true;
