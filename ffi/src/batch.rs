@@ -406,6 +406,6 @@ pub extern "C" fn quorate_batch_advance(batch: *mut quorate_batch_t) -> *const q
 pub extern "C" fn quorate_batch_free(batch: *mut quorate_batch_t) {
     if !batch.is_null() {
         // The function returns nothing, and an invalid handle leaves nothing to free.
-        let _freed = guard(|| BATCHES.remove(batch)).is_ok();
+        let _ = guard(|| BATCHES.remove(batch));
     }
 }

@@ -109,7 +109,7 @@ impl Drop for Client {
             self.executor.spawn(async move {
                 let _thread = thread;
                 // Nothing was sent, so there is nothing to report.
-                let _closed = sdk.close(Duration::ZERO).await.is_ok();
+                let _ = sdk.close(Duration::ZERO).await;
             });
         }
     }

@@ -302,7 +302,7 @@ pub extern "C" fn quorate_completions_cancel(
 pub extern "C" fn quorate_completions_free(completions: *mut quorate_completions_t) {
     if !completions.is_null() {
         // The function returns nothing, and an invalid handle leaves nothing to free.
-        let _freed = guard(|| COMPLETIONS.remove(completions).map(|queue| queue.free())).is_ok();
+        let _ = guard(|| COMPLETIONS.remove(completions).map(|queue| queue.free()));
     }
 }
 

@@ -54,7 +54,7 @@ impl EventFd {
     /// readable already.
     pub(crate) fn set(&self) {
         let writer = self.writer.as_ref().unwrap_or(&self.descriptor);
-        let _readable = rustix::io::write(writer, &1u64.to_ne_bytes()).is_ok();
+        let _ = rustix::io::write(writer, &1u64.to_ne_bytes());
     }
 
     /// Makes the descriptor unreadable. A read that fails or does not fill the buffer has emptied

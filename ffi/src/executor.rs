@@ -210,7 +210,7 @@ impl Drop for Executor {
         let thread = self.thread.lock().take();
         if let Some(thread) = thread.filter(|_| !self.is_library_thread()) {
             // If the thread panicked, the panic was already reported there.
-            let _ended = thread.join().is_ok();
+            let _ = thread.join();
         }
     }
 }

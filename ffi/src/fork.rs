@@ -130,9 +130,9 @@ fn pause(runtime: &Handle) -> mpsc::SyncSender<()> {
     let (arrive, arrived) = mpsc::sync_channel::<()>(1);
     runtime.spawn(async move {
         drop(arrive);
-        let _resumed = resumed.recv().is_err();
+        let _ = resumed.recv();
     });
-    let _in_time = arrived.recv_timeout(PAUSE_WAIT_MAX) != Err(mpsc::RecvTimeoutError::Timeout);
+    let _ = arrived.recv_timeout(PAUSE_WAIT_MAX);
     resume
 }
 

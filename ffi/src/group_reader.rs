@@ -215,7 +215,7 @@ impl GroupReader {
         for batch in returned {
             // A record of a lost partition is delivered to another member, as after any other
             // answer.
-            let _owned = batch.ack().is_ok();
+            let _ = batch.ack();
         }
     }
 

@@ -82,7 +82,7 @@ fn install() {
     INSTALLED.call_once(|| {
         // This fails only if a Rust program links this library and has a subscriber, which then
         // receives the messages.
-        let _ours = tracing::subscriber::set_global_default(LogSubscriber).is_ok();
+        let _ = tracing::subscriber::set_global_default(LogSubscriber);
     });
     tracing::callsite::rebuild_interest_cache();
 }
@@ -146,7 +146,7 @@ fn write(metadata: &Metadata<'_>, line: LogLine) {
         Sink::Stderr => {
             let (level, target) = (metadata.level(), metadata.target());
             // If stderr is closed, the message is lost: there is nowhere else to report that.
-            let _written = writeln!(std::io::stderr(), "{level} {target}: {text}").is_ok();
+            let _ = writeln!(std::io::stderr(), "{level} {target}: {text}");
         }
         Sink::Function(function, context) => {
             let plain = |text: String| CString::new(text.replace('\0', " ")).unwrap_or_default();

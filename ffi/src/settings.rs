@@ -106,7 +106,7 @@ pub extern "C" fn quorate_config_new() -> *mut quorate_config_t {
 pub extern "C" fn quorate_config_free(config: *mut quorate_config_t) {
     if !config.is_null() {
         // The function returns nothing, and an invalid handle leaves nothing to free.
-        let _freed = guard(|| CONFIGS.remove(config)).is_ok();
+        let _ = guard(|| CONFIGS.remove(config));
     }
 }
 

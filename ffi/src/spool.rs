@@ -34,7 +34,7 @@ impl Drop for OpenedSpool {
             self.executor.spawn(async move {
                 let _thread = thread;
                 // The spool logs a failure.
-                let _closed = sdk.close().await.is_ok();
+                let _ = sdk.close().await;
             });
         }
     }

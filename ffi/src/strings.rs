@@ -44,10 +44,9 @@ pub(crate) fn write_json<'a>(
 /// Does not block. Call it from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_string_free(text: *mut c_char) {
-    let _freed = guard(|| {
+    let _ = guard(|| {
         let _no_fork = fork::postpone();
         EXPORTED.lock().remove(&text.addr());
         Ok(())
-    })
-    .is_ok();
+    });
 }

@@ -222,7 +222,7 @@ impl Load {
             stream.flush().await?;
         }
         // Reads the last replies, because closing the connection could lose unpublished messages.
-        let _read = tokio::time::timeout(REST, async {
+        let _ = tokio::time::timeout(REST, async {
             while stream.read(&mut answers).await.is_ok_and(|read| read > 0) {}
         })
         .await;

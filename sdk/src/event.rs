@@ -189,7 +189,7 @@ impl EventBus {
     /// Sends an event to all readers, if there are any.
     pub(crate) fn publish(&self, event: Event) {
         tracing::debug!(?event, "client event");
-        let _listeners = self.sender.send(event).unwrap_or_default();
+        let _ = self.sender.send(event);
     }
 
     pub(crate) fn subscribe(&self) -> Events {

@@ -90,7 +90,7 @@ impl LeaderAttempts {
             let connected = core
                 .executor
                 .timeout(retry.wait(random()), core.pool.connected());
-            let _in_time = connected.await.is_ok();
+            let _ = connected.await;
             return;
         }
         let elsewhere = core.topology.redirect(partition_ref, tried, named);
@@ -183,10 +183,10 @@ impl Core {
                 .executor
                 .timeout(PROBE_LIMIT, core.ask_another(&name, broker));
             // If no broker answers, the next call asks again.
-            let _asked = tokio::select! {
-                asked = asked => asked.is_ok(),
-                () = cancel.cancelled() => false,
-            };
+            tokio::select! {
+                _ = asked => {}
+                () = cancel.cancelled() => {}
+            }
             core.probing.lock().remove(&name);
         });
     }

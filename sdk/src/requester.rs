@@ -160,7 +160,7 @@ impl ReplySubscription {
                     let waits = id_of(&reply).and_then(|id| self.waiting.lock().remove(&id));
                     if let Some(waits) = waits {
                         // The caller may have stopped waiting.
-                        let _left = waits.send(reply).is_err();
+                        let _ = waits.send(reply);
                     }
                 }
                 Err(error) if error.gap().is_some() => {

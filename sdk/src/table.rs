@@ -114,7 +114,7 @@ impl Table {
             .is_err_and(|error| error.code() == ErrorCode::CLOSED)
         {
             // The sender lives as long as the table.
-            let _closed = self.changes.changed().await.is_err();
+            let _ = self.changes.changed().await;
         }
         self.check()
     }

@@ -323,7 +323,7 @@ impl Topology {
                 return found;
             }
             // The removal of the topic is a change too.
-            let _is_removed = change.changed().await.is_err();
+            let _ = change.changed().await;
         }
     }
 

@@ -190,7 +190,7 @@ async fn damage(damage: Damage) {
     let partition = PartitionId::new(0);
     let target = BrokerId::new(victim);
     let transfer = client.admin().transfer("orders", partition, target);
-    let _refused_or_not = transfer.await;
+    let _ = transfer.await;
     let log = eventually("all records can be read", async || {
         let log = read_all(&client, "orders", 0).await.ok()?;
         (log.len() == 100).then_some(log)

@@ -132,7 +132,7 @@ impl ConsumerTask {
                 more = consumer.receive(|_, _| {}) => if !more? { break },
                 _ended = self.all_published.changed() => break,
             }
-            let _ended = tokio::time::timeout(SLOW_PAUSE, self.all_published.changed()).await;
+            let _ = tokio::time::timeout(SLOW_PAUSE, self.all_published.changed()).await;
         }
         consumer.disconnect().await;
         Ok(())

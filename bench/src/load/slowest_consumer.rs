@@ -40,7 +40,7 @@ impl SlowestConsumer {
     pub(crate) async fn reach(&self, count: u64) {
         let mut lowest = self.lowest.subscribe();
         // The sender is part of `self` and outlives the wait.
-        let _reached = lowest.wait_for(|lowest| *lowest >= count).await.is_ok();
+        let _ = lowest.wait_for(|lowest| *lowest >= count).await;
     }
 }
 

@@ -166,7 +166,7 @@ impl Suspended {
 impl Drop for Suspended {
     fn drop(&mut self) {
         // Fails only if the process has ended.
-        let _ended = send(self.0, Signal::CONT).is_err();
+        let _ = send(self.0, Signal::CONT);
     }
 }
 
@@ -192,7 +192,7 @@ pub(crate) fn allow_open_files() {
     // macOS has no hard limit, but refuses a high soft one. If the limit stays too low, opening a
     // socket fails with an error of its own.
     let wanted = maximum.unwrap_or(1 << 20).max(current);
-    let _refused = largest_accepted(wanted, current, set).is_err();
+    let _ = largest_accepted(wanted, current, set);
 }
 
 #[cfg(test)]

@@ -188,7 +188,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         // An error means that the server has already exited.
-        let _ended = self.child.kill().and_then(|()| self.child.wait()).is_ok();
+        let _ = self.child.kill().and_then(|()| self.child.wait());
     }
 }
 

@@ -121,7 +121,7 @@ impl Skeleton {
         let run = tokio::time::timeout(limit, self.measure(params, replicas, subscribed)).await;
         for replica in 0..replicas {
             // A replica that was not started has no log.
-            let _none = std::fs::remove_file(self.log(replica)).is_err();
+            let _ = std::fs::remove_file(self.log(replica));
         }
         run.unwrap_or_else(|_| Err(BenchError::skeleton("no result within the time limit")))
     }

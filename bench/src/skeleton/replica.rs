@@ -189,7 +189,7 @@ fn forward(mut stream: SendStream, tasks: &mut JoinSet<()>) -> mpsc::Sender<Byte
         }
         // Wait until the other side has read the whole stream.
         if stream.finish().is_ok() {
-            let _stopped = stream.stopped().await;
+            let _ = stream.stopped().await;
         }
     });
     queue
@@ -201,7 +201,7 @@ async fn report_batches(mut batches: BatchReader, events: mpsc::Sender<LeaderEve
             return;
         }
     }
-    let _gone = events.send(LeaderEvent::End).await;
+    let _ = events.send(LeaderEvent::End).await;
 }
 
 async fn report_flushed(mut flushed: watch::Receiver<u64>, events: mpsc::Sender<LeaderEvent>) {

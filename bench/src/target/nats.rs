@@ -188,7 +188,7 @@ impl Target for Nats {
 
     async fn disconnect(idle: Client) {
         // A failure does not matter: the connection ends in either case.
-        let _drained = idle.drain().await.is_ok();
+        let _ = idle.drain().await;
     }
 }
 
@@ -219,7 +219,7 @@ impl Publisher for NatsPublisher {
             Self::Single(single) => single.context.client(),
             Self::Batch(batch) => batch.client,
         };
-        let _drained = client.drain().await.is_ok();
+        let _ = client.drain().await;
     }
 }
 
@@ -291,7 +291,7 @@ impl Consumer for NatsConsumer {
             Self::Member(member) => member.client,
         };
         // Draining also sends the acks that wait.
-        let _drained = client.drain().await.is_ok();
+        let _ = client.drain().await;
     }
 }
 

@@ -117,7 +117,7 @@ impl Target for Quorate {
 }
 
 async fn disconnect(client: &Client) {
-    let _answered = tokio::time::timeout(CLOSE_TIMEOUT, client.close(CLOSE_TIMEOUT)).await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, client.close(CLOSE_TIMEOUT)).await;
 }
 
 /// Publishes with tags, so that the client reports outcomes per batch.

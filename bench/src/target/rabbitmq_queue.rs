@@ -40,7 +40,9 @@ pub(crate) struct AmqpClient {
 impl AmqpClient {
     async fn close(self) {
         // A failure does not matter: the connection ends in either case.
-        let _closed = self.channel.close().await.is_ok() && self.connection.close().await.is_ok();
+        if self.channel.close().await.is_ok() {
+            let _ = self.connection.close().await;
+        }
     }
 
     /// The number of messages that no consumer has. Fails if the node does not know the queue.

@@ -249,9 +249,7 @@ impl<'a> WorkerRun<'a> {
             let mut stop = self.stop.subscribe();
             self.publishing.spawn(async move {
                 // The run ends with its time or with the coordinator's instruction.
-                let _ended = tokio::time::timeout(left, stop.wait_for(|stop| *stop))
-                    .await
-                    .is_ok();
+                let _ = tokio::time::timeout(left, stop.wait_for(|stop| *stop)).await;
                 Ok(None)
             });
         }
@@ -283,7 +281,7 @@ impl<'a> WorkerRun<'a> {
         for idle in clients.idle {
             let mut all_published = self.all_published.subscribe();
             self.waiting.spawn(async move {
-                let _ended = all_published.changed().await;
+                let _ = all_published.changed().await;
                 T::disconnect(idle).await;
                 Ok(())
             });

@@ -197,7 +197,7 @@ impl Broker {
     /// recovers the logs that are not closed.
     pub async fn drain(self, deadline: Duration) {
         // The failure is logged.
-        let _failed = self.shut_down(deadline).await.is_err();
+        let _ = self.shut_down(deadline).await;
     }
 
     /// As [`drain`](Self::drain), but tells whether the logs are complete.

@@ -704,7 +704,7 @@ impl Registry {
     /// Enables the retention features that need a feature level once the cluster reaches it.
     pub fn follow_feature_level(&self, level: watch::Receiver<u16>) {
         // The level of a broker has one source.
-        let _known = self.shared.feature_level.set(level);
+        let _ = self.shared.feature_level.set(level);
     }
 
     /// The cluster's feature level; the lowest one until the metadata has started.

@@ -37,9 +37,9 @@ pub(crate) async fn remember(known: &Arc<KnownStarts>, broker: BrokerId, start: 
     let known = Arc::clone(known);
     let note = move || {
         // The connection may have ended meanwhile.
-        let _sent = sender.send(known.note(broker, start)).is_ok();
+        let _ = sender.send(known.note(broker, start));
     };
     volume.submit(IoPool::Flush, Box::new(note));
     // `note` logs a failure, and remembers the start until this broker exits.
-    let _persisted = tokio::time::timeout(PERSIST_TIME_MAX, receiver).await;
+    let _ = tokio::time::timeout(PERSIST_TIME_MAX, receiver).await;
 }

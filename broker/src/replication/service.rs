@@ -339,7 +339,7 @@ impl<M: StateMachine> Replication<M> {
             .io
             .storage()
             .submit(IoPool::Background, Box::new(last));
-        let _written = written.await.is_ok();
+        let _ = written.await;
         self.0.total.close();
         self.0.stop.cancel();
         let mut stopped = self.0.stopped.clone();

@@ -385,7 +385,7 @@ impl Settings {
 /// broker frees its resources immediately.
 pub(crate) async fn disconnect(client: &Client) {
     client.finish_renewal().await;
-    let _answered = tokio::time::timeout(CLOSE_TIMEOUT, client.close(CLOSE_TIMEOUT)).await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, client.close(CLOSE_TIMEOUT)).await;
 }
 
 /// The addresses in the setting `client.servers`.

@@ -348,6 +348,6 @@ pub(crate) fn signal(pid: u32, signal: Signal) {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     if let Some(pid) = pid {
         // Fails only if the process has already exited.
-        let _ended_already = rustix::process::kill_process(pid, signal);
+        let _ = rustix::process::kill_process(pid, signal);
     }
 }

@@ -65,8 +65,8 @@ impl Relay {
                 for (socket, target) in routes {
                     tasks.spawn(forward(Arc::clone(&wire), Socket::new(socket)?, target));
                 }
-                let _abandoned = started.send(());
-                let _dropped = stopped.await;
+                let _ = started.send(());
+                let _ = stopped.await;
                 Ok(())
             })
         };
@@ -249,7 +249,7 @@ fn send_when_due(waiting: &mpsc::Receiver<Delivery>) {
                 src_ip: None,
             };
             // If this fails, the datagrams are lost, as on any network.
-            let _lost = socket.state.try_send((&socket.io).into(), &transmit);
+            let _ = socket.state.try_send((&socket.io).into(), &transmit);
         }
     }
 }

@@ -51,7 +51,7 @@ pub(crate) fn recent() -> String {
 pub(crate) fn set_level(level: LogLevel) {
     if let Some(handle) = LEVEL.get() {
         // Fails only without a subscriber, and then nothing is logged.
-        let _no_subscriber = handle.reload(filter(level));
+        let _ = handle.reload(filter(level));
     }
 }
 
@@ -108,7 +108,7 @@ fn start(level: LevelFilter, json: bool) {
         registry.with(logs).init();
     }
     // Logging is started once.
-    let _unset = LEVEL.set(handle);
+    let _ = LEVEL.set(handle);
 }
 
 /// Queues lines for the writer thread; writes them directly if that thread cannot be started.

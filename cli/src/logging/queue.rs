@@ -56,10 +56,8 @@ impl LogQueue {
         let unfinished = |lines: &mut WaitingLines| lines.writing || !lines.bytes.is_empty();
         let mut waiting = self.waiting.lock();
         // A stalled reader must not keep the process from exiting.
-        let _late = self
-            .changed
-            .wait_while_for(&mut waiting, unfinished, time_max)
-            .timed_out();
+        self.changed
+            .wait_while_for(&mut waiting, unfinished, time_max);
     }
 
     /// Waits for lines and writes them.

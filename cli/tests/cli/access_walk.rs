@@ -249,7 +249,7 @@ impl Walk {
     /// Creates what earlier attempts may have deleted. Returns the ids of the two topics.
     async fn prepare(&self) -> [TopicId; 2] {
         let admin = self.admin.admin();
-        let _exists = admin.create_topic("walk").await.is_err();
+        let _ = admin.create_topic("walk").await;
         admin
             .create_topic("keys")
             .storage(Storage::Compacted)

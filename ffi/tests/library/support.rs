@@ -101,7 +101,7 @@ pub(crate) fn run(command: &mut Command) -> String {
 /// Reports that a test could not run on this machine. Writes to stderr directly, because the test
 /// runner hides the output of passing tests.
 pub(crate) fn report_not_run(test: &str, why: &str) {
-    let _written = writeln!(std::io::stderr(), "NOT RUN: {test}: {why}").is_ok();
+    let _ = writeln!(std::io::stderr(), "NOT RUN: {test}: {why}");
 }
 
 /// Whether a program is installed; if not, reports that the test did not run.

@@ -76,7 +76,7 @@ impl QueueMember {
         let giving_up = async {
             tokio::time::sleep(wait).await;
             let emptied = async { is_empty.wait_for(|is_empty| *is_empty).await.is_ok() };
-            let _in_time = tokio::time::timeout(TURN_TIME_MAX, emptied).await;
+            let _ = tokio::time::timeout(TURN_TIME_MAX, emptied).await;
         };
         let group = tokio::select! {
             biased;
@@ -258,7 +258,7 @@ impl QueueMembers {
             }
         };
         // Ends with the gateway.
-        let _stopped = stop.run_until_cancelled(sweeping).await;
+        let _ = stop.run_until_cancelled(sweeping).await;
     }
 }
 

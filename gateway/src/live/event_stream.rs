@@ -66,7 +66,7 @@ pub(crate) async fn events(
         // Without data this is no event, but a reader that loses the connection before the first
         // event resumes here. The channel is empty, so sending cannot fail.
         let first = format!("id: {}\n\n", writer.id(follower.next()));
-        let _sent = sender.try_send(Bytes::from(first)).is_ok();
+        let _ = sender.try_send(Bytes::from(first));
     }
     let last = sender.clone();
     let task = EventStreamTask {
@@ -167,7 +167,7 @@ fn poll_chunk(
     notifier: &Notifier,
 ) -> Poll<(Vec<u8>, bool)> {
     // Registers the waker; whether a notification was pending does not matter here.
-    let _notified = notifier.poll_notified(cx).is_ready();
+    let _ = notifier.poll_notified(cx);
     let mut out = Vec::new();
     let ended = follower.poll_write(cx, writer, &mut out, OUTPUT_BYTES_MAX);
     let ended = match ended {

@@ -106,7 +106,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SessionEnd> {
         loop {
             // Registers the waker; the code below finds out what is new.
-            let _notified = self.notifier.poll_notified(cx).is_ready();
+            let _ = self.notifier.poll_notified(cx);
             let out = &mut self.socket.out;
             let subscribers = &mut self.subscribers;
             if let Some(renewed) = self.requests.poll(cx, subscribers, self.replies, out) {
@@ -119,7 +119,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 self.subscribers.poll_write(cx, out, OUTPUT_BYTES_MAX);
                 self.delivered.add(out.len() - before);
                 // Counts them, and sets the timer if they have used up the quota.
-                let _delayed = self.delivered.poll_turn(cx).is_pending();
+                let _ = self.delivered.poll_turn(cx);
             }
             let full = out.len() >= OUTPUT_BYTES_MAX;
             let sent = match self.socket.poll_send(cx) {

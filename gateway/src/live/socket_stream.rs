@@ -112,12 +112,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> SocketStream<S> {
         poll_fn(|cx| self.poll_send(cx)).await?;
         if wait {
             // A client that does not confirm in time is disconnected.
-            let _confirmed = timeout(CLOSE_TIMEOUT, self.wait_for_close()).await.is_ok();
+            let _ = timeout(CLOSE_TIMEOUT, self.wait_for_close()).await;
         }
         poll_fn(|cx| Pin::new(&mut self.stream).poll_shutdown(cx)).await?;
         // Reads until the client disconnects. If data arrived on a closed connection, the client
         // could lose the last frames.
-        let _disconnected = timeout(CLOSE_TIMEOUT, self.drain()).await.is_ok();
+        let _ = timeout(CLOSE_TIMEOUT, self.drain()).await;
         Ok(())
     }
 

@@ -11,5 +11,5 @@ const TIME_MAX: Duration = Duration::from_secs(1);
 /// connection is closed.
 pub(crate) async fn discard_body(body: Body) {
     let reading = axum::body::to_bytes(body, BYTES_MAX);
-    let _unread = !matches!(tokio::time::timeout(TIME_MAX, reading).await, Ok(Ok(_)));
+    let _ = tokio::time::timeout(TIME_MAX, reading).await;
 }

@@ -86,10 +86,7 @@ pub(crate) async fn send_failure(sender: &mpsc::Sender<Bytes>, problem: &Problem
     let mut out = Vec::new();
     write_failure(&mut out, problem);
     // A reader that misses it connects again, and is refused.
-    let _missed = sender
-        .send_timeout(Bytes::from(out), STALL_TIMEOUT)
-        .await
-        .is_err();
+    let _ = sender.send_timeout(Bytes::from(out), STALL_TIMEOUT).await;
 }
 
 /// Writes the last events of a stream that failed: the same problem as `failed` and as `error`.

@@ -252,9 +252,9 @@ async fn malformed_http_closes_only_its_own_connection() {
     ] {
         let mut stream = dial(&server, address, None).await.unwrap();
         // The gateway may close the connection before it has read everything.
-        let _cut = stream.write_all(&input).await;
+        let _ = stream.write_all(&input).await;
         let mut answer = Vec::new();
-        let _cut = stream.read_to_end(&mut answer).await;
+        let _ = stream.read_to_end(&mut answer).await;
         let text = String::from_utf8_lossy(&answer);
         assert!(text.is_empty() || text.starts_with("HTTP/1.1 4"), "{text}");
     }
@@ -301,7 +301,7 @@ async fn incomplete_body_publishes_nothing() {
         .unwrap();
     stream.shutdown().await.unwrap();
     let mut answer = Vec::new();
-    let _cut = stream.read_to_end(&mut answer).await;
+    let _ = stream.read_to_end(&mut answer).await;
     assert!(!answer.starts_with(b"HTTP/1.1 2"));
     assert_eq!(admin.get(RECORDS).await.json()["tail"], 0);
 }

@@ -102,7 +102,7 @@ impl Control {
         for (_, waiting) in pending.waiting {
             // The broker may have carried out the request. The caller may have stopped waiting.
             let unanswered = end.clone().with_outcome(Outcome::Unknown);
-            let _left = waiting.send(Err(unanswered)).is_err();
+            let _ = waiting.send(Err(unanswered));
         }
         end
     }
@@ -132,10 +132,7 @@ impl Control {
         let body = match Blob::new(call.body) {
             Ok(body) => body,
             Err(error) => {
-                let _left = call
-                    .answer
-                    .send(Err(Error::invalid(error.to_string())))
-                    .is_err();
+                let _ = call.answer.send(Err(Error::invalid(error.to_string())));
                 return Ok(());
             }
         };
@@ -170,7 +167,7 @@ impl Control {
             Kind::REPLY => {
                 let reply: Reply = frame.decode()?;
                 if let Some(waiting) = pending.waiting.remove(&reply.correlation) {
-                    let _left = waiting.send(answer(reply)).is_err();
+                    let _ = waiting.send(answer(reply));
                 }
             }
             Kind::PING => {

@@ -153,7 +153,7 @@ impl Endpoints {
                 endpoint.wait_idle().await;
             }
         };
-        let _in_time = executor.timeout(LINGER, quiet).await.is_ok();
+        let _ = executor.timeout(LINGER, quiet).await;
     }
 }
 

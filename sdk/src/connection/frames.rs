@@ -157,7 +157,7 @@ impl FrameReceiver {
     /// Asks the broker to stop sending.
     pub(crate) fn stop(&mut self) {
         // Fails only if the stream has ended already.
-        let _ended = self.stream.stop(VarInt::from_u32(0)).is_err();
+        let _ = self.stream.stop(VarInt::from_u32(0));
     }
 }
 
@@ -214,18 +214,18 @@ impl FrameSender {
     /// Finishes the stream after everything was sent.
     pub(crate) fn finish(&mut self) {
         // Fails only if the stream was reset already.
-        let _ended = self.active().finish().is_err();
+        let _ = self.active().finish();
     }
 
     /// Aborts the stream. Bytes that were not sent yet are dropped.
     pub(crate) fn reset(&mut self) {
         // Fails only if the stream has ended already.
-        let _ended = self.stream.reset(VarInt::from_u32(0)).is_err();
+        let _ = self.stream.reset(VarInt::from_u32(0));
     }
 
     /// Streams of a higher priority are sent first.
     pub(crate) fn set_priority(&self, priority: i32) {
-        let _ended = self.stream.set_priority(priority).is_err();
+        let _ = self.stream.set_priority(priority);
     }
 
     fn failed(&self, error: WriteError) -> Error {

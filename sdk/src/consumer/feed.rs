@@ -75,7 +75,7 @@ impl Feed {
         };
         if let (Some(started), QueueItem::Failed(error)) = (started, &last) {
             // The caller may have stopped waiting.
-            let _left = started.send(Err(error.clone())).is_err();
+            let _ = started.send(Err(error.clone()));
         }
         self.queue.push(last);
     }
@@ -91,7 +91,7 @@ impl Feed {
                 Ok((stream, source)) => {
                     *self.queue.last_failure.lock() = None;
                     if let Some(started) = started.take() {
-                        let _left = started.send(Ok(())).is_err();
+                        let _ = started.send(Ok(()));
                     }
                     let since = self.core.clock.monotonic();
                     let broker = stream.broker;

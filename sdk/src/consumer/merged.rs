@@ -169,7 +169,7 @@ impl MergedPartitions {
         let mut caught_up = self.signals.caught_up.subscribe();
         async move {
             // A subscription that has ended has nothing left to catch up with.
-            let _ended = caught_up.wait_for(|caught_up| *caught_up).await.is_err();
+            let _ = caught_up.wait_for(|caught_up| *caught_up).await;
         }
     }
 

@@ -218,7 +218,7 @@ impl JoinGroup {
         let limit = core.options.client.request_timeout;
         let decided = async {
             // The sender lives as long as the member's tasks, which do not end before.
-            let _ended = decision.wait_for(|decided| *decided).await.is_err();
+            let _ = decision.wait_for(|decided| *decided).await;
             group.fail_if_ended()
         };
         let joined = core.executor.timeout(limit, decided).await;

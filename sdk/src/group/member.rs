@@ -460,7 +460,7 @@ impl MemberStream {
         stream.sender.finish();
         let closing = async { while let Ok(Some(_)) = stream.receiver.next().await {} };
         // The broker notices the end of the stream also without this.
-        let _in_time = tokio::time::timeout(LEAVE_TIME_MAX, closing).await.is_ok();
+        let _ = tokio::time::timeout(LEAVE_TIME_MAX, closing).await;
         Ok(())
     }
 }

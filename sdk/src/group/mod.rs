@@ -290,13 +290,12 @@ impl Group {
         self.cancel = None;
         self.tasks.close();
         // If the member cannot reach its brokers, its sessions time out.
-        let _in_time = self
+        let _ = self
             .assigned
             .core
             .executor
             .timeout(CLOSE_TIME_MAX, self.tasks.wait())
-            .await
-            .is_ok();
+            .await;
     }
 
     /// Like [`Self::close`], but a named member releases its partitions too.

@@ -519,7 +519,7 @@ impl PartitionProgress {
     pub(super) fn lose(self, error: &Error) {
         for (_, confirmed) in self.waiting {
             // The caller may have stopped waiting.
-            let _left = confirmed.send(Err(error.clone())).is_err();
+            let _ = confirmed.send(Err(error.clone()));
         }
     }
 }

@@ -110,7 +110,7 @@ impl Pool {
     async fn request_waits_since(&self, failed: Duration) {
         let mut requests = self.requests.subscribe();
         // The wait cannot fail: `self` holds the sender of the watch channel.
-        let _open = requests.wait_for(|requests| *requests > 0).await.is_ok();
+        let _ = requests.wait_for(|requests| *requests > 0).await;
         let wait = (failed + REQUEST_WAIT_MAX).saturating_sub(self.clock.monotonic());
         self.executor.sleep(wait).await;
     }
@@ -135,11 +135,7 @@ impl Pool {
         if let Some(address) = address.filter(|_| self.usable(Some(broker)).is_none()) {
             let lookup = self.dialer.look_up(&address);
             // The dial that follows reports a lookup that has failed or not ended.
-            let _ended = self
-                .executor
-                .timeout(self.request_timeout(), lookup)
-                .await
-                .is_ok();
+            let _ = self.executor.timeout(self.request_timeout(), lookup).await;
         }
     }
 

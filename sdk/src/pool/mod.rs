@@ -180,10 +180,7 @@ impl Pool {
     pub(crate) async fn connected(&self) {
         let mut state = self.state.subscribe();
         // The wait cannot fail: `self` holds the sender of the watch channel.
-        let _open = state
-            .wait_for(|state| *state == State::Connected)
-            .await
-            .is_ok();
+        let _ = state.wait_for(|state| *state == State::Connected).await;
     }
 
     /// Waits until there is a connection to a broker that renews certificates. Cancel-safe.
@@ -192,7 +189,7 @@ impl Pool {
         let mut state = self.state.subscribe();
         while self.link_that_renews().is_none() {
             // The wait cannot fail: `self` holds the sender of the watch channel.
-            let _open = state.changed().await.is_ok();
+            let _ = state.changed().await;
         }
     }
 

@@ -458,10 +458,7 @@ impl Lane {
         self.wake.notify_one();
         let mut answered = self.answered_below.subscribe();
         // The wait cannot fail: `self` holds the sender of the watch channel.
-        let _open = answered
-            .wait_for(|answered| *answered >= number)
-            .await
-            .is_ok();
+        let _ = answered.wait_for(|answered| *answered >= number).await;
         match self.failed.lock().take() {
             Some(error) => Err(error),
             None => Ok(()),

@@ -263,7 +263,7 @@ impl Producer {
         self.shared.close();
         for lane in self.shared.lanes() {
             // The report counts the failures.
-            let _counted = lane.flush().await.is_err();
+            let _ = lane.flush().await;
         }
         Ok(self.shared.counts().since(before))
     }

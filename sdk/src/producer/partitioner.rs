@@ -89,10 +89,9 @@ impl PartitionChooser {
     pub(super) fn batch_is_full(&self, partition: u32) {
         let next = (partition + 1) % self.partitions();
         // Another thread may have moved on already.
-        let _moved = self
+        let _ = self
             .sticky
-            .compare_exchange(partition, next, Ordering::Relaxed, Ordering::Relaxed)
-            .is_ok();
+            .compare_exchange(partition, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 

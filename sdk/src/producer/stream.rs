@@ -46,7 +46,7 @@ pub(super) async fn run_stream(lane: &Lane, stream: Stream) -> Result<(), Reject
         leader = core.topology.other_leader(lane.partition_ref(), Some(broker)) => {
             // A batch that the old leader still acknowledges need not be sent to the new one.
             let late_acks = tokio::time::timeout(LATE_ACKS_WAIT, reading.finish());
-            let _late = late_acks.await.is_err();
+            let _ = late_acks.await;
             Err(Rejected::moved(leader))
         }
     };

@@ -75,7 +75,7 @@ impl Unanswered {
     pub(crate) async fn wait(&self, executor: &Handle) {
         for (lane, _) in &self.lanes {
             // The report counts the failures.
-            let _counted = lane.flush().await.is_err();
+            let _ = lane.flush().await;
         }
         let receiving = async {
             for (lane, _) in &self.lanes {
@@ -83,7 +83,7 @@ impl Unanswered {
             }
         };
         // Level `none` promises nothing: closing does not wait longer for a broker that is gone.
-        let _received = executor.timeout(RECEIVED_WITHIN, receiving).await.is_ok();
+        let _ = executor.timeout(RECEIVED_WITHIN, receiving).await;
     }
 
     /// The results of the messages since the producers were closed.

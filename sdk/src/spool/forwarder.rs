@@ -288,9 +288,7 @@ impl<'a> SpoolForwarder<'a> {
         }
         if blocks(&error) {
             let woken = shared.retry_now.notified();
-            let _woken = tokio::time::timeout(self.blocked.next_wait(), woken)
-                .await
-                .is_ok();
+            let _ = tokio::time::timeout(self.blocked.next_wait(), woken).await;
         } else if let Some(tried) = tried {
             let place = PartitionRef {
                 name: &shared.topic,

@@ -69,7 +69,7 @@ impl SpoolShared {
     /// Waits until the ledger fulfils a condition. Cancel-safe.
     pub(super) async fn until(&self, holds: impl FnMut(&SpoolLedger) -> bool) {
         // The wait cannot fail: `self` holds the sender of the watch channel.
-        let _open = self.ledger.subscribe().wait_for(holds).await.is_ok();
+        let _ = self.ledger.subscribe().wait_for(holds).await;
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) struct SendCall {
 impl SendCall {
     fn finish(self, result: Result<Range<u64>>) {
         // The caller may have stopped waiting.
-        let _received = self.answer.send(result).is_ok();
+        let _ = self.answer.send(result);
     }
 }
 

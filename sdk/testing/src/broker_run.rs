@@ -77,7 +77,7 @@ impl BrokerRun {
     pub fn begin_drain(&mut self, time_max: Duration) {
         if let Some(end) = self.end.take() {
             // The broker may have ended by itself.
-            let _ended = end.send(time_max).is_err();
+            let _ = end.send(time_max);
         }
     }
 
@@ -95,7 +95,7 @@ impl BrokerRun {
         drop(self.end.take());
         if let Some(ended) = self.ended.take() {
             // Its sender is dropped, never used.
-            let _ended = ended.await.is_err();
+            let _ = ended.await;
         }
     }
 }
@@ -117,7 +117,7 @@ async fn live(
         Err(error) => (Err(error), None),
     };
     // The test may have stopped waiting.
-    let _told = tell.send(result).is_ok();
+    let _ = tell.send(result);
     if let Some(broker) = broker {
         let end = tokio::select! {
             _ = broker.failed() => None,
@@ -132,6 +132,6 @@ async fn live(
 impl Drop for BrokerRun {
     fn drop(&mut self) {
         // A broker that has panicked has printed why.
-        let _ended = self.join().is_ok();
+        let _ = self.join();
     }
 }

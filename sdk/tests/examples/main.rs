@@ -49,7 +49,7 @@ impl Example {
 impl Drop for Example {
     fn drop(&mut self) {
         // Fails if it has ended already.
-        let _killed = self.process.kill().is_ok();
+        let _ = self.process.kill();
         self.process.wait().unwrap();
     }
 }

@@ -280,7 +280,7 @@ fn no_crash_is_reported_as_damage() {
         for (mut steps, stop, crash) in lives {
             steps.retain(|step| !matches!(step, Step::Restart(_)));
             history.memory.stop_after(stop);
-            let _stopped = steps.iter().try_for_each(|step| history.run(*step));
+            let _ = steps.iter().try_for_each(|step| history.run(*step));
             history.run(Step::Restart(crash)).unwrap();
         }
         Ok(())

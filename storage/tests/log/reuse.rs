@@ -135,7 +135,7 @@ fn crash_while_few_of_many_removed_files_are_kept_leaves_no_gap() {
         for crash in [Crash::Process, Crash::Synced, Crash::Seeded(stop)] {
             let (memory, storage, mut opened, until) = prepare();
             memory.stop_after(stop);
-            let _stopped = opened.writer.trim(until).is_err();
+            let _ = opened.writer.trim(until);
             drop(opened);
             memory.crash(crash);
             let what = format!("stopped after {stop} of {whole} changes, {crash:?}");

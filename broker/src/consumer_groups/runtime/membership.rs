@@ -173,7 +173,7 @@ impl Membership {
     pub(crate) async fn limit(&self, throttle: Throttle) {
         let input = Input::Limit(self.stream, throttle);
         // A dispatcher that has stopped sends no records to limit.
-        let _ended = self.inputs.send(input).await.is_err();
+        let _ = self.inputs.send(input).await;
     }
 
     /// Forwards a heartbeat. Returns false if the group's dispatcher has stopped.
@@ -238,11 +238,7 @@ impl Membership {
         let stream = self.stream;
         let finished = true;
         // If the dispatcher has ended, the member is gone already.
-        let _ended = self
-            .inputs
-            .send(Input::Closed { stream, finished })
-            .await
-            .is_err();
+        let _ = self.inputs.send(Input::Closed { stream, finished }).await;
     }
 }
 
@@ -252,10 +248,7 @@ impl Drop for Membership {
             let stream = self.stream;
             let finished = false;
             // If the queue is full, the member's session expires instead.
-            let _full = self
-                .inputs
-                .try_send(Input::Closed { stream, finished })
-                .is_err();
+            let _ = self.inputs.try_send(Input::Closed { stream, finished });
         }
     }
 }

@@ -14,7 +14,7 @@ impl Metadata {
     /// Sets the callback that reloads this broker's configuration.
     pub fn set_reload(&self, reload: Weak<dyn Reload>) {
         // It is set once, at the end of the start.
-        let _unset = self.shared.context.reload.0.set(reload);
+        let _ = self.shared.context.reload.0.set(reload);
     }
 
     /// Sets the limits for new topics.

@@ -89,12 +89,12 @@ impl StalenessChecks {
             *self.results.lock() = CheckResults::passed(began);
             self.publish(&context, "");
             for caller in callers {
-                let _left = caller.send(()).is_err();
+                let _ = caller.send(());
             }
             if context.topology().brokers().len() > 1 {
                 sleep(PAUSE).await;
             }
-            let _is_due = timeout(INTERVAL, self.wanted.notified()).await.is_err();
+            let _ = timeout(INTERVAL, self.wanted.notified()).await;
         }
     }
 

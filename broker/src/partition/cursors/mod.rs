@@ -292,8 +292,8 @@ mod tests {
         fn damaged_record_is_refused_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
             let mut cursors = Cursors::default();
             // Random bytes may also be a valid record.
-            let _valid = cursors.apply(&bytes).is_ok();
-            let _valid = Cursors::decode(&mut Reader::new(&bytes)).is_ok();
+            let _ = cursors.apply(&bytes);
+            let _ = Cursors::decode(&mut Reader::new(&bytes));
         }
     }
 

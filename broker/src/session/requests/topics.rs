@@ -105,7 +105,7 @@ async fn catch_up_if_incomplete(session: &Session, name: &str) -> Result<(), Ref
             .any(|one| metadata.lacks_leader(one))
     {
         // Without a majority, the client still needs the partitions that have a leader.
-        let _is_current = metadata.confirm_current().await.is_ok();
+        let _ = metadata.confirm_current().await;
     }
     Ok(())
 }

@@ -55,7 +55,7 @@ async fn power_cuts_lose_and_repeat_no_message() {
             );
             if forwards {
                 // The volume may stop first.
-                let _drained = spool.drain(PATIENCE).await.is_ok();
+                let _ = spool.drain(PATIENCE).await;
             }
             // The largest groups have several frames.
             let group = if seed % 64 == 0 {

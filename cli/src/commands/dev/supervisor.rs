@@ -122,6 +122,6 @@ impl BrokerTask {
 
     async fn send(&self, event: SupervisorEvent) {
         // No event is printed any more once the cluster stops.
-        let _gone = self.events.send(event).await;
+        let _ = self.events.send(event).await;
     }
 }

@@ -237,7 +237,7 @@ async fn report_all(
         match result {
             Ok(receipt) => {
                 outcomes.acked += 1;
-                let _interrupted = stored.map(|stored| stored.send(()));
+                let _ = stored.map(|stored| stored.send(()));
                 if style.shown {
                     print(&receipt, at, output).map_err(stopped)?;
                 }

@@ -236,7 +236,7 @@ async fn handle(runner: Arc<Runner>, record: GroupRecord, reports: mpsc::Sender<
         Err(failure) => Err(Box::new((failure, record))),
     };
     // The receiver ends after the last handler.
-    let _ended = reports.send(report).await.is_err();
+    let _ = reports.send(report).await;
 }
 
 fn answer(record: GroupRecord, verdict: Verdict) -> HandledMessage {

@@ -87,7 +87,7 @@ impl Runner {
         }
         // The verdict is valid without a watchdog. The next command reports that the watchdog has
         // exited.
-        let _ended = self.watchdog.forget(group).is_err();
+        let _ = self.watchdog.forget(group);
         verdict
     }
 
@@ -108,7 +108,7 @@ impl Runner {
         let feeding = async {
             if let Some(mut input) = input {
                 // A command may exit without reading all of its input.
-                let _unread = input.write_all(value).await.is_err();
+                let _ = input.write_all(value).await;
             }
             std::future::pending::<Infallible>().await
         };

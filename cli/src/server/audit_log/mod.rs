@@ -91,7 +91,7 @@ impl AuditFile {
         let (written, wait) = mpsc::sync_channel(1);
         // A full queue or a hanging disk must not keep the process from exiting.
         if self.waiting.try_send(WriterTask::Flush(written)).is_ok() {
-            let _late = wait.recv_timeout(time_max).is_err();
+            let _ = wait.recv_timeout(time_max);
         }
     }
 

@@ -80,11 +80,11 @@ impl BrokerGateway {
                 Ok(gateway) => gateway,
                 Err(failure) => {
                     // Sending fails only if the start was cancelled.
-                    let _cancelled = started.send(Err(failure));
+                    let _ = started.send(Err(failure));
                     return;
                 }
             };
-            let _cancelled = started.send(Ok(gateway.0.address()));
+            let _ = started.send(Ok(gateway.0.address()));
             let (gateway, client) = gateway;
             let within = tokio::select! {
                 // The sender is dropped without sending a timeout if the broker has failed.
@@ -126,8 +126,8 @@ impl BrokerGateway {
     pub(crate) async fn close(self, within: Duration) {
         self.process.set_stopping();
         // Both fail only if the thread has already ended.
-        let _gone = self.stop.send(within);
-        let _gone = self.ended.await;
+        let _ = self.stop.send(within);
+        let _ = self.ended.await;
     }
 }
 

@@ -236,7 +236,7 @@ impl Route {
 
     /// Sends a packet. If this fails, the packet is lost, as on any network.
     async fn pass(&self, packet: &[u8]) {
-        let _lost = self.through.send_to(packet, self.to).await;
+        let _ = self.through.send_to(packet, self.to).await;
     }
 }
 
@@ -296,7 +296,7 @@ impl Relay {
                 }
                 PacketAction::Queued(due) => {
                     let (route, bytes) = (route.clone(), packet.to_vec());
-                    let _lost = self.queue.try_send(QueuedPacket { due, route, bytes });
+                    let _ = self.queue.try_send(QueuedPacket { due, route, bytes });
                     continue;
                 }
                 PacketAction::Doubled => route.pass(packet).await,

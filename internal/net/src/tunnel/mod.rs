@@ -38,11 +38,11 @@ pub fn limit_delay(stream: &TcpStream, congestion: Congestion) -> io::Result<()>
             Congestion::Cubic => b"cubic",
             Congestion::Bbr => b"bbr",
         };
-        let _is_allowed = socket.set_tcp_congestion(name).is_ok();
+        let _ = socket.set_tcp_congestion(name);
     }
     #[cfg(not(target_os = "linux"))]
     {
-        let _not_selectable = congestion;
+        let _ = congestion;
         // This also counts the bytes in flight: it allows 100 Mbit/s at a round trip of 40 ms.
         socket.set_send_buffer_size(16 * UNSENT_BYTES_MAX as usize)?;
     }

@@ -93,6 +93,6 @@ impl Tunnels {
     /// Waits at most `LINGER` until the brokers know that their connections were closed.
     pub(super) async fn close(&self, executor: &Handle) {
         self.tasks.close();
-        let _in_time = executor.timeout(LINGER, self.tasks.wait()).await.is_ok();
+        let _ = executor.timeout(LINGER, self.tasks.wait()).await;
     }
 }

@@ -137,7 +137,7 @@ impl PartitionProgress {
         self.waiting = waiting;
         for (_, confirmed) in done {
             // The caller may have stopped waiting.
-            let _left = confirmed.send(Ok(())).is_err();
+            let _ = confirmed.send(Ok(()));
         }
         sent.release
     }

@@ -37,7 +37,7 @@ impl Assigned {
         };
         for offset in answered.extended.iter() {
             // If the timeout has just expired, this member reports that to the broker.
-            let _late = !owned.progress.extend(*offset, now);
+            let _ = owned.progress.extend(*offset, now);
         }
         if !answered.passed.is_empty() {
             state.breaker.succeeded();

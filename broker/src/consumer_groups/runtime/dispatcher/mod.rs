@@ -234,7 +234,7 @@ impl Dispatcher {
             .extract_if(.., |(until, _)| !is_counting || now >= *until)
         {
             // The request may have timed out.
-            let _left = answer.send(self.strategy.counts()).is_err();
+            let _ = answer.send(self.strategy.counts());
         }
         self.counting.first().map(|(until, _)| *until)
     }
@@ -345,7 +345,7 @@ impl Dispatcher {
                 let members =
                     members.map(|member| (member.joining.clone(), member.stream.is_some()));
                 // The request may have timed out.
-                let _left = answer.send(members.collect()).is_err();
+                let _ = answer.send(members.collect());
             }
             Input::SettleReceipts {
                 wanted,
@@ -354,7 +354,7 @@ impl Dispatcher {
             } => {
                 let found = self.settle_receipts(now, &wanted, stored);
                 // The request may have timed out.
-                let _left = unused.send(found).is_err();
+                let _ = unused.send(found);
             }
             Input::Move {
                 partition,
@@ -429,7 +429,7 @@ impl Dispatcher {
             } => {
                 if let Some(answer) = self.moves.remove(&request) {
                     // The request may have timed out.
-                    let _left = answer.send(code).is_err();
+                    let _ = answer.send(code);
                 }
             }
             Action::Answer {

@@ -162,7 +162,7 @@ impl Dispatcher {
         let mut high_watermark = partition.high_watermark();
         self.reads.spawn(async move {
             // Ends with an error when the partition is closed here.
-            let _closed = high_watermark.wait_for(|end| *end > above).await.is_err();
+            let _ = high_watermark.wait_for(|end| *end > above).await;
             ReadOutcome::Committed {
                 partition: key,
                 term,
@@ -180,7 +180,7 @@ async fn await_quota(mut throttle: Throttle, stream: &mpsc::WeakSender<Bytes>, b
         // A stream reads one lease at a time, so the notice cannot split a frame. It is
         // informational and may be dropped.
         if let Some(notice) = delay.notice {
-            let _full = frames.try_send(notice.to_frame()).is_err();
+            let _ = frames.try_send(notice.to_frame());
         }
         drop(frames);
         tokio::time::sleep(delay.time).await;
