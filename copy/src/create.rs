@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use quorate::copy::CopyMark;
+use quorate_protocol::internal::levels::{BOUND_BACKUP_LEVEL, MERGED_BACKUP_LEVEL};
 use quorate_protocol::internal::micros;
 use quorate_protocol::{ClusterId, PartitionId, RecordBatch, TopicId, TopicPatterns};
 use tokio::time::Instant;
@@ -32,10 +33,6 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(300);
 const RENEWAL_MIN: Duration = Duration::from_secs(3600);
 /// A record whose time is further ahead of the cluster does not move the time of a point.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
-/// Below this level the cluster can go back to version 0.3, which reads no merged files.
-const MERGING_LEVEL: u16 = 4;
-/// Below this level the cluster can go back to version 0.4, which reads no bound blocks.
-const BINDING_LEVEL: u16 = 5;
 
 /// Adds points to the backup of a cluster.
 #[derive(Debug)]
@@ -155,7 +152,7 @@ impl BackupJob {
     /// file, which the next round replaces.
     #[doc(hidden)]
     pub async fn merge(&mut self) -> Result<()> {
-        if self.feature_level < MERGING_LEVEL {
+        if self.feature_level < MERGED_BACKUP_LEVEL {
             return Ok(());
         }
         let result = Box::pin(self.writer.merge()).await;
@@ -227,7 +224,7 @@ impl BackupJob {
         let marks = self.source.client().copies().list_with_marks().await?.marks;
         let (mut point, census) = self.source.survey_all().await?;
         self.feature_level = census.feature_level;
-        if self.feature_level >= BINDING_LEVEL {
+        if self.feature_level >= BOUND_BACKUP_LEVEL {
             self.writer.bind_blocks().await?;
         }
         let reasons = BTreeMap::new();

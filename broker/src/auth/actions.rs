@@ -3,6 +3,7 @@
 use std::fmt;
 
 use quorate_protocol::Permission;
+use quorate_protocol::internal::levels::{ACCESS_RULES_LEVEL, BACKUP_ACTION_LEVEL};
 
 const PUBLISH: u16 = 1;
 pub(super) const CONSUME: u16 = 1 << 1;
@@ -60,7 +61,11 @@ impl Actions {
 
     /// The feature level from which every broker can read a rule with these actions.
     pub(crate) const fn feature_level(self) -> u16 {
-        if self.0 & BACKUP == 0 { 2 } else { 4 }
+        if self.0 & BACKUP == 0 {
+            ACCESS_RULES_LEVEL
+        } else {
+            BACKUP_ACTION_LEVEL
+        }
     }
 
     /// The stored value.

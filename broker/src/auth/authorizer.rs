@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_protocol::internal::levels::TEAMS_LEVEL;
 use quorate_protocol::{Access, ErrorCode, Permission, SessionId};
 
 use crate::audit::{Audit, AuditEvent, AuditedAction, CredentialOrigin};
@@ -18,10 +19,6 @@ use crate::auth::revocations::{Credential, Revocations, Revoked};
 use crate::auth::used_access::AccessRecorder;
 use crate::clock::Clock;
 use crate::metrics::Metrics;
-
-/// From this feature level on, every broker authorizes the callers of gateways, and can ask the
-/// others which topics a consumer group consumes.
-const TEAMS_LEVEL: u16 = 3;
 
 /// Resolves at the next change of a [`Policy`].
 pub(crate) type PolicyChange = Pin<Box<dyn Future<Output = ()> + Send>>;

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::internal::levels::{BROKER_HEARTBEAT_LEVEL, JOURNAL_LEVEL};
 use quorate_protocol::{ByteSize, HybridTime, StorageId};
 use quorate_storage::{DataDir, KnownStarts, StateLogLocation, Storage};
 use tokio::runtime::Handle;
@@ -53,10 +54,6 @@ use crate::session::Service;
 use crate::transport::{BrokerTls, Listener, PeerEndpoint, Socket};
 use crate::{config, metadata, partition, peers, replication, session, transport};
 
-/// The feature level that has the journal.
-const JOURNAL_LEVEL: u16 = 3;
-/// Brokers of this feature level understand broker heartbeats.
-const BROKER_HEARTBEAT_LEVEL: u16 = 4;
 /// Time between two runs of retention.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(5);
 

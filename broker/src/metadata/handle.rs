@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use quorate_protocol::internal::levels::HISTORY_LEVEL;
 use quorate_protocol::{
     Bounded, BrokerId, BrokerState, BrokerStatus, ClusterHealth, ClusterStatus,
     ClusterStatusRequest, ErrorCode, GroupId, Term,
@@ -107,7 +108,7 @@ impl Metadata {
     /// history.
     #[must_use]
     pub fn noting(&self, entry: HistoryEntry) -> Self {
-        let kept = self.shared.applied.feature_level() > 1;
+        let kept = self.shared.applied.feature_level() >= HISTORY_LEVEL;
         Self {
             shared: Arc::clone(&self.shared),
             entry: kept.then(|| Arc::new(entry.clipped())),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::QUOTAS_MAX;
+use quorate_protocol::internal::levels::TABLE_ALARM_LEVEL;
 
 use crate::alarms::AlarmKind;
 use crate::auth::ACCESS_RULES_MAX;
@@ -22,9 +23,6 @@ use crate::partition::cursors::CURSORS_MAX;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The share of its limit at which a table raises the alarm.
 const ALARM_PERCENT: usize = 80;
-/// Below this feature level a broker keeps the alarm about its own tables to itself. One of an
-/// earlier version would call the cluster degraded, which stops a rolling restart.
-const ALARM_LEVEL: u16 = 5;
 
 /// How full one table is.
 #[derive(Debug)]
@@ -174,7 +172,7 @@ impl Metadata {
             let mut alarms = Vec::from_iter(texts.map(|text| kind.of_cluster(&text)));
             let texts = Vec::from_iter(own.iter().filter_map(TableUse::alarm_text));
             let text = (!texts.is_empty()).then(|| texts.join("; "));
-            if self.feature_level() >= ALARM_LEVEL {
+            if self.feature_level() >= TABLE_ALARM_LEVEL {
                 own_state.set_alarm(kind, text);
             } else {
                 alarms.extend(text.map(|text| kind.of_broker(shared.config.id, &text)));

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::internal::levels::PEER_CLIENTS_LEVEL;
 use quorate_protocol::internal::micros;
 use quorate_protocol::{
     BrokerId, BrokerState, BrokerStatus, ClusterStatusRequest, Op, PeerClients, PeerFigures,
@@ -42,8 +43,6 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const STALLED_AFTER: Duration = Duration::from_secs(30);
 /// Maximum unapplied entries of the metadata log on a ready broker.
 const UNAPPLIED_MAX: u64 = 1_000;
-/// Brokers of this feature level report their clients to each other.
-const CLIENTS_LEVEL: u16 = 4;
 
 /// The health of a broker, for supervisors and load balancers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -198,7 +197,7 @@ impl Monitor {
                 all.extend(topology.brokers().keys().map(|broker| (*broker, None)));
                 let own = self.0.metrics.principals.report(self.0.clock.monotonic());
                 all.insert(components.own_id, Some(own));
-                if components.metadata.feature_level() >= CLIENTS_LEVEL {
+                if components.metadata.feature_level() >= PEER_CLIENTS_LEVEL {
                     components.request_peer_metrics(Op::PEER_CLIENTS)
                 } else {
                     Vec::new()

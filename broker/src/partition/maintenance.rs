@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::{CLOSE_SEGMENT_LEVEL, HIDDEN_RECORDS_LEVEL};
 use quorate_protocol::{Bounded, PeerExpired, PeerRetention, TopicSettings};
 
 use crate::partition::compactor::Compactor;
@@ -14,10 +15,6 @@ use crate::partition::retention::Reclaim;
 use crate::partition::scrub::Scrubber;
 use crate::replication::GroupError;
 
-/// Brokers of this feature level support hiding records before their segment is removed.
-const HIDING_LEVEL: u16 = 2;
-/// Brokers of this feature level close a segment whenever the leader asks for it.
-const CLOSING_LEVEL: u16 = 3;
 /// How long retention waits for one partition before it continues with the next.
 const RETAIN_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -62,12 +59,12 @@ impl Registry {
     /// Runs one retention step in every partition that this broker leads.
     pub async fn retain(&self, now_micros: u64) {
         let level = self.feature_level();
-        let hides = level >= HIDING_LEVEL;
+        let hides = level >= HIDDEN_RECORDS_LEVEL;
         for partition in self.all() {
             let spec = partition.spec();
             // A copy takes records also when its quota is full.
             let is_full = !partition.is_read_only() && self.quotas().is_full(&spec.name);
-            let reclaim = if level < CLOSING_LEVEL {
+            let reclaim = if level < CLOSE_SEGMENT_LEVEL {
                 Reclaim::AtSegmentAge
             } else if is_full {
                 Reclaim::ForQuota

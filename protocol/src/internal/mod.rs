@@ -6,6 +6,7 @@ mod backoff;
 mod durations;
 mod fields;
 mod hex;
+pub mod levels;
 mod shell;
 mod split_mix;
 mod token_bucket;

@@ -4,6 +4,7 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::ZONES_LEVEL;
 use quorate_protocol::{
     Bounded, BrokerId, BrokerState as StateCode, BrokerStatus as BrokerBody,
     ClusterChange as ChangeBody, ClusterChangeKind, ClusterChanged as ChangedBody,
@@ -12,7 +13,7 @@ use quorate_protocol::{
     StatusNotes, TaggedFields, Term, Text, ZoneList, rpc,
 };
 
-use crate::admin::zones::{ZONES_LEVEL, ZoneStatus};
+use crate::admin::zones::ZoneStatus;
 use crate::admin::{Admin, LostAnswer, Repeat, if_unknown, if_unknown_before, malformed, valid};
 use crate::error::{Error, Result};
 

@@ -2,9 +2,6 @@
 
 use quorate_protocol::{BrokerId, ZoneInfo, ZoneList};
 
-/// The first feature level with zones.
-pub(super) const ZONES_LEVEL: u16 = 3;
-
 /// One zone of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::CURSOR_DETAILS_LEVEL;
 use quorate_protocol::{
     AnswerLeases, Bounded, ErrorCode, GroupOrder, LeasesAnswered, LoansSettled, SettleLoans, Text,
     TopicPatterns,
@@ -80,7 +81,7 @@ impl ConsumerGroups {
         let parks = wanted.park
             || dead_letter == topic
             || (!wanted.answers.failed.is_empty() && withholds());
-        let has_leases = self.shared.parts.metadata.feature_level() >= 3;
+        let has_leases = self.shared.parts.metadata.feature_level() >= CURSOR_DETAILS_LEVEL;
         let partition = self
             .shared
             .parts

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::{ACCESS_RULES_LEVEL, TEAMS_LEVEL};
 use quorate_protocol::{
     AccessRuleList, AccessRuleText, AccessRulesChanged, Bounded, ChangeAccessRules, Text, TopicName,
 };
@@ -89,13 +90,13 @@ impl Metadata {
         let added: Vec<_> = change.add.iter().map(parse).collect::<Result<_, _>>()?;
         let levels = added.iter().map(|rule| {
             let of_names = if rule.on.starts_with(GROUP_PREFIX) {
-                3
+                TEAMS_LEVEL
             } else {
-                2
+                ACCESS_RULES_LEVEL
             };
             rule.actions.feature_level().max(of_names)
         });
-        let level = levels.max().unwrap_or(2);
+        let level = levels.max().unwrap_or(ACCESS_RULES_LEVEL);
         self.require_feature_level(level).await?;
         let command = command(AccessCommand {
             version: change.version,

@@ -6,10 +6,11 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::BALANCING_LEVEL;
 use quorate_protocol::{BrokerId, ErrorCode, GroupId, MoveReason};
 
 use crate::metadata::balancer::command::{AutomaticStep, BalanceCommand};
-use crate::metadata::balancer::state::{BALANCING_LEVEL, Balancing};
+use crate::metadata::balancer::state::Balancing;
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::apply::{State, not_member};
 use crate::metadata::state::effect::Effect;

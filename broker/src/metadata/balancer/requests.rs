@@ -3,13 +3,13 @@
 
 use std::ops::RangeInclusive;
 
+use quorate_protocol::internal::levels::BALANCING_LEVEL;
 use quorate_protocol::{
     BalanceReport, BalanceSettings, ChangeBalancing, ClusterChange, ClusterChangeKind,
     ClusterChanged, ShowBalance, Text,
 };
 
 use crate::metadata::balancer::command::BalanceCommand;
-use crate::metadata::balancer::state::BALANCING_LEVEL;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::reconciler::change::partition_named;

@@ -9,8 +9,6 @@ use quorate_protocol::{
 use crate::metadata::state::limits::{BROKERS_MAX, PARTITIONS_TOTAL_MAX};
 use crate::partition::codec::{CodecError, Reader, Writer};
 
-/// The feature level from which brokers have the balancer.
-pub(crate) const BALANCING_LEVEL: u16 = 3;
 /// More than the longest encoded settings.
 const SETTINGS_BYTES_MAX: usize = 2_048;
 

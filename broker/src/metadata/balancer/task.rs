@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::internal::levels::BALANCING_LEVEL;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     Alarm, BalanceReport, Body, BrokerId, ErrorCode, MoveReason, Op, PeerLoad, ShowBalance,
@@ -19,7 +20,6 @@ use crate::clock::Clock;
 use crate::metadata::balancer::command::{AutomaticStep, BalanceCommand, STEPS_PER_COMMAND_MAX};
 use crate::metadata::balancer::observations::{BalancerTimes, Observations};
 use crate::metadata::balancer::planner::{Allowed, plan};
-use crate::metadata::balancer::state::BALANCING_LEVEL;
 use crate::metadata::balancer::survey::ClusterSurvey;
 use crate::metadata::error::MetadataError;
 use crate::metadata::history::state::HistoryEntry;

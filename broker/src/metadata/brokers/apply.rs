@@ -1,10 +1,10 @@
 //! Applies the commands that add, register, drain, replace and remove brokers.
 
+use quorate_protocol::internal::levels::{CANCEL_REMOVAL_LEVEL, FEWER_REPLICAS_LEVEL};
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{BrokerId, ClusterId, ErrorCode, MoveReason, ReplicaId};
 
 use crate::config::PeerSeed;
-use crate::metadata::brokers::cancel_removal::CANCEL_REMOVAL_LEVEL;
 use crate::metadata::brokers::command::PlanCommand;
 use crate::metadata::error::MetadataError;
 use crate::metadata::placement::choice::Placement;
@@ -233,7 +233,10 @@ impl State {
         }
         let taken = self.brokers_of(assignment);
         let Some(brokers) = placement.place(assignment.group, &to, &slots, &taken) else {
-            if self.feature_level > 1 && self.members_without(id) < to.len() && to.len() > 1 {
+            if self.feature_level >= FEWER_REPLICAS_LEVEL
+                && self.members_without(id) < to.len()
+                && to.len() > 1
+            {
                 to.retain(|replica| replica.broker != id);
                 return Ok(Some(PlannedMove { to }));
             }

@@ -4,6 +4,7 @@
 //! voter already, so it stays open until the group's leader has reported the planned members. Group
 //! 0 needs no plan: its leader adds every member.
 
+use quorate_protocol::internal::levels::CANCEL_REMOVAL_LEVEL;
 use quorate_protocol::{BrokerId, ErrorCode, MoveReason};
 
 use crate::metadata::error::MetadataError;
@@ -12,9 +13,6 @@ use crate::metadata::state::effect::Effect;
 use crate::metadata::state::limits::{REPLICAS_MAX, to_usize};
 use crate::metadata::state::topology::{AssignedReplica, Assignment, PartitionRef, Topology};
 use crate::metadata::zones::state::ZoneLayout;
-
-/// The feature level from which a removal can be cancelled.
-pub(crate) const CANCEL_REMOVAL_LEVEL: u16 = 4;
 
 impl State {
     pub(in crate::metadata) fn cancel_removal(

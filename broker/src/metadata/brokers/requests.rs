@@ -1,8 +1,8 @@
 //! Passes each kind of cluster change to the part that makes it.
 
+use quorate_protocol::internal::levels::CANCEL_REMOVAL_LEVEL;
 use quorate_protocol::{ClusterChange, ClusterChangeKind, ClusterChanged};
 
-use crate::metadata::brokers::cancel_removal::CANCEL_REMOVAL_LEVEL;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::reconciler::new_replicas::DiskRooms;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::GROUP_ORIGIN_LEVEL;
 use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId};
 
 use crate::metadata::consumer_groups::state::{
@@ -15,7 +16,7 @@ impl State {
     /// The Raft group id from which partitions count as created after a consumer group that is
     /// created now.
     fn later_partitions(&self) -> Option<GroupId> {
-        (self.feature_level >= 3).then_some(GroupId::new(self.next_group))
+        (self.feature_level >= GROUP_ORIGIN_LEVEL).then_some(GroupId::new(self.next_group))
     }
 
     /// Fills in the fields that the current feature level stores for consumer groups created at an

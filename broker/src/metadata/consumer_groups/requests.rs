@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::{GROUP_ORIGIN_LEVEL, GROUP_USES_LEVEL, GROUPS_LEVEL};
 use quorate_protocol::{
     ConsumerGroupId, ErrorCode, GroupSet, GroupSetting, GroupSettings, SetGroup, TopicName,
 };
 
 use crate::auth::Principal;
-use crate::metadata::consumer_groups::state::{
-    ConsumerGroup, GroupCommand, USES_LEVEL, unknown_group,
-};
+use crate::metadata::consumer_groups::state::{ConsumerGroup, GroupCommand, unknown_group};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;
@@ -33,7 +32,7 @@ impl Metadata {
         &self,
         uses: &[(ConsumerGroupId, u64)],
     ) -> Result<(), MetadataError> {
-        if self.feature_level() >= USES_LEVEL {
+        if self.feature_level() >= GROUP_USES_LEVEL {
             for part in uses.chunks(USES_PER_COMMAND_MAX) {
                 let command = GroupCommand::Use(part.iter().copied().collect());
                 self.propose(Command::Group(command)).await?;
@@ -53,7 +52,7 @@ impl Metadata {
         expected: &[GroupSetting],
         by: &Principal,
     ) -> Result<Arc<ConsumerGroup>, MetadataError> {
-        self.require_feature_level(2).await?;
+        self.require_feature_level(GROUPS_LEVEL).await?;
         check_name(name)?;
         let mut settings = GroupSettings::default();
         settings
@@ -108,7 +107,7 @@ impl Metadata {
     }
 
     fn author(&self, principal: &Principal) -> Option<String> {
-        (self.feature_level() >= 3).then(|| principal.short_name())
+        (self.feature_level() >= GROUP_ORIGIN_LEVEL).then(|| principal.short_name())
     }
 
     async fn alter_consumer_group(
@@ -117,7 +116,7 @@ impl Metadata {
         changes: &[GroupSetting],
         by: &Principal,
     ) -> Result<Arc<ConsumerGroup>, MetadataError> {
-        self.require_feature_level(2).await?;
+        self.require_feature_level(GROUPS_LEVEL).await?;
         let command = Command::Group(GroupCommand::Alter {
             name: name.to_owned(),
             changes: changes.to_vec(),

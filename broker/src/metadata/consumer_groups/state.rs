@@ -16,8 +16,6 @@ const ALTER: u8 = 3;
 /// A prefix, followed by a principal, before `CREATE` or `ALTER`. Needs feature level 3.
 const AUTHOR: u8 = 4;
 const USE: u8 = 5;
-/// The feature level from which the last use of each group is stored.
-pub(crate) const USES_LEVEL: u16 = 5;
 /// Maximum number of consumer groups of a cluster.
 pub(crate) const CONSUMER_GROUPS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 128;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::{COPY_LEVEL, STANDBY_LEVEL};
 use quorate_protocol::{ErrorCode, TopicId};
 
 use crate::metadata::copies::marks::MarkCommand;
@@ -11,11 +12,6 @@ use crate::metadata::state::apply::State;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
 use crate::partition::TopicCopy;
-
-/// The feature level from which brokers know copies.
-pub(crate) const COPY_LEVEL: u16 = 3;
-/// The feature level from which brokers know the marks of copies, and the fence.
-pub(crate) const STANDBY_LEVEL: u16 = 4;
 
 impl State {
     pub(in crate::metadata) fn create_copy(

@@ -1,10 +1,10 @@
 //! The fence of a cluster from which another one takes over. It refuses what clients would change,
 //! and leaves administrators, readers and mirrors alone.
 
+use quorate_protocol::internal::levels::STANDBY_LEVEL;
 use quorate_protocol::{Alarm, ClusterChanged, ErrorCode, Text};
 
 use crate::alarms::AlarmKind;
-use crate::metadata::copies::apply::STANDBY_LEVEL;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::apply::State;

@@ -1,6 +1,7 @@
 //! Creates, marks, lists and promotes copies of topics, and restores the consumer groups of their
 //! source.
 
+use quorate_protocol::internal::levels::{COPY_LEVEL, STANDBY_LEVEL};
 use quorate_protocol::{
     Bounded, ClusterChanged, CopyList, CopyMarks, CopyPromoted, CreateCopy, DefinedGroup,
     DefinedGroups, ErrorCode, GroupSet, GroupSetting, GroupSettings, ListedCopy, MarkCopies,
@@ -8,7 +9,6 @@ use quorate_protocol::{
 };
 
 use crate::metadata::consumer_groups::state::{ConsumerGroup, GroupCommand, unknown_group};
-use crate::metadata::copies::apply::{COPY_LEVEL, STANDBY_LEVEL};
 use crate::metadata::copies::marks::MarkCommand;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;

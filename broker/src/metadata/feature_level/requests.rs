@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::BALANCING_LEVEL;
 use quorate_protocol::{ClusterChanged, Text};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::metadata::balancer::state::BALANCING_LEVEL;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;

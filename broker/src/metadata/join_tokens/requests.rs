@@ -1,5 +1,6 @@
 //! Creates, uses and withdraws join tokens.
 
+use quorate_protocol::internal::levels::JOIN_TOKENS_LEVEL;
 use quorate_protocol::{JoinTokenInfo, Text};
 
 use crate::auth::Credential;
@@ -29,7 +30,7 @@ impl Metadata {
         author: Credential<'_>,
         now_us: u64,
     ) -> Result<(), MetadataError> {
-        self.require_feature_level(2).await?;
+        self.require_feature_level(JOIN_TOKENS_LEVEL).await?;
         let proposer = &self.shared.proposer;
         proposer.catch_up().await?;
         self.check_not_revoked(author)?;

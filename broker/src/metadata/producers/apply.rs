@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::PRODUCER_RANGES_LEVEL;
 use quorate_protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
 use crate::auth::PrincipalKey;
 use crate::metadata::error::MetadataError;
 use crate::metadata::producers::names::NameCommand;
-use crate::metadata::producers::state::{IdsExhausted, NamedProducer, RANGES_LEVEL};
+use crate::metadata::producers::state::{IdsExhausted, NamedProducer};
 use crate::metadata::state::apply::State;
 use crate::metadata::state::effect::Effect;
 
@@ -16,7 +17,7 @@ impl State {
         &mut self,
         principal: PrincipalKey,
     ) -> Result<Effect, MetadataError> {
-        let block = if self.feature_level >= RANGES_LEVEL {
+        let block = if self.feature_level >= PRODUCER_RANGES_LEVEL {
             Arc::make_mut(&mut self.producers).allocate_in_range(principal)
         } else {
             Arc::make_mut(&mut self.producers).allocate_block(principal)

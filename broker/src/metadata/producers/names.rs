@@ -5,8 +5,6 @@ use quorate_protocol::{ProducerId, matches_pattern};
 use crate::auth::PrincipalKey;
 use crate::partition::codec::{CodecError, Reader, Writer};
 
-/// The feature level from which names can be deleted, and have a principal and a time.
-pub(crate) const NAMES_LEVEL: u16 = 5;
 /// The longest name of a producer.
 pub(crate) const NAME_BYTES_MAX: usize = 128;
 /// The longest principal, such as `client/billing`.

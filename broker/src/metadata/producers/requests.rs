@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::PRODUCER_NAMES_LEVEL;
 use quorate_protocol::{
     Bounded, ErrorCode, InitProducer, ListProducerNames, ProducerEpoch, ProducerGranted,
     ProducerId, ProducerNameList, SelectProducerNames,
@@ -11,7 +12,7 @@ use quorate_protocol::{
 use crate::auth::{Principal, PrincipalKey, TrustDomain, spelling_hint};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::{Metadata, unexpected_effect};
-use crate::metadata::producers::names::{NAMES_LEVEL, NameCommand, NameSelection};
+use crate::metadata::producers::names::{NameCommand, NameSelection};
 use crate::metadata::producers::state::{
     NAMED_MAX, NAMED_PER_PRINCIPAL_MAX, NamedProducer, ProducerIdBlock,
 };
@@ -74,7 +75,7 @@ impl Metadata {
                 epoch: ProducerEpoch::new(0),
             });
         };
-        let command = if self.feature_level() >= NAMES_LEVEL {
+        let command = if self.feature_level() >= PRODUCER_NAMES_LEVEL {
             Command::ProducerName(NameCommand::Open {
                 owner: principal,
                 principal: shown.map(Principal::short_name).unwrap_or_default(),
@@ -117,7 +118,7 @@ impl Metadata {
         &self,
         wanted: &SelectProducerNames,
     ) -> Result<bool, MetadataError> {
-        self.require_feature_level(NAMES_LEVEL).await?;
+        self.require_feature_level(PRODUCER_NAMES_LEVEL).await?;
         let selection = self.selection(wanted)?;
         self.shared.proposer.catch_up().await?;
         let producers = Arc::clone(&self.shared.applied.state.read().producers);

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::ClusterId;
+use quorate_protocol::internal::levels::CLUSTER_ID_LEVEL;
 
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::state::command::Command;
 
-/// The first feature level with an id.
-const LEVEL: u16 = 3;
 /// Backoff between attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -18,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(crate) async fn assign_cluster_id(proposer: &Proposer, candidate: ClusterId) {
     let applied = &proposer.directory().applied;
     let mut topology = applied.topology.subscribe();
-    while applied.feature_level() >= LEVEL
+    while applied.feature_level() >= CLUSTER_ID_LEVEL
         && topology.borrow_and_update().cluster_id().is_none()
         && !proposer.has_ended()
     {
@@ -33,7 +32,11 @@ pub(crate) async fn assign_cluster_id(proposer: &Proposer, candidate: ClusterId)
 /// The same for a cluster that reaches the feature level while this broker runs.
 pub(crate) async fn assign_cluster_id_later(proposer: Arc<Proposer>, candidate: ClusterId) {
     let mut levels = proposer.directory().applied.watch_feature_level();
-    if levels.wait_for(|level| *level >= LEVEL).await.is_ok() {
+    if levels
+        .wait_for(|level| *level >= CLUSTER_ID_LEVEL)
+        .await
+        .is_ok()
+    {
         assign_cluster_id(&proposer, candidate).await;
     }
 }

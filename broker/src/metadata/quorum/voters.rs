@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::ReplicaId;
+use quorate_protocol::internal::levels::ZONES_LEVEL;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::quorum::voter_choice::{Absences, VoterChoice};
-use crate::metadata::zones::state::ZONES_LEVEL;
 use crate::replication::{Change, Inspection, Membership, RaftRole};
 
 /// Interval between checks.

@@ -2,22 +2,19 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::{REDRIVE_QUOTA_LEVEL, TOPIC_QUOTA_LEVEL};
 use quorate_protocol::{
     ChangeTopicQuota, ErrorCode, QUOTAS_MAX, REDRIVE_TOPIC_PREFIX, TopicLimits, TopicName,
 };
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::quotas::state::QuotaCommand;
-use crate::metadata::quotas::topic_state::REDRIVE_QUOTA_LEVEL;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::limits::{REPLICAS_DEFAULT, to_usize};
 use crate::metadata::state::topology::{Topic, Topology};
 use crate::metadata::topics::change::TopicChange;
 use crate::quotas::{TopicQuotaTable, topic_quota_name};
-
-/// The feature level from which brokers know topic quotas.
-pub(super) const TOPIC_QUOTA_LEVEL: u16 = 4;
 
 impl State {
     pub(crate) fn change_quota(&mut self, change: &QuotaCommand) -> Result<Effect, MetadataError> {

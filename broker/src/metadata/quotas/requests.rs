@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use quorate_protocol::internal::levels::{QUOTAS_LEVEL, TOPIC_QUOTA_LEVEL};
 use quorate_protocol::quantity::rounded_size;
 use quorate_protocol::{ChangeQuota, ChangeTopicQuota, QuotaText, TopicName, TopicQuotaInfo};
 
 use crate::auth::{Principal, check_principals};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
-use crate::metadata::quotas::apply::TOPIC_QUOTA_LEVEL;
 use crate::metadata::quotas::state::QuotaCommand;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::limits::REPLICAS_MAX;
@@ -25,7 +25,7 @@ impl Metadata {
     /// The pattern or a rate is not valid, there are too many quotas or none to remove, or the
     /// change was not committed.
     pub async fn change_quota(&self, wanted: &ChangeQuota) -> Result<QuotaText, MetadataError> {
-        self.require_feature_level(3).await?;
+        self.require_feature_level(QUOTAS_LEVEL).await?;
         check_principals(wanted.principals.as_str()).map_err(|error| {
             MetadataError::invalid(format!(
                 "{error}; the name of a quota on topics begins with `topic:`"

@@ -1,12 +1,11 @@
 //! The encoding of topic quotas, and of the command that changes them.
 
+use quorate_protocol::internal::levels::REDRIVE_QUOTA_LEVEL;
 use quorate_protocol::{ChangeTopicQuota, QUOTAS_MAX, Text, TopicLimits};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::quotas::{TopicQuota, TopicQuotaTable};
 
-/// The feature level from which a redrive topic counts as a topic of its dead-letter topic's quota.
-pub(super) const REDRIVE_QUOTA_LEVEL: u16 = 5;
 const PATTERN_BYTES_MAX: usize = 128;
 
 pub(crate) fn encode_topic_quota_change(writer: &mut Writer, change: &ChangeTopicQuota) {

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use quorate_protocol::MoveReason;
+use quorate_protocol::internal::levels::BALANCING_LEVEL;
 
-use crate::metadata::balancer::state::BALANCING_LEVEL;
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::pending_moves::PendingMove;
 use crate::partition::Partition;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use quorate_protocol::BrokerId;
+use quorate_protocol::internal::levels::PLACEMENT_LEVEL;
 use tokio::sync::watch;
 
 use crate::alarms::OwnState;
@@ -13,7 +14,6 @@ use crate::metadata::placement::conditions::BrokerConditions;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reconciler::liveness::Liveness;
 use crate::metadata::settings::LocalStatus;
-use crate::metadata::state::apply::PLACEMENT_LEVEL;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::machine::AppliedMetadata;
 use crate::metadata::state::topology::Topology;

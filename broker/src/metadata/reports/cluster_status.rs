@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::CERTIFICATE_LIFETIME_LEVEL;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     Alarm, Bounded, BrokerId, BrokerState, BrokerStatus, ClusterHealth, ClusterStatus,
@@ -28,8 +29,6 @@ use crate::peers::{PeerState, PeerStates, Reach};
 /// lifetime is less. Issuers renew earlier than that.
 const CERTIFICATE_DAYS_MIN: u64 = 7;
 const CERTIFICATE_SHARE: u64 = 5;
-/// From this feature level on, all brokers report the lifetimes of their certificates.
-const LIFETIME_LEVEL: u16 = 4;
 /// Days after which an upgrade that was not finished raises an alarm.
 const UPGRADE_DAYS_MAX: u64 = 14;
 const DAY_S: u64 = 24 * 3_600;
@@ -171,7 +170,8 @@ impl StatusBuilder<'_> {
         alarms.extend(self.low_feature_level(brokers));
         let now_s = self.clock.now_micros() / 1_000_000;
         let facts = self.leaders.facts();
-        let all_report = self.proposer.directory().applied.feature_level() >= LIFETIME_LEVEL;
+        let all_report =
+            self.proposer.directory().applied.feature_level() >= CERTIFICATE_LIFETIME_LEVEL;
         alarms.extend(brokers.iter().filter_map(|broker| {
             let lifetime_s = match facts.get(&broker.id) {
                 Some(facts) => facts.certificate_lifetime_s,

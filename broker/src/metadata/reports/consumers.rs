@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::PEER_CONSUMERS_LEVEL;
 use quorate_protocol::{
     Body, Bounded, BrokerId, ConsumerGroupId, GroupId, Op, PartitionId, PeerConsumers,
     PeerConsumersReply,
@@ -13,8 +14,6 @@ use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::state::topology::Topic;
 use crate::partition::Partition;
 
-/// Brokers of this feature level answer [`PeerConsumers`].
-const ASKING_LEVEL: u16 = 3;
 /// How long a leader may take to reply.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -36,7 +35,7 @@ impl Leaders {
     pub(crate) async fn consumers(&self, topics: &[&Topic], feature_level: u16) -> TopicConsumers {
         let mut found = TopicConsumers::default();
         let mut asked: BTreeMap<BrokerId, Vec<(PartitionId, GroupId)>> = BTreeMap::new();
-        let may_ask = feature_level >= ASKING_LEVEL;
+        let may_ask = feature_level >= PEER_CONSUMERS_LEVEL;
         for (partition, _) in topics.iter().flat_map(|topic| topic.assignments()) {
             let local = self.registry().by_group(partition.group);
             let local = local

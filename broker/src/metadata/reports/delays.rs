@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::PEER_DELAYED_LEVEL;
 use quorate_protocol::{Body, Op, PeerDelayed};
 use tokio::sync::watch;
 
 use crate::auth::PrincipalKey;
 use crate::metadata::handle::Metadata;
 
-/// Brokers of this feature level know [`PeerDelayed`].
-const REPORTING_LEVEL: u16 = 3;
 /// Interval between reports of a broker, however many principals are delayed.
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -25,7 +24,7 @@ impl Metadata {
         let topology = self.topology();
         let peers = leaders.peers();
         let mut replies = Vec::new();
-        if let Some(peers) = peers.filter(|_| self.feature_level() >= REPORTING_LEVEL) {
+        if let Some(peers) = peers.filter(|_| self.feature_level() >= PEER_DELAYED_LEVEL) {
             let principal = principal.get();
             let body = PeerDelayed { principal }.to_bytes();
             let others = topology

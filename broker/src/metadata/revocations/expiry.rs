@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::REVOCATION_EXPIRY_LEVEL;
+
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::revocations::credentials::CredentialCommand;
 use crate::metadata::revocations::issuers::IssuerValidity;
 use crate::metadata::state::command::Command;
 
-/// The feature level from which revocations expire.
-const EXPIRY_LEVEL: u16 = 5;
 /// Time between two rounds.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The rounds in which the other brokers can store their issuers, before anything is removed.
@@ -22,7 +22,7 @@ impl Metadata {
         let mut rounds: u32 = 0;
         loop {
             tokio::time::sleep(INTERVAL).await;
-            if self.feature_level() < EXPIRY_LEVEL {
+            if self.feature_level() < REVOCATION_EXPIRY_LEVEL {
                 continue;
             }
             rounds = rounds.saturating_add(1);

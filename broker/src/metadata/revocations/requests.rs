@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::REVOCATIONS_LEVEL;
 use quorate_protocol::{
     Bounded, ChangeRevocation, ErrorCode, JoinTokenInfo, RevocationChanged, RevocationList,
     RevocationText, Text,
@@ -48,7 +49,7 @@ impl Metadata {
         &self,
         wanted: &ChangeRevocation,
     ) -> Result<RevocationChanged, MetadataError> {
-        self.require_feature_level(2).await?;
+        self.require_feature_level(REVOCATIONS_LEVEL).await?;
         let principal = self.checked_principal(wanted.principal.as_str())?;
         let serial = checked_serial(wanted.serial.as_str())?;
         if !wanted.dry_run {
@@ -73,7 +74,7 @@ impl Metadata {
         &self,
         wanted: &RevocationText,
     ) -> Result<RevocationText, MetadataError> {
-        self.require_feature_level(2).await?;
+        self.require_feature_level(REVOCATIONS_LEVEL).await?;
         let mut revocation = Revocation {
             principal: self.checked_principal(wanted.principal.as_str())?,
             serial: checked_serial(wanted.serial.as_str())?,

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::internal::levels::READ_INDEX_LEVEL;
 use quorate_protocol::{BrokerId, ErrorCode, LogIndex, Op};
 
 use crate::metadata::error::MetadataError;
@@ -13,8 +14,6 @@ use crate::partition::codec::{Reader, Writer};
 use crate::peers::{BoxFuture, PeerError, RequestHandler};
 use crate::replication::RaftRole;
 
-/// The feature level from which brokers answer [`Op::PEER_READ_INDEX`].
-const READ_INDEX_LEVEL: u16 = 5;
 /// How long a check may take.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(2);
 const NO_ANSWER: &str = "the metadata leader or its majority does not answer";

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::PLACEMENT_LEVEL;
 use quorate_protocol::{BrokerId, ErrorCode, FEATURE_LEVELS, GroupId, GroupTag, ReplicaId};
 
 use crate::metadata::access::trial::AccessTrial;
@@ -27,9 +28,6 @@ use crate::metadata::state::topology::Topology;
 /// The first replica id to allocate. Lower ids are reserved for the replicas of group 0 on the
 /// bootstrap brokers, which use their broker ids.
 const FIRST_REPLICA: u64 = 1 << 16;
-
-/// The feature level from which brokers know [`Command::Placed`].
-pub(crate) const PLACEMENT_LEVEL: u16 = 3;
 
 /// A deleted Raft group of which some brokers still have files.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_protocol::internal::levels::{CHECKPOINT_PARTS_LEVEL, GROUP_ORIGIN_LEVEL};
 use quorate_protocol::{BrokerId, ByteSize, ClusterId, GroupId, GroupTag, ReplicaId, TopicId};
 
 use crate::metadata::access::state::{decode_rules, encode_rules};
@@ -82,7 +83,7 @@ const ISSUERS: u8 = 26;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
-    let has_parts = state.feature_level > 1;
+    let has_parts = state.feature_level >= CHECKPOINT_PARTS_LEVEL;
     if has_parts {
         writer.u16(VERSION_2);
         writer.u16(state.feature_level);
@@ -122,7 +123,7 @@ fn encode_parts(writer: &mut Writer, state: &State) {
         writer.u8(CONSUMER_GROUPS);
         let groups = &state.topology.consumer_groups;
         encode_groups(writer, state.last_consumer_group, groups);
-        if state.feature_level >= 3 {
+        if state.feature_level >= GROUP_ORIGIN_LEVEL {
             encode_later_fields(writer, groups);
         }
     }
@@ -275,7 +276,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, CodecError> {
             return Err(CodecError::Invalid("a proposer appears twice"));
         }
     }
-    if feature_level > 1 {
+    if feature_level >= CHECKPOINT_PARTS_LEVEL {
         decode_parts(&mut reader, &mut state)?;
     }
     reader.finish()?;
@@ -286,7 +287,7 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
     let mut part = reader.u8()?;
     if part == CONSUMER_GROUPS {
         let (last, mut groups) = decode_groups(reader)?;
-        if state.feature_level >= 3 {
+        if state.feature_level >= GROUP_ORIGIN_LEVEL {
             decode_later_fields(reader, &mut groups)?;
         }
         state.last_consumer_group = last;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use quorate_protocol::internal::levels::{ALTER_TOPIC_LEVEL, ID_FILES_LEVEL};
 use quorate_protocol::quantity::{counted, rounded_size};
 use quorate_protocol::{
     AlterTopic, Body, Bounded, ErrorCode, ExpiringRecords, MoveReason, Op, PeerExpired,
@@ -26,9 +27,6 @@ use crate::partition::needs_smaller_segments;
 /// Timeout for a broker to report how many records its partitions would lose.
 const EXPIRED_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Brokers of this feature level keep older message ids in files.
-const ID_FILES_LEVEL: u16 = 3;
-
 impl Metadata {
     /// Changes a topic, and waits up to 3 s until new partitions have leaders. Replicas are copied
     /// or removed afterwards.
@@ -37,7 +35,7 @@ impl Metadata {
     /// The request is not valid, there is no such topic, the cluster's feature level is too low, or
     /// the change was not committed.
     pub async fn alter_topic(&self, request: &AlterTopic) -> Result<TopicAltered, MetadataError> {
-        self.require_feature_level(2).await?;
+        self.require_feature_level(ALTER_TOPIC_LEVEL).await?;
         let name = validate::topic_name(request.name.as_str())?;
         let named = request.changes.iter();
         let change =

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::ALTER_TOPIC_LEVEL;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{BrokerId, ErrorCode, TopicId, TopicName};
 
@@ -175,7 +176,7 @@ impl State {
         down: &[BrokerId],
         conditions: Option<&BrokerConditions>,
     ) -> Result<Effect, MetadataError> {
-        if self.feature_level < 2 {
+        if self.feature_level < ALTER_TOPIC_LEVEL {
             return Err(MetadataError::needs_higher_level(self.feature_level));
         }
         let Some(topic) = self.topology.topics.get(&id).cloned() else {

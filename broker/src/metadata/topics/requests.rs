@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::COMPACTION_LEVEL;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     CreateTopic, DeleteTopic, ErrorCode, TopicCreated, TopicDeleted, TopicId, TopicName,
@@ -42,7 +43,7 @@ impl Metadata {
         let settings = validate::settings(&request.settings, limits)?;
         let settings = self.with_supported_cap(settings).await?;
         if settings.is_compacted() {
-            self.require_feature_level(2).await?;
+            self.require_feature_level(COMPACTION_LEVEL).await?;
         }
         if let Some(found) = self.topology().topic_named(&name)
             && request.if_not_exists

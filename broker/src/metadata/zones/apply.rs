@@ -1,11 +1,11 @@
 //! Applies the command that records the zone of a broker.
 
 use quorate_protocol::BrokerId;
+use quorate_protocol::internal::levels::ZONES_LEVEL;
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::apply::{State, not_member};
 use crate::metadata::state::effect::Effect;
-use crate::metadata::zones::state::ZONES_LEVEL;
 
 impl State {
     /// Records the zone of a member. An empty name removes it.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::ZONES_LEVEL;
 use tokio::time::timeout;
 
 use crate::clock::Clock;
@@ -12,7 +13,6 @@ use crate::metadata::history::state::HistoryEntry;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::topology::Topology;
-use crate::metadata::zones::state::ZONES_LEVEL;
 
 /// Backoff between attempts.
 const PAUSE: Duration = Duration::from_millis(200);

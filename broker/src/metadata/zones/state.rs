@@ -13,9 +13,6 @@ use crate::metadata::state::limits::BROKERS_MAX;
 use crate::metadata::state::topology::{PartitionRef, Topology};
 use crate::partition::codec::{CodecError, Reader, Writer};
 
-/// The first feature level with zones.
-pub(crate) const ZONES_LEVEL: u16 = 3;
-
 /// Which brokers share a zone, and how many brokers of each zone can have replicas.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ZoneLayout {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::CURSOR_DETAILS_LEVEL;
 use quorate_protocol::{ConsumerGroupId, Generation, GroupPosition, MemberId, Offset};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
@@ -123,13 +124,13 @@ impl CursorChange {
                 parked: true,
                 reason,
                 ..
-            } if level >= 3 => Some(Self::Park {
+            } if level >= CURSOR_DETAILS_LEVEL => Some(Self::Park {
                 offset,
                 attempts,
                 reason,
             }),
             Self::Park { .. } | Self::Lease { .. } | Self::Defer { .. } | Self::Set(_)
-                if level < 3 =>
+                if level < CURSOR_DETAILS_LEVEL =>
             {
                 None
             }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use quorate_protocol::internal::levels::SPOOLS_LEVEL;
 use quorate_protocol::{
     Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, ProducerId, ReplicaId, SessionId,
 };
@@ -28,8 +29,6 @@ use crate::session::stream::credit::{CreditBudget, CreditLease};
 use crate::session::stream::{Refusal, Stream, StreamError};
 use crate::transport::{Connection, ConnectionLost};
 
-/// The feature level from which partitions store the positions of spools.
-const SPOOLS_LEVEL: u16 = 3;
 /// Maximum characters of client-supplied text in a log line.
 const LOGGED_CHARACTERS_MAX: usize = 256;
 /// How long the control stream may take to deliver its last frames before the connection is closed.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::HIDDEN_RECORDS_LEVEL;
 use quorate_protocol::{
     Access, AlterTopic, Body, Bounded, CopyList, CreateTopic, DedupWindow, DeleteRecords,
     DeleteTopic, DeletedRange, DescribeTopic, ErrorCode, ListCopies, ListTopicPage, MetadataReply,
@@ -172,7 +173,10 @@ pub(super) async fn delete_records(
     let session = running.session;
     let request = running.number;
     let name = wanted.name.as_str();
-    running.metadata.require_feature_level(2).await?;
+    running
+        .metadata
+        .require_feature_level(HIDDEN_RECORDS_LEVEL)
+        .await?;
     let topology = session.service().topology();
     let valid = TopicName::try_from(name).map_err(invalid)?;
     let topic = topology.topic_named(&valid);
