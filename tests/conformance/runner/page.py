@@ -10,9 +10,9 @@ from runner.spool_play import CLIENTS, load_spool_scenarios
 PAGE = ROOT / "docs/reference/clients.md"
 MARKER = "<!-- The rest is generated: cargo xtask generate clients -->\n"
 OUTAGES = (
-    "A client has a table, a requester, a subscription, a group, a producer and a spool. After the"
-    " outage, each of them continues.\nOnly those in the last column may end instead; their next"
-    " call then fails with the cause, and the program opens them again."
+    "In each library, a client has a table, a requester, a subscription, a group, a producer and a"
+    " spool. After the outage, each of them continues.\nOnly those in the last column may end"
+    " instead; their next call then fails with the cause, and the program opens them again."
 )
 
 
@@ -26,15 +26,27 @@ def _tables(scenarios: list[Scenario], clients: list[Client]) -> str:
         numbers = {reasons.index(why) + 1 for each in variants for why in client.reasons(each)}
         return f"{', '.join(played) or 'no'} ({', '.join(map(str, sorted(numbers)))})"
 
+    libraries = [client for client in clients if client.name in LIBRARIES]
+    others = [client for client in clients if client.name not in LIBRARIES]
+
+    def cell_of_libraries(variants: list[Scenario]) -> str:
+        cells = {library.title: cell(library, variants) for library in libraries}
+        if len(set(cells.values())) == 1:
+            return cell(libraries[0], variants)
+        exceptions = [f"{title}: {text}" for title, text in cells.items() if text != "yes"]
+        return "; ".join(exceptions + ["others: yes"] * ("yes" in cells.values()))
+
+    columns = " | ".join(client.title for client in others)
     lines = []
     for file, in_file in groupby(scenarios, lambda each: each.file):
         lines += ["", f"## {file.replace('-', ' ').capitalize()}", ""]
-        lines += [f"| scenario | orders | {' | '.join(client.title for client in clients)} |"]
-        lines += ["|---" * (2 + len(clients)) + "|"]
+        lines += [f"| scenario | orders | libraries | {columns} |"]
+        lines += ["|---" * (3 + len(others)) + "|"]
         for says, found in groupby(in_file, lambda each: each.says):
             variants = list(found)
             orders = "all" if len(variants) == 3 else ", ".join(each.order for each in variants)
-            cells = [says, orders, *(cell(client, variants) for client in clients)]
+            cells = [says, orders, cell_of_libraries(variants)]
+            cells += [cell(client, variants) for client in others]
             lines += [f"| {' | '.join(cells)} |"]
     lines += ["", "## What clients lack", "", "| | client | reason | lacks |", "|---:|---|---|---|"]
     for number, reason in enumerate(reasons, 1):
@@ -43,15 +55,14 @@ def _tables(scenarios: list[Scenario], clients: list[Client]) -> str:
         lacks = {what for client in having for what, why in client.lacks.items() if why == reason}
         listed = ", ".join(what if " " in what else f"`{what}`" for what in sorted(lacks))
         lines += [f"| {number} | {titles} | {reason} | {listed} |"]
-    lines += ["", "## Spools", "", "The HTTP gateway has no [spool](../guides/spool.md).", ""]
-    lines += [f"| scenario | {' | '.join(CLIENTS.values())} |", "|---" * (1 + len(CLIENTS)) + "|"]
-    lines += [f"| {each.says} |{' yes |' * len(CLIENTS)}" for each in load_spool_scenarios()]
+    lines += ["", "## Spools", "", "The HTTP gateway has no [spool](../guides/spool.md)."]
+    lines += [f"These scenarios are played through {', '.join(CLIENTS.values())}:", ""]
+    lines += [f"* {each.says}." for each in load_spool_scenarios()]
     lines += ["", "## Outages", "", OUTAGES, ""]
-    lines += [f"| outage | {' | '.join(LIBRARIES.values())} | may end |"]
-    lines += ["|---" * (2 + len(LIBRARIES)) + "|"]
+    lines += ["| outage | may end |", "|---|---|"]
     for outage in load_outage_scenarios():
         ending = ", ".join(name for step in outage.steps for name in step.get("may_end", []))
-        lines += [f"| {outage.says} |{' yes |' * len(LIBRARIES)} {ending} |"]
+        lines += [f"| {outage.says} | {ending} |"]
     return "\n".join(lines) + "\n"
 
 
