@@ -5,7 +5,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::internal::{Backoff, millis_u32};
+use quorate_protocol::internal::{Backoff, CONNECTION_REQUESTS_MAX, millis_u32};
 use quorate_protocol::{
     Blob, Body, Bounded, BrokerId, DescribeTopic, ErrorClass, ErrorCode, InitProducer, InstanceId,
     ListTopics, MetadataReply, MetadataRequest, Outcome, PartitionId, ProducerGranted, Rpc,
@@ -37,12 +37,16 @@ pub(crate) const ANSWER_WAIT: Duration = Duration::from_millis(300);
 /// How long the other broker may take.
 pub(crate) const PROBE_LIMIT: Duration = Duration::from_secs(1);
 
-/// Lookups of keys at a time at one broker, which takes 64 requests of a connection. More than
+/// Lookups of keys at a time at one broker, which limits the requests of a connection. More than
 /// `SAME_CALLS_MAX`, so that one partition that does not answer leaves room for the others.
 const LOOKUPS_MAX: usize = 48;
 /// Reads or lookups of one partition at a time, and admin requests of one kind. Without a limit, a
 /// burst of calls would open connections until the broker refuses them.
 const SAME_CALLS_MAX: usize = 32;
+const _: () = assert!(
+    SAME_CALLS_MAX < LOOKUPS_MAX && LOOKUPS_MAX < CONNECTION_REQUESTS_MAX,
+    "one partition leaves room for other lookups, and lookups for other requests"
+);
 
 /// The options, connections, topology and tasks of one client.
 #[derive(Debug, Clone)]

@@ -15,6 +15,7 @@ use crate::auth::{AuthorityError, Certificate, CertificateAuthority};
 use crate::certificates::files::read_on;
 use crate::clock::Clock;
 use crate::config::{Config, FileError, TlsFiles};
+use crate::metadata::CERTIFICATE_SHARE;
 use crate::transport::BrokerTls;
 
 /// Time between two checks whether the certificate is due: the clock may be set at any time.
@@ -28,6 +29,10 @@ const INVALID_RETRY_MAX: Duration = Duration::from_secs(30);
 /// with more than 7 days left, when `cluster status` and the alerts begin to warn.
 const RENEWED_AFTER_PERCENT: u32 = 57;
 const SPREAD_PERCENT: u32 = 16;
+const _: () = assert!(
+    (100 - RENEWED_AFTER_PERCENT - SPREAD_PERCENT) as u64 > 100 / CERTIFICATE_SHARE,
+    "a certificate is renewed before its alarm is raised"
+);
 
 /// Why a certificate is not renewed.
 #[derive(Debug, thiserror::Error)]

@@ -50,7 +50,7 @@ pub use handle::{Metadata, MetadataHealth};
 pub use history::state::HistoryEntry;
 pub(crate) use join_tokens::state::{JoinToken, USES_MAX as JOIN_TOKEN_USES_MAX};
 pub(crate) use quorum::directory::members_from_seeds;
-pub(crate) use reports::cluster_status::certificate_warning_s;
+pub(crate) use reports::cluster_status::{CERTIFICATE_SHARE, certificate_warning_s};
 pub(crate) use reports::consumers::TopicConsumers;
 pub use reports::describe;
 pub use reports::leaders::Leaders;

@@ -11,6 +11,8 @@ use quorate_protocol::{Bounded, PeerClients, PrincipalCounters, Text};
 
 /// Principals with a meter of their own. [`PeerClients`] has room for these and for [`OTHERS`].
 const LISTED_MAX: usize = 2_047;
+// Compiles only if the message has exactly that much room.
+const _: fn(PeerClients) -> Bounded<PrincipalCounters, { LISTED_MAX + 1 }> = |all| all.principals;
 /// The name of the meter that all further principals share.
 const OTHERS: &str = "";
 /// How long an unused meter stays. Gateways read the list several times within it.

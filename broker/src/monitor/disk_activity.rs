@@ -12,6 +12,10 @@ const LONG_WRITE_TICKS: u64 = 20;
 /// A stall ends when, for `CALM_TICKS`, it would not have begun with this limit either. A disk
 /// whose operations take about `STALL_TICKS` therefore stays stalled.
 const SLOW_TICKS: u64 = 3;
+const _: () = assert!(
+    SLOW_TICKS < STALL_TICKS,
+    "a stall ends below the limit at which it begins"
+);
 const CALM_TICKS: u64 = 5;
 /// Ticks between two probes of a disk that responds.
 const PROBE_TICKS: u64 = 4;

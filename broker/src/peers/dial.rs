@@ -20,8 +20,6 @@ use crate::transport::{CertificateChanges, FrameReceiver, FrameSender, PeerConne
 
 /// An attempt that began less than this ago is not restarted when the peer connects.
 const RESTART_AFTER: Duration = Duration::from_millis(100);
-/// Above the priority of every lane.
-const CONTROL_PRIORITY: i32 = 7;
 /// The text with which a dialled connection is closed.
 const RECONNECTS: &str = "the dialling broker reconnects";
 
@@ -142,7 +140,7 @@ async fn greet(
     Disconnect,
 > {
     let (mut sender, mut receiver) = connection.open_stream().await?;
-    sender.set_priority(CONTROL_PRIORITY);
+    sender.set_priority(lanes::CONTROL_PRIORITY);
     let levels = hub.feature_levels();
     let now = (hub.environment.now)();
     let hello = greeting::hello(&hub.config, &levels, peer.id, purpose, now);

@@ -18,12 +18,15 @@ use crate::transport::{
 /// Queued messages are combined into one envelope up to this size.
 const ENVELOPE_BYTES: usize = 1024 * 1024;
 
+/// The priority of the control stream. Those of the lanes are below it.
+pub(super) const CONTROL_PRIORITY: i32 = 7;
+
 /// The lanes on each connection: number, lane, channel, stream priority. The urgent lane carries
 /// the messages of both channels.
 const LANES: [(u8, Lane, Channel, i32); 3] = [
-    (0, Lane::Urgent, Channel::METADATA, 6),
-    (1, Lane::Append, Channel::METADATA, 5),
-    (2, Lane::Append, Channel::PARTITIONS, 4),
+    (0, Lane::Urgent, Channel::METADATA, CONTROL_PRIORITY - 1),
+    (1, Lane::Append, Channel::METADATA, CONTROL_PRIORITY - 2),
+    (2, Lane::Append, Channel::PARTITIONS, CONTROL_PRIORITY - 3),
 ];
 
 /// Opens all lanes on a dialled connection and spawns a sending task for each.

@@ -13,6 +13,9 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
 
+/// The default of [`Timings::greeting`].
+pub(super) const GREETING_TIME_MAX: Duration = Duration::from_secs(5);
+
 /// A broker of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
@@ -105,7 +108,7 @@ impl Default for Timings {
     fn default() -> Self {
         Self {
             dial: Duration::from_secs(2),
-            greeting: Duration::from_secs(5),
+            greeting: GREETING_TIME_MAX,
             retry_min: Duration::from_millis(50),
             retry_max: Duration::from_secs(1),
             probe: Duration::from_millis(500),

@@ -9,11 +9,16 @@ use tokio::sync::oneshot;
 
 use crate::peers::fault::Fault;
 use crate::peers::greeting;
+use crate::peers::settings::GREETING_TIME_MAX;
 use crate::transport::FrameReceiver;
 
 /// How long a greeting waits for the disk. A broker whose disk hangs must still hear its peers, or
-/// it would tell clients that the cluster is down. It is less than a greeting may take.
+/// it would tell clients that the cluster is down.
 const PERSIST_TIME_MAX: Duration = Duration::from_secs(3);
+const _: () = assert!(
+    PERSIST_TIME_MAX.as_millis() < GREETING_TIME_MAX.as_millis(),
+    "a greeting that has waited for the disk is still in time"
+);
 
 /// The `PeerStarts` frame after a greeting, if these features announce one.
 pub(crate) async fn receive(

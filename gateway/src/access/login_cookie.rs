@@ -12,7 +12,7 @@ use aws_lc_rs::hmac;
 use axum::http::{HeaderMap, header};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_protocol::internal::hex;
+use quorate_protocol::internal::{LOGIN_LIFETIME, hex};
 
 use crate::access::tokens::hash;
 use crate::host::{Caller, Host};
@@ -20,8 +20,6 @@ use crate::host::{Caller, Host};
 /// The cookie's name without the part that depends on the key; version 0.1.0 used it as it is. With
 /// the prefix `__Host-` browsers send the cookie over HTTPS only, and only to this host.
 const COOKIE: &str = "__Host-quorate";
-/// How long a browser stays logged in.
-const LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// Follows the link of a login that is valid only while the host stores it. Earlier versions
 /// ignore it.
 const STORED: &str = "-stored";
@@ -60,14 +58,14 @@ impl LoginCookies {
         is_stored: bool,
         now: Duration,
     ) -> String {
-        let until = (now + LIFETIME).as_secs();
+        let until = (now + LOGIN_LIFETIME).as_secs();
         let link = hex(&hash(link));
         let stored = if is_stored { STORED } else { "" };
         let claim = format!("{until}-{link}{stored}.{principal}");
         let signature = hmac::sign(&self.key, claim.as_bytes());
         let claim = URL_SAFE_NO_PAD.encode(claim);
         let signature = URL_SAFE_NO_PAD.encode(signature.as_ref());
-        let age = LIFETIME.as_secs();
+        let age = LOGIN_LIFETIME.as_secs();
         format!(
             "{}={claim}.{signature}; Path=/; Max-Age={age}; Secure; HttpOnly; SameSite=Strict",
             self.name
@@ -102,7 +100,7 @@ impl LoginCookies {
         let login = format!("{until}-{}", hex(&hash(&claim)));
         let until = Duration::from_secs(until.parse().ok()?);
         let caller = host.named(principal).ok()?;
-        let issued = until.checked_sub(LIFETIME);
+        let issued = until.checked_sub(LOGIN_LIFETIME);
         Some(
             Caller::new(caller.principal(), Some(until))
                 .issued_at(issued)

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::{BatchWait, ErrorCode, Group, GroupRecord, InheritedSetting, LoanReceipt, Record};
+use quorate_protocol::internal::MEMBER_RECORDS_MAX;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -26,7 +27,7 @@ const STREAMS_MAX: usize = 1_000;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The records that a member may hold until the brokers have stored their leases: the largest
 /// `group.in_flight_max`, so that concurrent requests do not shorten each other's responses.
-const IN_FLIGHT_MAX: usize = 16_384;
+const IN_FLIGHT_MAX: usize = MEMBER_RECORDS_MAX;
 /// How long after its `wait_ms` a request waits for other requests that are getting records.
 const TURN_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a member without records stays after its last use.

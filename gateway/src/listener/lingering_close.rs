@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 /// How long a client may continue to send after the response: as long as a body may take.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much is discarded at a time.
 const PIECE_BYTES: usize = 4 << 10;
 

@@ -13,6 +13,7 @@ mod write_timeout;
 
 pub(crate) use crate::listener::acceptor::Acceptor;
 pub(crate) use crate::listener::connection::{ConnectionHandler, ConnectionInfo};
+pub(crate) use crate::listener::lingering_close::LINGER_TIMEOUT;
 pub(crate) use crate::listener::tls::GatewayTls;
 pub(crate) use crate::listener::tunnel::TunnelRelay;
 

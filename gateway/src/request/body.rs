@@ -13,6 +13,7 @@ use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::listener::LINGER_TIMEOUT;
 use crate::problem::Problem;
 use crate::request::json::{BYTE_ORDER_MARK, is_shallow};
 
@@ -20,6 +21,10 @@ use crate::request::json::{BYTE_ORDER_MARK, is_shallow};
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 /// How long a body may take to arrive.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
+const _: () = assert!(
+    ARRIVAL_TIMEOUT.as_millis() <= LINGER_TIMEOUT.as_millis(),
+    "a client that is refused early can finish its body, and then read the response"
+);
 /// Memory for the bodies of all requests together.
 const BUDGET_BYTES: usize = 256 << 20;
 

@@ -2,6 +2,7 @@
 //!
 //! Like the rest of this crate, they read no clock and draw no entropy: both are arguments.
 
+mod agreed;
 mod backoff;
 mod durations;
 mod fields;
@@ -11,6 +12,10 @@ mod shell;
 mod split_mix;
 mod token_bucket;
 
+pub use agreed::{
+    BATCHES_IN_FLIGHT_MAX, CONNECTION_REQUESTS_MAX, LOGIN_ID_PREFIX, LOGIN_LIFETIME,
+    MEMBER_RECORDS_MAX,
+};
 pub use backoff::Backoff;
 pub use durations::{micros, micros_of, millis, millis_u32};
 pub use fields::{FieldReader, FieldWriter};

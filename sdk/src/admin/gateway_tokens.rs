@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
+use quorate_protocol::internal::LOGIN_ID_PREFIX;
 use quorate_protocol::{
     CreateGatewayToken, FindGateway, GatewayTokenInfo, ListGatewayTokens, Text,
     WithdrawGatewayToken, rpc,
@@ -11,9 +12,6 @@ use quorate_protocol::{
 use crate::admin::{Admin, LostAnswer, Repeat, if_unknown};
 use crate::clock::time_of;
 use crate::error::{Error, Result};
-
-/// The id of a login begins with this. That of a token or a link has only digits.
-const LOGIN_ID_PREFIX: &str = "login-";
 
 /// What the secret of a gateway token is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::MEMBER_RECORDS_MAX;
 use quorate_protocol::{
     Bounded, GroupSetting, GroupSettings, GroupStart, Start as WireStart, Text,
 };
@@ -15,8 +16,6 @@ use crate::position::Start;
 const IN_FLIGHT_MAX: usize = 1_000;
 /// The longest `group.handle_timeout_ms`.
 const HANDLE_TIMEOUT_MAX: Duration = Duration::from_secs(7 * 86_400);
-/// The maximum number of records that a member may have.
-const LEASES_MAX: usize = 16_384;
 
 /// When a member commits its acknowledgements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -71,7 +70,7 @@ impl GroupOptions {
     /// How many leases this member may hold, including prefetched records. A configured
     /// `in_flight_max` limits both.
     pub(crate) fn leases_max(&self) -> usize {
-        self.in_flight_max.unwrap_or(LEASES_MAX)
+        self.in_flight_max.unwrap_or(MEMBER_RECORDS_MAX)
     }
 
     pub(super) const KEYS: &[OptionKey] = &[
@@ -166,8 +165,8 @@ impl GroupOptions {
             }
             "in_flight_max" => {
                 let most: usize = parse::count(text)?;
-                if !(1..=LEASES_MAX).contains(&most) {
-                    return Err(format!("{most} is not between 1 and {LEASES_MAX}"));
+                if !(1..=MEMBER_RECORDS_MAX).contains(&most) {
+                    return Err(format!("{most} is not between 1 and {MEMBER_RECORDS_MAX}"));
                 }
                 self.in_flight_max = Some(most);
             }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::internal::BATCHES_IN_FLIGHT_MAX;
 use quorate_protocol::{
     Ack, BatchIdentity, Credit, ErrorClass, ErrorCode, Nack, Offset, PUBLISH_HEADER_LEN,
     ProducerEpoch, ProducerGranted, ProducerId, Sequence,
@@ -18,10 +19,6 @@ use crate::level::AckLevel;
 use crate::message::Condition;
 use crate::producer::batch_state::{BatchState, Settled};
 use crate::producer::rebuild::rebuild;
-
-/// The leader remembers this many batches per producer, so it recognises every batch that is sent
-/// again.
-pub(super) const IN_FLIGHT_MAX: usize = 16;
 
 /// After this many refusals in a row, the wait does not double any more.
 const REFUSALS_DOUBLED_MAX: u32 = 6;
@@ -231,7 +228,9 @@ impl Window {
 
     /// Whether a new batch may be sent now.
     pub(super) fn can_send_new(&self) -> bool {
-        self.cursor == self.batches.len() && self.batches.len() < IN_FLIGHT_MAX && self.has_credit()
+        self.cursor == self.batches.len()
+            && self.batches.len() < BATCHES_IN_FLIGHT_MAX
+            && self.has_credit()
     }
 
     /// The next batch to send again.

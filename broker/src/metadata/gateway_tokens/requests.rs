@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use quorate_protocol::internal::levels::GATEWAY_TOKENS_LEVEL;
+use quorate_protocol::internal::{LOGIN_ID_PREFIX, LOGIN_LIFETIME, micros};
 use quorate_protocol::{
     Bounded, CreateGatewayToken, ErrorCode, GatewayTokenCreated, GatewayTokenInfo,
     GatewayTokenList, Text,
@@ -23,10 +24,6 @@ use crate::metadata::state::command::Command;
 const HASH_DIGITS: usize = 64;
 /// The longest lifetime of a token that expires: 100 years.
 const VALID_MS_MAX: u64 = 36_500 * 24 * 3_600_000;
-/// As long as the cookie of a login: 12 hours.
-const LOGIN_US: u64 = 12 * 3_600_000_000;
-/// Clients tell a login from a link by this start of its id.
-const LOGIN_ID_PREFIX: &str = "login-";
 
 impl Metadata {
     /// The bearer token with this SHA-256, as far as this broker has applied the metadata. It may
@@ -57,7 +54,7 @@ impl Metadata {
             hash: login_key(hash),
             token: GatewayToken {
                 created_us: now_us,
-                expires_us: Some(now_us + LOGIN_US),
+                expires_us: Some(now_us + micros(LOGIN_LIFETIME)),
                 ..link.clone()
             },
         };

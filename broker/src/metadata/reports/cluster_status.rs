@@ -28,7 +28,7 @@ use crate::peers::{PeerState, PeerStates, Reach};
 /// The remaining lifetime of a certificate at which an alarm is raised, unless a fifth of the whole
 /// lifetime is less. Issuers renew earlier than that.
 const CERTIFICATE_DAYS_MIN: u64 = 7;
-const CERTIFICATE_SHARE: u64 = 5;
+pub(crate) const CERTIFICATE_SHARE: u64 = 5;
 /// Days after which an upgrade that was not finished raises an alarm.
 const UPGRADE_DAYS_MAX: u64 = 14;
 const DAY_S: u64 = 24 * 3_600;

@@ -8,13 +8,12 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use quorate_protocol::internal::BATCHES_IN_FLIGHT_MAX;
 use quorate_protocol::{HybridTime, LogIndex, ProducerEpoch, ProducerId, Sequence, SpoolPosition};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::dedup::{BatchFingerprint, BatchPosition, Spools};
 
-/// Batches remembered per producer: as many as a producer may have in flight.
-pub(crate) const BATCHES_REMEMBERED: usize = 16;
 /// Producers remembered per partition.
 pub(crate) const PRODUCERS_MAX: usize = 10_000;
 /// A producer is evicted after this much log time without a batch.
@@ -225,7 +224,7 @@ impl Producers {
         if producer.epoch != fingerprint.epoch || producer.next != fingerprint.base_sequence {
             producer.batches.clear();
         }
-        if producer.batches.len() == BATCHES_REMEMBERED {
+        if producer.batches.len() == BATCHES_IN_FLIGHT_MAX {
             producer.batches.pop_front();
         }
         let BatchFingerprint {
@@ -372,7 +371,7 @@ fn decode_producer(reader: &mut Reader<'_>) -> Result<(ProducerId, ProducerState
     let next = Sequence::new(reader.u64()?);
     let last_index = LogIndex::new(reader.u64()?);
     let last_time = HybridTime::new(reader.u64()?);
-    let count = reader.count("batches of a producer", BATCHES_REMEMBERED)?;
+    let count = reader.count("batches of a producer", BATCHES_IN_FLIGHT_MAX)?;
     let mut batches = VecDeque::with_capacity(count);
     let mut position = BatchPosition::ZERO;
     for _ in 0..count {

@@ -28,6 +28,10 @@ use crate::replication::snapshot::{disk_task, stream};
 /// A transfer is refused if it waits longer than this for others to end. It is shorter than the
 /// time without progress after which the receiver gives up.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+const _: () = assert!(
+    QUEUE_TIMEOUT.as_millis() < stream::PROGRESS_TIMEOUT.as_millis(),
+    "the refusal arrives before the receiver gives up"
+);
 /// A request that cannot be served for now is refused after this time, because the receiver repeats
 /// it at once.
 const REFUSAL_DELAY: Duration = Duration::from_secs(1);

@@ -9,6 +9,7 @@ mod topology_updates;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use quorate_protocol::internal::CONNECTION_REQUESTS_MAX;
 use quorate_protocol::{
     Body, ErrorCode, GoAway, Kind, Message, MetadataRequest, Op, Ping, Pong, Request, TaggedReply,
     TopicId,
@@ -21,9 +22,6 @@ use crate::session::connection::{Session, SessionEnd};
 use crate::session::requests;
 use crate::session::stream::{Refusal, Stream, StreamError};
 use crate::transport::ReceivedFrame;
-
-/// Maximum concurrent requests of one connection.
-const REQUESTS_MAX: usize = 64;
 
 /// The control stream of one connection.
 pub(super) struct Control {
@@ -55,7 +53,7 @@ enum ControlEvent {
 impl Control {
     /// `stream` is the one that carried the Hello.
     pub(super) fn new(session: Arc<Session>, stream: Stream) -> Self {
-        let (reply, replies) = mpsc::channel(REQUESTS_MAX);
+        let (reply, replies) = mpsc::channel(CONNECTION_REQUESTS_MAX);
         let go_away = session.go_away();
         let metadata = session.service().metadata();
         let interest = metadata.client_watchers().watch(None);
@@ -138,8 +136,10 @@ impl Control {
     }
 
     async fn handle_request(&mut self, request: Request) -> Result<(), StreamError> {
-        if self.running == REQUESTS_MAX {
-            let detail = format!("{REQUESTS_MAX} requests of this connection are already running");
+        if self.running == CONNECTION_REQUESTS_MAX {
+            let detail = format!(
+                "{CONNECTION_REQUESTS_MAX} requests of this connection are already running"
+            );
             let refusal = Refusal::new(ErrorCode::OVERLOADED, detail).retry_after_ms(100);
             return self
                 .stream

@@ -1,7 +1,7 @@
 //! PRODUCE streams: receive batches, and send acks in the same order.
 //!
 //! Frames are read while earlier batches are still being committed. Two limits bound the memory of
-//! one producer: [`IN_FLIGHT_MAX`] batches, and the credit of the stream.
+//! one producer: [`BATCHES_IN_FLIGHT_MAX`] batches, and the credit of the stream.
 //!
 //! A batch that has to wait for a quota is held, and no further frame is read until the quota
 //! admits it. Its deadline begins then.
@@ -14,6 +14,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use quorate_protocol::internal::BATCHES_IN_FLIGHT_MAX;
 use quorate_protocol::{
     AckLevel, Bounded, DraftBatch, ErrorClass, ErrorCode, Kind, Message, Nack, PUBLISH_HEADER_LEN,
     ProduceParams, PublishHeader, Rewind, Sequence, StreamAccept, StreamOpen, Text,
@@ -31,10 +32,6 @@ use crate::session::produce::producer_state::{BatchEvent, BatchRecorder, Produce
 use crate::session::stream::deadline::{DeadlineTimer, limited};
 use crate::session::stream::{Refusal, Stream, StreamError, trace};
 use crate::transport::ReceivedFrame;
-
-/// Maximum batches in flight on one stream. The partition remembers as many batches per producer to
-/// detect duplicates.
-const IN_FLIGHT_MAX: usize = 16;
 
 /// Serves one PRODUCE stream until either side ends it.
 pub(super) async fn serve(
@@ -188,7 +185,7 @@ impl ProduceStream<'_> {
             && !self.producer_state.ack_queue.has_failed()
             && self.held.is_none()
             && self.producer_state.in_flight.can_enqueue()
-            && self.producer_state.in_flight.len() < IN_FLIGHT_MAX
+            && self.producer_state.in_flight.len() < BATCHES_IN_FLIGHT_MAX
     }
 
     /// Whether a batch may follow the earlier ones. If not, the Nack tells the producer to send it

@@ -180,7 +180,7 @@ fn sending_stops_without_credit_or_with_a_full_window() {
     send(&mut window, 1);
     assert!(!window.can_send_new());
     window.grant(Credit::new(1 << 20));
-    for _ in 1..IN_FLIGHT_MAX {
+    for _ in 1..BATCHES_IN_FLIGHT_MAX {
         assert!(window.can_send_new());
         send(&mut window, 1);
     }
