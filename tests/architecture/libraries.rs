@@ -28,6 +28,7 @@ const HOMES: [(&[&str], &[&str]); 19] = [
             "bench/src/target/rabbitmq",
             "copy/src/format/mod.rs",
             "copy/src/store/cipher.rs",
+            "copy/src/store/keys.rs",
             "cli/src/local/relay.rs",
             "cli/src/server/audit_log/",
         ],

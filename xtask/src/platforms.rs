@@ -7,11 +7,14 @@ use std::process::Stdio;
 use crate::task;
 use crate::task::Result;
 
-/// Each target, and what must compile for it.
+/// Each target, and what must compile for it. The code behind the feature `age` is the same on all
+/// systems, so macOS also checks the build without it. A check of its own would compile most crates
+/// once more, because `age` changes the features of libraries below them.
 const TARGETS: [(&str, &str); 2] = [
     (
         "aarch64-apple-darwin",
-        "-p quorate -p quorate-ffi -p quorate-test -p quorate-cli",
+        "-p quorate -p quorate-ffi -p quorate-test -p quorate-cli --no-default-features \
+         --features quorate-ffi/default,quorate-cli/otlp,quorate-cli/s3,quorate-cli/tools",
     ),
     ("x86_64-pc-windows-msvc", "-p quorate --lib --tests"),
 ];

@@ -5,17 +5,14 @@
 //! agreement for each, and a backup of `--follow` has very many small ones.
 
 use std::collections::HashMap;
-use std::io::{Read, Write};
 use std::sync::Arc;
 
-use age::{DecryptError, Decryptor, Encryptor};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::error::{Error, Result};
-use crate::store::keys::{AgeIdentity, AgeRecipient};
+use crate::store::keys::{self, AgeIdentity, AgeRecipient, needs_key};
 
 /// Each recipient adds about 100 bytes to a block, and a post-quantum one 1,600.
 const RECIPIENTS_MAX: usize = 16;
@@ -211,22 +208,10 @@ impl Cipher {
 
 impl WriterKey {
     fn draw(recipients: &[AgeRecipient]) -> Result<Arc<Self>> {
-        let keys = (recipients.iter()).map(|recipient| &*recipient.key as &dyn age::Recipient);
-        // Valid keys of the two supported types fail in no other way.
-        let encryptor = Encryptor::with_recipients(keys).map_err(|_| {
-            Error::refused(
-                "post-quantum recipients (age1pq1) cannot be mixed with others",
-                "name keys of one type",
-            )
-        })?;
         let secret: [u8; KEY_LEN] = random()?;
-        let wrapped = encryptor.wrap_output(Vec::new()).and_then(|mut file| {
-            file.write_all(&secret)?;
-            file.finish()
-        });
         Ok(Arc::new(Self {
             key: key_of(&secret)?,
-            wrapped: wrapped.map_err(|error| Error::store("encrypt a key", error))?,
+            wrapped: keys::encrypt(&secret, recipients)?,
         }))
     }
 }
@@ -248,19 +233,8 @@ impl Opener {
         if let Some(key) = self.remembered.lock().get(wrapped) {
             return Ok(Arc::clone(key));
         }
-        let identities =
-            (self.identities.iter()).map(|identity| &*identity.key as &dyn age::Identity);
-        let mut file =
-            match Decryptor::new_buffered(wrapped).and_then(|file| file.decrypt(identities)) {
-                Ok(file) => file,
-                Err(DecryptError::NoMatchingKeys) => {
-                    return Err(needs_key(format!("{name} is encrypted for another key")));
-                }
-                Err(_) => return Err(undecryptable(name)),
-            };
-        let mut secret = [0; KEY_LEN];
-        file.read_exact(&mut secret)
-            .map_err(|_| undecryptable(name))?;
+        let secret = keys::decrypt(name, wrapped, &self.identities)?;
+        let secret = secret.ok_or_else(|| undecryptable(name))?;
         let key = Arc::new(key_of(&secret)?);
         let mut remembered = self.remembered.lock();
         if remembered.len() >= REMEMBERED_MAX {
@@ -289,19 +263,6 @@ fn key_of(secret: &[u8; KEY_LEN]) -> Result<LessSafeKey> {
     key.map_err(|error| Error::store("set up the cipher", error))
 }
 
-/// Whether every agreement with this X25519 key gives zero.
-pub(super) fn has_low_order(public: &[u8]) -> Result<bool> {
-    let private =
-        PrivateKey::generate(&X25519).map_err(|error| Error::store("draw a key", error))?;
-    Ok(agree(
-        &private,
-        UnparsedPublicKey::new(&X25519, public),
-        (),
-        |_| Ok(()),
-    )
-    .is_err())
-}
-
 pub(super) fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     aws_lc_rs::rand::fill(&mut bytes).map_err(|error| Error::store("draw random bytes", error))?;
@@ -313,17 +274,11 @@ fn listed(labels: &[String]) -> String {
     labels.join(", ").escape_debug().to_string()
 }
 
-fn needs_key(message: String) -> Error {
-    Error::refused(
-        message,
-        "name the file with a recipient's private key with --identity; `age-keygen -y FILE` prints the public key of such a file",
-    )
-}
-
 fn undecryptable(name: &str) -> Error {
     Error::damaged(name, "is damaged: it cannot be decrypted")
 }
 
+#[cfg(feature = "age")]
 #[cfg(test)]
 mod tests {
     use age::secrecy::ExposeSecret;

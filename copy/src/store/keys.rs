@@ -1,17 +1,19 @@
-//! The public and private keys of age.
+//! The public and private keys of age, and all calls of that library. Without the feature `age`,
+//! `keys_disabled.rs` replaces this file.
 
 // The library prefers its post-quantum keys, but most installed versions of `age-keygen` make
 // X25519 keys only.
 #![expect(deprecated, reason = "X25519 recipients are what most users have")]
 
 use std::fmt;
+use std::io::{Read, Write};
 use std::str::FromStr;
 use std::sync::Arc;
 
-use age::{pq, x25519};
+use age::{DecryptError, Decryptor, Encryptor, pq, x25519};
+use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
 
 use crate::error::Error;
-use crate::store::cipher::has_low_order;
 
 /// How many characters of each end of a public key name it. They hold more than 64 bits of it.
 const LABEL_END: usize = 12;
@@ -26,7 +28,7 @@ pub struct AgeRecipient {
 /// A private key, which decrypts a backup.
 #[derive(Clone)]
 pub struct AgeIdentity {
-    pub(super) key: Arc<dyn age::Identity + Send + Sync>,
+    key: Arc<dyn age::Identity + Send + Sync>,
     /// The label of its public key.
     pub(super) label: String,
 }
@@ -95,6 +97,50 @@ impl fmt::Debug for AgeIdentity {
     }
 }
 
+/// `secret` as an age file, which each of the recipients can decrypt.
+pub(super) fn encrypt(secret: &[u8], recipients: &[AgeRecipient]) -> Result<Vec<u8>, Error> {
+    let keys = (recipients.iter()).map(|recipient| &*recipient.key as &dyn age::Recipient);
+    // Valid keys of the two supported types fail in no other way.
+    let encryptor = Encryptor::with_recipients(keys).map_err(|_| {
+        Error::refused(
+            "post-quantum recipients (age1pq1) cannot be mixed with others",
+            "name keys of one type",
+        )
+    })?;
+    let wrapped = encryptor.wrap_output(Vec::new()).and_then(|mut file| {
+        file.write_all(secret)?;
+        file.finish()
+    });
+    wrapped.map_err(|error| Error::store("encrypt a key", error))
+}
+
+/// The secret in the age file `wrapped`, which is a part of the file `name`; `None` if it is
+/// damaged.
+pub(super) fn decrypt<const N: usize>(
+    name: &str,
+    wrapped: &[u8],
+    identities: &[AgeIdentity],
+) -> Result<Option<[u8; N]>, Error> {
+    let keys = (identities.iter()).map(|identity| &*identity.key as &dyn age::Identity);
+    match Decryptor::new_buffered(wrapped).and_then(|file| file.decrypt(keys)) {
+        Ok(mut file) => {
+            let mut secret = [0; N];
+            Ok(file.read_exact(&mut secret).ok().map(|()| secret))
+        }
+        Err(DecryptError::NoMatchingKeys) => {
+            Err(needs_key(format!("{name} is encrypted for another key")))
+        }
+        Err(_) => Ok(None),
+    }
+}
+
+pub(super) fn needs_key(message: String) -> Error {
+    Error::refused(
+        message,
+        "name the file with a recipient's private key with --identity; `age-keygen -y FILE` prints the public key of such a file",
+    )
+}
+
 /// Refuses a valid X25519 key of low order, such as zero, on which the library panics.
 fn check_order(key: &str) -> Result<(), Error> {
     const BECH32: &[u8] = b"qpzry9x8gf2tvdw0s3jn54khce6mua7l";
@@ -116,6 +162,14 @@ fn check_order(key: &str) -> Result<(), Error> {
         ));
     }
     Ok(())
+}
+
+/// Whether every agreement with this X25519 key gives zero.
+fn has_low_order(public: &[u8]) -> Result<bool, Error> {
+    let private =
+        PrivateKey::generate(&X25519).map_err(|error| Error::store("draw a key", error))?;
+    let public = UnparsedPublicKey::new(&X25519, public);
+    Ok(agree(&private, public, (), |_| Ok(())).is_err())
 }
 
 /// Both ends of a public key: a person recognizes it, and the store cannot encrypt for it.

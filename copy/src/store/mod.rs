@@ -7,6 +7,7 @@ mod cipher;
 mod credentials;
 mod directory;
 mod files;
+#[cfg_attr(not(feature = "age"), path = "keys_disabled.rs")]
 mod keys;
 mod lease;
 mod location;
