@@ -20,7 +20,6 @@ mod feature_level;
 mod gateway_tokens;
 mod handle;
 mod history;
-mod join_all;
 mod join_tokens;
 mod placement;
 mod producers;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_protocol::{Body, Bounded, BrokerId, GroupId, LedTraffic, Op, PeerLoad, PeerLoadReply};
 
-use crate::metadata::join_all::join_all;
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::state::limits::PARTITIONS_TOTAL_MAX;
 

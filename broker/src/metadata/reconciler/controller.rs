@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_protocol::{GroupId, ReplicaId};
 use tokio_util::sync::CancellationToken;
 
 use crate::alarms::AlarmKind;
 use crate::metadata::brokers::command::PlanCommand;
-use crate::metadata::join_all::join_all;
 use crate::metadata::reconciler::catch_up::{CatchUpTracker, complete_members};
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::liveness::steady_leaders;

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_protocol::{BrokerId, GroupId, LogIndex, ReplicaId, TopicId};
 use quorate_storage::SegmentInfo;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::metadata::join_all::join_all;
 use crate::metadata::quorum::bootstrap::METADATA_GROUP;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reconciler::first_elections::{FirstElections, is_first_of_new_group};

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use quorate_protocol::{
     Body, Bounded, BrokerId, FollowerState, GroupId, LedPartition, LogIndex, Op, PeerAlarms,
     PeerFacts, PeerStatus, Text,
@@ -20,7 +21,6 @@ use tokio_util::task::TaskTracker;
 
 use crate::alarms::{AlarmKind, OwnState};
 use crate::clock::Clock;
-use crate::metadata::join_all::join_all;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reports::alarms::{copy_paused, own_alarms};
 use crate::metadata::reports::leaders::Leaders;
