@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::bounded::{Bounded, Text};
 use crate::consumer_group::GroupSetting;
+use crate::internal::doubled;
 use crate::name::TopicName;
 use crate::quantity;
 use crate::spelling::similar_names;
@@ -231,12 +232,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The wait before the next attempt, after this many have failed: `backoff`, which doubles each
 /// time.
 pub fn retry_wait(backoff: Duration, failed: u32) -> Duration {
-    let doubled = 1_u32
-        .checked_shl(failed.saturating_sub(1))
-        .unwrap_or(u32::MAX);
-    backoff
-        .saturating_mul(doubled)
-        .min(BACKOFF_MAX.max(backoff))
+    doubled(backoff, failed.saturating_sub(1), BACKOFF_MAX.max(backoff))
 }
 
 impl fmt::Display for GroupOrder {

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::doubled;
 use quorate_storage::{IoPool, Storage, read_file, write_file};
 use tokio::sync::oneshot;
 
@@ -47,9 +48,7 @@ impl Crashes {
     fn wait(self) -> Duration {
         match self.0.checked_sub(CRASHES_TOLERATED + 1) {
             None => Duration::ZERO,
-            Some(doublings) => WAIT_MIN
-                .saturating_mul(2_u32.saturating_pow(doublings))
-                .min(WAIT_MAX),
+            Some(doublings) => doubled(WAIT_MIN, doublings, WAIT_MAX),
         }
     }
 

@@ -4,6 +4,11 @@ use std::time::Duration;
 
 use crate::internal::durations::micros;
 
+/// `first`, doubled this many times, but at most `max`. For a caller that counts attempts itself.
+pub fn doubled(first: Duration, times: u32, max: Duration) -> Duration {
+    first.saturating_mul(2_u32.saturating_pow(times)).min(max)
+}
+
 /// The waits of one series of attempts: the first is `min`, and each is twice the one before, up
 /// to `max`.
 #[derive(Debug, Clone)]

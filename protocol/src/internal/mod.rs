@@ -16,7 +16,7 @@ pub use agreed::{
     BATCHES_IN_FLIGHT_MAX, CONNECTION_REQUESTS_MAX, LOGIN_ID_PREFIX, LOGIN_LIFETIME,
     MEMBER_RECORDS_MAX,
 };
-pub use backoff::Backoff;
+pub use backoff::{Backoff, doubled};
 pub use durations::{micros, micros_of, millis, millis_u32};
 pub use fields::{FieldReader, FieldWriter};
 pub use hex::hex;

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_protocol::Offset;
+use quorate_protocol::internal::doubled;
 
 use crate::group::owned::PartitionKey;
 
@@ -68,12 +69,10 @@ impl CircuitBreaker {
         self.failures = self
             .failures
             .saturating_add(u32::from(self.failed.insert(record)));
-        let doubled = (self.failures / TRIALS_PER_PAUSE).min(16);
-        self.next = now + (PAUSE_MIN * 2_u32.pow(doubled)).min(PAUSE_MAX);
+        self.next = now + doubled(PAUSE_MIN, self.failures / TRIALS_PER_PAUSE, PAUSE_MAX);
         if !was_open || !is_cheap {
-            self.retries = (self.retries + u32::from(was_open)).min(16);
-            self.next_retry =
-                now + (RETRY_PAUSE_MIN * 2_u32.pow(self.retries)).min(RETRY_PAUSE_MAX);
+            self.retries = self.retries.saturating_add(u32::from(was_open));
+            self.next_retry = now + doubled(RETRY_PAUSE_MIN, self.retries, RETRY_PAUSE_MAX);
         }
         !was_open && self.is_open()
     }
