@@ -9,7 +9,5 @@ mod process;
 mod sockets;
 
 pub(crate) use crate::machine::host::describe;
-pub(crate) use crate::machine::process::{
-    ProcessMonitor, Suspended, allow_open_files, kill, threads,
-};
+pub(crate) use crate::machine::process::{ProcessMonitor, Suspended, kill, threads};
 pub(crate) use crate::machine::sockets::{datagrams_sent, owners};

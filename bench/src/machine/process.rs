@@ -1,7 +1,7 @@
 //! Samples CPU time, memory, open files and disk space of processes.
 
-use quorate_net::platform::{is_linux, largest_accepted};
-use rustix::process::{Pid, Resource, Rlimit, Signal};
+use quorate_net::platform::is_linux;
+use rustix::process::{Pid, Signal};
 
 use crate::clock::MonotonicTime;
 use crate::machine::disk::DiskGauge;
@@ -176,23 +176,6 @@ fn send(pid: u32, signal: Signal) -> std::io::Result<()> {
         .and_then(Pid::from_raw)
         .ok_or(std::io::ErrorKind::InvalidInput)?;
     Ok(rustix::process::kill_process(pid, signal)?)
-}
-
-/// Raises the limit of open files to the maximum: each client has its own socket.
-pub(crate) fn allow_open_files() {
-    let Rlimit { current, maximum } = rustix::process::getrlimit(Resource::Nofile);
-    let Some(current) = current else { return };
-    let set = |files| {
-        let current = Some(files);
-        Ok(rustix::process::setrlimit(
-            Resource::Nofile,
-            Rlimit { current, maximum },
-        )?)
-    };
-    // macOS has no hard limit, but refuses a high soft one. If the limit stays too low, opening a
-    // socket fails with an error of its own.
-    let wanted = maximum.unwrap_or(1 << 20).max(current);
-    let _ = largest_accepted(wanted, current, set);
 }
 
 #[cfg(test)]

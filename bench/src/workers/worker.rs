@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_net::platform::raise_open_files;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
@@ -14,7 +15,6 @@ use crate::clock::{MonotonicTime, Timer};
 use crate::error::BenchError;
 use crate::ledger::{Published, Received};
 use crate::load::{ConsumerTask, Pace, PublisherTask, SlowestConsumer};
-use crate::machine;
 use crate::meter::{Meter, Window};
 use crate::schedule::Schedule;
 use crate::target::{Acks, ConsumerKind, Keys, Quorate, Target};
@@ -40,7 +40,8 @@ pub fn run_worker(stream: UnixStream) -> Pin<Box<dyn Future<Output = Result<(), 
 }
 
 async fn serve_coordinator(stream: UnixStream) -> Result<(), BenchError> {
-    machine::allow_open_files();
+    // Each client has its own socket. If the limit stays too low, opening one reports the error.
+    let _ = raise_open_files();
     let channel = Channel::new(stream);
     let Channel {
         mut reader,

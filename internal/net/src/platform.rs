@@ -30,11 +30,9 @@ pub(crate) fn is_too_large(error: &io::Error) -> bool {
     error.raw_os_error() == Some(code)
 }
 
-/// Halves `wanted` until `set` accepts it, and returns that value.
-///
-/// # Errors
-/// The last refusal, if the next value would be less than `least`.
-pub fn largest_accepted(
+/// Halves `wanted` until `set` accepts it, and returns that value. Fails with the last refusal if
+/// the next value would be less than `least`.
+fn largest_accepted(
     wanted: u64,
     least: u64,
     mut set: impl FnMut(u64) -> io::Result<()>,
@@ -46,6 +44,28 @@ pub fn largest_accepted(
             outcome => return outcome.map(|()| value),
         }
     }
+}
+
+/// Raises the soft limit of open files as far as the system allows, and returns it; `None` if there
+/// is no limit.
+///
+/// # Errors
+/// The system refuses every higher limit.
+#[cfg(unix)]
+pub fn raise_open_files() -> io::Result<Option<u64>> {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let Some(least) = current else {
+        return Ok(None);
+    };
+    // macOS has no hard limit, but refuses a high soft one.
+    let wanted = maximum.unwrap_or(1 << 20).max(least);
+    let raised = largest_accepted(wanted, least, |files| {
+        let current = Some(files);
+        Ok(setrlimit(Resource::Nofile, Rlimit { current, maximum })?)
+    });
+    raised.map(Some)
 }
 
 /// Asks for socket buffers of this size, or the largest that the system accepts. Returns the usable
