@@ -13,7 +13,7 @@ use std::{io, mem};
 use quorate_broker::metrics::{Span, SpanSink};
 use quorate_net::{DialFailure, NameDialer};
 use serde::Serialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -31,7 +31,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const TRACES: &str = "/v1/traces";
 const NOT_FOUND: &str = "404";
 /// The most bytes of a response that are read.
-const ANSWER_BYTES_MAX: usize = 256;
+const ANSWER_BYTES_MAX: u64 = 256;
 
 /// The queue to the collector.
 #[derive(Debug)]
@@ -155,19 +155,10 @@ impl Collector {
         );
         stream.write_all(head.as_bytes()).await?;
         stream.write_all(body).await?;
-        let mut answer = vec![0; ANSWER_BYTES_MAX];
-        let mut filled = 0;
-        while let Some(rest) = answer.get_mut(filled..).filter(|rest| !rest.is_empty()) {
-            match stream.read(rest).await? {
-                0 => break,
-                count => filled += count,
-            }
-            if answer.iter().take(filled).any(|byte| *byte == b'\n') {
-                break;
-            }
-        }
-        let line = answer.split(|byte| *byte == b'\r').next();
-        Ok(String::from_utf8_lossy(line.unwrap_or_default()).into_owned())
+        let mut answer = BufReader::new(stream.take(ANSWER_BYTES_MAX));
+        let mut line = Vec::new();
+        answer.read_until(b'\n', &mut line).await?;
+        Ok(String::from_utf8_lossy(line.trim_ascii_end()).into_owned())
     }
 }
 
