@@ -36,18 +36,23 @@ pub(crate) async fn write(
     let (forgetting, count) = {
         let cursors = partition.cursors().read();
         if !cursors.has_room(group.id, &changes) {
-            return Err(too_large(partition, group));
+            let why = "too many parked or delayed records: answers of this group are refused; delete the records, or reset or delete groups";
+            return Err(over_quota(partition, group, why));
         }
         let cursor = cursors.get(group.id);
         let forgetting = cursor.map(|cursor| cursor.forget_parked(log_start));
         (forgetting, cursors.len())
+    };
+    let too_many = || {
+        let why = format!("too many consumer groups: the partition has {CURSORS_MAX}");
+        over_quota(partition, group, &why)
     };
     let mut all = Vec::with_capacity(changes.len() + 1);
     if let Some(forgetting) = forgetting {
         all.extend(forgetting.into_iter().map(|change| (group.id, change)));
     } else {
         if count >= CURSORS_MAX {
-            return Err(too_many(partition, group));
+            return Err(too_many());
         }
         let next = first_offset(partition, group).await?;
         all.push((group.id, CursorChange::Begin { next }));
@@ -64,7 +69,7 @@ pub(crate) async fn write(
     // Another group may have taken the last free cursor meanwhile.
     let cursors = partition.cursors().read();
     if !ends && cursors.len() >= CURSORS_MAX && cursors.get(group.id).is_none() {
-        return Err(too_many(partition, group));
+        return Err(too_many());
     }
     Ok(())
 }
@@ -114,25 +119,9 @@ async fn first_offset(partition: &Partition, group: &ConsumerGroup) -> Result<Of
     next.map_err(|error| error.code())
 }
 
-fn too_many(partition: &Partition, group: &ConsumerGroup) -> ErrorCode {
+fn over_quota(partition: &Partition, group: &ConsumerGroup, why: &str) -> ErrorCode {
     let partition = partition.spec().label();
-    let group = &group.name;
-    tracing::warn!(
-        partition,
-        group,
-        "too many consumer groups: the partition has {CURSORS_MAX}"
-    );
-    ErrorCode::QUOTA_EXCEEDED
-}
-
-fn too_large(partition: &Partition, group: &ConsumerGroup) -> ErrorCode {
-    let partition = partition.spec().label();
-    let group = &group.name;
-    tracing::warn!(
-        partition,
-        group,
-        "too many parked or delayed records: answers of this group are refused; delete the records, or reset or delete groups"
-    );
+    tracing::warn!(partition, group = &group.name, "{why}");
     ErrorCode::QUOTA_EXCEEDED
 }
 
