@@ -1,8 +1,10 @@
 //! The global options, which every command receives.
 
+use std::path::PathBuf;
+
 use quorate_protocol::internal::shell_word;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, PrivateKey, Settings, Target};
 use crate::failure::Failure;
 use crate::output::Output;
 
@@ -19,14 +21,14 @@ pub(crate) struct Invocation {
 impl Invocation {
     /// The given options that choose the cluster and the identity, each after a space, for a
     /// command that a message suggests.
-    pub(crate) fn connection_options(&self, target: Target, private_key: &PrivateKey) -> String {
+    pub(crate) fn connection_options(&self, own: &ConnectionOptions) -> String {
         let Target {
             context,
             servers,
             ca,
             cert,
-        } = target.or(&self.target);
-        let key = private_key.key.as_ref().or(self.private_key.key.as_ref());
+        } = own.target.clone().or(&self.target);
+        let key = self.key_file(own);
         let [ca, cert, key] =
             [ca.as_ref(), cert.as_ref(), key].map(|path| Some(path?.display().to_string()));
         // Other settings may hold secrets.
@@ -50,15 +52,13 @@ impl Invocation {
     }
 
     /// The client settings for a command with its own connection options.
-    pub(crate) fn settings(
-        &self,
-        target: Target,
-        private_key: Option<PrivateKey>,
-    ) -> Result<Settings, Failure> {
-        let target = target.or(&self.target);
-        let key = private_key
-            .and_then(|inner| inner.key)
-            .or_else(|| self.private_key.key.clone());
-        Settings::resolve(&target, key.as_ref(), &self.overrides)
+    pub(crate) fn settings(&self, own: &ConnectionOptions) -> Result<Settings, Failure> {
+        let target = own.target.clone().or(&self.target);
+        Settings::resolve(&target, self.key_file(own), &self.overrides)
+    }
+
+    fn key_file<'a>(&'a self, own: &'a ConnectionOptions) -> Option<&'a PathBuf> {
+        let own = own.private_key.key.as_ref();
+        own.or(self.private_key.key.as_ref())
     }
 }

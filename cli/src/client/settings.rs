@@ -62,6 +62,15 @@ pub(crate) struct PrivateKey {
     pub(crate) key: Option<PathBuf>,
 }
 
+/// The connection options and the private key, as most commands have them.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct ConnectionOptions {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    #[command(flatten)]
+    pub(crate) private_key: PrivateKey,
+}
+
 /// The source of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {

@@ -1,6 +1,6 @@
 //! `quorate get`: prints the newest record of a key.
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
@@ -18,9 +18,7 @@ pub(crate) struct Arguments {
     #[arg(value_name = "KEY")]
     message_key: String,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 /// Prints the record; exit status 1 if there is none.
@@ -30,7 +28,7 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 
 fn answer(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_client(invocation.verbose);
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let topic = arguments.topic;
     let key = arguments.message_key;
     let output = &invocation.output;

@@ -10,7 +10,7 @@ use quorate_protocol::internal::millis;
 use quorate_protocol::quantity::{counted, rounded_size};
 use serde::Serialize;
 
-use crate::client::settings::{self, Target};
+use crate::client::settings::{self, ConnectionOptions};
 use crate::commands::backup::retry::until_started;
 use crate::commands::backup::topics::patterns;
 use crate::commands::backup::{create, progress};
@@ -84,12 +84,9 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     logging::start_member(invocation.verbose, output.is_json());
     let topics = patterns(&arguments.topics)?;
     let of_context = |name: &String| {
-        let context = Some(name.clone());
-        let target = Target {
-            context,
-            ..Target::default()
-        };
-        invocation.settings(target, None)
+        let mut options = ConnectionOptions::default();
+        options.target.context = Some(name.clone());
+        invocation.settings(&options)
     };
     let (from, to) = (of_context(&arguments.from)?, of_context(&arguments.to)?);
     runtime::run(async {

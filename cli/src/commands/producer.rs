@@ -4,7 +4,7 @@ use quorate::{Admin, ProducerName};
 use quorate_protocol::quantity::counted;
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
@@ -51,9 +51,7 @@ struct NameScope {
     #[arg(long)]
     principal: Option<String>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 #[derive(Serialize)]
@@ -75,7 +73,7 @@ pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<Exit, Fa
     logging::start_client(invocation.verbose);
     let (Command::List(ListArguments { name, scope })
     | Command::Delete(DeleteArguments { name, scope, .. })) = command;
-    let settings = invocation.settings(scope.target.clone(), Some(scope.private_key.clone()))?;
+    let settings = invocation.settings(&scope.connection)?;
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let admin = client.admin();

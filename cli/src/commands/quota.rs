@@ -6,7 +6,7 @@ use quorate::{Admin, Quota, QuotaReport, TopicQuota};
 use quorate_json::{QuotaListView, QuotaView, TopicQuotaView};
 use quorate_protocol::TOPIC_QUOTA_PREFIX;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
@@ -74,9 +74,7 @@ pub(crate) struct RemoveArguments {
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct ClusterArguments {
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 /// Bytes per second, or no limit.
@@ -158,7 +156,7 @@ pub(crate) fn run(mut command: Command, invocation: &Invocation) -> Result<Exit,
         Command::List(cluster) => cluster,
         Command::Remove(arguments) => &mut arguments.cluster,
     });
-    let settings = invocation.settings(cluster.target, Some(cluster.private_key))?;
+    let settings = invocation.settings(&cluster.connection)?;
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let admin = client.admin();

@@ -3,7 +3,7 @@
 use quorate::Page;
 use quorate_json::PageView;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
@@ -19,9 +19,7 @@ pub(crate) struct Arguments {
     /// Name of the topic
     topic: String,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     /// Number of the partition [default: 0]
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
@@ -44,7 +42,7 @@ pub(crate) struct Arguments {
 /// Prints one page, and the cursor of the next one.
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_client(invocation.verbose);
-    let mut settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let mut settings = invocation.settings(&arguments.connection)?;
     settings.flag_if("read.partition", arguments.partition.map(|p| p.to_string()));
     settings.flag_if("read.from", arguments.from);
     settings.flag_if("read.until", arguments.until);

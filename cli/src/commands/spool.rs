@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::{ErrorCode, OpenSpool, Spool, SpoolStatus};
 use quorate_json::{RejectedMessageView, SpoolView};
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
@@ -54,9 +54,7 @@ pub(crate) struct DrainArguments {
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
@@ -136,7 +134,7 @@ fn age_text(age: Duration) -> String {
 
 async fn drain(arguments: DrainArguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let (directory, output) = (&arguments.directory, &invocation.output);
-    let mut settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let mut settings = invocation.settings(&arguments.connection)?;
     let found = Spool::inspect(directory);
     let topic = match (arguments.topic, &found) {
         (Some(topic), _) if directory.is_dir() => topic,

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::client::settings;
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
@@ -34,9 +34,7 @@ pub(crate) struct Arguments {
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     /// Share the topics with the other members of this consumer group, and continue where the group
     /// stopped. A new group begins at --from [default: earliest]
     #[arg(long, value_name = "NAME")]
@@ -96,10 +94,7 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         Some(_) => logging::start_member(invocation.verbose, invocation.output.is_json()),
         None => logging::start_client(invocation.verbose),
     }
-    let mut settings = invocation.settings(
-        arguments.target.clone(),
-        Some(arguments.private_key.clone()),
-    )?;
+    let mut settings = invocation.settings(&arguments.connection)?;
     let from = match arguments.group {
         Some(_) => "group.from",
         None => "subscribe.from",

@@ -11,7 +11,7 @@ use std::{env, io};
 use quorate::{Client, ClientBuilder};
 use quorate_certs::{Authority, Role, SigningRequest};
 
-use crate::client::settings::{NO_SERVERS_HELP, PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, NO_SERVERS_HELP, Settings};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::process::clock;
@@ -29,15 +29,13 @@ pub(crate) struct AdminOptions {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["context", "servers"])]
     config: Option<PathBuf>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 impl AdminOptions {
     /// The name of the context that the options name; `None`: the selected one.
     pub(crate) fn context<'a>(&'a self, invocation: &'a Invocation) -> Option<&'a str> {
-        let named = self.target.context.as_ref();
+        let named = self.connection.target.context.as_ref();
         named
             .or(invocation.target.context.as_ref())
             .map(String::as_str)
@@ -45,7 +43,7 @@ impl AdminOptions {
 
     /// Whether the options name a broker, so that the gateway settings of a context do not apply.
     pub(crate) const fn names_broker(&self) -> bool {
-        self.config.is_some() || self.target.servers.is_some()
+        self.config.is_some() || self.connection.target.servers.is_some()
     }
 
     /// Connects with `builder`, which carries the options that cannot be given as settings.
@@ -57,12 +55,12 @@ impl AdminOptions {
         if let Some(file) = &self.config {
             return connect_locally(file, builder).await;
         }
-        let settings = invocation.settings(self.target.clone(), Some(self.private_key.clone()));
+        let settings = invocation.settings(&self.connection);
         let has_target = match &settings {
             Ok(settings) => settings.context().is_some() || settings.has_target(),
             // Without a directory for contexts, the settings cannot be read.
             Err(_) => {
-                let target = self.target.clone().or(&invocation.target);
+                let target = self.connection.target.clone().or(&invocation.target);
                 let is_named = target.context.is_some() || target.servers.is_some();
                 is_named
                     || has_context_directory()

@@ -7,7 +7,7 @@ use quorate_broker::auth::Actions;
 use quorate_json::RuleView;
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::change::ChangeMode;
 use crate::commands::acl::rule::{FileRule, RuleLine, RulesFile};
 use crate::commands::acl::{change, scope};
@@ -26,9 +26,7 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     mode: ChangeMode,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 /// A rule that has no id yet.
@@ -59,7 +57,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         );
         Failure::usage(message).with_help("`quorate acl list --toml` prints an example")
     })?;
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let mode = arguments.mode;
     let output = &invocation.output;
     runtime::run(async {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::{AccessRule, ChangeAccess};
 use quorate_json::RuleView;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::open_cluster::OpenCluster;
 use crate::commands::acl::rule::{RuleLine, RulesOutput};
 use crate::commands::acl::scope;
@@ -74,9 +74,7 @@ pub(crate) struct RuleArguments {
     #[command(flatten)]
     mode: ChangeMode,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 /// Arguments of `acl remove`.
@@ -88,9 +86,7 @@ pub(crate) struct RemoveArguments {
     #[command(flatten)]
     mode: ChangeMode,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 impl RuleArguments {
@@ -113,7 +109,7 @@ pub(super) fn add(
     invocation: &Invocation,
 ) -> Result<Exit, Failure> {
     let rules = arguments.rules().map_err(Failure::usage)?;
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let principals = arguments.principals;
     let note = arguments.note;
     let mode = arguments.mode;
@@ -140,7 +136,7 @@ pub(super) fn add(
 }
 
 pub(super) fn remove(arguments: RemoveArguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let ids = arguments.ids;
     let mode = arguments.mode;
     runtime::run(async {

@@ -2,7 +2,7 @@
 
 use quorate::AccessRule;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::change;
 use crate::commands::acl::rule::{FileRule, RulesFile};
 use crate::failure::{Exit, Failure};
@@ -16,13 +16,11 @@ pub(crate) struct Arguments {
     #[arg(long)]
     toml: bool,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
     runtime::run(async {
         let listed = settings.with_client(async |client| {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::UsedAccess;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::rule::{FileRule, RulesFile, topics_and_groups};
 use crate::commands::acl::scope::group_in;
 use crate::failure::{Exit, Failure};
@@ -15,14 +15,12 @@ use crate::process::runtime;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 /// The exit status is 3 if a broker did not answer.
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let report = client.admin().used_access().await?;

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::scope;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
@@ -24,9 +24,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "NAME", value_parser = scope::on_group, conflicts_with = "topic")]
     group: Option<String>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 #[derive(Serialize)]
@@ -41,7 +39,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 }
 
 fn answer(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let principal = arguments.principal;
     let action = arguments.action;
     let on = arguments.group.unwrap_or(arguments.topic);

@@ -1,6 +1,6 @@
 //! `quorate acl keep` and `acl undo`: end the trial of access rules.
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::process::runtime;
@@ -9,9 +9,7 @@ use crate::process::runtime;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 pub(super) fn end(
@@ -19,7 +17,7 @@ pub(super) fn end(
     keep: bool,
     invocation: &Invocation,
 ) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         client.admin().end_access_trial(keep).await?;

@@ -7,7 +7,7 @@ use quorate::{Client, ErrorCode};
 use quorate_copy::{Backup, BackupJob, CopyProgress, Error, Expiry, SourceCluster, Store};
 use quorate_protocol::matches_pattern;
 
-use crate::client::settings::{self, PrivateKey, Target};
+use crate::client::settings::{self, ConnectionOptions};
 use crate::commands::backup::keys::Recipients;
 use crate::commands::backup::point::PointOutput;
 use crate::commands::backup::retry::{RETRY, until_started};
@@ -58,9 +58,7 @@ pub(crate) struct Arguments {
     )]
     anew: Vec<String>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     #[command(flatten)]
     s3: S3Arguments,
     #[command(flatten)]
@@ -96,10 +94,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let topics = patterns(&arguments.topics)?;
     let store = arguments.s3.store(&arguments.destination)?;
     let store = arguments.recipients.apply(store)?;
-    let settings = invocation.settings(
-        arguments.target.clone(),
-        Some(arguments.private_key.clone()),
-    )?;
+    let settings = invocation.settings(&arguments.connection)?;
     runtime::run(async {
         let mut stop = Stop::listen()?;
         let progress = CopyProgress::default();

@@ -15,7 +15,7 @@ use quorate_protocol::quantity::counted;
 use serde::Serialize;
 
 use crate::client::principal::own_principal;
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::backup::keys::Identities;
 use crate::commands::backup::progress;
 use crate::commands::backup::store::S3Arguments;
@@ -70,9 +70,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     #[command(flatten)]
     s3: S3Arguments,
     #[command(flatten)]
@@ -136,13 +134,9 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let stores = arguments
         .identities
         .apply_to_all(stores.collect::<Result<_, _>>()?)?;
-    let settings = invocation.settings(
-        arguments.target.clone(),
-        Some(arguments.private_key.clone()),
-    )?;
+    let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
-    let connection =
-        invocation.connection_options(arguments.target.clone(), &arguments.private_key);
+    let connection = invocation.connection_options(&arguments.connection);
     let result = runtime::run(async {
         let mut begun = BTreeSet::new();
         for _ in 0..ATTEMPTS_MAX {

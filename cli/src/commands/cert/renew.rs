@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use quorate_certs::Authority;
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::cert::issued;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
@@ -35,9 +35,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "DIR", conflicts_with = "every")]
     ca_dir: Option<PathBuf>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 #[derive(Serialize)]
@@ -47,7 +45,7 @@ struct RenewedOutput {
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let mut settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let mut settings = invocation.settings(&arguments.connection)?;
     if let Some(dir) = &arguments.dir {
         settings.use_directory(dir);
     }
@@ -65,7 +63,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         None => runtime::run(renew(&settings, ttl, output)),
         Some(every) => {
             let every = every.max(Duration::from_secs(1));
-            runtime::run(repeat(&settings, (ttl, every), output))
+            runtime::run(repeat(&settings, ttl, every, output))
         }
     }
 }
@@ -125,7 +123,8 @@ fn print(file: &Path, not_after: SystemTime, output: &Output) -> Result<Exit, Fa
 
 async fn repeat(
     settings: &Settings,
-    (ttl, every): (Duration, Duration),
+    ttl: Duration,
+    every: Duration,
     output: &Output,
 ) -> Result<Exit, Failure> {
     let mut stop = Stop::listen()?;

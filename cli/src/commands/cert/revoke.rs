@@ -3,7 +3,7 @@
 use quorate::{JoinTokenSummary, Revocation, RevocationReport};
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::cert::token;
 use crate::commands::cert::token::ListedToken;
 use crate::failure::{Exit, Failure};
@@ -33,9 +33,7 @@ pub(crate) struct Arguments {
     #[arg(long, conflicts_with_all = ["principal", "ban", "serial", "undo", "dry_run"])]
     list: bool,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 #[derive(Serialize)]
@@ -71,10 +69,8 @@ struct ListOutput {
     revocations: Vec<RevocationOutput>,
 }
 
-pub(super) fn run(mut arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let target = std::mem::take(&mut arguments.target);
-    let private_key = std::mem::take(&mut arguments.private_key);
-    let settings = invocation.settings(target, Some(private_key))?;
+pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let admin = client.admin();

@@ -6,7 +6,7 @@ use quorate::{Admin, ChangeAccess, Client, JoinTokenSummary, NewJoinToken};
 use quorate_certs::{ClientFiles, JoinToken, Role, SigningRequest};
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::OpenCluster;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
@@ -48,9 +48,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "ID", conflicts_with = "name")]
     withdraw: Option<String>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 impl Arguments {
@@ -122,10 +120,8 @@ impl ListedToken {
     }
 }
 
-pub(super) fn run(mut arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let target = std::mem::take(&mut arguments.target);
-    let private_key = std::mem::take(&mut arguments.private_key);
-    let settings = invocation.settings(target, Some(private_key))?;
+pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    let settings = invocation.settings(&arguments.connection)?;
     let withdrawn = arguments.withdraw.as_deref().map(parse_id).transpose()?;
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {

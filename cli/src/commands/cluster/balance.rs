@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::{Admin, BalanceSettings, Client, SetBalancing};
 use quorate_json::BalanceSettingsView;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::cluster::{balance_report, status};
 use crate::failure::{Exit, Failure};
 use crate::input::values;
@@ -36,9 +36,7 @@ pub(crate) struct Arguments {
 #[derive(Debug, clap::Args)]
 struct BalancedCluster {
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -106,7 +104,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         Some(BalanceAction::Resume(cluster)) => (vec![BalancerSetting::Paused(false)], cluster),
         Some(BalanceAction::Set { settings, cluster }) => (settings, cluster),
     };
-    let settings = invocation.settings(cluster.target, Some(cluster.private_key))?;
+    let settings = invocation.settings(&cluster.connection)?;
     let output = &invocation.output;
     let fetch = async |client: &Client| {
         if arguments.dry_run {

@@ -3,7 +3,7 @@
 use quorate::{BrokerId, ChangeCluster, Client, PartitionId};
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::cluster::{drain_wait, drain_zone};
 use crate::failure::{Exit, Failure};
 use crate::input::values;
@@ -15,9 +15,7 @@ use crate::process::runtime;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     /// Only check whether the change is possible
     #[arg(long)]
     dry_run: bool,
@@ -145,8 +143,7 @@ struct ChangeOutput {
 /// Asks for confirmation if necessary, sends the change and prints its result.
 pub(super) fn run(change: Change, invocation: &Invocation) -> Result<Exit, Failure> {
     let options = change.options();
-    let settings =
-        invocation.settings(options.target.clone(), Some(options.private_key.clone()))?;
+    let settings = invocation.settings(&options.connection)?;
     if let Some(question) = change.question() {
         let decided = options.yes || options.dry_run;
         if !decided && !invocation.output.confirm(&question)? {

@@ -3,7 +3,7 @@
 use quorate::{Admin, Client};
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
@@ -16,9 +16,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     lift: bool,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     /// Only check whether the change is possible
     #[arg(long)]
     dry_run: bool,
@@ -39,10 +37,7 @@ struct FenceOutput {
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(
-        arguments.target.clone(),
-        Some(arguments.private_key.clone()),
-    )?;
+    let settings = invocation.settings(&arguments.connection)?;
     let work = async |client: &Client| change(&client.admin(), arguments, &invocation.output).await;
     runtime::run(settings.with_client(work))
 }

@@ -2,7 +2,7 @@
 
 use quorate_json::{ChangeView, HistoryView};
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::process::runtime;
@@ -14,13 +14,11 @@ pub(crate) struct Arguments {
     #[arg(value_name = "NAME", default_value = "")]
     about: String,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let about = arguments.about;
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {

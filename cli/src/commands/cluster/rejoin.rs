@@ -10,7 +10,7 @@ use quorate_broker::{Environment, InitMode};
 use quorate_protocol::internal::shell_word;
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
 use crate::host::new_broker;
 use crate::host::new_broker::KnownBroker;
@@ -28,9 +28,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 #[derive(Serialize)]
@@ -69,7 +67,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     if !quorate_broker::knows_peers(&config, &Environment::machine())
         .map_err(|error| start_failed(&error))?
     {
-        let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+        let settings = invocation.settings(&arguments.connection)?;
         runtime::run(add_peers(&settings, &config, &file))?;
     }
     new_broker::create_private_dir(data).map_err(|error| Failure::file("create", data, &error))?;

@@ -3,7 +3,7 @@
 use quorate::{BrokerId, Client, ErrorCode};
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::cluster::change::find;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
@@ -16,9 +16,7 @@ pub(crate) struct Arguments {
     /// Id or name of the broker [default: all brokers]
     broker: Option<String>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 #[derive(Serialize)]
@@ -29,7 +27,7 @@ struct Reloaded {
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let named = arguments.broker;
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::{BrokerStatus, Client, ClusterStatus, Outcome};
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::cluster::change::find;
 use crate::commands::cluster::sync_wait::{SyncWait, obstacles};
 use crate::failure::{Exit, Failure};
@@ -37,9 +37,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "10m")]
     timeout: Duration,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 #[derive(Serialize)]
@@ -70,7 +68,7 @@ struct StartCheck<'a> {
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
     let timeout = arguments.timeout;
     runtime::run(settings.with_client(async |client| {

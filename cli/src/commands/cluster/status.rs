@@ -7,7 +7,7 @@ use quorate_json::ZonedClusterView;
 use quorate_protocol::FEATURE_LEVELS;
 
 use crate::client::settings;
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::acl::OpenCluster;
 use crate::commands::cluster::status_report::StatusReport;
 use crate::failure::{Exit, Failure};
@@ -21,9 +21,7 @@ use crate::process::signals::Stop;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     /// Repeat until Ctrl-C
     #[arg(long)]
     watch: bool,
@@ -34,7 +32,7 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
     if arguments.watch {
         let show = |report: &StatusReport| report.show(output);

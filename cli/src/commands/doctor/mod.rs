@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use crate::client::settings;
-use crate::client::settings::{NO_SERVERS_HELP, PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, NO_SERVERS_HELP, Settings};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
@@ -28,9 +28,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 #[derive(Serialize)]
@@ -42,7 +40,7 @@ struct Report {
 /// Runs all checks; the exit status is 1 if one failed.
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_client(invocation.verbose);
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key));
+    let settings = invocation.settings(&arguments.connection);
     runtime::run(async {
         let mut checks = host_checks::examine(arguments.config.as_deref(), invocation);
         match settings {

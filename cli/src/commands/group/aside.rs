@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use quorate::{Admin, AsideRecords, RecordAddress};
 use quorate_json::AsideView;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::group::incomplete::report;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
@@ -27,14 +27,11 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N")]
     limit: Option<NonZeroUsize>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let target = arguments.target.clone();
-    let settings = invocation.settings(target, Some(arguments.private_key.clone()))?;
+    let settings = invocation.settings(&arguments.connection)?;
     runtime::run(list(arguments, &settings, &invocation.output))
 }
 

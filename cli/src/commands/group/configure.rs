@@ -5,7 +5,7 @@ use quorate::{Admin, Client, ConfigureGroup, ConfiguredGroup};
 use quorate_json::ConfiguredGroupView;
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
@@ -27,9 +27,7 @@ pub(crate) struct Arguments {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 /// What differs between the two commands.
@@ -72,8 +70,7 @@ pub(super) fn run(
     arguments: &Arguments,
     invocation: &Invocation,
 ) -> Result<Exit, Failure> {
-    let target = arguments.target.clone();
-    let settings = invocation.settings(target, Some(arguments.private_key.clone()))?;
+    let settings = invocation.settings(&arguments.connection)?;
     runtime::run(configure(change, arguments, &settings, &invocation.output))
 }
 

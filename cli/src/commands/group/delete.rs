@@ -6,7 +6,7 @@ use quorate_protocol::quantity::counted;
 use quorate_protocol::{is_pattern, matches_pattern};
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::group::list::print_table;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
@@ -25,9 +25,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 #[derive(Serialize)]
@@ -37,8 +35,7 @@ struct DeletedGroup<'a> {
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let target = arguments.target.clone();
-    let settings = invocation.settings(target, Some(arguments.private_key.clone()))?;
+    let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let (admin, name) = (client.admin(), &arguments.name);

@@ -2,7 +2,7 @@
 
 use quorate_json::{GroupDescriptionView, GroupPartitionView};
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::group::incomplete::report;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
@@ -15,13 +15,11 @@ pub(crate) struct Arguments {
     /// Name of the group
     name: String,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     runtime::run(describe(&arguments.name, &settings, &invocation.output))
 }
 

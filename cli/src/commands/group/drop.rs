@@ -3,7 +3,7 @@
 use quorate::{Client, RecordAddress};
 use quorate_json::DropView;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::{Output, encoding};
@@ -22,14 +22,11 @@ pub(crate) struct Arguments {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let target = arguments.target.clone();
-    let settings = invocation.settings(target, Some(arguments.private_key.clone()))?;
+    let settings = invocation.settings(&arguments.connection)?;
     runtime::run(drop_records(arguments, &settings, &invocation.output))
 }
 

@@ -3,7 +3,7 @@
 use quorate::{Client, ErrorKind};
 use quorate_json::RedriveView;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::{Output, encoding};
@@ -26,14 +26,11 @@ pub(crate) struct Arguments {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let target = arguments.target.clone();
-    let settings = invocation.settings(target, Some(arguments.private_key.clone()))?;
+    let settings = invocation.settings(&arguments.connection)?;
     runtime::run(redrive(arguments, &settings, &invocation.output))
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate::{Event, Events, MessageId};
 
 use crate::client::settings;
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, PrivateKey, Settings, Target};
 use crate::commands::publish::pipeline::{Outcomes, Pipeline};
 use crate::commands::publish::source::ValueSource;
 use crate::commands::publish::spooling::SpoolTarget;
@@ -170,7 +170,11 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let private_key = PrivateKey {
         key: arguments.key_file,
     };
-    let mut settings = invocation.settings(arguments.target, Some(private_key))?;
+    let target = arguments.target;
+    let mut settings = invocation.settings(&ConnectionOptions {
+        target,
+        private_key,
+    })?;
     settings.flag_if("producer.ack", arguments.ack);
     if template.is_chained() && settings.get("producer.ack") == Some("none") {
         // Only an ack shows that a message has met its condition.

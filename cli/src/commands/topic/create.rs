@@ -7,7 +7,7 @@ use quorate_broker::auth::Role;
 use quorate_json::CreatedView;
 
 use crate::client::principal::own_principal;
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::topic::limits;
 use crate::commands::topic::options::ChangeOptions;
 use crate::failure::{Exit, Failure};
@@ -22,9 +22,7 @@ pub(crate) struct Arguments {
     /// Name of the new topic
     name: String,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     #[command(flatten)]
     options: ChangeOptions,
     /// Number of partitions [default: 1]
@@ -63,10 +61,7 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let mut settings = invocation.settings(
-        arguments.target.clone(),
-        Some(arguments.private_key.clone()),
-    )?;
+    let mut settings = invocation.settings(&arguments.connection)?;
     settings.flag_if(
         "topic.partitions",
         arguments.partitions.map(|n| n.to_string()),

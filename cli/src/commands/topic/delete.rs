@@ -3,7 +3,7 @@
 use quorate::Client;
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::topic::options::ChangeOptions;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
@@ -16,9 +16,7 @@ pub(crate) struct Arguments {
     /// Name of the topic
     name: String,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     #[command(flatten)]
     options: ChangeOptions,
 }
@@ -30,10 +28,7 @@ struct DeleteOutput<'a> {
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(
-        arguments.target.clone(),
-        Some(arguments.private_key.clone()),
-    )?;
+    let settings = invocation.settings(&arguments.connection)?;
     let question = format!("delete topic {} and all its records?", arguments.name);
     let options = &arguments.options;
     if !options.yes && !options.dry_run && !invocation.output.confirm(&question)? {

@@ -3,7 +3,7 @@
 use quorate::{Client, DeletedRecords, Start};
 use quorate_json::DeletedRecordsView;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::topic::options::ChangeOptions;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
@@ -24,16 +24,13 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     #[command(flatten)]
     options: ChangeOptions,
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let target = arguments.target.clone();
-    let settings = invocation.settings(target, Some(arguments.private_key.clone()))?;
+    let settings = invocation.settings(&arguments.connection)?;
     runtime::run(ask_and_delete(arguments, &settings, &invocation.output))
 }
 

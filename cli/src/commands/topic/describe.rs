@@ -5,7 +5,7 @@ use quorate::{Client, TopicDetails, TopicSettings};
 use quorate_json::{PartitionView, TopicDetailsView};
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::{Output, encoding};
@@ -30,13 +30,11 @@ pub(crate) struct Arguments {
     /// Name of the topic
     name: String,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     runtime::run(describe(&arguments.name, &settings, &invocation.output))
 }
 

@@ -2,7 +2,7 @@
 
 use quorate_json::{TopicView, TopicsView};
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
@@ -12,13 +12,11 @@ use crate::process::runtime;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+    let settings = invocation.settings(&arguments.connection)?;
     runtime::run(list(&settings, &invocation.output))
 }
 

@@ -10,7 +10,7 @@ use quorate_copy::clock;
 use quorate_protocol::{TopicPatterns, matches_pattern};
 use serde::Serialize;
 
-use crate::client::settings::{PrivateKey, Target};
+use crate::client::settings::ConnectionOptions;
 use crate::commands::topic::options::ChangeOptions;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
@@ -27,9 +27,7 @@ pub(crate) struct Arguments {
     #[arg(value_name = "PATTERN", required = true)]
     patterns: Vec<String>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     #[command(flatten)]
     options: ChangeOptions,
 }
@@ -49,10 +47,7 @@ struct PromoteOutput<'a> {
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let patterns = TopicPatterns::new(arguments.patterns.iter().map(String::as_str));
     let patterns = patterns.map_err(Failure::usage)?;
-    let settings = invocation.settings(
-        arguments.target.clone(),
-        Some(arguments.private_key.clone()),
-    )?;
+    let settings = invocation.settings(&arguments.connection)?;
     let work = async |client: &Client| {
         promote(client, &patterns, &arguments.options, &invocation.output).await
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::{AlteredTopic, Client, ErrorCode};
 use quorate_json::AlteredView;
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::topic::limits;
 use crate::commands::topic::options::ChangeOptions;
 use crate::failure::{Exit, Failure};
@@ -21,9 +21,7 @@ pub(crate) struct Arguments {
     /// Name of the topic
     name: String,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     #[command(flatten)]
     options: ChangeOptions,
     /// Number of partitions; it can only grow, and keys change partitions
@@ -98,10 +96,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         return Err(Failure::usage("no setting to change was given")
             .with_help("for example --retention-time 30d; all options: quorate topic set --help"));
     }
-    let settings = invocation.settings(
-        arguments.target.clone(),
-        Some(arguments.private_key.clone()),
-    )?;
+    let settings = invocation.settings(&arguments.connection)?;
     runtime::run(set(&arguments, &changes, &settings, &invocation.output))
 }
 

@@ -15,7 +15,7 @@ use serde::Serialize;
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::client::settings;
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::work::runner::{Runner, Verdict};
 use crate::commands::work::watchdog::Watchdog;
 use crate::failure::{Exit, Failure};
@@ -56,9 +56,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     kill_after: Option<Duration>,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     /// The command. It gets the message on standard input, and key and headers in QUORATE_KEY and
     /// QUORATE_HEADERS. Its exit status settles the message: 0 = done, 65 = park it, any other =
     /// retry later
@@ -87,10 +85,7 @@ type HandlerReport = Result<HandledMessage, Box<(Failure, GroupRecord)>>;
 /// Runs commands until a signal arrives, then waits for those that are running.
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_member(invocation.verbose, invocation.output.is_json());
-    let mut settings = invocation.settings(
-        arguments.target.clone(),
-        Some(arguments.private_key.clone()),
-    )?;
+    let mut settings = invocation.settings(&arguments.connection)?;
     settings.flag_if(ORDER, arguments.order.clone());
     if !invocation
         .overrides

@@ -18,7 +18,7 @@ use quorate_bench::{
 
 pub(crate) use crate::tools::bench::worker::{run as run_worker, run_skeleton_process};
 
-use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
@@ -39,9 +39,7 @@ pub(crate) struct Arguments {
     /// What to measure
     workload: Workload,
     #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    private_key: PrivateKey,
+    connection: ConnectionOptions,
     /// Start 1 to 9 temporary brokers on this machine for the run [default: use the cluster of the
     /// context]
     #[arg(long, value_name = "N", conflicts_with_all = ["servers", "context"])]
@@ -421,8 +419,7 @@ impl Arguments {
     }
 
     fn settings(&self, invocation: &Invocation) -> Result<Settings, Failure> {
-        let key = Some(self.private_key.clone());
-        invocation.settings(self.target.clone(), key)
+        invocation.settings(&self.connection)
     }
 
     /// Brokers of different speed store different numbers of messages in the same time, so a

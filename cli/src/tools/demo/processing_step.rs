@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use quorate::{Client, Message, MessageId, Record, Start};
 
-use crate::client::settings::Target;
+use crate::client::settings::ConnectionOptions;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
@@ -58,7 +58,7 @@ pub(super) fn busy_time(text: &str) -> Result<RangeInclusive<Duration>, String> 
 pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     stop_with_parent(arguments.parent)?;
     logging::start_client(invocation.verbose);
-    let settings = invocation.settings(Target::default(), None)?;
+    let settings = invocation.settings(&ConnectionOptions::default())?;
     runtime::run(async {
         let client = settings.connect().await?;
         work(&client, arguments).await?;

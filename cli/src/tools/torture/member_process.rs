@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::{Client, Group, GroupRecord};
 use tokio::task::JoinSet;
 
-use crate::client::settings::{Settings, Target};
+use crate::client::settings::{ConnectionOptions, Settings};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     stop_with_parent(arguments.parent)?;
     logging::start_client(invocation.verbose);
-    let settings = invocation.settings(Target::default(), None)?;
+    let settings = invocation.settings(&ConnectionOptions::default())?;
     runtime::run(async {
         let mut stop = Stop::listen()?;
         let (client, mut group) = tokio::select! {
