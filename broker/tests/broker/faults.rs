@@ -25,6 +25,11 @@ fn in_memory(storage: &Arc<SimulatedStorage>) -> Environment {
     }
 }
 
+async fn start_in_memory(site: &Site, storage: &Arc<SimulatedStorage>, mode: InitMode) -> Broker {
+    let starting = Broker::start(site.config(), mode, in_memory(storage));
+    starting.await.unwrap()
+}
+
 #[quorate_tests::test]
 async fn panic_closes_only_its_own_connection() {
     let site = Site::new();
@@ -68,10 +73,7 @@ async fn panic_closes_only_its_own_connection() {
 async fn failed_flush_acks_nothing_and_ends_the_broker() {
     let site = Site::new().with_setting("node.data_dir", "/memory");
     let storage = Arc::new(SimulatedStorage::inline());
-    let environment = in_memory(&storage);
-    let broker = Broker::start(site.config(), InitMode::Init, environment)
-        .await
-        .unwrap();
+    let broker = start_in_memory(&site, &storage, InitMode::Init).await;
     let mut client = site.client(broker.client_address()).await;
     let topic = client.create_topic("orders").await;
     let mut producer = client.producer(topic).await;
@@ -112,9 +114,7 @@ fn power_cut_loses_no_acked_record() {
     let site = Site::new().with_setting("node.data_dir", "/memory");
     let storage = Arc::new(SimulatedStorage::inline());
     runtime().block_on(async {
-        let environment = in_memory(&storage);
-        let started = Broker::start(site.config(), InitMode::Init, environment);
-        let broker = started.await.unwrap();
+        let broker = start_in_memory(&site, &storage, InitMode::Init).await;
         let mut client = site.client(broker.client_address()).await;
         let topic = client.create_topic("orders").await;
         let mut producer = client.producer(topic).await;
@@ -124,9 +124,7 @@ fn power_cut_loses_no_acked_record() {
     });
     storage.crash(Crash::Synced);
     runtime().block_on(async {
-        let environment = in_memory(&storage);
-        let started = Broker::start(site.config(), InitMode::Open, environment);
-        let broker = started.await.unwrap();
+        let broker = start_in_memory(&site, &storage, InitMode::Open).await;
         let mut client = site.client(broker.client_address()).await;
         let topic = client.topic_id("orders").await;
         let mut subscriber = client.subscribe(topic, Start::Earliest, 1 << 20).await;
@@ -189,10 +187,7 @@ async fn stalled_disk_gives_correct_answers_within_the_deadline() {
     let site = Site::new().with_setting("node.data_dir", "/memory");
     let storage = Arc::new(SimulatedStorage::queued());
     let disk = DiskThread::start(&storage);
-    let environment = in_memory(&storage);
-    let broker = Broker::start(site.config(), InitMode::Init, environment)
-        .await
-        .unwrap();
+    let broker = start_in_memory(&site, &storage, InitMode::Init).await;
     let mut client = site.client(broker.client_address()).await;
     let topic = client.create_topic("orders").await;
     let mut producer = client.producer(topic).await;
@@ -231,10 +226,7 @@ async fn late_change_is_reported_as_unknown_not_as_failed() {
     let site = Site::new().with_setting("node.data_dir", "/memory");
     let storage = Arc::new(SimulatedStorage::queued());
     let disk = DiskThread::start(&storage);
-    let environment = in_memory(&storage);
-    let broker = Broker::start(site.config(), InitMode::Init, environment)
-        .await
-        .unwrap();
+    let broker = start_in_memory(&site, &storage, InitMode::Init).await;
     let mut client = site.client(broker.client_address()).await;
     let orders = create("orders", 1, TopicSettings::default());
     disk.hold(true);
@@ -249,10 +241,7 @@ async fn late_change_is_reported_as_unknown_not_as_failed() {
 async fn full_disk_refuses_batches_until_it_has_space() {
     let site = Site::new().with_setting("node.data_dir", "/memory");
     let storage = Arc::new(SimulatedStorage::inline());
-    let environment = in_memory(&storage);
-    let broker = Broker::start(site.config(), InitMode::Init, environment)
-        .await
-        .unwrap();
+    let broker = start_in_memory(&site, &storage, InitMode::Init).await;
     let mut client = site.client(broker.client_address()).await;
     let topic = client.create_topic("orders").await;
     let mut first = client.producer(topic).await;

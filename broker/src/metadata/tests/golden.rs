@@ -109,6 +109,21 @@ fn logged(sequence: u64, command: Command) -> LoggedCommand {
     }
 }
 
+/// Compares a command with its golden file, and returns it.
+fn check_command(name: &str, sequence: u64, command: Command) -> Command {
+    let logged = logged(sequence, command);
+    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+    assert_eq!(stored(name, &bytes), bytes, "{name} differs");
+    assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
+    logged.command
+}
+
+fn check_checkpoint(name: &str, state: &State) {
+    let bytes = checkpoint::encode(state);
+    assert!(stored(name, &bytes) == bytes, "{name} differs");
+    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(state));
+}
+
 fn state_of_level_1() -> State {
     let mut state = State::default();
     for (sequence, command) in (1..).zip(commands()) {
@@ -122,9 +137,7 @@ fn state_of_level_1() -> State {
 fn checkpoint_has_the_format_of_its_feature_level() {
     let mut state = state_of_level_1();
     let mut check = |name| {
-        let bytes = checkpoint::encode(&state);
-        assert!(stored(name, &bytes) == bytes, "{name} differs");
-        assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+        check_checkpoint(name, &state);
         state.apply(Command::RaiseLevel { level: 2 }).unwrap();
     };
     check("checkpoint.v1");
@@ -133,10 +146,7 @@ fn checkpoint_has_the_format_of_its_feature_level() {
 
 #[test]
 fn command_that_raises_the_level_has_stable_bytes() {
-    let logged = logged(40, Command::RaiseLevel { level: 2 });
-    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-    assert_eq!(stored("command.raise_level", &bytes), bytes);
-    assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+    check_command("command.raise_level", 40, Command::RaiseLevel { level: 2 });
 }
 
 #[test]
@@ -148,10 +158,7 @@ fn command_that_changes_a_group_has_stable_bytes() {
         name: "billing".into(),
         changes: vec![GroupSetting { name, value }],
     };
-    let logged = logged(42, Command::Group(alter));
-    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-    assert_eq!(stored("command.alter_group", &bytes), bytes);
-    assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+    check_command("command.alter_group", 42, Command::Group(alter));
 }
 
 #[test]
@@ -161,7 +168,8 @@ fn command_that_changes_a_topic_has_stable_bytes() {
         ("retention_time_ms", "30d"),
         ("ack", "leader"),
     ];
-    let logged = logged(
+    check_command(
+        "command.alter_topic",
         41,
         Command::AlterTopic {
             id: TopicId::new(13 << 90),
@@ -169,9 +177,6 @@ fn command_that_changes_a_topic_has_stable_bytes() {
             down: vec![BrokerId::new(3)],
         },
     );
-    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-    assert_eq!(stored("command.alter_topic", &bytes), bytes);
-    assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
 }
 
 /// Rules as an administrator may have set them.
@@ -196,16 +201,11 @@ fn access_change() -> Command {
 
 #[test]
 fn access_rules_have_stable_bytes() {
-    let logged = logged(42, access_change());
-    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-    assert_eq!(stored("command.access", &bytes), bytes);
-    assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+    check_command("command.access", 42, access_change());
     let mut state = state_of_level_1();
     state.apply(Command::RaiseLevel { level: 2 }).unwrap();
     state.apply(access_change()).unwrap();
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.access", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.access", &state);
 }
 
 #[test]
@@ -224,16 +224,11 @@ fn join_tokens_have_stable_bytes() {
             now_us: 1_700_000_000_000_000,
         })
     };
-    let logged = logged(43, create());
-    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-    assert_eq!(stored("command.join_token", &bytes), bytes);
-    assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+    check_command("command.join_token", 43, create());
     let mut state = state_of_level_1();
     state.apply(Command::RaiseLevel { level: 2 }).unwrap();
     state.apply(create()).unwrap();
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.join_token", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.join_token", &state);
 }
 
 /// What administrators did about a stolen laptop.
@@ -276,15 +271,10 @@ fn revocations_trials_and_history_have_stable_bytes() {
     let mut state = state_of_level_1();
     state.apply(Command::RaiseLevel { level: 2 }).unwrap();
     for (sequence, (name, command)) in (50..).zip(security_changes()) {
-        let logged = logged(sequence, command.clone());
-        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-        assert_eq!(stored(name, &bytes), bytes);
-        assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+        let command = check_command(name, sequence, command);
         state.apply(command).unwrap();
     }
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.security", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.security", &state);
 }
 
 #[test]
@@ -327,16 +317,11 @@ fn names_uses_and_issuers_have_stable_bytes() {
     };
     state.apply(Command::Group(create)).unwrap();
     for (sequence, (name, command)) in (90..).zip(changes) {
-        let logged = logged(sequence, command);
-        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-        assert_eq!(stored(name, &bytes), bytes);
-        assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
-        state.apply(logged.command).unwrap();
+        let command = check_command(name, sequence, command);
+        state.apply(command).unwrap();
     }
     assert_eq!(state.group_uses.len(), 1);
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.uses", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.uses", &state);
 }
 
 #[test]
@@ -371,15 +356,10 @@ fn changes_of_credentials_have_stable_bytes() {
     let mut state = state_of_level_1();
     state.apply(Command::RaiseLevel { level: 3 }).unwrap();
     for (sequence, (name, change)) in (60..).zip(changes) {
-        let logged = logged(sequence, Command::Credential(change));
-        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-        assert_eq!(stored(name, &bytes), bytes);
-        assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
-        state.apply(logged.command).unwrap();
+        let command = check_command(name, sequence, Command::Credential(change));
+        state.apply(command).unwrap();
     }
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.credentials", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.credentials", &state);
 }
 
 #[test]
@@ -408,15 +388,10 @@ fn gateway_tokens_have_stable_bytes() {
         ("command.gateway_remove", GatewayCommand::Remove { hash }),
         ("command.gateway_logout", logout),
     ] {
-        let logged = logged(70, Command::Gateway(change));
-        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-        assert_eq!(stored(name, &bytes), bytes);
-        assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
-        state.apply(logged.command).unwrap();
+        let command = check_command(name, 70, Command::Gateway(change));
+        state.apply(command).unwrap();
     }
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.gateway_tokens", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.gateway_tokens", &state);
 }
 
 #[test]
@@ -428,16 +403,11 @@ fn quotas_have_stable_bytes() {
         connections: Some(200),
         remove: false,
     });
-    let logged = logged(60, command.clone());
-    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-    assert_eq!(stored("command.quota", &bytes), bytes);
-    assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+    check_command("command.quota", 60, command.clone());
     let mut state = state_of_level_1();
     state.apply(Command::RaiseLevel { level: 3 }).unwrap();
     state.apply(command).unwrap();
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.quotas", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.quotas", &state);
 }
 
 #[test]
@@ -447,18 +417,13 @@ fn topic_quotas_have_stable_bytes_and_need_level_4() {
         quota.partitions = Some(200);
         quota.min_replicas = Some(3);
     }));
-    let logged = logged(60, command.clone());
-    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-    assert_eq!(stored("command.topic_quota", &bytes), bytes);
-    assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+    check_command("command.topic_quota", 60, command.clone());
     let mut state = state_of_level_1();
     state.apply(Command::RaiseLevel { level: 3 }).unwrap();
     state.apply(command.clone()).unwrap_err();
     state.apply(Command::RaiseLevel { level: 4 }).unwrap();
     state.apply(command).unwrap();
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.topic_quotas", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.topic_quotas", &state);
 }
 
 #[test]
@@ -482,15 +447,14 @@ fn commands_of_the_balancer_have_stable_bytes() {
     ];
     let mut state = cluster.0;
     for (name, command) in commands {
-        let logged = logged(70, Command::Balance(command));
-        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-        assert_eq!(stored(&format!("command.balance_{name}"), &bytes), bytes);
-        assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
-        state.apply(logged.command).unwrap();
+        let command = check_command(
+            &format!("command.balance_{name}"),
+            70,
+            Command::Balance(command),
+        );
+        state.apply(command).unwrap();
     }
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.balancing", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.balancing", &state);
 }
 
 #[test]
@@ -510,41 +474,36 @@ fn placed_topics_have_stable_bytes_and_replicas() {
             segment_bytes: ByteSize::new(1 << 30),
         }),
     };
-    let logged = logged(61, command.clone());
-    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-    assert_eq!(stored("command.placed", &bytes), bytes);
-    assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+    check_command("command.placed", 61, command.clone());
     let mut state = state_of_level_1();
     state.apply(command.clone()).unwrap_err();
     state.apply(Command::RaiseLevel { level: 3 }).unwrap();
     state.apply(command).unwrap();
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.placed", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.placed", &state);
 }
 
 #[test]
 fn zones_have_stable_bytes() {
     let (id, zone) = (BrokerId::new(2), "eu-west-1a".to_owned());
-    let logged = logged(62, Command::Plan(PlanCommand::SetZone { id, zone }));
-    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-    assert_eq!(stored("command.set_zone", &bytes), bytes);
-    assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
+    let command = check_command(
+        "command.set_zone",
+        62,
+        Command::Plan(PlanCommand::SetZone { id, zone }),
+    );
     let mut state = state_of_level_1();
     state.apply(Command::RaiseLevel { level: 3 }).unwrap();
-    state.apply(logged.command).unwrap();
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.zones", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    state.apply(command).unwrap();
+    check_checkpoint("checkpoint.v2.zones", &state);
 }
 
 #[test]
 fn cancelled_removal_has_stable_bytes() {
     let id = BrokerId::new(2);
-    let logged = logged(62, Command::Plan(PlanCommand::CancelRemoval { id }));
-    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-    assert_eq!(stored("command.cancel_removal", &bytes), bytes);
-    assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
+    check_command(
+        "command.cancel_removal",
+        62,
+        Command::Plan(PlanCommand::CancelRemoval { id }),
+    );
 }
 
 #[test]
@@ -568,15 +527,10 @@ fn copies_have_stable_bytes() {
         ("create_copy", create),
         ("promote_copy", Command::PromoteCopy(id)),
     ] {
-        let logged = logged(62, command.clone());
-        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-        assert_eq!(stored(&format!("command.{file}"), &bytes), bytes);
-        assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+        let command = check_command(&format!("command.{file}"), 62, command);
         state.apply(command).unwrap();
     }
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.copies", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.copies", &state);
     state.apply(Command::DeleteTopic { name }).unwrap();
     assert!(state.topology.copies.is_empty());
 }
@@ -616,15 +570,10 @@ fn marks_and_fence_have_stable_bytes_and_need_level_4() {
     }
     state.apply(Command::RaiseLevel { level: 4 }).unwrap();
     for (file, command) in commands {
-        let logged = logged(62, command.clone());
-        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
-        assert_eq!(stored(&format!("command.{file}"), &bytes), bytes);
-        assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+        let command = check_command(&format!("command.{file}"), 62, command);
         state.apply(command).unwrap();
     }
-    let bytes = checkpoint::encode(&state);
-    assert!(stored("checkpoint.v2.standby", &bytes) == bytes);
-    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    check_checkpoint("checkpoint.v2.standby", &state);
 
     state.apply(Command::PromoteCopy(id)).unwrap();
     state.apply(marking(8 << 40)).unwrap();

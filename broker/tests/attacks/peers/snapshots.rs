@@ -9,7 +9,7 @@ use quorate_broker::transport::{FrameReceiver, FrameSender};
 use quorate_protocol::{BrokerId, ErrorCode, Flags, FrameHeader, Kind, Message, SnapshotDone};
 use tokio::sync::Notify;
 
-use crate::peers::world::{Cluster, Setup, noise};
+use crate::peers::world::{Cluster, Node, Setup, noise};
 
 const CHUNK: usize = 1024 * 1024;
 const CHUNKS: u64 = 24;
@@ -55,6 +55,15 @@ impl SnapshotServer for Server {
     }
 }
 
+/// Opens a transfer from the broker `from`, and sends the request.
+async fn request(node: &Node, from: BrokerId) -> (FrameSender, FrameReceiver) {
+    let opened = node.peers.open_snapshot(from, Channel::PARTITIONS).await;
+    let (mut sender, receiver) = opened.unwrap();
+    let frame = SnapshotDone { bytes: 0 }.to_frame();
+    sender.send(frame).await.unwrap();
+    (sender, receiver)
+}
+
 async fn receive(receiver: &mut FrameReceiver) {
     for number in 0..CHUNKS {
         let frame = receiver.next().await.unwrap().unwrap();
@@ -73,16 +82,7 @@ async fn transfer_completes_while_other_streams_are_unread() {
         .serve_snapshots(Channel::PARTITIONS, Arc::new(server));
     let mut streams = Vec::new();
     for _ in 0..3 {
-        let (mut sender, receiver) = one
-            .peers
-            .open_snapshot(two.id, Channel::PARTITIONS)
-            .await
-            .unwrap();
-        sender
-            .send(SnapshotDone { bytes: 0 }.to_frame())
-            .await
-            .unwrap();
-        streams.push((sender, receiver));
+        streams.push(request(&one, two.id).await);
     }
     let (_, last) = streams.last_mut().unwrap();
     receive(last).await;
@@ -109,15 +109,7 @@ async fn idle_connection_is_closed_but_not_during_a_transfer() {
     let two = cluster.start(2);
     two.peers
         .serve_snapshots(Channel::PARTITIONS, Arc::new(Server::default()));
-    let (mut sender, mut receiver) = one
-        .peers
-        .open_snapshot(two.id, Channel::PARTITIONS)
-        .await
-        .unwrap();
-    sender
-        .send(SnapshotDone { bytes: 0 }.to_frame())
-        .await
-        .unwrap();
+    let (sender, mut receiver) = request(&one, two.id).await;
     let idle = Duration::from_millis(300);
     tokio::time::timeout(idle, std::future::pending::<()>())
         .await
@@ -132,15 +124,7 @@ async fn idle_connection_is_closed_but_not_during_a_transfer() {
     };
     closed.await;
     // The next transfer opens a new connection.
-    let (mut sender, mut receiver) = one
-        .peers
-        .open_snapshot(two.id, Channel::PARTITIONS)
-        .await
-        .unwrap();
-    sender
-        .send(SnapshotDone { bytes: 0 }.to_frame())
-        .await
-        .unwrap();
+    let (_sender, mut receiver) = request(&one, two.id).await;
     receive(&mut receiver).await;
 }
 
@@ -158,11 +142,13 @@ async fn unreachable_or_refusing_peer_returns_an_error() {
             ..Setup::of(1)
         },
     );
-    let error = one
-        .peers
-        .open_snapshot(BrokerId::new(2), Channel::PARTITIONS)
-        .await
-        .unwrap_err();
+    let refusal = async |id| {
+        let opening = one
+            .peers
+            .open_snapshot(BrokerId::new(id), Channel::PARTITIONS);
+        opening.await.unwrap_err()
+    };
+    let error = refusal(2).await;
     assert_eq!((error.code, error.sent), (ErrorCode::TIMEOUT, false));
     let members = Some(cluster.members(&[2, 3]));
     let _three = cluster.start_as(
@@ -172,33 +158,15 @@ async fn unreachable_or_refusing_peer_returns_an_error() {
             ..Setup::of(3)
         },
     );
-    let error = one
-        .peers
-        .open_snapshot(BrokerId::new(3), Channel::PARTITIONS)
-        .await
-        .unwrap_err();
-    assert_eq!(error.code, ErrorCode::NOT_MEMBER);
-    let error = one
-        .peers
-        .open_snapshot(BrokerId::new(9), Channel::PARTITIONS)
-        .await
-        .unwrap_err();
-    assert_eq!(error.code, ErrorCode::NOT_MEMBER);
+    assert_eq!(refusal(3).await.code, ErrorCode::NOT_MEMBER);
+    assert_eq!(refusal(9).await.code, ErrorCode::NOT_MEMBER);
 }
 
 #[quorate_tests::test]
 async fn broker_without_snapshots_resets_the_stream() {
     let cluster = Cluster::of(2);
-    let (one, _two) = (cluster.start(1), cluster.start(2));
-    let (mut sender, mut receiver) = one
-        .peers
-        .open_snapshot(BrokerId::new(2), Channel::PARTITIONS)
-        .await
-        .unwrap();
-    sender
-        .send(SnapshotDone { bytes: 0 }.to_frame())
-        .await
-        .unwrap();
+    let (one, two) = (cluster.start(1), cluster.start(2));
+    let (_sender, mut receiver) = request(&one, two.id).await;
     let error = receiver.next().await.unwrap_err();
     assert_eq!(error.code(), ErrorCode::LEADER_NOT_READY);
 }
