@@ -145,7 +145,8 @@ impl Core {
         let tracker = TaskTracker::new();
         let cancel = CancellationToken::new();
         let dialer = Dialer::new(
-            (options.client.clone(), environment),
+            options.client.clone(),
+            environment,
             instance(),
             Arc::clone(&topology),
             events.clone(),

@@ -307,7 +307,7 @@ impl Read {
         let (link, _slot) = self.handle.core.pool.stream_slot(Some(broker)).await?;
         let (mut sender, mut receiver) = link.open_raw(&open, PRIORITY_READ).await?;
         sender.finish();
-        let mut pages = PageCollector::new(self, (open.topic, open.partition), &link);
+        let mut pages = PageCollector::new(self, open.topic, open.partition, &link);
         loop {
             let Some(frame) = receiver.next().await? else {
                 return Err(link.end_error().into());
@@ -370,7 +370,7 @@ struct PageCollector {
 }
 
 impl PageCollector {
-    fn new(read: &Read, (topic, partition): (TopicId, PartitionId), link: &Link) -> Self {
+    fn new(read: &Read, topic: TopicId, partition: PartitionId, link: &Link) -> Self {
         let until = match read.options.until {
             End::Offset(offset) => offset,
             _ => u64::MAX,

@@ -85,11 +85,13 @@ pub(crate) struct Files<'a> {
 
 impl BrokerHost {
     pub(crate) fn new(
-        (id, seed): (u16, u64),
+        id: u16,
+        seed: u64,
         network: &Arc<Network>,
         identity: &Identity,
         files: &Files<'_>,
-        (initial, zone): (u16, &str),
+        initial: u16,
+        zone: &str,
     ) -> Self {
         let host = Host::new(&name(id), u8::try_from(id).unwrap(), network);
         let initial: Vec<_> = (1..=initial).collect();
@@ -97,8 +99,8 @@ impl BrokerHost {
         Self {
             disk: Disk::new(seed, id),
             clock: HostClock::default(),
-            config: config((id, &host), identity, files, &initial, zone),
-            joining: config((id, &host), identity, files, &others, zone),
+            config: config(id, &host, identity, files, &initial, zone),
+            joining: config(id, &host, identity, files, &others, zone),
             host,
             network: Arc::clone(network),
             control: Arc::default(),
@@ -123,7 +125,9 @@ impl BrokerHost {
         let environment = self.environment(&power);
         self.control = Arc::default();
         let running = run_broker(
-            (self.config.clone(), self.mode, environment),
+            self.config.clone(),
+            self.mode,
+            environment,
             Arc::clone(&self.control),
         );
         drop(self.host.spawn(running));
@@ -202,7 +206,9 @@ impl BrokerHost {
 }
 
 async fn run_broker(
-    (config, mode, environment): (Config, InitMode, Environment),
+    config: Config,
+    mode: InitMode,
+    environment: Environment,
     control: Arc<Control>,
 ) {
     let end = match Broker::start(config, mode, environment).await {
@@ -232,7 +238,8 @@ fn address(id: u16) -> IpAddr {
 }
 
 fn config(
-    (id, host): (u16, &Host),
+    id: u16,
+    host: &Host,
     identity: &Identity,
     files: &Files<'_>,
     initial: &[u16],

@@ -43,7 +43,8 @@ pub(crate) enum Damage {
 /// Damages a file in a directory whose path contains `of`; returns a description, or `None` if
 /// there was no such file.
 pub(crate) fn inflict(
-    (damage, of): (Damage, &str),
+    damage: Damage,
+    of: &str,
     volume: &SimulatedStorage,
     dir: &Path,
     random: &mut Random,

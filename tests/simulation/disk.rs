@@ -276,7 +276,7 @@ impl Disk {
     pub(crate) fn damage(&self, damage: Damage, of: &str) -> bool {
         let mut state = self.state.lock();
         let volume = self.volume();
-        let done = damage::inflict((damage, of), &volume, Path::new(DATA), &mut state.random);
+        let done = damage::inflict(damage, of, &volume, Path::new(DATA), &mut state.random);
         let Some(what) = done else { return false };
         state.damaged = true;
         trace::log("disk", &format!("{}: {what}", self.host));

@@ -135,9 +135,15 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
         plan = balancer::draw(plan);
     }
     trace::log("plan", &format!("{plan:?}"));
-    let hosts = (plan.brokers, plan.spares, plan.zones);
     let mut run = Run {
-        world: World::new(options.seed, dir, hosts, CLIENTS),
+        world: World::new(
+            options.seed,
+            dir,
+            plan.brokers,
+            plan.spares,
+            plan.zones,
+            CLIENTS,
+        ),
         nemesis: Nemesis::new(&plan),
         stop: watch::Sender::new(false),
         shared: None,

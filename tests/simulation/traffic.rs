@@ -34,7 +34,7 @@ pub(crate) fn count(brokers: u16) -> bool {
 fn simulate(brokers: u16) {
     let dir = tempfile::tempdir().unwrap();
     trace::begin(None, false);
-    let mut world = World::new(0, dir.path(), (brokers, 0, 0), 1);
+    let mut world = World::new(0, dir.path(), brokers, 0, 0, 1);
     let connecting = world.clients[0].start(&world.network);
     let created = world.clients[0].host.spawn(async move {
         let client = connecting.connect().await;

@@ -140,7 +140,9 @@ impl World {
     pub(crate) fn new(
         seed: u64,
         dir: &Path,
-        (brokers, spares, zones): (u16, u16, usize),
+        brokers: u16,
+        spares: u16,
+        zones: usize,
         clients: u8,
     ) -> Self {
         fs::create_dir_all(dir).unwrap();
@@ -154,11 +156,13 @@ impl World {
             let address = [10, 0, 0, u8::try_from(id).unwrap()];
             let identity = authority.issue("broker", &format!("broker-{id}"), address.into());
             BrokerHost::new(
-                (id, seed),
+                id,
+                seed,
                 &network,
                 &identity,
                 &files,
-                (brokers, zone_of(usize::from(id) - 1, zones)),
+                brokers,
+                zone_of(usize::from(id) - 1, zones),
             )
         };
         let initial = usize::from(brokers);

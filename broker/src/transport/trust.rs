@@ -128,7 +128,8 @@ impl BrokerTls {
     fn check_again(
         &self,
         chain: &[impl AsRef<[u8]>],
-        (plane, purpose): (Plane, Purpose),
+        plane: Plane,
+        purpose: Purpose,
         principal: PrincipalKey,
     ) -> Result<TrustedChain, Distrust> {
         match self.check_chain(chain, plane, purpose) {
@@ -200,7 +201,7 @@ impl BrokerTls {
                 quinn::Side::Client => Purpose::Server,
                 quinn::Side::Server => Purpose::Client,
             };
-            self.check_again(&chain, (plane, purpose), connection.principal)
+            self.check_again(&chain, plane, purpose, connection.principal)
         };
         match checked {
             Ok(trusted) => *connection.verdict.lock() = trusted.verdict(),
@@ -309,8 +310,12 @@ impl Trust {
                 return Err(Distrust::expired());
             }
             if trusted.version != self.version() {
-                let side = (Plane::Client, Purpose::Client);
-                trusted = self.tls.check_again(chain, side, trusted.principal.key())?;
+                trusted = self.tls.check_again(
+                    chain,
+                    Plane::Client,
+                    Purpose::Client,
+                    trusted.principal.key(),
+                )?;
             }
             self.check_revocation(&trusted)?;
             tokio::select! {

@@ -57,7 +57,8 @@ pub(crate) async fn position(client: &Client, group: &str) -> GroupPartition {
 async fn crash_until_parked(
     client: &Client,
     order: &str,
-    (deadly, jobs): (u64, u64),
+    deadly: u64,
+    jobs: u64,
     parallel: usize,
 ) -> Vec<u32> {
     let (mut attempts, mut done) = (Vec::new(), BTreeSet::new());
@@ -97,7 +98,7 @@ async fn repeated_abort_counts_an_attempt_in_every_order() {
     let (_broker, client) = start(&site, 6).await;
     for order in ORDERS {
         assert_eq!(
-            crash_until_parked(&client, order, (3, 6), 1).await,
+            crash_until_parked(&client, order, 3, 6, 1).await,
             [1, 1, 2],
             "{order}"
         );
@@ -110,7 +111,7 @@ async fn crash_among_many_records_parks_only_its_cause() {
     let site = Site::new();
     let (_broker, client) = start(&site, 400).await;
     for order in ORDERS {
-        let attempts = crash_until_parked(&client, order, (300, 400), 8).await;
+        let attempts = crash_until_parked(&client, order, 300, 400, 8).await;
         assert!(attempts.ends_with(&[1, 2]), "{order}: {attempts:?}");
         let parked = client.admin().list_aside(order, None).await.unwrap();
         assert_eq!(

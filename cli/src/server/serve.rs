@@ -254,7 +254,7 @@ async fn serve(
     let http = gateway.as_ref().map(BrokerGateway::address);
     first_start::clear(&config.node.data_dir);
     notifier.ready(format_args!("{name} is ready"));
-    announce((&broker, http), id, &name, output)?;
+    announce(&broker, http, id, &name, output)?;
     let failed = loop {
         tokio::select! {
             exit = broker.failed() => break Some(exit),
@@ -314,7 +314,8 @@ async fn stop_all(
 }
 
 fn announce(
-    (broker, gateway): (&Broker, Option<SocketAddr>),
+    broker: &Broker,
+    gateway: Option<SocketAddr>,
     id: u16,
     name: &str,
     output: &Output,

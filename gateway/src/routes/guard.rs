@@ -115,8 +115,9 @@ pub(super) async fn enforce(
     if matches!(guard, Guard::Public) {
         return next.run(request).await;
     }
-    let route = (guard, resource, sends_events);
-    let mut response = run(app.clone(), route, request, next).await.into_response();
+    let mut response = run(app.clone(), guard, resource, sends_events, request, next)
+        .await
+        .into_response();
     // Handlers authorize what the body names, so a denial may also come from them.
     let is_denial = |problem: &&Problem| problem.denied_by.is_some();
     if let Some(denied) = response.extensions().get().filter(is_denial).cloned() {
@@ -128,14 +129,16 @@ pub(super) async fn enforce(
 /// Runs the handler for a caller that the guard admits.
 async fn run(
     app: App,
-    (guard, resource, sends_events): (Guard, Option<Resource>, bool),
+    guard: Guard,
+    resource: Option<Resource>,
+    sends_events: bool,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
     let (mut parts, body) = request.into_parts();
     let caller = authenticate(&parts, &app).await?;
     if let Guard::Requires(required) = guard
-        && let Err(refusal) = authorize(&app, &caller, (required, resource), &mut parts).await
+        && let Err(refusal) = authorize(&app, &caller, required, resource, &mut parts).await
     {
         discard_body(body).await;
         return Err(refusal);
@@ -160,7 +163,8 @@ async fn run(
 async fn authorize(
     app: &App,
     caller: &Caller,
-    (required, resource): (Requirement, Option<Resource>),
+    required: Requirement,
+    resource: Option<Resource>,
     parts: &mut Parts,
 ) -> Result<(), Problem> {
     let follows = required.permission == Permission::Read && sse::wants_events(&parts.headers);

@@ -101,7 +101,8 @@ impl Dialled {
 
 impl Dialer {
     pub(crate) fn new(
-        (options, environment): (ClientOptions, Environment),
+        options: ClientOptions,
+        environment: Environment,
         instance: InstanceId,
         topology: Arc<Topology>,
         events: EventBus,
@@ -463,7 +464,8 @@ mod tests {
         options.identity_origin = Some(Arc::from("context `dev` in /home/contexts.toml"));
         let events = EventBus::new();
         let dialer = Dialer::new(
-            (options, Environment::default()),
+            options,
+            Environment::default(),
             InstanceId::new(1),
             Arc::new(Topology::new(events.clone())),
             events,

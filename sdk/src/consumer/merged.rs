@@ -85,7 +85,8 @@ impl MergedPartitions {
         &mut self,
         topic: &FollowedTopic,
         partition: PartitionId,
-        (start, share): (Start, usize),
+        start: Start,
+        share: usize,
     ) {
         let Some(cancel) = self.cancelled() else {
             return;

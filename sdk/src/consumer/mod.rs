@@ -94,7 +94,7 @@ impl Subscription {
         let share = self.merged.share(partitions.len());
         for partition in partitions {
             let start = self.start(*partition);
-            self.merged.add(&self.topic, *partition, (start, share));
+            self.merged.add(&self.topic, *partition, start, share);
         }
         if self.follows_all() {
             self.wake_at_growth(partitions.len());
@@ -140,7 +140,7 @@ impl Subscription {
             let positions = &mut self.merged.options.positions;
             positions.insert(info.partition, Offset::ZERO);
             let start = Start::Offset(0);
-            self.merged.add(&self.topic, info.partition, (start, share));
+            self.merged.add(&self.topic, info.partition, start, share);
         }
     }
 

@@ -335,7 +335,7 @@ impl TopicsSubscription {
             id: topic.id,
         };
         for info in topic.partitions.iter().skip(known) {
-            self.merged.add(&topic_ref, info.partition, (start, share));
+            self.merged.add(&topic_ref, info.partition, start, share);
         }
     }
 

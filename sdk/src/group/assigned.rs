@@ -52,7 +52,8 @@ pub(super) struct Assigned {
 impl Assigned {
     pub(super) fn new(
         handle: &Arc<ClientHandle>,
-        (name, member): (String, MemberId),
+        name: String,
+        member: MemberId,
         topics: TopicPatterns,
         options: GroupOptions,
     ) -> Arc<Self> {
@@ -223,7 +224,7 @@ impl Assigned {
                     &self.signals,
                 )),
             };
-            state.add((broker, term), assign, topic, source);
+            state.add(broker, term, assign, topic, source);
         }
         state.add_suspects(key, suspects, now);
         let AssignedState {

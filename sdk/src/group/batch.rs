@@ -47,7 +47,7 @@ impl Group {
             self.wake_at(cx, Some(until));
             return Poll::Pending;
         }
-        let taken = self.take_batch(cx, (max, bytes_max), taking, wait);
+        let taken = self.take_batch(cx, max, bytes_max, taking, wait);
         if !is_single {
             self.assigned.end_taking();
         }
@@ -57,7 +57,8 @@ impl Group {
     fn take_batch(
         &mut self,
         cx: &mut Context<'_>,
-        (max, bytes_max): (usize, usize),
+        max: usize,
+        bytes_max: usize,
         taking: Taking,
         wait: BatchWait,
     ) -> Poll<Option<Result<Vec<GroupRecord>>>> {

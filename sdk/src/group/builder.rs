@@ -175,7 +175,7 @@ impl JoinGroup {
             Some(member) => claim(&self.handle, &self.name, member).await?,
             None => (random_member(), ProducerEpoch::new(0)),
         };
-        let assigned = Assigned::new(&self.handle, (self.name, member), patterns, self.options);
+        let assigned = Assigned::new(&self.handle, self.name, member, patterns, self.options);
         assigned.state.lock().guard.is_forwarding = self.is_forwarding;
         let cancel = CancellationToken::new();
         let leave = CancellationToken::new();

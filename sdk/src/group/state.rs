@@ -128,7 +128,8 @@ impl AssignedState {
     /// The member gets a partition that it does not have.
     pub(super) fn add(
         &mut self,
-        (broker, term): (BrokerId, Term),
+        broker: BrokerId,
+        term: Term,
         assign: &Assign,
         topic: Arc<str>,
         source: PartitionSource,

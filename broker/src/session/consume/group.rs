@@ -81,7 +81,7 @@ pub(crate) async fn serve(
     let joined = joining.await;
     drop(join);
     match joined {
-        Ok(membership) => run(session, stream, (group, membership), received).await,
+        Ok(membership) => run(session, stream, group, membership, received).await,
         Err(GroupError { code, detail }) => end(stream, &Refusal::new(code, detail)).await,
     }
 }
@@ -115,11 +115,7 @@ fn side_effects<'a>(
 }
 
 /// Rewrites each frame with the group's settings to those in effect for this member.
-fn adapt_settings(
-    session: &Session,
-    (name, membership): (&str, &Membership),
-    frames: &mut [Bytes],
-) {
+fn adapt_settings(session: &Session, name: &str, membership: &Membership, frames: &mut [Bytes]) {
     let kind_of = |frame: &Bytes| {
         Some(
             FrameHeader::parse(frame.first_chunk::<FRAME_HEADER_LEN>()?, &SMALL_FRAMES)
@@ -163,7 +159,8 @@ fn adapt_settings(
 async fn run(
     session: &Arc<Session>,
     stream: &mut Stream,
-    (group, membership): (&str, Membership),
+    group: &str,
+    membership: Membership,
     mut frames: mpsc::Receiver<Bytes>,
 ) -> Result<(), StreamError> {
     membership.limit(session.throttle(Direction::Deliver)).await;
@@ -174,7 +171,7 @@ async fn run(
                 // The last frame was an End, or the member does not read.
                 0 => return stream.finish().await,
                 _ => {
-                    adapt_settings(session, (group, &membership), &mut waiting);
+                    adapt_settings(session, group, &membership, &mut waiting);
                     stream.sender.send_all(&mut waiting).await?;
                 }
             },
@@ -183,7 +180,7 @@ async fn run(
                     if !take(stream, &membership, &frame).await? {
                         // If the group was deleted, the frame that says so is among the last ones.
                         while frames.recv_many(&mut waiting, FRAMES_AT_ONCE).await > 0 {
-                            adapt_settings(session, (group, &membership), &mut waiting);
+                            adapt_settings(session, group, &membership, &mut waiting);
                             stream.sender.send_all(&mut waiting).await?;
                         }
                         let detail = "the broker is shutting down";

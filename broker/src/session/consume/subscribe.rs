@@ -473,9 +473,15 @@ impl SubscribeStream<'_> {
             .metrics()
             .handle_delivery(Duration::from_micros(age));
         if let Some(tracer) = service.tracer() {
-            let times = (sent.appended_micros, now);
             for trace in sent.traces {
-                trace::record_delivered(tracer, partition, trace, self.session.id(), times);
+                trace::record_delivered(
+                    tracer,
+                    partition,
+                    trace,
+                    self.session.id(),
+                    sent.appended_micros,
+                    now,
+                );
             }
         }
     }

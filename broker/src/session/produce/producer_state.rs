@@ -49,8 +49,7 @@ impl BatchRecorder {
         };
         service.metrics().handle_batch(partition.meter(), batch);
         if let Some((tracer, trace)) = service.tracer().zip(context.trace) {
-            let times = (took, clock.now_micros());
-            trace::record_published(tracer, partition, trace, outcome, times);
+            trace::record_published(tracer, partition, trace, outcome, took, clock.now_micros());
         }
     }
 }

@@ -49,7 +49,8 @@ pub(crate) fn record_published(
     partition: &Partition,
     trace: Trace,
     outcome: Result<&Receipt, &AppendError>,
-    (took, now_micros): (Duration, u64),
+    took: Duration,
+    now_micros: u64,
 ) {
     let mut attributes = common_attributes(partition);
     match outcome {
@@ -80,7 +81,8 @@ pub(crate) fn record_delivered(
     partition: &Partition,
     trace: Trace,
     session: SessionId,
-    (appended_micros, now_micros): (u64, u64),
+    appended_micros: u64,
+    now_micros: u64,
 ) {
     let mut attributes = common_attributes(partition);
     attributes.push(("quorate.session", session.to_string()));

@@ -223,7 +223,7 @@ impl<'a> EventPrinter<'a> {
         let ready_ms = millis(took);
         let access = GatewayAccess::open(layout)?;
         if self.output.is_json() {
-            return self.emit(&ready(context, (layout, &access), brokers, ready_ms));
+            return self.emit(&ready(context, layout, &access, brokers, ready_ms));
         }
         let kept = if layout.is_temporary() {
             "removed when the cluster stops"
@@ -281,7 +281,8 @@ impl<'a> EventPrinter<'a> {
 
 fn ready<'a>(
     context: &'a str,
-    (layout, access): (&Layout, &'a GatewayAccess),
+    layout: &Layout,
+    access: &'a GatewayAccess,
     brokers: &[BrokerProcess],
     ready_ms: u64,
 ) -> DevEvent<'a> {

@@ -103,7 +103,7 @@ async fn accept(
     let mut writing = pin!(write_all(spool, read, output));
     let input = tokio::select! {
         written = &mut writing => return written,
-        input = read_all(pipeline, queue, (&room, ahead), output) => input.map(|()| None),
+        input = read_all(pipeline, queue, &room, ahead, output) => input.map(|()| None),
         () = stop.requested() => Ok(Some(Exit::Interrupted)),
     };
     tokio::select! {
@@ -115,7 +115,8 @@ async fn accept(
 async fn read_all<'a>(
     mut pipeline: Pipeline,
     queue: mpsc::Sender<ReadMessage<'a>>,
-    (room, ahead): (&'a Semaphore, u32),
+    room: &'a Semaphore,
+    ahead: u32,
     output: &Output,
 ) -> Result<(), Failure> {
     let (template, start) = (&pipeline.template, clock::now());

@@ -27,7 +27,8 @@ fn own(state: &mut AssignedState) -> u64 {
     };
     let leases = LeasedRecords::new(&topic, assign.partition, &Arc::default());
     state.add(
-        (BROKER, Term::new(5)),
+        BROKER,
+        Term::new(5),
         &assign,
         topic,
         PartitionSource::Leased(leases),

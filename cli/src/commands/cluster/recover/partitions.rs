@@ -61,17 +61,19 @@ impl Recovery {
                 partition: number,
                 ..RecoveredPartition::default()
             };
-            let place = (
-                PartitionId::new(number),
-                *log,
-                topic.settings.is_compacted(),
-            );
             // The log that such a topic has on disk is always empty.
             let is_in_memory = topic.settings.storage == StorageMode::MEMORY;
             let copied = if is_in_memory {
                 Ok(None)
             } else {
-                self.copy(place, &mut files, &mut point.last).await?
+                self.copy(
+                    PartitionId::new(number),
+                    *log,
+                    topic.settings.is_compacted(),
+                    &mut files,
+                    &mut point.last,
+                )
+                .await?
             };
             match copied {
                 Ok(Some(summary)) => self.describe(summary, &mut point, &mut report),
@@ -99,7 +101,9 @@ impl Recovery {
     /// The outer error is that of the backup, the inner one that of the data directory.
     async fn copy(
         &self,
-        (partition, log, is_compacted): (PartitionId, LogName, bool),
+        partition: PartitionId,
+        log: LogName,
+        is_compacted: bool,
         files: &mut TopicWriter<'_>,
         last: &mut Option<LastBatch>,
     ) -> Result<io::Result<Option<ReplicaSummary>>, Failure> {
