@@ -9,7 +9,6 @@ use crate::error::{Error, Result};
 pub(crate) struct Task<T>(AbortOnDropHandle<Result<T>>);
 
 impl<T: Send + 'static> Task<T> {
-    #[expect(clippy::disallowed_methods, reason = "the handle owns the task")]
     pub(crate) fn spawn(work: impl Future<Output = Result<T>> + Send + 'static) -> Self {
         Self(AbortOnDropHandle::new(tokio::spawn(work)))
     }

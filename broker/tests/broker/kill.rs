@@ -7,7 +7,6 @@ use quorate_broker::{Environment, InitMode};
 use quorate_storage::{Crash, SimulatedStorage};
 use quorate_tests::BrokerRun;
 use tokio::sync::mpsc;
-use tokio_util::task::TaskTracker;
 
 use crate::sdk::connect;
 use crate::world::Site;
@@ -43,7 +42,7 @@ async fn repeated_kills_lose_and_duplicate_no_acked_record() {
     let client = connect(&site, site.fixed_address()).await;
     client.admin().create_topic("orders").await.unwrap();
     let (sender, mut deliveries) = mpsc::channel(100);
-    let publishing = TaskTracker::new().spawn(publish(client.clone(), sender));
+    let publishing = tokio::spawn(publish(client.clone(), sender));
     let mut runs = 1;
     for number in 0..MESSAGES {
         let delivery = deliveries.recv().await.unwrap();

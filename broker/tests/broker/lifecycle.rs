@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use quorate_broker::{InitMode, StartError};
 use quorate_protocol::{End, ErrorCode, GoAway, GoAwayReason, Nack, Start};
-use tokio_util::task::TaskTracker;
 
 use crate::journal::Journal;
 use crate::world::{Site, broker_and_client};
@@ -18,7 +17,7 @@ async fn drain_acks_sent_batches_and_notifies_all_clients() {
     let mut subscriber = client.subscribe(topic, Start::Latest, 1 << 20).await;
     let mut producer = client.producer(topic).await;
     producer.publish(&["a"]).await;
-    let drained = TaskTracker::new().spawn(broker.drain(Duration::from_secs(10)));
+    let drained = tokio::spawn(broker.drain(Duration::from_secs(10)));
     let nack: Nack = producer.pipe.skip_to().await;
     assert_eq!(
         (nack.code, nack.from_sequence.get()),

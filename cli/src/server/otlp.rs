@@ -17,7 +17,6 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tokio_util::task::TaskTracker;
 
 /// The capacity of the span queue.
 const WAITING_MAX: usize = 4_096;
@@ -75,7 +74,7 @@ pub(crate) fn start(endpoint: &str, broker: &str) -> Arc<dyn SpanSink> {
     let (waiting, spans) = mpsc::channel(WAITING_MAX);
     let dropped = Arc::new(AtomicU64::new(0));
     // The task ends with the broker, which has the only sender.
-    TaskTracker::new().spawn(collector.serve(spans, Arc::clone(&dropped)));
+    tokio::spawn(collector.serve(spans, Arc::clone(&dropped)));
     Arc::new(Exporter { waiting, dropped })
 }
 

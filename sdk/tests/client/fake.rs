@@ -205,10 +205,6 @@ impl FakeCluster {
     }
 
     /// Starts the brokers in the runtime of the test. They cannot be killed.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the tasks end with the runtime of the test"
-    )]
     pub(crate) fn start_here(count: u16) -> Self {
         let fakes = Self::new();
         for id in 1..=count {

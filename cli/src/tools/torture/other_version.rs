@@ -11,7 +11,6 @@ use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
-use tokio_util::task::TaskTracker;
 
 use crate::failure::{Exit, Failure};
 use crate::local;
@@ -204,7 +203,7 @@ fn observed(record: RecordLine) -> ObservedRecord {
 
 fn read_lines(output: Option<impl AsyncRead + Unpin + Send + 'static>) -> JoinHandle<Vec<String>> {
     // The task ends when the process closes its output.
-    TaskTracker::new().spawn(async move {
+    tokio::spawn(async move {
         let mut all = Vec::new();
         let Some(output) = output else { return all };
         let mut lines = BufReader::new(output).lines();
