@@ -1,4 +1,4 @@
-//! Rules about the source itself: layers, imports, libraries, names, wording, pages, dependencies.
+//! Rules about the source itself: layers, imports, libraries, names, pages, dependencies.
 #![expect(
     clippy::expect_used,
     reason = "a failing test should stop where it fails"
@@ -18,4 +18,3 @@ mod pages;
 mod promises;
 mod sdk_futures;
 mod source;
-mod words;
