@@ -47,34 +47,37 @@ pub(crate) enum VoterStep {
 
 /// The next step, if one is needed. `wanted`: the replicas that belong in group 0.
 fn next_step(
-    now: &Membership,
+    membership: &Membership,
     leader: ReplicaId,
     wanted: &BTreeMap<ReplicaId, SyncState>,
     choice: &VoterChoice,
 ) -> Option<VoterStep> {
-    if now.joint() || wanted.is_empty() {
+    if membership.joint() || wanted.is_empty() {
         return None;
     }
     let stays = |replica: &&ReplicaId| wanted.contains_key(*replica);
-    if let Some(missing) = wanted.keys().find(|replica| !now.contains(**replica)) {
+    if let Some(missing) = wanted
+        .keys()
+        .find(|replica| !membership.contains(**replica))
+    {
         return Some(change(vec![Change::Learner(*missing)]));
     }
-    if let Some(gone) = now.learners.iter().find(|replica| !stays(replica)) {
+    if let Some(gone) = membership.learners.iter().find(|replica| !stays(replica)) {
         return Some(change(vec![Change::Remove(*gone)]));
     }
-    let remaining = now.voters.iter().filter(stays).count();
+    let remaining = membership.voters.iter().filter(stays).count();
     let target = choice.count(wanted.len());
-    let gone = now.voters.iter().find(|replica| !stays(replica));
+    let gone = membership.voters.iter().find(|replica| !stays(replica));
     let current = |replica: &&ReplicaId| wanted.get(*replica) == Some(&SyncState::Current);
-    let beside = |replica: &&ReplicaId| choice.voters_beside(**replica, now);
-    let next = now
+    let beside = |replica: &&ReplicaId| choice.voters_beside(**replica, membership);
+    let next = membership
         .learners
         .iter()
         .filter(current)
         .min_by_key(beside)
         .copied();
     if gone == Some(&leader) {
-        let successor = now.voters.iter().find(current).copied();
+        let successor = membership.voters.iter().find(current).copied();
         let voter = || next.map(|next| change(vec![Change::Voter(next)]));
         return successor.map(VoterStep::Transfer).or_else(voter);
     }
@@ -88,12 +91,12 @@ fn next_step(
         return Some(change(vec![Change::Remove(*gone)]));
     }
     if remaining > target {
-        let spare = now.voters.iter().filter(|voter| **voter != leader);
+        let spare = membership.voters.iter().filter(|voter| **voter != leader);
         let spare = spare.max_by_key(|voter| (choice.lost.contains(voter), beside(voter)))?;
         return Some(change(vec![Change::Learner(*spare)]));
     }
     choice
-        .exchange(now, leader, |replica| current(&&replica))
+        .exchange(membership, leader, |replica| current(&&replica))
         .map(change)
 }
 
@@ -137,7 +140,7 @@ pub(crate) async fn maintain_voters(
 /// safe.
 pub(crate) async fn wait_for_voters(proposer: &Proposer) {
     let complete = async {
-        while let Some(now) = proposer.group().inspect().await {
+        while let Some(inspection) = proposer.group().inspect().await {
             let topology = Arc::clone(&proposer.directory().applied.topology.borrow());
             let started = topology
                 .brokers()
@@ -147,8 +150,8 @@ pub(crate) async fn wait_for_voters(proposer: &Proposer) {
                 zones: topology.zone_layout(),
                 ..VoterChoice::default()
             };
-            if !now.membership.joint()
-                && now.membership.voters.len() >= choice.count(started.count())
+            if !inspection.membership.joint()
+                && inspection.membership.voters.len() >= choice.count(started.count())
             {
                 return;
             }
@@ -164,17 +167,18 @@ async fn check_membership(proposer: &Proposer, absences: &mut Absences, time: Du
         *absences = Absences::default();
         return;
     }
-    let Some(now) = group.inspect().await.filter(|now| now.ready) else {
+    let Some(inspection) = group.inspect().await.filter(|inspection| inspection.ready) else {
         return;
     };
-    let wanted = wanted(proposer, &now);
+    let wanted = wanted(proposer, &inspection);
     let leader = group.status().leader;
     let behind = wanted
         .iter()
         .filter(|(id, state)| **state == SyncState::Behind && Some(**id) != leader);
     let lost = absences.update(behind.map(|(id, _)| *id), time);
     let choice = choice(proposer, &wanted, lost);
-    let Some(step) = leader.and_then(|leader| next_step(&now.membership, leader, &wanted, &choice))
+    let Some(step) =
+        leader.and_then(|leader| next_step(&inspection.membership, leader, &wanted, &choice))
     else {
         return;
     };
@@ -192,13 +196,13 @@ async fn check_membership(proposer: &Proposer, absences: &mut Absences, time: Du
 /// The replicas that belong in group 0: those of all brokers except the ones that are being removed
 /// and have no partitions left. These leave group 0 before they leave the cluster, so that each of
 /// them can be replaced as a voter first.
-fn wanted(proposer: &Proposer, now: &Inspection) -> BTreeMap<ReplicaId, SyncState> {
+fn wanted(proposer: &Proposer, inspection: &Inspection) -> BTreeMap<ReplicaId, SyncState> {
     let directory = proposer.directory();
     let topology = directory.applied.topology.borrow().clone();
     let holders = directory.holders().into_iter();
     holders
         .filter(|(_, broker)| !topology.has_left_all_partitions(*broker))
-        .map(|(replica, _)| (replica, sync_state(replica, now)))
+        .map(|(replica, _)| (replica, sync_state(replica, inspection)))
         .collect()
 }
 
@@ -220,11 +224,11 @@ fn choice(
     }
 }
 
-fn sync_state(replica: ReplicaId, now: &Inspection) -> SyncState {
-    let mut progress = now.progress.iter();
+fn sync_state(replica: ReplicaId, inspection: &Inspection) -> SyncState {
+    let mut progress = inspection.progress.iter();
     let known = progress.find(|progress| progress.replica == replica);
     let current = known.is_some_and(|progress| {
-        let lag = now.last.get().saturating_sub(progress.matched.get());
+        let lag = inspection.last.get().saturating_sub(progress.matched.get());
         progress.active && !progress.snapshot && lag <= LAG_MAX
     });
     if current {

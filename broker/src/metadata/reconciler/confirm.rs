@@ -47,9 +47,11 @@ impl ReconcilerContext {
         let confirming = async {
             loop {
                 partition.confirm_leadership().await.ok()?;
-                let now = partition.inspect().await?;
-                if now.applied >= seen.last {
-                    return Some(now.term == seen.term && now.membership == seen.membership);
+                let inspection = partition.inspect().await?;
+                if inspection.applied >= seen.last {
+                    return Some(
+                        inspection.term == seen.term && inspection.membership == seen.membership,
+                    );
                 }
                 tokio::time::sleep(INTERVAL).await;
             }

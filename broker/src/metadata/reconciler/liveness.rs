@@ -170,7 +170,7 @@ pub(crate) fn steady_leaders(topology: &Topology, liveness: &Liveness) -> BTreeS
 
 /// The eligible voter with the most entries; ties go to the most preferred.
 pub(crate) fn successor(
-    now: &Inspection,
+    inspection: &Inspection,
     own: ReplicaId,
     members: &Members,
     eligible: &BTreeSet<BrokerId>,
@@ -178,12 +178,12 @@ pub(crate) fn successor(
 ) -> Option<ReplicaId> {
     let candidates = members.holders().filter(|(replica, broker)| {
         *replica != own
-            && now.membership.voters.contains(replica)
+            && inspection.membership.voters.contains(replica)
             && eligible.contains(broker)
             && !tried.contains(replica)
     });
     let reached = candidates.filter_map(|(replica, _)| {
-        let mut progress = now.progress.iter();
+        let mut progress = inspection.progress.iter();
         let known = progress.find(|member| member.replica == replica)?;
         (known.active && !known.snapshot).then_some((known.matched, replica))
     });
@@ -195,13 +195,13 @@ pub(crate) fn successor(
 
 /// Whether the other voters can elect a leader without this replica's vote.
 pub(crate) fn others_can_elect(
-    now: &Inspection,
+    inspection: &Inspection,
     own: ReplicaId,
     members: &Members,
     working: &BTreeSet<BrokerId>,
 ) -> bool {
-    let voters = &now.membership.voters;
-    let others = now.progress.iter().filter(|member| {
+    let voters = &inspection.membership.voters;
+    let others = inspection.progress.iter().filter(|member| {
         let broker = members.broker_of(member.replica);
         member.replica != own
             && member.active
@@ -230,7 +230,7 @@ mod tests {
                 active: *active,
                 snapshot: false,
             });
-        let now = Inspection {
+        let inspection = Inspection {
             role: RaftRole::Leader,
             term: Term::new(2),
             ready: true,
@@ -242,7 +242,7 @@ mod tests {
         };
         let holders = (1u16..).map(BrokerId::new).zip(replicas.iter().copied());
         let chosen = successor(
-            &now,
+            &inspection,
             ReplicaId::new(1),
             &Members::new(holders.collect()),
             &eligible.iter().copied().map(BrokerId::new).collect(),

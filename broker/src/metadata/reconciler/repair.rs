@@ -154,12 +154,15 @@ impl ReconcilerContext {
     /// transfer, if anything.
     async fn transfer_damaged(&self, partition: &Partition) -> Option<String> {
         let (spec, members) = (partition.spec(), partition.members());
-        let now = partition.inspect().await?;
+        let inspection = partition.inspect().await?;
         // Publishers would wait while such a replica catches up, which the damage may prevent.
-        let behind = now.progress.iter().filter(|one| one.matched < now.commit);
+        let behind = inspection
+            .progress
+            .iter()
+            .filter(|one| one.matched < inspection.commit);
         let behind: BTreeSet<_> = behind.map(|one| one.replica).collect();
         let successors = self.successors(&ANY_ELIGIBLE);
-        let next = successors.choose(&spec.label(), &members, spec.replica, &now, &behind);
+        let next = successors.choose(&spec.label(), &members, spec.replica, &inspection, &behind);
         partition.health().set_has_successor(next.is_some());
         let Some(next) = next else {
             return Some("this replica leads, and no other replica can take over".to_owned());

@@ -44,16 +44,16 @@ impl Successors {
         label: &str,
         members: &Members,
         own: ReplicaId,
-        now: &Inspection,
+        inspection: &Inspection,
         tried: &BTreeSet<ReplicaId>,
     ) -> Option<ReplicaId> {
-        let can_elect = |voting| others_can_elect(now, own, members, voting);
+        let can_elect = |voting| others_can_elect(inspection, own, members, voting);
         if !self.voting.as_ref().is_none_or(can_elect) {
             return None;
         }
         let excluded = &self.damaged.among(label, members) | tried;
         let mut eligible = self.eligible.iter();
-        eligible.find_map(|brokers| successor(now, own, members, brokers, &excluded))
+        eligible.find_map(|brokers| successor(inspection, own, members, brokers, &excluded))
     }
 }
 
@@ -104,7 +104,7 @@ impl ReconcilerContext {
         let successors = self.successors(candidates);
         let mut leaderships = self.registry.leadership_changes();
         let mut asked: Vec<Partition> = Vec::new();
-        for (group, now) in self.registry.inspect_led().await {
+        for (group, inspection) in self.registry.inspect_led().await {
             if asked.len() >= BATCH_MAX {
                 break;
             }
@@ -115,7 +115,13 @@ impl ReconcilerContext {
             let own = partition.spec().replica;
             let members = partition.members();
             let refused = tried.entry(group).or_default();
-            let next = successors.choose(&partition.spec().label(), &members, own, &now, refused);
+            let next = successors.choose(
+                &partition.spec().label(),
+                &members,
+                own,
+                &inspection,
+                refused,
+            );
             partition.health().set_has_successor(next.is_some());
             if let Some(next) = next {
                 refused.insert(next);
@@ -144,10 +150,10 @@ impl ReconcilerContext {
         while group.status().role == RaftRole::Leader {
             let successors = self.successors(candidates);
             let members = self.metadata_members();
-            let now = group.inspect().await;
-            let next = now.and_then(|now| {
+            let inspection = group.inspect().await;
+            let next = inspection.and_then(|inspection| {
                 let own = group.status().leader?;
-                successors.choose(METADATA_LABEL, &members, own, &now, &tried)
+                successors.choose(METADATA_LABEL, &members, own, &inspection, &tried)
             });
             let Some(next) = next else {
                 return;
