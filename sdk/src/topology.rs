@@ -70,7 +70,6 @@ pub(crate) struct PartitionRef<'a> {
 pub(crate) struct TriedLeader {
     /// The presumed leader.
     pub(crate) leader: Option<BrokerId>,
-    /// Its term.
     pub(crate) term: Option<Term>,
     /// The version of the topology.
     pub(crate) seen: u64,

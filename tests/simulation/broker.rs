@@ -35,7 +35,6 @@ const DRAIN: Duration = Duration::from_secs(10);
 /// The state of a broker's process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// It is starting.
     #[default]
     Starting,
     /// It serves clients.

@@ -26,7 +26,6 @@ const PORT_FIRST: u16 = 40_000;
 /// The probabilities of faults, per ten thousand datagrams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DatagramFaults {
-    /// Lost.
     pub(crate) lost: u64,
     /// Delivered twice.
     pub(crate) doubled: u64,
@@ -38,7 +37,6 @@ pub(crate) struct DatagramFaults {
     pub(crate) far: u64,
 }
 
-/// Counts of datagrams.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DatagramCounts {
     pub(crate) sent: u64,

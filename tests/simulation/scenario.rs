@@ -151,7 +151,6 @@ fn broker(world: &mut World, id: Broker) -> &mut BrokerHost {
     &mut world.brokers[index_of(id)]
 }
 
-/// A scenario.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,

@@ -20,7 +20,6 @@ const TOMBSTONE_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Earlier passes that are remembered.
 const PASSES_MAX: usize = 64;
 
-/// An earlier pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct EarlierPass {
     until: Offset,

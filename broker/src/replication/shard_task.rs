@@ -39,7 +39,6 @@ const GATHER_PROPOSALS_MIN: usize = 3;
 /// The replicas that have halted, and why.
 pub(super) type Halted = watch::Sender<BTreeMap<GroupId, Halt>>;
 
-/// The parts of a shard's task.
 pub(super) struct ShardTaskParts<M: StateMachine> {
     pub(super) shard: Shard<M>,
     pub(super) inbox: Arc<Inbox<Input<M>>>,

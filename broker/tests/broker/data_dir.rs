@@ -15,7 +15,6 @@ use crate::world::{Site, runtime};
 const FILLING: usize = 52;
 const MORE: usize = 3;
 
-/// The result of a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StartResult {
     /// All records are served.

@@ -15,7 +15,6 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::process::{clock, platform};
 
-/// An admin context to create.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AdminContext<'a> {
     /// The name of the context.

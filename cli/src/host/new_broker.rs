@@ -66,7 +66,6 @@ pub(crate) struct KnownBroker {
     pub(crate) addr: String,
 }
 
-/// The new broker.
 #[derive(Debug)]
 pub(crate) struct NewBroker<'a> {
     pub(crate) cluster: &'a str,
@@ -133,7 +132,6 @@ struct GatewaySection {
     tunnel: bool,
 }
 
-/// The directories of a new broker.
 #[derive(Debug)]
 pub(crate) struct BrokerDirectories {
     /// The directory of `quorate.toml` and of the CAs.

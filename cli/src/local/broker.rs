@@ -104,7 +104,6 @@ impl BrokerProcess {
         layout::name(self.id)
     }
 
-    /// The address for clients.
     pub(crate) fn client_address(&self) -> String {
         let [client, _] = &self.addresses;
         client.clone()

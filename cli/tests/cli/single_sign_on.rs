@@ -17,7 +17,6 @@ use crate::process::{Home, read};
 
 const RECORDS: &str = "GET /v1/topics/orders/records";
 
-/// The key of an issuer.
 pub(crate) struct IssuerKey(EncodingKey);
 
 impl IssuerKey {

@@ -5,7 +5,6 @@ use quorate_protocol::Offset;
 /// No end by offset.
 pub(super) const NEVER: Offset = Offset::new(u64::MAX);
 
-/// The progress of a feed.
 #[derive(Debug)]
 pub(super) struct FeedProgress {
     /// The next offset. None until the start is known.

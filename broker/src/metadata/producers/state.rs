@@ -21,7 +21,6 @@ pub(crate) const NAMED_MAX: usize = 50_000;
 pub(crate) const NAMED_PER_PRINCIPAL_MAX: usize = 10_000;
 /// Runs of consecutive blocks that have the same owner.
 const RUNS_MAX: usize = 100_000;
-/// The blocks of a range.
 const RANGE_BLOCKS: u64 = 1_024;
 /// Only the newest so many blocks give new ids, so an id keeps its owner for at least 50,000 more
 /// ranges.

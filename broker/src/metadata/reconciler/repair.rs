@@ -42,7 +42,6 @@ impl ReopenedReplicas {
         !self.0.contains_key(&replica) && self.0.insert(replica, ROUNDS_UNTIL_HEALTHY).is_none()
     }
 
-    /// Ends a round.
     fn end_round(&mut self) {
         self.0.retain(|_, rounds| {
             *rounds -= 1;

@@ -63,7 +63,6 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The model.
 #[derive(Default)]
 struct Model {
     epochs: BTreeMap<u64, u32>,

@@ -16,7 +16,6 @@ use crate::replication::machine::{
     Admission, Applied, EntrySlot, RaftRole, RestoreError, StateMachine,
 };
 
-/// A proposal.
 #[derive(Clone, Debug)]
 pub(super) enum TestProposal {
     /// Append a batch of `records` with the content for `number`.

@@ -48,7 +48,6 @@ pub struct ServiceParts {
     pub metadata: Metadata,
     /// The partitions with a replica on this broker.
     pub partitions: Registry,
-    /// The consumer groups.
     pub consumer_groups: ConsumerGroups,
     /// Renews the certificates of clients; `None` if renewal is manual.
     pub authority: Option<Arc<CertificateAuthority>>,
@@ -287,7 +286,6 @@ impl Service {
         &self.parts.metadata
     }
 
-    /// The consumer groups.
     pub(crate) fn consumer_groups(&self) -> &ConsumerGroups {
         &self.parts.consumer_groups
     }

@@ -30,7 +30,6 @@ pub(super) struct MissingPart {
     pub(super) reason: String,
 }
 
-/// The content of a bundle.
 #[derive(Debug, Default)]
 pub(super) struct BundleContent {
     pub(super) cluster: String,

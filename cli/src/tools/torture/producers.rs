@@ -70,7 +70,6 @@ impl ValueSizes {
     }
 }
 
-/// A producer of the test.
 #[derive(Debug)]
 pub(super) struct TestProducer {
     topic: TestTopic,
