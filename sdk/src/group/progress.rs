@@ -39,6 +39,7 @@ pub(super) enum Suspicion {
 /// The application's answer for a record.
 #[derive(Debug)]
 pub(super) enum Answer {
+    /// It was handled.
     Done,
     /// It failed, and is redelivered after a wait.
     Retry {
@@ -48,19 +49,13 @@ pub(super) enum Answer {
         reason: String,
     },
     /// It cannot be handled.
-    Reject {
-        reason: String,
-    },
+    Reject { reason: String },
     /// It was in flight for longer than `group.handle_timeout_ms`.
     Overdue,
     /// It is to be delivered after this time.
-    Early {
-        wait: Duration,
-    },
+    Early { wait: Duration },
     /// The application was cancelled. The record is delivered again, as the same attempt.
-    Requeue {
-        record: Box<Record>,
-    },
+    Requeue { record: Box<Record> },
 }
 
 /// A record that was delivered and not yet answered.

@@ -134,19 +134,15 @@ pub(crate) enum Command {
     },
     /// Carries out a `CreateTopic`, whose topic is a read-only copy of `source`. Needs feature
     /// level 3.
-    CreateCopy {
-        source: TopicId,
-        topic: Box<Self>,
-    },
+    CreateCopy { source: TopicId, topic: Box<Self> },
     /// Ends the read-only state of a copy. Needs feature level 3.
     PromoteCopy(TopicId),
     /// Stores up to when copies are complete. Needs feature level 4.
     MarkCopies(MarkCommand),
     /// Fences the cluster, or lifts the fence. Needs feature level 4.
     SetFence(bool),
-    DeleteTopic {
-        name: TopicName,
-    },
+    /// Deletes a topic.
+    DeleteTopic { name: TopicName },
     /// A broker reports that it has created these replicas.
     ReplicasCreated {
         broker: BrokerId,
@@ -158,9 +154,7 @@ pub(crate) enum Command {
         replicas: Vec<(GroupId, ReplicaId)>,
     },
     /// Gives a block of producer ids to a principal.
-    AllocateProducerIds {
-        principal: PrincipalKey,
-    },
+    AllocateProducerIds { principal: PrincipalKey },
     /// Gives a named producer its next epoch. A new name gets the candidate as its id.
     ClaimProducerName {
         principal: PrincipalKey,
@@ -181,9 +175,7 @@ pub(crate) enum Command {
     /// Steers the balancer, or takes its steps. Needs feature level 3.
     Balance(BalanceCommand),
     /// Raises the cluster's feature level. Does nothing if the level is not lower.
-    RaiseLevel {
-        level: u16,
-    },
+    RaiseLevel { level: u16 },
     /// Creates, changes or deletes a consumer group.
     Group(GroupCommand),
     /// Changes a topic. Replicas on brokers that are `down` are removed first if the replica count
