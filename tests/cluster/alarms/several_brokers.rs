@@ -9,7 +9,6 @@ use std::time::Duration;
 use quorate::{Admin, BrokerId, ClusterStatus, PartitionId};
 use quorate_tests::eventually_every;
 use tokio::net::UdpSocket;
-use tokio_util::task::TaskTracker;
 
 use crate::alarms::lab::{Lab, usual_names};
 use crate::alarms::{POLL_INTERVAL, Walk, find, status_when};
@@ -107,8 +106,7 @@ async fn relay(target: SocketAddr, is_slow: Arc<AtomicBool>) -> String {
     let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
     let address = socket.local_addr().unwrap().to_string();
     // The tasks end with the runtime of the test.
-    let tasks = TaskTracker::new();
-    tasks.clone().spawn(async move {
+    tokio::spawn(async move {
         let (mut caller, mut buffer) = (target, vec![0; 1 << 16]);
         while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
             let (socket, packet) = (Arc::clone(&socket), buffer[..length].to_vec());
@@ -118,7 +116,7 @@ async fn relay(target: SocketAddr, is_slow: Arc<AtomicBool>) -> String {
             }
             caller = from;
             let is_delayed = is_slow.load(Ordering::Relaxed);
-            tasks.spawn(async move {
+            tokio::spawn(async move {
                 if is_delayed {
                     tokio::time::sleep(DELAY).await;
                 }
