@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use quorate_broker::clock::Clock;
+use quorate_protocol::internal::{micros, millis};
 
 /// One step of the simulation.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
@@ -25,7 +26,7 @@ pub(crate) fn now() -> Duration {
 
 /// Advances the time.
 pub(crate) fn set(now: Duration) {
-    MILLIS.store(u64::try_from(now.as_millis()).unwrap_or(u64::MAX), Relaxed);
+    MILLIS.store(millis(now), Relaxed);
 }
 
 /// The value of a clock of the C library: seconds and nanoseconds.
@@ -46,7 +47,7 @@ pub(crate) fn of_reading((seconds, nanos): (u64, u32)) -> Duration {
 
 /// The true wall clock, in microseconds since the Unix epoch.
 pub(crate) fn wall_micros() -> u64 {
-    let now = u64::try_from(now().as_micros()).unwrap_or(u64::MAX);
+    let now = micros(now());
     WALL_START_SECONDS * 1_000_000 + now
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use quorate_protocol::internal::micros;
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 use crate::clock::Clock;
@@ -54,9 +55,7 @@ impl Clock for SystemClock {
     fn now_micros(&self) -> u64 {
         SystemTime::now()
             .duration_since(SystemTime::UNIX_EPOCH)
-            .map_or(0, |since| {
-                u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
-            })
+            .map_or(0, micros)
     }
 
     fn monotonic(&self) -> Duration {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use quorate_protocol::internal::micros;
 
 /// Upper bounds of the bins for durations, in microseconds.
 const TIMES: [u64; 18] = [
@@ -60,7 +61,7 @@ impl Histogram {
 
     /// Adds a duration.
     pub fn observe_duration(&self, time: Duration) {
-        self.observe(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+        self.observe(micros(time));
     }
 
     /// Adds a count, or a duration in microseconds.

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::micros;
 use quorate_protocol::{ByteSize, HybridTime, LogIndex, Offset, TopicSettings};
 use quorate_storage::{CompactionOrder, LogConfig, SegmentInfo};
 
@@ -113,7 +114,6 @@ impl Limits {
         now: u64,
     ) -> Option<u64> {
         let kept = self.age_max?;
-        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let overtime = micros((kept / GRACE_FRACTION).min(OVERTIME_MAX));
         let expired = now.checked_sub(micros(kept))?;
         let oldest = segments.first()?.first_time.micros().max(hidden);

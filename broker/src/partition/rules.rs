@@ -123,7 +123,7 @@ impl Rules {
                 "only brokers write control batches",
             ));
         }
-        let bytes = u64::try_from(draft.len()).unwrap_or(u64::MAX);
+        let bytes = draft.len() as u64;
         if bytes > self.batch_bytes_max.saturating_add(BATCH_FRAMING_BYTES) {
             return Err(Refusal::new(
                 ErrorCode::BATCH_TOO_LARGE,

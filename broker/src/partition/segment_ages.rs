@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_protocol::internal::micros;
 use quorate_protocol::{HybridTime, LogIndex};
 use quorate_storage::SegmentInfo;
 
@@ -66,7 +67,7 @@ impl SegmentAges {
                 continue;
             };
             observed.insert(segment.last_index, age);
-            let age = u64::try_from(age.age_at(steady).as_micros()).unwrap_or(u64::MAX);
+            let age = micros(age.age_at(steady));
             segment.last_time = HybridTime::from_parts(now_micros.saturating_sub(age), 0);
         }
         self.observed = observed;

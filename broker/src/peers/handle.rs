@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{Blob, BrokerId, ErrorCode, Message, Op, PeerMessage, Request, StorageId};
 use tokio::sync::watch;
 use tokio::time::Interval;
@@ -200,7 +201,7 @@ impl Peers {
         })?;
         let request = Request {
             correlation,
-            deadline_ms: u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX),
+            deadline_ms: millis_u32(deadline),
             op,
             body,
         };

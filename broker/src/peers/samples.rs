@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_protocol::PeerClockReply;
+use quorate_protocol::internal::micros;
 
 /// Probes that are kept; the one with the shortest round trip has the smallest clock error.
 const SAMPLES: usize = 8;
@@ -31,14 +32,14 @@ impl Sample {
         took: Duration,
         reply: &PeerClockReply,
     ) -> Self {
-        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let took_us = micros(took);
         let held_us = reply.replied_us.saturating_sub(reply.received_us);
         let underway_us = took_us.saturating_sub(held_us);
         let middle = |from: u64, length: u64| i128::from(from) + i128::from(length / 2);
         let offset = middle(reply.received_us, held_us) - middle(sent_us, took_us);
         let clamped = offset.clamp(i128::from(i64::MIN), i128::from(i64::MAX));
         let offset_us = i64::try_from(clamped).unwrap_or_default();
-        let sent = u64::try_from(sent.as_micros()).unwrap_or(u64::MAX);
+        let sent = micros(sent);
         Self {
             rtt: Duration::from_micros(underway_us),
             offset_us,

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{Text, Throttled};
 
 use crate::auth::Principal;
@@ -135,7 +136,7 @@ impl Throttle {
             Throttled {
                 quota: Text::clipped(quota),
                 rate,
-                wait_ms: u32::try_from((time + NOTICE_MARGIN).as_millis()).unwrap_or(u32::MAX),
+                wait_ms: millis_u32(time + NOTICE_MARGIN),
             }
         });
         Delay { time, notice }

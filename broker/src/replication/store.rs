@@ -264,7 +264,7 @@ impl Store {
         let mut out = Vec::new();
         let mut bytes = 0_u64;
         for entry in entries {
-            bytes = bytes.saturating_add(u64::try_from(entry.batch.len()).unwrap_or(u64::MAX));
+            bytes = bytes.saturating_add(entry.batch.len() as u64);
             let full = max.is_some_and(|max| bytes > max) && !out.is_empty();
             if entry.index.get() >= high || full {
                 break;
@@ -296,7 +296,7 @@ impl Store {
                 out.extend(cached);
                 break;
             } else {
-                next += u64::try_from(cached.len()).unwrap_or(u64::MAX);
+                next += cached.len() as u64;
                 out.extend(cached);
             }
         }

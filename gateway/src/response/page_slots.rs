@@ -92,6 +92,6 @@ impl hyper::body::Body for PageBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(u64::try_from(self.text.len()).unwrap_or(u64::MAX))
+        SizeHint::with_exact(self.text.len() as u64)
     }
 }

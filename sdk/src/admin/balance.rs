@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use quorate_protocol as wire;
+use quorate_protocol::internal::millis;
 use quorate_protocol::{Bounded, BrokerId, ChangeBalancing, PartitionId, ShowBalance, Text, rpc};
 
 use crate::admin::{Admin, LostAnswer, Repeat, if_unknown, malformed};
@@ -304,10 +305,6 @@ impl IntoFuture for SetBalancing {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(self.send())
     }
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl From<&wire::BalanceSettings> for BalanceSettings {

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
-use quorate_protocol::internal::LOGIN_ID_PREFIX;
+use quorate_protocol::internal::{LOGIN_ID_PREFIX, millis};
 use quorate_protocol::{
     CreateGatewayToken, FindGateway, GatewayTokenInfo, ListGatewayTokens, Text,
     WithdrawGatewayToken, rpc,
@@ -100,7 +100,7 @@ impl Admin {
             hash: text("the hash of a token", hash)?,
             principal: text("the principal of a token", principal)?,
             login: kind == GatewayTokenKind::Login,
-            valid_ms: valid_for.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+            valid_ms: valid_for.map(millis),
         };
         let mut cluster = self.cluster().await?;
         let lost_answer = lost_answer("stored");

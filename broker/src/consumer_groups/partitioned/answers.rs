@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::micros;
 use quorate_protocol::{ErrorCode, LentRecord, Offset, Settle, offset_ranges};
 
 use crate::consumer_groups::partitioned::PartitionedGroup;
@@ -68,7 +69,7 @@ impl PartitionedGroup {
                 runs: settle.settled.to_vec(),
             });
         }
-        let since_us = u64::try_from((self.wall_start + now).as_micros()).unwrap_or(u64::MAX);
+        let since_us = micros(self.wall_start + now);
         let failed = settle.failed.iter().map(|failed| CursorChange::Fail {
             offset: failed.offset,
             attempts: failed.attempts,

@@ -105,7 +105,7 @@ impl Metadata {
     pub async fn end_login(&self, login: &str, expires: Duration) -> Result<(), MetadataError> {
         self.change_gateway(GatewayCommand::Logout {
             login: Text::<160>::clipped(login).into_string(),
-            expires_us: u64::try_from(expires.as_micros()).unwrap_or(u64::MAX),
+            expires_us: micros(expires),
             now_us: self.shared.clock.now_micros(),
         })
         .await

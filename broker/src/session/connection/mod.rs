@@ -14,6 +14,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use quorate_protocol::internal::levels::SPOOLS_LEVEL;
+use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, ProducerId, ReplicaId, SessionId,
 };
@@ -254,7 +255,7 @@ impl Session {
     }
 
     fn send_go_away(&self, reason: GoAwayReason, deadline: Duration) {
-        let deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX);
+        let deadline_ms = millis_u32(deadline);
         self.go_away.send_replace(Some(GoAway {
             reason,
             deadline_ms,

@@ -93,7 +93,7 @@ impl SubscriptionFilter {
                 self.reported = part.next_offset();
                 page.size.add(page::append(chunks, vec![part]));
             }
-            let read = u64::try_from(batch.len()).unwrap_or(u64::MAX);
+            let read = batch.len() as u64;
             self.unreported_bytes = self.unreported_bytes.saturating_add(read);
             page.next = batch.next_offset();
             page.appended_micros = batch.append_time().micros();

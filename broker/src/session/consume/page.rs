@@ -34,9 +34,7 @@ pub(super) fn append(chunks: &mut Vec<Bytes>, batches: Vec<RecordBatch>) -> Page
     let page = batches
         .iter()
         .fold(PageSize::default(), |page, batch| PageSize {
-            bytes: page
-                .bytes
-                .saturating_add(u64::try_from(batch.len()).unwrap_or(u64::MAX)),
+            bytes: page.bytes.saturating_add(batch.len() as u64),
             records: page.records.saturating_add(u64::from(batch.record_count())),
         });
     let body_len = u32::try_from(page.bytes).unwrap_or(u32::MAX);

@@ -49,7 +49,7 @@ impl Range {
             let wanted = !self.is_done() && base < self.until;
             if wanted {
                 self.next = self.next.max(base);
-                let bytes = u64::try_from(batch.len()).unwrap_or(u64::MAX);
+                let bytes = batch.len() as u64;
                 self.advance(batch.next_offset(), bytes);
             }
             wanted

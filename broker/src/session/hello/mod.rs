@@ -6,6 +6,7 @@ mod negotiation;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
     FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_QUOTAS,
@@ -167,7 +168,7 @@ fn negotiate(
         .newest_quotas()
         .connect(connection.principal())
         .map_err(|refusal| HelloReject {
-            retry_after_ms: u32::try_from(refusal.retry_after.as_millis()).unwrap_or(u32::MAX),
+            retry_after_ms: millis_u32(refusal.retry_after),
             ..negotiation::reject(refusal.code, &refusal.detail)
         })?;
     Ok((agreement, counted))

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::internal::micros;
 use quorate_protocol::{
     AuthorityFile, Bounded, BrokerId, BrokerJoined, CertificateRenewed, ClusterChange,
     ClusterChangeKind, ClusterJoined, CreateJoinToken, ErrorCode, JoinAsBroker, JoinCluster,
@@ -50,7 +51,7 @@ pub(super) async fn create(
             Duration::from_micros(now_us),
         )
         .map_err(invalid)?;
-    let expires_us = u64::try_from(issued.not_after.as_micros()).unwrap_or(u64::MAX);
+    let expires_us = micros(issued.not_after);
     let token = JoinToken {
         id,
         principal: wanted.principal.as_str().to_owned(),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_protocol::internal::levels::HIDDEN_RECORDS_LEVEL;
+use quorate_protocol::internal::millis;
 use quorate_protocol::{
     Access, AlterTopic, Body, Bounded, CopyList, CreateTopic, DedupWindow, DeleteRecords,
     DeleteTopic, DeletedRange, DescribeTopic, ErrorCode, ListCopies, ListTopicPage, MetadataReply,
@@ -351,7 +352,7 @@ fn led_dedup_window(session: &Session, topic: &Topic) -> (DedupWindow, usize) {
         .iter()
         .filter_map(|partition| partition.short_dedup_window(session.now_micros()))
         .min();
-    let short_ms = shortest.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+    let short_ms = shortest.map(millis);
     (DedupWindow { short_ms }, led.len())
 }
 

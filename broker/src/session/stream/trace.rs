@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use quorate_net::TraceContext;
+use quorate_protocol::internal::micros;
 use quorate_protocol::{Codec, DraftBatch, RecordBatch, SessionId, records};
 
 use crate::metrics::{Span, Trace, Tracer};
@@ -62,7 +63,7 @@ pub(crate) fn record_published(
         }
         Err(error) => attributes.push(("error.type", error.code.to_string())),
     }
-    let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    let took = micros(took);
     tracer.record(Span {
         trace: trace.trace,
         id: trace.id,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate::{BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, BrokerId, MoveProgress};
 use quorate_json::BalanceView;
+use quorate_protocol::internal::micros;
 use quorate_protocol::quantity::{DURATIONS, SIZES, counted, rounded_size};
 
 use crate::commands::cluster::status_report::state_text;
@@ -92,12 +93,7 @@ pub(super) fn settings_line(settings: &BalanceSettings) -> String {
             .unwrap_or(&("", 1));
         format!("{}{unit}", number / factor)
     };
-    let time = |time: Duration| {
-        exact(
-            u64::try_from(time.as_micros()).unwrap_or(u64::MAX),
-            &DURATIONS,
-        )
-    };
+    let time = |time: Duration| exact(micros(time), &DURATIONS);
     format!(
         "the balancer is {}: replicas={} leaders={} replace_after={} settle={} rate={} leader_zones={}",
         if settings.paused { "paused" } else { "running" },

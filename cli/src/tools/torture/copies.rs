@@ -109,7 +109,7 @@ async fn read_from(
             let page = retry(read).await?;
             let served = |record: &Record| *record.broker == *local::name(broker);
             if page.records.iter().all(served) && !page.records.is_empty() {
-                next += u64::try_from(page.records.len()).unwrap_or(u64::MAX);
+                next += page.records.len() as u64;
                 all.extend(page.records.iter().map(ObservedRecord::from));
                 continue;
             }

@@ -208,7 +208,7 @@ impl Network {
     }
 
     fn relay(&mut self, socket: Arc<UdpSocket>, routes: BTreeMap<SocketAddr, Route>, seed: u64) {
-        let number = u64::try_from(self.relays.len()).unwrap_or(u64::MAX);
+        let number = self.relays.len() as u64;
         let relay = Relay {
             socket,
             routes,

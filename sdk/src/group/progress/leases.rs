@@ -45,7 +45,7 @@ impl PartitionProgress {
     /// The number of records that are leased and not yet delivered.
     pub(in crate::group) fn prefetched(&self) -> u64 {
         let open = self.leases.as_ref().map_or(0, |leases| leases.open.len());
-        open.saturating_sub(u64::try_from(self.delivered.len()).unwrap_or(u64::MAX))
+        open.saturating_sub(self.delivered.len() as u64)
     }
 
     /// Returns the prefetched records to the broker.

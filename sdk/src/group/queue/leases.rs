@@ -34,7 +34,7 @@ impl Assigned {
     pub(in crate::group) fn commit_wait(&self, broker: BrokerId) -> Duration {
         let state = self.state.lock();
         let interval = self.options.commit_interval;
-        if state.is_urgent(broker) || state.starving {
+        if state.is_urgent(broker) || state.is_starving() {
             Duration::ZERO
         } else if state.is_work_queue() {
             interval.min(WAIT_MAX)
@@ -104,7 +104,7 @@ impl Assigned {
         name: &Arc<str>,
     ) -> Result<()> {
         let counters = &self.core.counters;
-        let bytes = u64::try_from(body.len()).unwrap_or(u64::MAX);
+        let bytes = body.len() as u64;
         counters.bytes_received.add(bytes);
         let ranges: Vec<_> = offset_ranges(lend.from, &lend.lent).collect();
         let records = ranges.iter().map(|(from, to)| to.distance_from(*from));
@@ -115,7 +115,7 @@ impl Assigned {
         session
             .received
             .add_many(now, usize::try_from(records).unwrap_or_default());
-        state.offered = state.offered.or_else(|| state.starving.then_some(now));
+        state.offered = state.offered.or_else(|| state.is_starving().then_some(now));
         let key = Self::key_of(&state, broker, lend.assignment);
         if let Some(key) = key {
             state.add_suspects(key, suspects, now);

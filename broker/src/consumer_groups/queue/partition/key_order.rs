@@ -160,7 +160,7 @@ impl KeyOrder {
 
     /// The number of records that are next for their keys and may be free.
     pub(super) fn ready(&self) -> u64 {
-        u64::try_from(self.ready.len()).unwrap_or(u64::MAX)
+        self.ready.len() as u64
     }
 
     /// Whether a record from `from` on may be leased.
