@@ -22,7 +22,6 @@ use quorate_protocol::{
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::{oneshot, watch};
-use tokio_util::task::TaskTracker;
 
 use crate::members::assign_out_of_order;
 use crate::setup::BrokerFiles;
@@ -408,19 +407,18 @@ fn listen(files: &BrokerFiles) -> quinn::Endpoint {
 }
 
 async fn accept(endpoint: quinn::Endpoint, id: u16, shared: Arc<Shared>) {
-    let tracker = TaskTracker::new();
     while let Some(incoming) = endpoint.accept().await {
         if shared.state.lock().stopping.contains(&id) {
             incoming.refuse();
             continue;
         }
-        let (shared, streams) = (Arc::clone(&shared), tracker.clone());
-        tracker.spawn(async move {
+        let shared = Arc::clone(&shared);
+        tokio::spawn(async move {
             let Ok(connection) = incoming.await else {
                 return;
             };
             tokio::select! {
-                () = serve(&connection, id, &shared, &streams) => {}
+                () = serve(&connection, id, &shared) => {}
                 code = refusal(id, &shared) => {
                     let code = quinn::VarInt::from_u32(u32::from(code.get()));
                     connection.close(code, b"closed by the test");
@@ -448,12 +446,7 @@ async fn refusal(id: u16, shared: &Shared) -> ErrorCode {
     }
 }
 
-async fn serve(
-    connection: &quinn::Connection,
-    id: u16,
-    shared: &Arc<Shared>,
-    streams: &TaskTracker,
-) {
+async fn serve(connection: &quinn::Connection, id: u16, shared: &Arc<Shared>) {
     let Ok((send, receive)) = connection.accept_bi().await else {
         return;
     };
@@ -464,7 +457,7 @@ async fn serve(
         receive,
         shared: Arc::clone(shared),
     };
-    streams.spawn(control.control());
+    tokio::spawn(control.control());
     while let Ok((send, receive)) = connection.accept_bi().await {
         let pipe = FakeStream {
             id,
@@ -472,7 +465,7 @@ async fn serve(
             receive,
             shared: Arc::clone(shared),
         };
-        streams.spawn(pipe.stream());
+        tokio::spawn(pipe.stream());
     }
 }
 
