@@ -111,7 +111,7 @@ fn settle(title: &str, cluster: &mut ClusterInput, fewest: Option<usize>) {
             .filter(|step| step.reason == MoveReason::LEADERS)
             .count();
         moves = moves + steps.len() - leaders;
-        transfers = transfers + leaders;
+        transfers += leaders;
         cluster.start(&steps);
         cluster.complete_moves();
     }

@@ -39,9 +39,9 @@ impl AuthorityFiles {
                 continue;
             }
             if name.ends_with(".key") {
-                files.private(&dir.join(name), content)
+                files.private(&dir.join(name), content);
             } else {
-                files.public(&dir.join(name), content)
+                files.public(&dir.join(name), content);
             }
         }
         files.write()

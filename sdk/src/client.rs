@@ -120,7 +120,7 @@ impl Client {
         if core.options.client.connects_lazily {
             core.pool.connect_in_background().await?;
         } else {
-            drop(core.pool.connect_once().await?);
+            core.pool.connect_once().await?;
         }
         client.handle.start_tasks();
         Ok(client)

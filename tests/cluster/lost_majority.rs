@@ -22,9 +22,9 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         .map(|entry| entry.unwrap().path())
     {
         if path.is_dir() {
-            found.extend(files(&path))
+            found.extend(files(&path));
         } else {
-            drop(found.insert(path.clone(), fs::read(path).unwrap()))
+            found.insert(path.clone(), fs::read(path).unwrap());
         }
     }
     found
@@ -392,7 +392,7 @@ async fn recovery_into_a_backup_survives_two_interruptions() {
         if has_point {
             operator.expect(&line, 2, &["already has a backup"]).await;
         } else {
-            drop(operator.ok(&line).await);
+            operator.ok(&line).await;
         }
         operator.ok("backup verify rescue").await;
         assert_eq!(partitions(), expected, "{stops:?}");

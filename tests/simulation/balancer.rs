@@ -104,9 +104,9 @@ pub(crate) async fn observe(
 pub(crate) fn note_running(broker: u16, runs: bool) {
     WATCHED.with_borrow_mut(|watched| {
         if runs {
-            drop(watched.stopped.remove(&broker))
+            watched.stopped.remove(&broker);
         } else {
-            drop(watched.stopped.entry(broker).or_insert_with(clock::now))
+            watched.stopped.entry(broker).or_insert_with(clock::now);
         }
     });
 }

@@ -64,9 +64,9 @@ impl ZoneOutages {
         let running = world.running().into_iter();
         for at in running.filter(|at| zone_of(*at, self.zones) == zone) {
             if kills {
-                world.kill(at, false, time)
+                world.kill(at, false, time);
             } else {
-                world.brokers[at].host.pause(time)
+                world.brokers[at].host.pause(time);
             }
         }
         let what = if kills { "killed" } else { "paused" };

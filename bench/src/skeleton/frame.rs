@@ -55,7 +55,7 @@ impl BatchFrame {
                 break;
             };
             rest = next;
-            count = count + 1;
+            count += 1;
         }
         count
     }

@@ -61,7 +61,7 @@ fn settle_bursts(
         let end = next.min(numbers.end);
         each(burst.at, end - number);
         burst.left = burst.left.saturating_sub(end - number);
-        at = at + 1;
+        at += 1;
         number = end;
     }
     while bursts.front().is_some_and(|burst| burst.left == 0) {

@@ -99,7 +99,7 @@ impl Storage for DryStorage {
         if self.disk.exists(path)? {
             // Closing this descriptor does not release the lock of a running broker, which belongs
             // to another one.
-            drop(self.disk.open(path, Access::Write)?);
+            self.disk.open(path, Access::Write)?;
         } else {
             self.check_entry(path)?;
         }

@@ -229,9 +229,9 @@ async fn repeated_job_publishes_its_message_once() {
         let receipt = client.publish("results", result).await.unwrap();
         duplicates.push(receipt.duplicate);
         if again {
-            job.nack(Some(Duration::ZERO))
+            job.nack(Some(Duration::ZERO));
         } else {
-            job.ack()
+            job.ack();
         }
     }
     duplicates.sort_unstable();

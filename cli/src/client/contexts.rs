@@ -297,11 +297,11 @@ fn rewritten(text: &str, before: &Table, after: &Table) -> String {
             place = Some(lines.len());
             former = Some(line);
         } else if is_kept {
-            lines.push(line)
+            lines.push(line);
         } else if line.is_empty() || line.starts_with('#') {
-            above.push(line)
+            above.push(line);
         } else {
-            above.clear()
+            above.clear();
         }
     }
     lines.append(&mut above);

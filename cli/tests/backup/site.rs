@@ -181,9 +181,9 @@ pub(crate) fn files(directory: impl AsRef<Path>) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for path in entries.map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
-            found.extend(files(&path))
+            found.extend(files(&path));
         } else {
-            found.push(path)
+            found.push(path);
         }
     }
     found.retain(|path| {

@@ -68,9 +68,9 @@ fn write(home: &Home, name: &str, content: &str) {
 fn remove(home: &Home, name: &str) {
     let path = home.path(name);
     if path.is_dir() {
-        fs::remove_dir_all(path).unwrap()
+        fs::remove_dir_all(path).unwrap();
     } else {
-        fs::remove_file(path).unwrap()
+        fs::remove_file(path).unwrap();
     }
 }
 

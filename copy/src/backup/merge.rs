@@ -231,7 +231,7 @@ fn ripe_end(mut run: &[Piece]) -> &[Piece] {
         if first.bytes * GROWTH <= bytes {
             return run;
         }
-        bytes = bytes - first.bytes;
+        bytes -= first.bytes;
         run = rest;
     }
     &[]

@@ -189,11 +189,11 @@ impl PlannedAccess {
                 if self.is_forced {
                     tracing::warn!(
                         "unlike the rules of the cluster, those of the backup {widening}"
-                    )
+                    );
                 } else {
                     lacks.push(format!(
                         "the cluster keeps its access rules and quotas, because those of the backup {widening}; --rules replaces them"
-                    ))
+                    ));
                 }
             }
         }

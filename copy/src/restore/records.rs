@@ -199,9 +199,9 @@ impl TopicRestore<'_> {
                     filling.origin == Some(origin) && batch.next_offset() > filling.next
                 });
                 if filling.is_some_and(|filling| take(filling, batch)) {
-                    self.write_batch(*partition, batch).await?
+                    self.write_batch(*partition, batch).await?;
                 } else {
-                    self.copy.count_shared(batch.len()).await?
+                    self.copy.count_shared(batch.len()).await?;
                 }
             }
             self.progress

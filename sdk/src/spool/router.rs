@@ -131,7 +131,7 @@ impl SpoolRouter {
                 }
             })?;
             next = frame.end();
-            bytes = bytes + frame.batch.len();
+            bytes += frame.batch.len();
         }
         for (partition, batch) in draft.open {
             draft.chunk.batches.extend(self.seal(partition, batch));

@@ -78,9 +78,9 @@ pub(super) async fn accept(
         let full = full.because(shared.ledger.borrow().error());
         for call in left {
             if call.deadline <= now {
-                call.finish(Err(full.clone()))
+                call.finish(Err(full.clone()));
             } else {
-                waiting.push_back(call)
+                waiting.push_back(call);
             }
         }
         if let Some(deadline) = waiting.iter().map(|call| call.deadline).min() {

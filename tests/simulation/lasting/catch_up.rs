@@ -154,7 +154,7 @@ fn create(stage: &Stage, world: &mut World) -> Result<(), String> {
         if needs_snapshot(&setup) {
             topic
                 .retention_bytes(setup.missed / u64::from(setup.partitions))
-                .await?
+                .await?;
         } else {
             topic.await?;
         };

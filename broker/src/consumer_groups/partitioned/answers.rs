@@ -19,7 +19,7 @@ fn check_range(settle: &Settle, reach: Offset, high_watermark: Offset) -> Result
     let (mut last, mut settled) = (Offset::ZERO, 0);
     for (from, to) in offset_ranges(settle.from, &settle.settled) {
         last = to;
-        settled = settled + to.distance_from(from.max(reach));
+        settled += to.distance_from(from.max(reach));
     }
     let failed = settle.failed.iter().map(|failed| failed.offset.next());
     let last = failed.fold(last, Offset::max);

@@ -66,7 +66,7 @@ async fn read_index(proposer: &Proposer, refusals_wait: bool) -> Result<LogIndex
     if refusals_wait {
         proposer.catch_up().await.map_err(|_| NO_ANSWER)?;
     } else {
-        drop(ask(Op::PEER_JOIN).await.map_err(|_| NO_ANSWER)?);
+        ask(Op::PEER_JOIN).await.map_err(|_| NO_ANSWER)?;
     }
     Ok(group.inspect().await.ok_or(NOT_APPLIED)?.last)
 }

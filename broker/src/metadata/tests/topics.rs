@@ -82,9 +82,9 @@ fn acked_records_and_dedup_survive_a_kill() {
             sent += 300;
             assert_eq!(before.len() as u64, sent);
             if life % 2 == 0 {
-                broker.kill()
+                broker.kill();
             } else {
-                broker.shutdown().await
+                broker.shutdown().await;
             }
             drop(partition);
             broker = machine.restart().await;

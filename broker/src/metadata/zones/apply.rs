@@ -23,9 +23,9 @@ impl State {
         if self.topology.zone_of(id) != zone {
             self.update_topology(|topology| {
                 if zone.is_empty() {
-                    drop(topology.zones.remove(&id))
+                    topology.zones.remove(&id);
                 } else {
-                    drop(topology.zones.insert(id, zone))
+                    topology.zones.insert(id, zone);
                 }
             });
         }

@@ -132,9 +132,9 @@ impl Dedup {
     pub(crate) fn encode(&self, writer: &mut Writer) {
         self.producers.encode(writer);
         if self.window.has_files_part() {
-            IdWindow::new(self.window.limits()).encode(writer)
+            IdWindow::new(self.window.limits()).encode(writer);
         } else {
-            self.window.encode(writer)
+            self.window.encode(writer);
         }
     }
 

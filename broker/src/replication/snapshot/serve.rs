@@ -311,7 +311,7 @@ impl Iterator for ChunkPositions<'_> {
                 self.at = Some(at.saturating_add(SNAPSHOT_CHUNK_BYTES_MAX as u64));
                 return Some((self.file, at));
             }
-            self.file = self.file + 1;
+            self.file += 1;
             self.at = None;
         }
     }

@@ -33,7 +33,7 @@ impl Service {
                         "no contact to the metadata's leader for too long; disconnecting all clients"
                     );
                 } else {
-                    tracing::info!("contact to the metadata's leader again; accepting clients")
+                    tracing::info!("contact to the metadata's leader again; accepting clients");
                 }
                 self.set_cut_off(is_over);
             }

@@ -92,11 +92,11 @@ pub(super) fn run(arguments: &Arguments, output: &Output) -> Result<Exit, Failur
                 bytes: expiry.bytes,
                 oldest_point: expiry.oldest_point,
                 held_back: expiry.held_back.as_deref(),
-            })?
+            })?;
         } else if dry_run {
-            output.line(format_args!("would delete {}", describe(&expiry)))?
+            output.line(format_args!("would delete {}", describe(&expiry)))?;
         } else {
-            output.line(format_args!("deleted {}", describe(&expiry)))?
+            output.line(format_args!("deleted {}", describe(&expiry)))?;
         }
         Ok(exit_of(&expiry, output))
     })

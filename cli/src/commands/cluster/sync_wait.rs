@@ -82,9 +82,9 @@ impl SyncWait<'_> {
         *noted = (clock::now(), missing.to_owned());
         let line = format!("waiting: {missing}");
         if self.output.is_json() {
-            self.output.remark(&line, STATUS_HELP)
+            self.output.remark(&line, STATUS_HELP);
         } else {
-            self.output.note(line)
+            self.output.note(line);
         }
     }
 }

@@ -87,13 +87,13 @@ fn write(
         }
         let files = encoding::counted(content.files.len(), "file");
         if output.is_json() {
-            output.object(&summary)?
+            output.object(&summary)?;
         } else {
             output.line(format_args!(
                 "wrote {}: {files}, {} bytes",
                 path.display(),
                 packed.len()
-            ))?
+            ))?;
         }
     }
     output.flush()?;

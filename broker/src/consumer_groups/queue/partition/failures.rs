@@ -168,9 +168,9 @@ impl QueuePartition {
         while let Some((offset, had_receipt_lease)) = self.failed.take_due(now) {
             let attempts = self.failed.attempts(offset);
             if had_receipt_lease && attempts_max > 0 && attempts >= attempts_max {
-                self.park(offset, attempts, "the lease ended without an answer")
+                self.park(offset, attempts, "the lease ended without an answer");
             } else {
-                self.free.insert(offset, offset.next())
+                self.free.insert(offset, offset.next());
             }
         }
     }
