@@ -321,8 +321,10 @@ mod tests {
         }
         assert_eq!(problem(Mode::Queue, |params| params.consumers = 4), "");
         assert_eq!(
-            problem(Mode::Pub, |params| (params.keys, params.partitions) =
-                (9, 4)),
+            problem(Mode::Pub, |params| {
+                params.keys = 9;
+                params.partitions = 4;
+            }),
             ""
         );
         let refused = [

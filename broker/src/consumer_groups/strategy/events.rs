@@ -173,7 +173,7 @@ pub(crate) struct ReceiptAnswers {
     pub(crate) dead_letters: DeadLetterWriter,
 }
 
-/// The party that publishes the dead letter of a record that was failed or rejected by receipt.
+/// Who publishes the dead letter of a record that was failed or rejected by receipt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DeadLetterWriter {
     /// The member that gets the record next. Clients of version 0.2 rely on this.
