@@ -48,6 +48,7 @@ pub struct ServiceParts {
     pub metadata: Metadata,
     /// The partitions with a replica on this broker.
     pub partitions: Registry,
+    /// The consumer groups.
     pub consumer_groups: ConsumerGroups,
     /// Renews the certificates of clients; `None` if renewal is manual.
     pub authority: Option<Arc<CertificateAuthority>>,
