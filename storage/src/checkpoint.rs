@@ -1,5 +1,16 @@
 //! Checkpoints: the state of a replica after exactly one log entry. Each is one file, replaced
 //! atomically.
+//!
+//! ```text
+//!  at  field
+//!   0  magic "QRTCKPT" 01
+//!   8  u16 version 1, u16 zero, u32 group, u64 tag
+//!  24  u64 index, u64 term, u64 next offset, u64 time, u64 log start
+//!  64  u32 chain value at that entry, u32 zero
+//!  72  u32 m, u32 s
+//!  80  m bytes of membership and s bytes of state, which the broker encodes
+//! end  crc
+//! ```
 
 use std::io;
 use std::path::{Path, PathBuf};

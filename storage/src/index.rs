@@ -2,6 +2,22 @@
 //!
 //! The index is only a cache. Each hit is confirmed by the frame that it points to, and a file that
 //! does not fit its segment is rebuilt from the log.
+//!
+//! It has an entry for the first frame, and for each frame that begins at least 4 KiB after the
+//! last indexed one. The file of a sealed segment is written without a flush:
+//!
+//! ```text
+//!  at  field
+//!   0  magic "QRTINDX" 01
+//!   8  u32 fingerprint of the segment, u32 its last chain value
+//!  16  u64 position where its frames end
+//!  24  u64 n
+//!  32  n x {u64 offset, u64 index, u64 time, u32 position, u32 chain value before the frame}
+//! end  crc
+//! ```
+//!
+//! The fields at 8 and 16 reveal the file of another segment, or of the same one before it was
+//! truncated.
 
 use quorate_protocol::{HybridTime, LogIndex, Offset};
 

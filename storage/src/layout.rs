@@ -1,4 +1,8 @@
 //! The fields of the log's files, and the CRC32C that protects them.
+//!
+//! All integers are little-endian. The header of each codec has a table of its layout, with
+//! positions in bytes. A `crc` there is a u32 with the CRC32C of all earlier bytes of the
+//! structure.
 
 use crc_fast::{CrcAlgorithm, Digest};
 use quorate_protocol::internal;

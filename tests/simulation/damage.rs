@@ -1,7 +1,7 @@
 //! Damages flushed bytes on the disk of a stopped broker.
 //!
 //! Bytes that only the latest flush covered are not damaged, because no log can distinguish that
-//! from a write that a crash has torn. The positions are those of `docs/internals/storage.md`.
+//! from a write that a crash has torn. The positions are those of `storage/src/segment/mod.rs`.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

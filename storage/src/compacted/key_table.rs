@@ -1,6 +1,17 @@
 //! A file that maps sorted keys to offsets: an immutable B-tree, written once in key order.
 //!
 //! Neither writing nor searching needs memory for more than one page per level.
+//!
+//! The file is the pages (`key_page.rs`), followed by a trailer:
+//!
+//! ```text
+//! at  field
+//!  0  magic "QRTKEYS" 01
+//!  8  u64 number of the root page
+//! 16  u64 pages
+//! 24  u64 entries
+//! 32  crc
+//! ```
 
 use std::io;
 use std::ops::Range;

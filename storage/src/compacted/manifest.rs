@@ -1,5 +1,18 @@
 //! The manifest: the list of a compacted log's files. Replacing it atomically commits the work of a
 //! compaction pass.
+//!
+//! ```text
+//!  at  field
+//!   0  magic "QRTCMPT" 01
+//!   8  the order: u64 pass, u64 end, u64 offset below which tombstones are removed
+//!  32  the table of keys: u64 length, u32 checksum
+//!  44  u64 log start
+//!  52  u64 offset up to which the parts are of this pass
+//!  60  u64 offset from which on there are segments
+//!  68  for each part {u64 pass, u64 first offset, u64 next offset, u64 length, u64 records,
+//!                     u64 time of the last record, u32 checksum}
+//! end  crc
+//! ```
 
 use std::path::{Path, PathBuf};
 

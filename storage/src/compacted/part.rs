@@ -1,10 +1,18 @@
 //! A part of a compacted log: runs of records in blocks, and an index of the blocks at the end.
 //!
 //! ```text
-//! head:   magic | u32 group | u64 tag | u32 topic hash | u64 first offset | u32 CRC32C of everything before
-//! block:  u32 length of the runs | u32 their CRC32C | runs
-//! index:  for each block u64 first offset, u64 time of its first run, u32 position, u64 term of its first run
-//! end:    u32 blocks | u32 position of the index | u64 next offset | u64 last time | u64 records | u32 CRC32C from the index on
+//! part   at  field
+//! head    0  magic "QRTPART" 01
+//!         8  u32 group, u64 tag, u32 topic hash
+//!        24  u64 first offset, u32 zero
+//!        36  crc
+//! block   0  u32 length of the runs, u32 their CRC32C
+//!         8  runs
+//! index      for each block {u64 first offset, u64 time of its first run, u32 position,
+//!                            u64 term of its first run}
+//! end     0  u32 number of blocks, u32 position of the index
+//!         8  u64 next offset, u64 last time, u64 records
+//!        32  u32 CRC32C from the index on
 //! ```
 //!
 //! The bytes depend only on the records, so they are the same on all replicas.

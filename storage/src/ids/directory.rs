@@ -1,4 +1,15 @@
 //! The files of message ids in the directory of a log: their names, the start file, and recovery.
+//!
+//! The start file, `ids`:
+//!
+//! ```text
+//! at  field
+//!  0  magic "QRTIDST" 01
+//!  8  u64 tag
+//! 16  u64 offset below which ids are forgotten
+//! 24  u64 time of the newest id that was forgotten early
+//! 32  crc
+//! ```
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! The pages of a table: 1 KiB each, a u32 checksum and 1,020 bytes of content.
 //!
 //! The checksum is the CRC32C of the content, combined by exclusive or with the page's number and
-//! the table's salt. So a page is valid only at its own position in its own file.
+//! the table's salt, which is the CRC32C of its u64 tag and u64 first offset. So a page is valid
+//! only at its own position in its own file.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,11 +11,11 @@ use crate::error::ReadError;
 use crate::file::{Fault, File, Staged};
 use crate::layout::{Crc, crc32c, in_memory};
 
-pub(super) const PAGE_BYTES: u64 = 1_024;
+pub(super) const PAGE_BYTES: u64 = 4 + CONTENT_BYTES as u64;
 /// A page without its u32 checksum.
 pub(super) const CONTENT_BYTES: usize = 1_020;
 /// The u64 words in a page of the index, the filter or the fences. As many as fit into its content.
-pub(super) const PAGE_WORDS: u64 = 127;
+pub(super) const PAGE_WORDS: u64 = CONTENT_BYTES as u64 / 8;
 /// Pages that are read or written at once.
 pub(super) const RUN_PAGES: u64 = 64;
 

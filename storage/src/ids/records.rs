@@ -12,6 +12,8 @@ use crate::layout::FieldReader;
 /// The u16 count, and the first offset, the term and the time as u64.
 const RUN_HEADER_BYTES: usize = 26;
 const ID_BYTES: usize = 16;
+/// The ids in a full page if each has a run of its own.
+pub(super) const PAGE_IDS_MIN: u64 = (CONTENT_BYTES / (RUN_HEADER_BYTES + ID_BYTES)) as u64;
 
 /// Where and when a record was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,24 @@
 //! The sections, each in whole pages: the ids; the index, sorted; the filter; the fences, which are
 //! the first entry of each page of the index; and the footer. Filter and fences are loaded by the
 //! first search, so only a leader has them in memory.
+//!
+//! | section | content |
+//! |---|---|
+//! | ids | runs in the order of their records (`records.rs`), none across pages |
+//! | index | a u64 for each id, ascending (`filter.rs`), 127 in a page |
+//! | filter | a Bloom filter of 12 bits per id, in blocks of 8 u64, 127 u64 in a page |
+//! | fences | u64 values, 127 in a page |
+//!
+//! The content of the footer's page:
+//!
+//! ```text
+//! at  field
+//!  0  magic "QRTIDTB" 01
+//!  8  u64 tag, u64 first offset, u64 end offset
+//! 32  u64 ids, u64 pages of ids
+//! 48  u64 first time, u64 last time
+//! 64  u32 CRC32C of all pages before
+//! ```
 
 use std::sync::Arc;
 
@@ -19,6 +37,10 @@ use crate::layout::{FieldReader, FieldWriter, crc32c, crc32c_joined, in_memory};
 const MAGIC: &[u8; 8] = b"QRTIDTB\x01";
 /// The most ids of a table. Their pages have numbers that fit into an entry of the index.
 pub(super) const TABLE_IDS_MAX: u64 = 1 << 24;
+const _: () = assert!(
+    TABLE_IDS_MAX / records::PAGE_IDS_MIN < PAGE_MASK,
+    "an entry of the index holds the number of any page of a new table"
+);
 
 /// What a table holds. The positions of its sections follow from this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

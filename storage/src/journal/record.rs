@@ -1,4 +1,14 @@
 //! The records of the journal: copies of log entries, each with the position that it continues.
+//!
+//! The value of a record is the batch of the entry. Its key:
+//!
+//! ```text
+//! at  field
+//!  0  u8 version 1, u8 kind of the entry
+//!  2  u64 replica
+//! 10  u64 index
+//! 18  u32 chain value before the entry
+//! ```
 
 use bytes::Bytes;
 use quorate_protocol::{

@@ -2,6 +2,8 @@
 //! machine, the end of such a log may be missing.
 //!
 //! The file exists from before the first unflushed write until a flush has covered the last one.
+//!
+//! Its 16 bytes are the boot id of the kernel as a u128, or zeros if that is not known.
 
 use std::io;
 use std::path::{Path, PathBuf};

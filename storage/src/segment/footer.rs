@@ -1,5 +1,23 @@
 //! The footer of a sealed segment: everything that opening a log needs to know about the segment,
 //! so that its frames need not be read.
+//!
+//! It follows the last frame and ends the file: n changes of term, each a u64 first index and a u64
+//! term, and then the trailer.
+//!
+//! ```text
+//! at  field
+//!  0  magic "QRTFOOT" 01
+//!  8  u64 number of entries
+//! 16  u64 last index
+//! 24  u64 next offset
+//! 32  u64 time of the first entry
+//! 40  u64 time of the last entry
+//! 48  u64 position where the frames end and the footer begins
+//! 56  u32 n
+//! 60  u32 chain value of the last entry
+//! 64  u32 CRC32C of all frames
+//! 68  crc, which covers the changes of term too
+//! ```
 
 use quorate_protocol::{HybridTime, LogIndex, Offset, Term};
 
@@ -8,6 +26,8 @@ use crate::layout::{FieldReader, FieldWriter, checked, field_u32, in_memory};
 const MAGIC: &[u8; 8] = b"QRTFOOT\x01";
 /// Length of the fixed part, which is at the end of the file. The changes of term are before it.
 pub(crate) const TRAILER_LEN: usize = 72;
+/// Position of `frames_end` in the trailer.
+const FRAMES_END_AT: usize = 48;
 /// Length of one change of term.
 const TERM_LEN: usize = 16;
 
@@ -52,13 +72,10 @@ impl Footer {
 
     /// The position where the footer begins, from the last bytes of the file. Not checked yet.
     pub(crate) fn begins_at(trailer: &[u8]) -> Option<u64> {
-        let mut fields = FieldReader::new(trailer);
-        if fields.bytes(MAGIC.len())? != MAGIC {
+        if !trailer.starts_with(MAGIC) {
             return None;
         }
-        // The count, the last index, the next offset and two times come before the position.
-        fields.bytes(5 * 8)?;
-        fields.u64()
+        FieldReader::new(trailer.get(FRAMES_END_AT..)?).u64()
     }
 
     /// Decodes a footer; `bytes` must be exactly the footer.

@@ -1,5 +1,30 @@
 //! Frames: each holds one entry and a chain value, so that a frame left over from an overwritten
 //! tail can never follow a newer one.
+//!
+//! ```text
+//! at  field
+//!  0  u64 index
+//!  8  u32 length of the batch, from 96 up to 8 MiB
+//! 12  u8 kind: 0 data, 1 blank, 2 membership, 3 control; three zeros
+//! 16  u32 chain value
+//! 20  crc
+//! 24  the batch as on the wire; zeros up to a multiple of 8
+//! ```
+//!
+//! The chain value is the CRC32C of the previous chain value, the bytes 0..16 of the frame, and the
+//! two checksums of the batch. So logs with equal chain values are equal.
+//!
+//! Of the header of the batch, which `quorate_protocol` defines, the log reads these fields:
+//!
+//! ```text
+//! at  field
+//!  0  u64 base offset, u64 term, u64 append time
+//! 24  u32 CRC32C of the bytes 0..24 and 28..40
+//! 28  u32 length of the batch from byte 40 on
+//! 40  u32 CRC32C of the bytes from 44 on
+//! 60  u32 number of records
+//! 64  u64 base sequence
+//! ```
 
 use quorate_protocol::{BATCH_BYTES_MAX, BATCH_HEADER_LEN, HybridTime, LogIndex, Offset, Term};
 
@@ -12,7 +37,7 @@ pub(crate) const FRAME_LEN: usize = 24;
 const BATCH_LEN_AT: usize = 28;
 const BODY_CRC_AT: usize = 40;
 /// Zeros that pad a frame to a multiple of eight bytes.
-pub(crate) const PADDING: [u8; 8] = [0; 8];
+pub(crate) const PADDING: [u8; ALIGNMENT] = [0; ALIGNMENT];
 const ALIGNMENT: usize = 8;
 
 /// Length of the frame of a batch, including header and padding.

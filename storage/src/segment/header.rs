@@ -1,5 +1,18 @@
 //! The header of a segment, in its static sector: which log it belongs to and where it begins.
 //! Written once.
+//!
+//! ```text
+//! at  field
+//!  0  magic "QRTSEGM" 01
+//!  8  u16 version 1, u16 zero
+//! 12  u32 group
+//! 16  u64 tag
+//! 24  u64 first index
+//! 32  u64 first offset
+//! 40  u64 term of the last entry before the segment
+//! 48  u32 chain value of that entry
+//! 52  crc; zeros up to 512
+//! ```
 
 use quorate_protocol::{GroupId, GroupTag, LogIndex, Offset, Term};
 

@@ -3,6 +3,15 @@
 //! Two sectors are written in turn, so that one of them survives a torn write. A mark grows, except
 //! when the log is truncated below it, which first lowers both copies. So the longer valid one is
 //! the newest.
+//!
+//! ```text
+//! at  field
+//!  0  u32 magic "QMRK"
+//!  4  u32 fingerprint: CRC32C of the whole static sector
+//!  8  u64 position after the last frame that a flush has covered
+//! 16  u64 index of that frame
+//! 24  crc; zeros up to 512
+//! ```
 
 use quorate_protocol::LogIndex;
 

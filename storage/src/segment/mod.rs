@@ -2,6 +2,17 @@
 //!
 //! Page 0 is specific to this replica. From [`PAGE`] on, the bytes depend only on the log, so they
 //! are the same on every replica.
+//!
+//! ```text
+//!   at  part                                   source file
+//!    0  static sector, written once            header.rs
+//!  512  durable mark                           mark.rs
+//! 1024  durable mark, second copy              mark.rs
+//! 1536  successor mark, in a sealed segment    successor.rs
+//! 2048  reuse mark, in a reused file           reuse.rs
+//! 4096  frames, one per entry, without gaps    frame.rs
+//!  end  footer, in a sealed segment            footer.rs
+//! ```
 
 mod cursor;
 mod footer;
@@ -31,6 +42,17 @@ use quorate_protocol::LogIndex;
 pub(crate) const PAGE: u64 = 4096;
 /// Length of a sector of page 0.
 pub(crate) const SECTOR: usize = 512;
+const _: () = {
+    let sector = SECTOR as u64;
+    assert!(
+        sector <= MARK_SECTORS[0]
+            && MARK_SECTORS[0] + sector <= MARK_SECTORS[1]
+            && MARK_SECTORS[1] + sector <= SUCCESSOR_SECTOR
+            && SUCCESSOR_SECTOR + sector <= REUSE_SECTOR
+            && REUSE_SECTOR + sector <= PAGE,
+        "each part of page 0 has a sector of its own, so a torn write damages only one"
+    );
+};
 
 const SEGMENT_SUFFIX: &str = ".seg";
 const INDEX_SUFFIX: &str = ".idx";

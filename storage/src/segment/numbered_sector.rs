@@ -1,5 +1,13 @@
 //! A sector of page 0 that holds one number. The successor mark and the reuse mark are stored like
 //! this.
+//!
+//! ```text
+//! at  field
+//!  0  u32 magic
+//!  4  u32 fingerprint: CRC32C of the whole static sector
+//!  8  u64 number
+//! 16  crc; zeros up to 512
+//! ```
 
 use super::SECTOR;
 use crate::layout::{FieldReader, FieldWriter, checked};

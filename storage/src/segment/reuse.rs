@@ -3,6 +3,8 @@
 //!
 //! Such bytes are never mistaken for frames, because their indices are lower. Without the mark they
 //! would be reported as a torn write.
+//!
+//! It is a [`numbered_sector`] with the magic `REUS` and the length of the file when it was reused.
 
 use super::numbered_sector;
 

@@ -2,6 +2,9 @@
 //!
 //! Without the mark, a log whose newest file is missing would look like one that stopped right
 //! after sealing the previous file.
+//!
+//! It is a [`numbered_sector`] with the magic `QNXT` and the first index of the next segment.
+//! Segments of early releases have zeros there.
 
 use quorate_protocol::LogIndex;
 

@@ -5,6 +5,21 @@
 //! its name only after it was flushed as a whole, so its blocks record all of it as durable. An
 //! invalid block after that position is a torn write and ends the log; an invalid block before it
 //! is damage, and the broker does not start.
+//!
+//! The file is the magic `QRTSTAT` 02, followed by blocks:
+//!
+//! ```text
+//!  at  field
+//!   0  u32 magic "QSBK"
+//!   4  u32 n, at most 4,096
+//!   8  u64 how far the file was durable when this block was written
+//!  16  n x {u64 replica, u64 term, u64 vote (0: none), u64 commit hint}
+//! end  crc, u32 zero
+//! ```
+//!
+//! Of several records of a replica, the highest term counts; within one term, the record with a
+//! vote; and the highest commit hint. A new file has at least one block. Version 01 can still be
+//! read; its new files could have no block, and their blocks did not record them as durable.
 
 mod error;
 mod hard_state;

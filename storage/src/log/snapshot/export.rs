@@ -19,7 +19,7 @@ use crate::log::shared::{SegmentPin, SharedLog};
 use crate::segment::{DurableMark, Footer, PAGE, SegmentHeader, segment_path};
 
 /// Maximum number of files in a snapshot. The receiver decodes no longer list.
-const FILES_MAX: usize = 65_536;
+pub(super) const FILES_MAX: usize = 65_536;
 
 /// Why a snapshot cannot be exported.
 #[derive(Debug, thiserror::Error)]

@@ -1,5 +1,22 @@
 //! The install record, and recovery of a snapshot installation that was interrupted after writing
 //! it.
+//!
+//! The record is the file `swap`:
+//!
+//! ```text
+//!  at  field
+//!   0  magic "QRTSWAP" 01
+//!   8  for each file {u16 kind, u64 first index, u64 last index, u32 checksum}
+//! end  crc
+//! ```
+//!
+//! The kinds are 1 checkpoint, 2 segment, 3 manifest, 4 keys, 5 part, 6 start file of the message
+//! ids and 7 table of message ids. In place of the indices, kinds 4 and 5 have the pass and the
+//! first offset, and kinds 6 and 7 their offsets.
+//!
+//! Opening a log with this record renames its files to their final names, removes all other files
+//! of the log, and creates an empty segment if the list has none. It then flushes the directory,
+//! removes the record, and flushes the directory again. Each step can be repeated after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,6 +24,7 @@ use std::sync::Arc;
 
 use quorate_protocol::{LogIndex, SnapshotFile, SnapshotFileKind};
 
+use super::export::FILES_MAX;
 use super::{final_path, incoming_path, name_of};
 use crate::checkpoint::CheckpointStore;
 use crate::compacted::manifest::is_compacted;
@@ -20,8 +38,13 @@ use crate::segment::{is_part_of_log, segment_path};
 
 const MAGIC: &[u8; 8] = b"QRTSWAP\x01";
 const RECORD_FILE: &str = "swap";
-/// Maximum length of the record. The 65,536 files that a snapshot may have take 22 bytes each.
+/// Length of the fields of one file.
+const FILE_LEN: usize = 22;
 const RECORD_BYTES_MAX: u64 = 4 << 20;
+const _: () = assert!(
+    (MAGIC.len() + FILES_MAX * FILE_LEN + 4) as u64 <= RECORD_BYTES_MAX,
+    "the record of the largest snapshot is read whole"
+);
 
 /// Writes the install record. It is durable when this returns; from then on, opening the log
 /// installs these files.
@@ -117,7 +140,7 @@ fn create_first_segment(
 }
 
 fn encode(files: &[SnapshotFile]) -> Vec<u8> {
-    let mut fields = FieldWriter::new(MAGIC.len() + files.len() * 22 + 4).bytes(MAGIC);
+    let mut fields = FieldWriter::new(MAGIC.len() + files.len() * FILE_LEN + 4).bytes(MAGIC);
     for file in files {
         fields = fields
             .u16(file.kind.get())
