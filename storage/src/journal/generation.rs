@@ -1,4 +1,7 @@
 //! One generation of the journal: a log in a directory of its own, which is removed as a whole.
+//!
+//! Its group is 2^32 - 1, its tag the id of the journal, and its replica the number of the
+//! generation. So torn writes, damage and failed write-backs are handled as in any log.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -28,10 +31,10 @@ pub(crate) const GROUP: GroupId = GroupId::new(u32::MAX);
 const START: LogIndex = LogIndex::new(1);
 /// The format needs a term, but the journal has no elections.
 const TERM: Term = Term::new(1);
+/// A generation must stay one file: `Generation::bytes` counts only the active segment.
+pub(super) const BYTES_MAX: u64 = 256 << 20;
 const CONFIG: LogConfig = LogConfig {
-    // Twice the length at which the broker stops writing to a generation, so that it stays one
-    // file: `Generation::bytes` counts only the active segment.
-    segment_bytes: ByteSize::new(256 << 20),
+    segment_bytes: ByteSize::new(BYTES_MAX),
     segment_age: Duration::ZERO,
     compacted: false,
 };

@@ -1,10 +1,29 @@
 //! The journal: makes small appends to many logs durable with one flush.
 //!
 //! An entry is written to its log without a flush, and a copy of it is appended to the journal,
-//! which is flushed. After a crash, opening a log restores from the journal what the log lacks. The
-//! journal consists of numbered generations. A rotation begins a new one, flushes the logs, and
-//! removes the older ones. The state log records which generations exist, so that the loss of one
-//! is noticed.
+//! which is flushed. After a crash, opening a log restores from the journal what the log lacks.
+//!
+//! The journal consists of numbered *generations*, each a log in a directory of its own. Its
+//! *record* in the state log names the first and the last one, so that the loss of one is noticed.
+//! Only the *current* generation takes appends. There is none after a start, or while the journal
+//! is not used.
+//!
+//! # Invariants
+//!
+//! - Every entry that was reported durable is flushed in its log, or has a copy in a generation
+//!   that the saved record names.
+//! - The record names a generation only after the copies that are carried over to it are durable,
+//!   and before its first append. It stops naming one only after the logs are flushed, and the
+//!   files are removed after that.
+//! - The copies in `unrestored` were read at the start, for logs that have not been opened since.
+//!   No flush of a log covers them, so each rotation carries them over to its new generation. They
+//!   are dropped when the replica is opened or deleted.
+//!
+//! # Threads
+//!
+//! One thread stages and appends, another rotates, and others open logs, all at the same time. The
+//! locks are taken in the order `generations`, `unrestored`, `current`. An append holds only
+//! `current`, so it does not wait while a rotation flushes the logs.
 
 mod generation;
 mod record;
@@ -37,10 +56,11 @@ pub type SaveRecord<'a> = &'a dyn Fn(HardState) -> Result<(), WriteError>;
 pub struct Journal {
     storage: Arc<dyn Storage>,
     root: PathBuf,
-    /// Locked for a whole rotation.
+    /// Locked for a whole rotation. It may name a newer last generation than the saved record.
     generations: Mutex<JournalRecord>,
     /// Copies from before the start whose logs have not been opened since.
     unrestored: Mutex<BTreeMap<ReplicaId, Vec<ChainedEntry>>>,
+    /// The generation that takes appends. Locked for a whole append, with its flush.
     current: Mutex<Option<Generation>>,
 }
 
@@ -116,6 +136,10 @@ impl Journal {
     /// The pseudo-replica under whose id the state log has the journal's record. No real replica
     /// has this id.
     pub const RECORD: ReplicaId = ReplicaId::new(u64::MAX - 1);
+
+    /// The caller must stop appending to a generation before it has this length.
+    #[doc(hidden)]
+    pub const GENERATION_BYTES_MAX: u64 = generation::BYTES_MAX;
 
     /// Reads the generations that the `saved` record names. Without a record there are none,
     /// nothing is created yet, and the journal gets the id `unique`. Appends need a
@@ -196,6 +220,7 @@ impl Journal {
         committed: LogIndex,
         term: Option<Term>,
     ) -> Result<OpenedLog, OpenError> {
+        // Cloned, because they must stay in the journal until the log has flushed them.
         let copies = self.unrestored.lock().get(&identity.replica).cloned();
         let known = OpenContext {
             committed,
@@ -234,6 +259,7 @@ impl Journal {
             return false;
         };
         let replica = writer.shared.identity.replica;
+        // The next flush without entries then raises the durable mark too, before the copies go.
         writer.is_journaled = true;
         // A second attempt gets the error again, or succeeds and replaces the entries.
         writer.write(entries, false).is_ok()
@@ -279,6 +305,7 @@ impl Journal {
         flush_logs: impl FnOnce() -> Result<(), WriteError>,
     ) -> Result<(), WriteError> {
         let mut generations = self.generations.lock();
+        // The first generation that stays. If none is begun, the range becomes empty.
         let first = generations.last.saturating_add(1);
         if begin || !self.unrestored.lock().is_empty() {
             self.begin_generation(&mut generations, save)?;
@@ -287,6 +314,19 @@ impl Journal {
             ended.map_or(Ok(()), Generation::end)?;
         }
         flush_logs()?;
+        self.remove_generations_before(first, &mut generations, save)
+    }
+
+    fn remove_generations_before(
+        &self,
+        first: u64,
+        generations: &mut JournalRecord,
+        save: SaveRecord<'_>,
+    ) -> Result<(), WriteError> {
+        assert!(
+            first <= generations.last || self.unrestored.lock().is_empty(),
+            "copies that no log has taken are in a generation that stays"
+        );
         // Only after the logs are flushed may the record stop naming their copies. The files are
         // removed last, because a start that misses a named generation fails.
         if generations.first < first {

@@ -77,7 +77,7 @@ fn has_later_ids(
     end: &LogCursor,
 ) -> Result<bool, OpenError> {
     let io = |error| OpenError::io(dir, error);
-    Ok(scan.torn.is_some()
+    Ok(scan.torn().is_some()
         && tables_end(storage, dir).map_err(io)? > end.next_offset
         && !is_marked_unflushed(storage, dir).map_err(io)?)
 }

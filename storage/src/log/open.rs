@@ -1,5 +1,31 @@
-//! Opening a log: checks its identity, the footers of sealed segments and the checkpoints, and
-//! scans the newest segment.
+//! Opens a log, after a clean stop or a crash. Blocks on disk I/O; no writer may use the directory
+//! meanwhile.
+//!
+//! 1. The directory is flushed, an interrupted installation of a snapshot is completed, and
+//!    temporary files are removed.
+//! 2. `replica.json` must exist. Without it there is no log; if there are entries, that is damage.
+//! 3. Of each segment but the newest, header and footer are read. Each must continue the one before
+//!    in index, offset, term and chain value.
+//! 4. The newest segment is scanned (`recovery.rs`). Its end, with the journal's copies that
+//!    continue it, is compared with what other files prove (`evidence.rs`).
+//! 5. If the newest segment has no entries and is not the only one, it is removed, and the one
+//!    before is scanned instead. That one had been flushed completely, so any invalid frame in it
+//!    is damage.
+//! 6. A torn write or a footer is cut off, and the frames above the durable mark are made durable
+//!    (`unmarked.rs`).
+//! 7. The newest checkpoint that is intact and fits the log is chosen; if there is none, that is
+//!    damage. The compacted files and the tables of message ids are opened.
+//! 8. Entries that only the journal has are appended and flushed.
+//!
+//! # Invariants
+//!
+//! - Steps 2 to 4 only read, so a log in which they find damage keeps its segments as they are, for
+//!   a salvage, and every later attempt finds the same.
+//! - A crash in any step leaves files from which the next attempt gets the same entries.
+//!   `unmarked.rs` has the one exception, on a full disk.
+//! - Every entry of the opened log is durable, so its replica may vote and acknowledge at once.
+//! - The newest segment has no footer, and is empty only if it is the only one. So the next entry
+//!   decides where a segment begins, as it does on the other replicas.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -138,6 +164,7 @@ pub(crate) fn open_with(
         .indices()
         .map_err(|error| error.into_open_error(dir))?;
     let (mut sealed, mut scan) = scan_segments(&**storage, dir, &listing.bases, identity)?;
+    // The directory may hold another replica than the caller expects, which must not get them.
     let copies = known.copies.filter(|(owner, _)| *owner == identity);
     let evidence = Evidence {
         committed: known.committed,
@@ -148,14 +175,16 @@ pub(crate) fn open_with(
     // Entries that only the journal has were acknowledged too, so they count towards the end.
     let (lost, end) = continuation(scan.segment.end, evidence.copies);
     evidence.check(&**storage, dir, &scan, &end)?;
+    let mut torn = scan.torn().cloned();
     if scan.is_blank()
         && let Some(older) = sealed.pop_back()
     {
         scan = undo_roll(&**storage, dir, scan, older, end_time(&sealed), identity)?;
+        torn = scan.torn().cloned().or(torn);
     }
     scan.make_durable(&**storage)?;
     // A log that goes through the journal is not flushed, so its torn end is expected.
-    let torn = scan.torn.filter(|_| lost.is_empty());
+    let torn = torn.filter(|_| lost.is_empty());
     let crc = scan.crc;
     let state = SegmentMap::new(sealed, scan.segment);
     let newest = newest_checkpoint(&checkpoints, &indices, &state, dir)?;
@@ -163,6 +192,8 @@ pub(crate) fn open_with(
     let ids = IdFiles::open(storage, dir, identity.tag, end.next_offset)?;
     let shared = match shared {
         Some(shared) => {
+            // After a snapshot, existing readers continue with the new files. The new generation
+            // ends a compaction pass over the old ones.
             *shared.ids.write() = ids;
             shared.replace_state(state.sealed, state.active);
             let mut lock = shared.compaction.lock();
@@ -183,8 +214,12 @@ pub(crate) fn open_with(
             compaction: Mutex::default(),
         }),
     };
-    let mut writer = open_writer(&shared, config, crc)?;
+    let mut writer = open_writer(&shared, config, crc);
     restore(&mut writer, &lost)?;
+    assert_eq!(
+        writer.active_file.durable.length, writer.active_file.end.position,
+        "every entry of an opened log is durable"
+    );
     let recovery = describe(&shared, writer.roller(), indices, newest, torn);
     let reader = LogReader::new(shared);
     Ok(OpenedLog {
@@ -201,7 +236,8 @@ fn restore(writer: &mut LogWriter, lost: &[Entry]) -> Result<(), OpenError> {
         return Ok(());
     }
     let dir = writer.shared.dir.clone();
-    // The journal drops its copies now, so the durable mark must cover them.
+    // The journal drops its copies now, so the durable mark must cover them. The mark lags one
+    // flush behind, which is why there are two writes.
     let written = writer.write(lost, true);
     let marked = written.and_then(|()| writer.write(&[], true));
     marked.map_err(|error| match error {
@@ -325,7 +361,7 @@ fn undo_roll(
     identity: LogIdentity,
 ) -> Result<SegmentScan, OpenError> {
     let base = older.header.base_index;
-    let mut scan = OpenedSegment::new(storage, dir, base, identity)?.scan(dir, true, time)?;
+    let scan = OpenedSegment::new(storage, dir, base, identity)?.scan(dir, true, time)?;
     // Until now the blank segment has shown that all of this one is durable.
     scan.raise_marks()?;
     scan.clear_successor_mark()?;
@@ -336,7 +372,6 @@ fn undo_roll(
     storage
         .sync_dir(dir)
         .map_err(|error| OpenError::io(dir, error))?;
-    scan.torn = scan.torn.or(blank.torn);
     Ok(scan)
 }
 
@@ -358,24 +393,17 @@ fn check_follows(
     ))
 }
 
-fn open_writer(
-    shared: &Arc<SharedLog>,
-    config: LogConfig,
-    crc: Crc,
-) -> Result<LogWriter, OpenError> {
+fn open_writer(shared: &Arc<SharedLog>, config: LogConfig, crc: Crc) -> LogWriter {
     let mut active_file = {
         let state = shared.state.read();
         let active = &state.active;
-        let Some(loaded) = &active.loaded else {
-            let why = "the newest segment was not scanned";
-            return Err(OpenError::damaged(&active.path, 0, why));
-        };
+        let loaded = active.loaded.as_ref().expect("the active segment is open");
         let file = Arc::clone(&loaded.file);
         let limit = config.preallocation_limit();
         ActiveFile::new(file, &active.path, active.fingerprint, active.end, limit)
     };
     active_file.crc = Some(crc);
-    Ok(LogWriter::new(Arc::clone(shared), config, active_file))
+    LogWriter::new(Arc::clone(shared), config, active_file)
 }
 
 /// The newest intact checkpoint that fits the log. It must be at or after the entry before the

@@ -1,9 +1,23 @@
-//! Recovery of a segment: finds its last valid frame, and distinguishes a torn write from
-//! corruption.
+//! Recovery of a segment: finds its last valid frame, and distinguishes a torn write from damage.
 //!
-//! An invalid frame after the durable mark is a torn write: it is removed with everything after it.
-//! An invalid frame before the mark, or in a sealed segment, is damage: it is reported and never
-//! skipped.
+//! An [`OpenedSegment`] has a checked header. Of a sealed segment only the footer is read then. The
+//! newest segment is read frame by frame into a [`SegmentScan`]. Neither changes the file, and no
+//! content of a file causes a panic; `open.rs` decides what to do with the result.
+//!
+//! The scan stops at the first frame that fails a checksum or does not continue the one before it.
+//! Later frames are never used, even valid ones: a disk may store the sectors of one write in any
+//! order. The *durable mark* in page 0 says how far a flush is known to have reached:
+//!
+//! | the scan stops | and then the file has | result |
+//! |---|---|---|
+//! | below the durable mark | anything | damage: an error with file and position |
+//! | at or above it | nothing, or the footer of these frames | [`AfterFrames::Other`] |
+//! | at or above it | only zeros | [`AfterFrames::Zeros`] |
+//! | at or above it | the old bytes of a reused file, and only zeros after those | [`AfterFrames::Other`] |
+//! | at or above it | any other bytes | [`AfterFrames::Torn`] |
+//!
+//! The mark lags behind the flushes, so what looks like a torn write may be damage. `evidence.rs`
+//! checks that against other files before anything is cut.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,22 +52,33 @@ pub struct TornTail {
     pub bytes: u64,
 }
 
+/// What a segment file has after its valid frames.
+#[derive(Debug)]
+pub(super) enum AfterFrames {
+    /// Preallocated space, which may stay.
+    Zeros,
+    /// An interrupted write, which is cut off and reported.
+    Torn(TornTail),
+    /// Nothing, a footer, or bytes of the removed segment that had this file. They are cut off
+    /// without a report.
+    Other,
+}
+
 /// The newest segment while it is recovered.
 #[derive(Debug)]
 pub(crate) struct SegmentScan {
     pub(crate) segment: Segment,
-    pub(crate) torn: Option<TornTail>,
+    pub(super) after_frames: AfterFrames,
     /// Checksum of the valid frames.
     pub(crate) crc: Crc,
     /// Checksum of the valid frames above the durable mark.
     pub(super) unmarked_crc: Crc,
     pub(super) file: Arc<dyn File>,
     pub(super) mark: DurableMark,
+    /// Length of the file.
     pub(super) len: u64,
     /// Before this position, the bytes after the frames may be those of a removed segment.
     stale: u64,
-    /// After the frames, the file has only preallocated space.
-    pub(super) only_zeros_follow: bool,
     /// Bytes read and copied at a time.
     pub(super) chunk: usize,
 }
@@ -147,6 +172,7 @@ impl OpenedSegment {
             return Ok(None);
         };
         let len = self.len.saturating_sub(begins);
+        // No checksum has been verified yet, so the length may be any.
         if len > FOOTER_MAX {
             return Ok(None);
         }
@@ -192,20 +218,20 @@ impl OpenedSegment {
         });
         let mut scan = SegmentScan {
             segment,
-            torn: None,
+            after_frames: AfterFrames::Other,
             crc: Crc::new(),
             unmarked_crc: Crc::new(),
             file: self.file,
             mark,
             len: self.len,
             stale: self.stale,
-            only_zeros_follow: false,
             chunk: self.chunk,
         };
         let bad = scan.frames()?;
         let sealed = footer.is_some_and(|footer| scan.ends_with(&footer));
-        // Without the successor mark, this would look like a crash right after sealing, or, if the
-        // segment is damaged too, like a torn write.
+        // The segment is the newest one, but its successor mark says that there was a newer one.
+        // Without the mark, this would look like a crash right after sealing, or, if the segment is
+        // damaged too, like a torn write.
         if let (false, Some(next)) = (synced, successor) {
             let why = "the segment is missing, but the previous one records that it was created";
             return Err(OpenError::damaged(&segment_path(dir, next), 0, why));
@@ -216,6 +242,13 @@ impl OpenedSegment {
 }
 
 impl SegmentScan {
+    pub(crate) const fn torn(&self) -> Option<&TornTail> {
+        match &self.after_frames {
+            AfterFrames::Torn(torn) => Some(torn),
+            AfterFrames::Zeros | AfterFrames::Other => None,
+        }
+    }
+
     /// Whether the segment has no entry, and its durable mark covers none.
     pub(crate) fn is_blank(&self) -> bool {
         self.segment.is_empty() && self.mark.length <= PAGE
@@ -235,6 +268,7 @@ impl SegmentScan {
     fn frames(&mut self) -> Result<Option<&'static str>, OpenError> {
         let stop = self.len;
         let mut buffer = Vec::new();
+        // The position in the file of the first byte of `buffer`.
         let mut at = PAGE;
         while self.segment.end.position < stop {
             let position = self.segment.end.position;
@@ -250,6 +284,7 @@ impl SegmentScan {
                     self.segment.append(&frame, &summary);
                 }
                 NextFrame::Incomplete(count) if (count as u64) <= stop.saturating_sub(position) => {
+                    assert!(count > ready.len(), "each read gets the scan further");
                     self.read(position, count.max(self.chunk), stop, &mut buffer)?;
                     at = position;
                     if buffer.len() < count {
@@ -285,7 +320,9 @@ impl SegmentScan {
         Ok(())
     }
 
-    /// Decides whether the scan ended at damage, at a torn write, or at the end of the log.
+    /// Decides whether the scan ended at damage, at a torn write, or at the end of the log. `bad`
+    /// says why the next bytes are no frame; it is `None` if there are none, or if they are the
+    /// footer.
     fn classify_end(&mut self, bad: Option<&'static str>) -> Result<(), OpenError> {
         let position = self.segment.end.position;
         let path = &self.segment.path;
@@ -297,16 +334,19 @@ impl SegmentScan {
             let why = "the durable mark names a different last index";
             return Err(OpenError::damaged(path, position, why));
         }
-        let has_bytes = bad.is_some() && self.tail_has_bytes()?;
-        self.only_zeros_follow = bad.is_some() && !has_bytes && self.stale <= position;
-        if has_bytes {
-            let bytes = self.len.saturating_sub(position);
-            self.torn = Some(TornTail {
+        self.after_frames = if bad.is_none() {
+            AfterFrames::Other
+        } else if self.tail_has_bytes()? {
+            AfterFrames::Torn(TornTail {
                 path: path.clone(),
                 position,
-                bytes,
-            });
-        }
+                bytes: self.len.saturating_sub(position),
+            })
+        } else if self.stale <= position {
+            AfterFrames::Zeros
+        } else {
+            AfterFrames::Other
+        };
         Ok(())
     }
 

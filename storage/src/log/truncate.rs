@@ -1,5 +1,33 @@
 //! The infrequent operations of a writer: rolling to a new segment, and truncating entries that a
 //! new leader has replaced.
+//!
+//! Both change several files. Each step is durable before the next one, and their order keeps three
+//! rules on which opening a log relies:
+//!
+//! - Each segment but the newest is *sealed*: it ends with a footer.
+//! - The *successor mark* of a segment names only a segment that exists.
+//! - The *durable mark* of a segment covers only frames that the file has.
+//!
+//! # Rolling
+//!
+//! 1. Page 0 of the new segment is written under a temporary name.
+//! 2. The old segment gets its footer.
+//! 3. The new file is renamed.
+//! 4. The old segment gets its successor mark. Only then is the first frame written.
+//!
+//! A temporary error can occur up to step 2, and changes nothing.
+//!
+//! # Truncating
+//!
+//! 1. The successor marks that name segments to remove are cleared.
+//! 2. Readers stop seeing the entries, and `epoch` makes them repeat reads that are in progress.
+//! 3. The later segments are removed, the newest first.
+//! 4. In the segment that keeps entries, the durable marks are lowered if they are above the new
+//!    end, and then the file is cut.
+//!
+//! After a crash the log is the old one, or a part of it that has at least the kept entries. After
+//! a temporary error in step 4, the file is longer than readers see. The next write begins at or
+//! before the removed entries, so it truncates again.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +50,7 @@ impl LogWriter {
     /// Seals the active segment and begins the next one, for an entry. The new file is durable
     /// under a temporary name before the old one changes, so a temporary error changes nothing.
     pub(crate) fn roll(&mut self, first: Option<&Entry>) -> Result<(), Fault> {
+        // A log that fills its segments will soon need more, so it keeps the files of removed ones.
         let first_len = first.map_or(0, |first| frame_len(first.batch.len()));
         let end = self.active_file.end.position.saturating_add(first_len);
         // Compacted topics should take little space.
@@ -31,6 +60,10 @@ impl LogWriter {
             let crc = self.active_file.frames_crc()?;
             let state = self.shared.state.read();
             let active = &state.active;
+            assert!(
+                !active.is_empty(),
+                "an empty segment is never sealed: its successor would have the same name"
+            );
             let next = Segment::empty(&self.shared.dir, active.successor(), active.end.time);
             (next, active.footer(crc).encode(), active.seal())
         };
@@ -40,6 +73,7 @@ impl LogWriter {
             None => (stage_segment(storage, &next.path, &next.header)?, 0),
         };
         if let Err(fault) = self.active_file.seal(&footer) {
+            // The old segment stays the active one, so a part of a footer must not remain in it.
             if matches!(fault, Fault::Temporary { .. }) {
                 staged.discard(storage)?;
                 self.active_file.set_len(self.active_file.end.position)?;
@@ -99,15 +133,18 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Removes the entries from `first` on: first the marks that name later segments, then the
-    /// entries for readers, then the later segment files, then the end of the segment that keeps
-    /// entries. Each step is durable before the next one. After a temporary error, the next call
-    /// continues.
+    /// Removes the entries from `first` on. After a temporary error, the next call continues.
     pub(crate) fn truncate(&mut self, first: LogIndex) -> Result<(), Fault> {
+        let start = self.shared.state.read().first_index();
+        assert!(
+            (start..self.active_file.end.next_index).contains(&first),
+            "the first entry to remove is in the log"
+        );
         let reopened = self.reopen_segment_before(first)?;
         if let Some(reopened) = &reopened {
             self.clear_successor_marks(&reopened.active_file)?;
         }
+        // Zeros that are written later could land on the new frames.
         self.active_file.preallocation.stop();
         if let Some(reopened) = reopened {
             let end = reopened.end;
@@ -132,6 +169,8 @@ impl LogWriter {
     fn reopen_segment_before(&self, first: LogIndex) -> Result<Option<ReopenedSegment>, Fault> {
         let (header, path, end, seal) = {
             let state = self.shared.state.read();
+            // A segment that would keep no entry is removed: the entry that replaces its first one
+            // decides again whether a segment begins there, as it does on the other replicas.
             if state.active.header.base_index < first {
                 return Ok(None);
             }
@@ -156,6 +195,7 @@ impl LogWriter {
         let limit = self.config.preallocation_limit();
         let mut active_file =
             ActiveFile::new(Arc::clone(&file), &path, header.fingerprint(), end, limit);
+        // The mark of a sealed segment may lag behind its end.
         active_file.marked = read_mark(&*file, &path, active_file.fingerprint)?;
         let load = |source| {
             let loaded = self.shared.load_files(&header, &seal, source);
@@ -248,6 +288,10 @@ impl LogWriter {
 
     fn truncate_active(&mut self, end: LogCursor) -> Result<(), Fault> {
         self.active_file.truncate(end)?;
+        assert!(
+            self.active_file.marked.length <= end.position,
+            "the durable mark is lowered before new frames are written"
+        );
         self.active_file.preallocation = self.active_file.preallocation.restarted(end.position);
         // A checksum cannot give back bytes, so the file is read when it is sealed.
         self.active_file.crc = None;

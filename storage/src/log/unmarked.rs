@@ -3,13 +3,13 @@
 //! A flush alone proves nothing about the writes of an earlier process: after a failed write-back
 //! the kernel keeps the pages, but never writes them again. So the frames are read back from the
 //! device. If they differ there, or the file system cannot bypass its cache, the segment is copied
-//! to a new file.
+//! to a new file. ext4 and XFS report that they read directly (`O_DIRECT`) since Linux 6.1.
 
 use std::io;
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use super::recovery::SegmentScan;
+use super::recovery::{AfterFrames, SegmentScan};
 use super::segment_file::first_page;
 use crate::error::OpenError;
 use crate::file::{Fault, File, Staged, Storage};
@@ -22,7 +22,7 @@ impl SegmentScan {
     pub(crate) fn make_durable(&mut self, storage: &dyn Storage) -> Result<(), OpenError> {
         let end = self.segment.end.position;
         // Truncating the zeros of a thousand logs would take seconds.
-        let has_tail = self.len != end && !self.only_zeros_follow;
+        let has_tail = self.len != end && !matches!(self.after_frames, AfterFrames::Zeros);
         if has_tail {
             self.cut_tail()?;
         }

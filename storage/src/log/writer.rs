@@ -1,8 +1,34 @@
 //! The writer of a log: writes many entries with one system call and one flush.
 //!
-//! Bytes below the durable mark are overwritten or removed only after the mark was lowered durably.
-//! After any error except a full volume, the writer refuses all further calls: a failed flush is
-//! never repeated.
+//! It writes only to the *active* segment, the newest one; `truncate.rs` changes which one that is.
+//! One thread calls it at a time. Readers on other threads find the segments in `shared`, and see
+//! an entry as soon as it is written, flushed or not.
+//!
+//! # What is durable when
+//!
+//! The active file has three positions, `marked <= durable <= end`:
+//!
+//! | position | the frames before it are |
+//! |---|---|
+//! | `end` | written, and survive a crash of the process |
+//! | `durable` | flushed, and survive a power cut |
+//! | `marked` | covered by the *durable mark* in the file, so recovery reports an invalid frame among them as damage instead of cutting it off |
+//!
+//! A mark must not reach the disk before the frames that it covers, and a second flush for each
+//! write would double the latency. So each flush carries the mark of the one before it, and a flush
+//! without new entries lets the mark catch up. Bytes below the mark are overwritten or removed only
+//! after the mark was lowered durably.
+//!
+//! # Errors
+//!
+//! | error | the log | the writer |
+//! |---|---|---|
+//! | `Invalid` | is unchanged: all entries are checked before the first is written | goes on |
+//! | `Temporary`: no space, or too many open files | has none of the new entries; those that they replace may be gone | goes on, and the caller repeats the write |
+//! | `Fatal` | is as after a crash | refuses all further calls (`failed`) |
+//!
+//! A failed flush is always fatal and is never repeated: the kernel may have dropped the pages, and
+//! a second flush would report success.
 
 use std::io;
 use std::io::IoSlice;
@@ -23,7 +49,7 @@ use crate::file::Fault;
 use crate::ids::IdFilesGuard;
 use crate::layout::{ZEROS, in_memory};
 use crate::segment::{
-    BatchSummary, DurableMark, FRAME_LEN, Frame, LogCursor, PADDING, SegmentRoller,
+    BatchSummary, DurableMark, FRAME_LEN, Frame, LogCursor, PADDING, PAGE, SegmentRoller,
     checkpoint_path, index_path, padded,
 };
 
@@ -32,6 +58,10 @@ const COPY_MAX: usize = 2048;
 /// Capacity of the scratch buffer that is kept between writes. Each log has one, so a large write
 /// must not keep its memory.
 const SCRATCH_KEPT: usize = 64 << 10;
+const _: () = assert!(
+    ZEROS.len() as u64 >= PAGE,
+    "one slice of zeros completes any page"
+);
 
 /// Writes one log. Needs exclusive access; meant to run on [`IoPool::Flush`](crate::IoPool::Flush).
 ///
@@ -49,6 +79,7 @@ pub struct LogWriter {
     /// The journal has got copies of entries since the last flush without entries.
     pub(crate) is_journaled: bool,
     pub(crate) spares: SpareFiles,
+    /// Ends the background work on the tables of message ids when the writer is dropped.
     _ids: IdFilesGuard,
 }
 
@@ -215,7 +246,9 @@ impl LogWriter {
         done
     }
 
+    /// Writes checked entries in runs, each of which is consecutive and fits one segment.
     fn write_runs(&mut self, entries: &[Entry]) -> Result<(), Fault> {
+        // The first index that this call writes.
         let mut undo = self.active_file.end.next_index;
         let mut rest = entries;
         while let Some(first) = rest.first() {
@@ -224,7 +257,8 @@ impl LogWriter {
                 undo = undo.min(first.index);
             }
             let run = self.run_len(rest);
-            let (now, later) = rest.split_at(run.min(rest.len()));
+            assert!(run > 0, "a checked entry continues the log");
+            let (now, later) = rest.split_at(run);
             let rolls = self.roller.rolls_before(first);
             let done = if rolls {
                 self.roll(now.first())
@@ -269,6 +303,8 @@ impl LogWriter {
             end.pass(&frame, &batch);
             frames.push((frame, batch));
         }
+        // The thread that writes zeros ahead must not write to these bytes any more. An error of
+        // its own is reported here.
         if let Some(why) = self.active_file.preallocation.claim(end.position) {
             return Err(Fault::fatal(&self.active_file.path, io::Error::other(why)));
         }
@@ -279,6 +315,7 @@ impl LogWriter {
             .map(IoSlice::new)
             .collect();
         let frame_slices = slices.len();
+        // In a reused file, the kernel would read a page from the disk before it changes a part.
         let rest = in_memory(self.active_file.rest_of_page(end.position));
         slices.push(IoSlice::new(ZEROS.split_at(rest).0));
         self.active_file
@@ -303,6 +340,10 @@ impl LogWriter {
                 .note_stored(frame.total_len(), batch.time, false);
             state.active.append(frame, batch);
         }
+        assert!(
+            state.active.end == self.active_file.end,
+            "readers and the writer agree on the end of the log"
+        );
     }
 
     /// Flushes everything written so far. The durable mark of the previous flush is written first
@@ -310,6 +351,10 @@ impl LogWriter {
     pub(crate) fn flush(&mut self) -> Result<(), Fault> {
         let active_file = &mut self.active_file;
         let written = DurableMark::at(&active_file.end);
+        assert!(
+            active_file.durable <= written,
+            "a mark covers only frames that the file has"
+        );
         if active_file.durable == written && active_file.marked == written {
             return Ok(());
         }
@@ -321,6 +366,7 @@ impl LogWriter {
         }
         active_file.sync_data()?;
         active_file.durable = written;
+        // A failed flush of the thread that writes zeros may have dropped pages of frames too.
         if let Some(why) = active_file.preallocation.claim(written.length) {
             return Err(Fault::fatal(&active_file.path, io::Error::other(why)));
         }
@@ -368,6 +414,7 @@ impl LogWriter {
     fn remove_segments_up_to(&mut self, last: LogIndex) -> Result<(), Fault> {
         let removed: Vec<(PathBuf, LogIndex)> = {
             let mut state = self.shared.state.write();
+            // Before the files go: a reader that has one of them open repeats its read.
             state.epoch += 1;
             let count = state
                 .sealed

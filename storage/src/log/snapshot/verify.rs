@@ -208,7 +208,7 @@ impl SnapshotVerifier {
         }
         let scan = opening.scan(&self.dir, false, before.time)?;
         let segment = &scan.segment;
-        if segment.last_index() != file.last || scan.torn.is_some() {
+        if segment.last_index() != file.last || scan.torn().is_some() {
             return Err(VerifyError::Content("its last entry differs from the list"));
         }
         let page = first_page(&segment.header, DurableMark::at(&segment.end));
