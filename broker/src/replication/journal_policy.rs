@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_protocol::GroupId;
-use quorate_storage::Storage;
+use quorate_storage::{Journal, Storage};
 
 /// Age in milliseconds at which a generation ends. It limits how long the journal keeps copies of
 /// deleted records.
@@ -11,6 +11,10 @@ const GENERATION_MS: u64 = 30_000;
 /// Length at which a generation ends. It limits the disk space of the journal, and what a start
 /// after a crash reads into memory.
 const GENERATION_BYTES: u64 = 64 << 20;
+const _: () = assert!(
+    2 * GENERATION_BYTES < Journal::GENERATION_BYTES_MAX,
+    "a generation takes no more writes before its file is full"
+);
 /// After so many small writes in a row, a group counts as writing alone. It then flushes its own
 /// log, and writes its entries once.
 const ALONE_AFTER: u32 = 16;

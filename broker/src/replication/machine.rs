@@ -165,7 +165,7 @@ pub enum Admission<R> {
 pub struct Applied<R> {
     /// The reply to the entry's proposal, if `admit` gave none.
     pub reply: Option<R>,
-    /// Entries up to here may be removed. Ignored unless a segment ends there.
+    /// Entries up to here may be removed. Only whole segments are.
     pub trim: Option<LogIndex>,
 }
 

@@ -2,6 +2,16 @@
 //!
 //! The replay stops at the first entry that may not be committed, and before the first membership
 //! entry. The engine delivers the entries from there on.
+//!
+//! The state log and the entries are different files, so the hard state is put together from both:
+//!
+//! - The term is the higher of those in the state log and in the last entry. A vote counts only in
+//!   its own term.
+//! - The saved commit index is a hint, which may be too low.
+//! - A replica that has a membership change knows that the previous one was committed.
+//! - If this replica alone is a majority, its whole log is committed.
+//!
+//! Checkpoints that were due before the crash are written on the way.
 
 use std::collections::BTreeMap;
 

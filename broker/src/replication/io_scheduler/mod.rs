@@ -1,10 +1,37 @@
 //! Schedules a shard's reads and writes on the I/O threads.
 //!
-//! Each Raft group has one write queue and at most one thread that drains it, so that jobs which
-//! arrive during a flush are written together (group commit). Small writes of several groups share
-//! one flush of the journal. The first error poisons the volume:
-//! nothing is reported durable after it. A full disk is not an error. Its jobs stay queued and are
-//! retried, because the engine cannot retract a write that it has requested.
+//! The shard's task queues work here and never waits for the disk. Results go back to it through
+//! its inbox.
+//!
+//! | work | thread pool | order |
+//! |---|---|---|
+//! | writes, flushes, trims and the close of a log; the journal | `Flush` | one step at a time for each group |
+//! | checkpoints, commit hints | `Background` | in the order of the calls |
+//! | reads of entries | `Read` | none |
+//!
+//! # The queue of a group
+//!
+//! Each Raft group has one queue, so jobs that arrive during a flush are written together (group
+//! commit). `running` means that the queue has an owner: a thread in `work`, or the journal
+//! (`shared_flush.rs`), which flushes small writes of several groups at once. `wake` sets the flag,
+//! and only the owner clears it, under the lock under which it finds no more work. So no job is
+//! left behind, and the writes of a group complete in order.
+//!
+//! `full` is independent of that: the last attempt of the first write found no space. A full disk
+//! is not an error, because the engine cannot retract a write that it has requested. The job stays
+//! at the front, the owner gives up the queue, and `retry` starts it again.
+//!
+//! # What is durable when
+//!
+//! `Persisted` is reported when the term and vote of a job are flushed to the state log, and then
+//! its entries to the log or the journal. With `Durability::Interval` the entries are only written,
+//! and a timer flushes them. Any error of a write but a lack of space or an invalid entry *poisons*
+//! the volume: no further step begins, and the broker exits.
+//!
+//! # Locks
+//!
+//! A group's `writer` is held for a whole step, with its I/O, and is taken before its `queue`. The
+//! shard's task never takes `writer`, and `queue` is never held during I/O.
 
 mod shared_flush;
 
@@ -25,7 +52,9 @@ use self::shared_flush::JournalQueue;
 use crate::metrics::Metrics;
 use crate::replication::config::{Durability, GroupSpec};
 use crate::replication::flush_timer::FlushTimer;
-use crate::replication::group_files::{GroupFiles, IoFailure, IoStep, checkpoint_of, flush};
+use crate::replication::group_files::{
+    GroupFiles, IoFailure, IoStep, WriteQueue, checkpoint_of, flush,
+};
 use crate::replication::hard_states::HardStateLog;
 use crate::replication::inbox::Inbox;
 use crate::replication::journal_policy::JournalPolicy;
@@ -64,6 +93,7 @@ pub(super) struct IoScheduler<M: StateMachine> {
     /// Locked while the journal is rotated.
     rotating: Mutex<()>,
     tick: Duration,
+    /// The logs that have acknowledged entries which are not flushed.
     flush_timer: FlushTimer,
     /// The logs whose durable mark does not cover the last flush.
     mark_timer: FlushTimer,
@@ -73,6 +103,7 @@ pub(super) struct IoScheduler<M: StateMachine> {
     disk_low: AtomicBool,
     groups: Mutex<BTreeMap<GroupId, Arc<GroupFiles>>>,
     poison: watch::Sender<Option<Poison>>,
+    /// Queued writes of a group are merged up to so many bytes.
     batch_bytes_max: usize,
     /// Some work waits for space on the disk.
     waits_for_space: AtomicBool,
@@ -136,7 +167,8 @@ impl<M: StateMachine> IoScheduler<M> {
 
     pub(super) fn set_disk_low(self: &Arc<Self>, low: bool) {
         self.disk_low.store(low, Ordering::Relaxed);
-        // Otherwise only a rotation checks.
+        // The journal has a limit of its own. Without this, only a rotation would check it, and a
+        // journal that is off for lack of space does not rotate.
         let is_due = low || self.journal_policy.lock().is_disk_low();
         if is_due && !self.checks_space.swap(true, Ordering::Relaxed) {
             let io = Arc::clone(self);
@@ -220,8 +252,8 @@ impl<M: StateMachine> IoScheduler<M> {
         let Some(files) = self.files(job.group) else {
             return;
         };
-        // A term or vote may be durable before the group's earlier entries; its reply still waits
-        // for them.
+        // Queued at once, so that one flush of the state log covers the votes of many groups. It
+        // may be durable before the group's earlier entries; its reply still waits for them.
         if let Some(hard) = job.hard {
             self.states.queue(job.replica, hard);
         }
@@ -349,6 +381,7 @@ impl<M: StateMachine> IoScheduler<M> {
     fn dispatch(self: &Arc<Self>, files: &Arc<GroupFiles>) {
         {
             let mut queue = files.queue.lock();
+            self.check_owned(&queue);
             if queue.is_empty() {
                 queue.running = false;
                 return;
@@ -359,6 +392,14 @@ impl<M: StateMachine> IoScheduler<M> {
         } else {
             self.work_alone(files)
         }
+    }
+
+    /// Asserts that a queue has an owner, which is the caller. `give_up` may take it away.
+    fn check_owned(&self, queue: &WriteQueue) {
+        assert!(
+            queue.running || self.is_poisoned(),
+            "a queue is `running` for as long as a thread works on it"
+        );
     }
 
     /// Whether the next step of a group is a write that belongs in the journal.
@@ -410,8 +451,8 @@ impl<M: StateMachine> IoScheduler<M> {
             match done {
                 Ok(()) => {}
                 Err(IoFailure::Full) => {
-                    // The group may be dropped now without being closed, and a rotation would miss
-                    // it.
+                    // The group may be dropped now without being closed. A rotation would then
+                    // remove the journal's copies of its entries without flushing its log.
                     let in_journal = files.in_journal.load(Ordering::Relaxed);
                     if in_journal && let Err(IoFailure::Fatal(poison)) = flush(writer.as_mut()) {
                         self.give_up(files, poison);
@@ -435,8 +476,10 @@ impl<M: StateMachine> IoScheduler<M> {
         queue.close = None;
     }
 
+    /// Takes the next piece of work. `None` ends the ownership of the queue.
     fn next_step(&self, files: &GroupFiles) -> Option<IoStep> {
         let mut queue = files.queue.lock();
+        self.check_owned(&queue);
         // Steps that free space come before writes, which may be waiting for it. Closing comes
         // last.
         let step = if self.is_poisoned() {
@@ -577,7 +620,8 @@ impl<M: StateMachine> IoScheduler<M> {
         let storage = Arc::clone(files.reader.storage());
         let read = move || {
             let entries = match files.read(from, until, bytes_max) {
-                // The halt has only the text of the error, and the error may be over.
+                // Read once more: the error may be over, and the halt has only its text, which
+                // does not tell a lack of memory from damage.
                 Err(halt @ Halt::ReadFailed(_)) => {
                     match files.reader.entries(from, until, bytes_max) {
                         Ok(entries) => Ok(entries),

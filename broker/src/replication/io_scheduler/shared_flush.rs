@@ -1,9 +1,26 @@
 //! Makes the small writes of many Raft groups durable with one flush of the journal.
 //!
-//! One thread takes all groups that wait, appends their entries to their logs and to the journal,
-//! and flushes the journal. A group stays `running` from the moment it waits until its write is
-//! complete, so its work keeps its order. Writes that are large, save a vote, replace entries or
-//! begin a segment flush their own log, and so do those of a group that writes alone.
+//! One thread takes all groups that wait, appends their entries to their logs without a flush,
+//! appends copies of them to the journal, flushes the journal, and reports the writes as durable.
+//! Writes that are large, save a vote, replace entries or begin a segment flush their own log, and
+//! so do those of a group that writes alone.
+//!
+//! # Invariants
+//!
+//! - The journal owns the queue of a group, which stays `running`, from `share_flush` until it
+//!   passes the group on after the flush. So the work of a group keeps its order, and the group is
+//!   in `waiting` at most once.
+//! - At most one thread is in `serve_journal`, and there is one while `waiting` is not empty.
+//! - A log with entries that are durable only in the journal has `in_journal` set, and is in
+//!   `unflushed` or in the list that the current rotation took from there. `stage` sees to both
+//!   under the lock of the writer, before the copies are appended.
+//!
+//! # Rotation
+//!
+//! A rotation runs on another thread, beside the appends. It ends the current *generation* (file)
+//! of the journal, then takes `unflushed` and flushes these logs, and only then removes the ended
+//! generations. In this order, every log with a copy in an ended generation is in the list. A log
+//! that is added later has its copies in the new generation, and waits for the next rotation.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
@@ -25,12 +42,17 @@ use crate::replication::shard::input::{Completion, Input};
 const FLUSH_BYTES_MAX: u64 = 4 << 20;
 /// The journal needs so many free bytes: several times its largest size.
 const FREE_BYTES_MIN: u64 = 1 << 30;
+const _: () = assert!(
+    2 * Journal::GENERATION_BYTES_MAX <= FREE_BYTES_MIN,
+    "the two generations of a rotation fit into the free space"
+);
 
 /// The groups that use the journal.
 #[derive(Debug, Default)]
 pub(super) struct JournalQueue {
+    /// The groups whose next write waits for the next flush of the journal.
     waiting: Vec<Arc<GroupFiles>>,
-    /// A thread is serving them.
+    /// A thread is in `serve_journal`, or about to be.
     running: bool,
     /// The logs that the next rotation must flush.
     unflushed: Vec<Weak<GroupFiles>>,
@@ -63,6 +85,8 @@ impl<M: StateMachine> IoScheduler<M> {
             }
             let mut alone = Vec::new();
             self.guarded(|| self.flush_together(&groups, &mut alone));
+            // `dispatch` would send a group that the journal has refused back to it. This runs
+            // after a failure too, so that a caller that waits for a close is released.
             for files in &groups {
                 if alone.iter().any(|other| Arc::ptr_eq(other, files)) {
                     self.work_alone(files)
@@ -117,6 +141,7 @@ impl<M: StateMachine> IoScheduler<M> {
         if length.is_none() {
             staged.iter().try_for_each(|(files, _)| files.flush_log())?;
         }
+        // Another thread may have met an error during the flush.
         if self.is_poisoned() {
             return Ok(());
         }
@@ -145,10 +170,12 @@ impl<M: StateMachine> IoScheduler<M> {
     /// Writes a group's next job to its log and to `write`. `None`: the job stays queued, and needs
     /// a flush of its own.
     fn stage(&self, files: &Arc<GroupFiles>, write: &mut JournalWrite) -> Option<WriteJob> {
+        self.check_owned(&files.queue.lock());
         // A rotation may be flushing this log, and the other groups must not wait for that.
         let mut writer = files.writer.try_lock()?;
         let writer = writer.as_mut()?;
         let job = files.queue.lock().next_write(self.batch_bytes_max)?;
+        // More jobs may have been queued since the group was sent here.
         if !job.is_small_append() || !Journal::stage(write, writer, &job.entries) {
             files.queue.lock().writes.push_front(job);
             return None;
@@ -221,10 +248,13 @@ impl<M: StateMachine> IoScheduler<M> {
 
     fn flush_journaled_logs(&self) -> Result<(), WriteError> {
         let unflushed = std::mem::take(&mut self.journal_queue.lock().unflushed);
-        // A log that is gone was flushed when it was closed, unless the volume has failed.
+        // A log that is gone was flushed when it was closed, unless the volume has failed. An
+        // error loses the rest of the list, which is safe only because a flush never fails
+        // temporarily: no rotation follows.
         for files in unflushed.iter().filter_map(Weak::upgrade) {
             files.flush_log()?;
         }
+        // A log that failed to close may need its copies, so the error keeps the generations.
         match self.poison.borrow().as_ref() {
             Some(poison) => Err(WriteError::Fatal {
                 path: poison.path.clone(),

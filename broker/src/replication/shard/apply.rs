@@ -1,4 +1,26 @@
 //! Applies committed entries exactly once and in order, and triggers checkpoints and log trimming.
+//!
+//! An entry is applied only when it is committed and durable on the local disk. Applying can stop
+//! before such an entry for two reasons, and the engine is told only of what was applied:
+//!
+//! | it stops because | it continues in |
+//! |---|---|
+//! | the entry is on disk only, as after a restart; one read is started | `fetched` |
+//! | the state machine has no memory for it | `resume_machine` |
+//!
+//! A page that is read from the disk may be for applying, for a follower, or for both. It may have
+//! entries that were replaced meanwhile, which their terms show.
+//!
+//! # Removing old entries
+//!
+//! 1. When exactly the last entry of a segment is applied and the next segment is known, a
+//!    checkpoint of the state is requested.
+//! 2. An applied entry (`trim`) or a compaction (`discard`) moves the *retention point*, the last
+//!    removed entry, to the end of a segment. The first entry of the next segment must be applied,
+//!    because an uncommitted one may be replaced, which would undo the end of the segment. From
+//!    here on, a follower that needs earlier entries gets a snapshot.
+//! 3. The files are removed once a checkpoint at that point or after it is durable. After a crash
+//!    at any step, the log therefore has a checkpoint and all entries after it.
 
 use quorate_protocol::{ControlRecord, LogIndex, Offset};
 use quorate_storage::{Entry, EntryKind};
@@ -42,6 +64,10 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn apply_one(&mut self, entry: &Entry, out: &mut Vec<Action<M>>) -> Result<(), Halt> {
+        assert!(
+            entry.index <= self.committed().min(self.persisted_index()),
+            "an entry is applied only when it is committed and durable here"
+        );
         let end = self
             .applying
             .end()
@@ -51,6 +77,8 @@ impl<M: StateMachine> Replica<M> {
         self.applying.advance(end);
         self.may_have_lost = self.may_have_lost && !records_loss(entry);
         if let Some(responder) = self.tickets.applied(entry.index) {
+            // The reply waits until the progress is published, so that its receiver can read what
+            // it wrote.
             match applied.reply {
                 Some(reply) => self.applying.reply_later(responder, reply),
                 None => responder.settle(Err(GroupError::Unknown)),
@@ -76,7 +104,8 @@ impl<M: StateMachine> Replica<M> {
         }
         self.tickets.change_applied(entry.index);
         // Persist the commit index: a replica that knows of the next membership change must know
-        // after a restart that this one was committed.
+        // after a restart that this one was committed. No `Ready` waits for this write, so it
+        // repeats the number of the newest one.
         let hard = self.hard_state();
         self.write(self.persistence.number(), Vec::new(), Some(hard), out);
         Ok(())
@@ -124,6 +153,8 @@ impl<M: StateMachine> Replica<M> {
         entries: Result<Vec<Entry>, Halt>,
         out: &mut Vec<Action<M>>,
     ) -> Result<(), Halt> {
+        // A replica that cannot apply its log has to halt. One that cannot read for a follower only
+        // has to stop leading.
         let entries = match entries {
             Ok(entries) => entries,
             Err(halt) if self.applying.is_fetching(from) => return self.schedule_halt(halt),
@@ -156,6 +187,8 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn request_checkpoint(&mut self, out: &mut Vec<Action<M>>) {
         let end = self.applying.end();
         let index = end.index;
+        // The end of a segment shows only when the next entry arrives, which may be long after this
+        // one was applied. So each `Ready` calls this too.
         if !self.retention.needs_checkpoint(index)
             || self.raw.store().segment_at(index.next()).is_none()
         {

@@ -8,6 +8,14 @@
 //! Invariant: only the leaders' shard changes a set, and the changes travel in the broker heartbeat
 //! itself. A follower is therefore never kept waiting by a leader that has left the set. A lost
 //! change shows in the checksum, and empties both sets.
+//!
+//! | event | result |
+//! |---|---|
+//! | a leader resumes, halts or is closed | the next broker heartbeat removes it from the set, and does not count for its followers |
+//! | a follower is not idle, has halted or is not open | each reply refuses it, and its leader sends its own heartbeats for the next second |
+//! | a broker is silent for half an election timeout | its peers here resume, with their timers set from its last heartbeat or reply |
+//! | a change is lost, or a broker restarts | the checksums differ; both sets are emptied, and the leaders send their own heartbeats |
+//! | a shard is stuck | it is silent, because only its own task sends broker heartbeats and replies |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

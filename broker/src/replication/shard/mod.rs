@@ -1,7 +1,39 @@
 //! The shard: many Raft groups in one plain struct. Inputs go in, actions come out.
 //!
-//! There is no clock, file, socket or task here: time is an argument, and everything that takes
-//! time is an action whose completion comes back as an input.
+//! There is no clock, file, socket, lock or task here. The shard's task makes all calls, time is an
+//! argument, and everything that takes time is an action whose completion comes back as an input. A
+//! *turn* takes the inputs, then at most one tick, and then lets each replica that they touched
+//! produce its actions.
+//!
+//! # The state of a group
+//!
+//! A group is in exactly one of these states:
+//!
+//! | state | it is in | it gets there when | a proposal |
+//! |---|---|---|---|
+//! | absent | no collection | it is closed, or was never opened | fails with `Closed` |
+//! | awake | `groups` and `awake` | it is opened, or resumes | goes to the replica |
+//! | paused | `groups` and `idle` | a tick finds that it has nothing to do | resumes the replica |
+//! | swapping | `swapping` | a snapshot is about to replace its files | fails with `NotLeader` |
+//! | halted | `halted` | it returns an error or panics, or the volume fails | fails with `Poisoned` |
+//!
+//! A paused replica keeps its place in `groups`, but its timers are outdated: `idle` counts its
+//! ticks, and sends and answers its heartbeats. `call_paced` resumes it before any call, so a
+//! replica never notices the pause. Swapping and halted groups have no replica; they become awake
+//! when they are opened again.
+//!
+//! # Work lists
+//!
+//! - `dirty` and `ticking` have only awake groups. `check_group` asserts this and the table above
+//!   whenever a replica pauses, resumes or leaves.
+//! - `paging` and `awaiting_pages` limit the *pages*: runs of entries that a leader reads from its
+//!   disk for a follower. They may name groups in any state, and are cleaned when they are read.
+//!
+//! # Failures
+//!
+//! A panic in a call of one replica halts that replica, and the others continue. A panic anywhere
+//! else in the shard stops the broker. A completion may arrive after its replica was closed and
+//! opened again; its [`Epoch`] shows that, and it is ignored.
 
 pub mod action;
 mod apply;
@@ -67,6 +99,7 @@ pub(in crate::replication) const INPUTS_MAX: usize = 1024;
 #[derive(Debug)]
 pub struct Shard<M: StateMachine> {
     config: ReplicationConfig,
+    /// The replicas that are awake or paused.
     groups: BTreeMap<GroupId, Replica<M>>,
     /// Replicas that have halted. They refuse proposals until they are opened again.
     halted: BTreeMap<GroupId, Halt>,
@@ -74,22 +107,23 @@ pub struct Shard<M: StateMachine> {
     swapping: BTreeMap<GroupId, Term>,
     /// Groups with work for the current turn or the next one.
     dirty: BTreeSet<GroupId>,
-    /// Groups whose replicas take ticks.
+    /// Awake groups that take ticks: all but those whose leader is their only member.
     ticking: BTreeSet<GroupId>,
     /// Groups whose replicas are not paused. Only they hold entries in memory.
     awake: BTreeSet<GroupId>,
     /// Groups that may hold or read pages.
     paging: BTreeSet<GroupId>,
-    /// Groups that wait for pages, in the order in which they began to.
+    /// Groups that wait for permission to read pages, the next one first.
     awaiting_pages: VecDeque<GroupId>,
     /// Groups whose replicas are paused. They are neither dirty nor ticking.
     idle: IdleReplicas,
     campaigns: Campaigns,
+    /// How often a replica was opened, which is the newest epoch.
     openings: u64,
     /// Replicas that have halted by a panic.
     panics: u64,
-    /// Entries that wait for the disk exceed their memory limit: nothing is appended until they
-    /// fall below it.
+    /// Entries that wait for the disk exceed their memory limit. Until a tick finds them below it,
+    /// proposals wait, and appends from leaders are dropped.
     backlogged: bool,
     pacing: Pacing,
     learner_reads: LearnerReads,
@@ -172,6 +206,8 @@ impl<M: StateMachine> Shard<M> {
                 Input::Peer(event) => self.peer_event(event, out),
             }
         }
+        // The tick comes after the messages, so that a heartbeat which has arrived prevents an
+        // election. Ticks that piled up count as one, for the same reason.
         if tick {
             self.tick(out);
         }
@@ -183,12 +219,14 @@ impl<M: StateMachine> Shard<M> {
                 replica.pace(pacing, out, first);
                 Ok(())
             });
+            // The replica may have halted in its turn.
             let Some(replica) = self.groups.get_mut(&group) else {
                 continue;
             };
             if replica.wants_pages() && !std::mem::replace(&mut replica.awaits_pages, true) {
                 self.awaiting_pages.push_back(group);
             }
+            // A turn appends at most one message of proposals, so that the groups take turns.
             if replica.can_propose() && !backlogged {
                 self.dirty.insert(group);
             }
@@ -323,6 +361,7 @@ impl<M: StateMachine> Shard<M> {
                 }
                 self.groups.insert(group, replica);
                 self.awake.insert(group);
+                // Its first turn decides whether it takes ticks.
                 self.drive(group, out, |replica, out| replica.begin(out));
             }
             Ok(Err(halt)) => self.halt(group, halt, out),
@@ -337,14 +376,38 @@ impl<M: StateMachine> Shard<M> {
         self.halted.remove(&group);
         self.swapping.remove(&group);
         if let Some(mut replica) = self.remove(group) {
+            // With the newest commit index, the next opening applies the log without a leader.
             replica.hint(out);
             replica.end(GroupError::Closed);
         }
         out.push(Action::Closed(group));
     }
 
-    /// Takes a replica out of the shard.
+    /// Asserts that the collections agree on the state of a group.
+    fn check_group(&self, group: GroupId) {
+        let awake = self.awake.contains(&group);
+        let paused = self.idle.contains(group);
+        let swapping = self.swapping.contains_key(&group);
+        let halted = self.halted.contains_key(&group);
+        let states = [awake, paused, swapping, halted];
+        debug_assert!(
+            states.iter().filter(|state| **state).count() <= 1,
+            "group {group} is in one state; awake, paused, swapping, halted: {states:?}"
+        );
+        debug_assert_eq!(
+            self.groups.contains_key(&group),
+            awake || paused,
+            "group {group} has a replica exactly if it is awake or paused"
+        );
+        debug_assert!(
+            awake || !(self.dirty.contains(&group) || self.ticking.contains(&group)),
+            "group {group} takes turns and ticks only while it is awake"
+        );
+    }
+
+    /// Takes a replica out of the shard. The caller records why, unless the group is closed.
     fn remove(&mut self, group: GroupId) -> Option<Replica<M>> {
+        self.check_group(group);
         self.ticking.remove(&group);
         self.dirty.remove(&group);
         self.awake.remove(&group);
@@ -359,13 +422,15 @@ impl<M: StateMachine> Shard<M> {
         // quorum check.
         let half_timeout = self.config.tick.as_micros() * self.config.election_ticks as u128 / 2;
         let may_enrol = self.pacing.round_trip.as_micros() < half_timeout;
+        // These paused replicas are in `ticking` only until the loop below resumes them.
         let due = self
             .idle
             .tick(may_enrol, |message| out.push(Action::Send(message)));
         self.ticking.extend(due);
         let mut campaigns = std::mem::take(&mut self.campaigns);
         for group in self.ticking.iter().copied().collect::<Vec<_>>() {
-            // A paused replica resumes well before its election is due.
+            // A replica that wants to campaign gets its tick below, once all that want to are
+            // known. A paused one never does: it resumes well before its election is due.
             let replica = self
                 .groups
                 .get(&group)
@@ -401,6 +466,7 @@ impl<M: StateMachine> Shard<M> {
                 self.ticking.remove(&group);
                 self.awake.remove(&group);
                 self.idle.insert(idle);
+                self.check_group(group);
             }
         }
     }
@@ -423,6 +489,7 @@ impl<M: StateMachine> Shard<M> {
         let backlogged =
             held > most && self.awake_replicas().map(Replica::unwritten).sum::<usize>() > most;
         let was = std::mem::replace(&mut self.backlogged, backlogged);
+        // No input would start the proposals that have waited.
         if was && !self.backlogged {
             let waiting = self
                 .groups
@@ -488,6 +555,8 @@ impl<M: StateMachine> Shard<M> {
             self.awake.insert(group);
             self.ticking.insert(group);
         }
+        // The engine panics when it finds its durable state lost. The replica is dropped after a
+        // panic, so its inconsistent state is never used.
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             if let Some(idle) = &idle {
                 replica.resume(idle);
@@ -495,6 +564,7 @@ impl<M: StateMachine> Shard<M> {
             call(replica, &mut self.pacing, out)
         }));
         match outcome {
+            Ok(Ok(())) if idle.is_some() => self.check_group(group),
             Ok(Ok(())) => {}
             Ok(Err(halt)) => self.halt(group, halt, out),
             Err(panic) => {

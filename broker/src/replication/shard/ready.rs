@@ -1,4 +1,25 @@
-//! One turn of a replica: handles the engine's `Ready` in the only order that is safe.
+//! One turn of a replica: handles the engine's output in the only order that is safe.
+//!
+//! The engine returns its output as a `Ready`. For each one, with no proposal, message or tick in
+//! between:
+//!
+//! 1. A new role is announced. If the leadership has ended, uncommitted tickets become `Unknown`
+//!    and waiting proposals are refused.
+//! 2. New entries go into the store, where the engine must find them before it drops its own copy.
+//!    The blank entry of a new leader becomes a control batch here.
+//! 3. A leader's messages are sent, without waiting for its own disk.
+//! 4. Entries, term and vote become a write job.
+//! 5. Committed entries are applied; checkpoints and retention follow.
+//! 6. The `Ready` is confirmed to the engine. It does not count as durable yet.
+//!
+//! # What is durable when
+//!
+//! The messages of a replica that does not lead are promises: a vote, or the acknowledgement of
+//! entries. They are sent only when the write of their `Ready` and all earlier writes are durable,
+//! which the shard learns in a later turn (`persisted`). A leader may send entries that it has not
+//! flushed, because the engine counts its own copy only from then on.
+//!
+//! The commit index is saved only as a hint, and never exceeds what is durable here already.
 
 use std::time::Duration;
 
@@ -27,6 +48,7 @@ impl<M: StateMachine> Replica<M> {
     ) -> Result<(), Halt> {
         // Role changes come first, so that a replica that has lost its leadership proposes nothing.
         self.drain_ready(now, out)?;
+        // An append needs the end of the log from the store, so the engine is drained before each.
         self.leave_joint(now)?;
         self.drain_ready(now, out)?;
         if !backlogged {
@@ -34,6 +56,7 @@ impl<M: StateMachine> Replica<M> {
         }
         self.request_reads();
         self.drain_ready(now, out)?;
+        // The engine believes that these messages were sent. This makes it probe the peer again.
         for peer in self.peers.take_unsent() {
             self.raw.report_unreachable(peer.get());
         }
@@ -41,6 +64,7 @@ impl<M: StateMachine> Replica<M> {
         let bytes_max = if self.is_alone() { 0 } else { self.limits.tail };
         self.evict(bytes_max);
         self.evict_replicated();
+        self.check();
         Ok(())
     }
 
@@ -54,7 +78,7 @@ impl<M: StateMachine> Replica<M> {
             self.ready(now, out)?;
             self.announce_role();
         }
-        // The store has every entry that the engine holds now.
+        // The store has every entry that the engine holds now; the engine has dropped the rest.
         self.staged.clear();
         self.raw.mut_store().drop_used_pages();
         self.publish();
@@ -73,6 +97,10 @@ impl<M: StateMachine> Replica<M> {
         let entries = self.take_entries(ready.entries(), now)?;
         // A leader's appends leave before its own write, so that all disks flush at the same time.
         let messages = ready.take_messages();
+        assert!(
+            messages.is_empty() || self.is_leader(),
+            "only a leader sends before its write is durable"
+        );
         self.send(&messages, out);
         let after_persist = ready.take_persisted_messages();
         // A `Ready` without a write still waits for earlier ones: its votes and acks may depend on
@@ -83,7 +111,11 @@ impl<M: StateMachine> Replica<M> {
             let hard = self.hard_state();
             let voted = self.persistence.is_new_vote(&hard);
             self.write(number, entries, voted.then_some(hard), out);
+        } else {
+            assert!(entries.is_empty(), "new entries are always written");
         }
+        // The engine may have these entries without their content, so only the last index is used.
+        // `apply` takes them from the store or the disk.
         if let Some(last) = ready.take_committed_entries().last() {
             self.applying.extend(LogIndex::new(last.index));
             self.report_latency(now, out);
@@ -126,6 +158,10 @@ impl<M: StateMachine> Replica<M> {
         hard: Option<HardState>,
         out: &mut Vec<Action<M>>,
     ) {
+        assert!(
+            number >= self.persistence.number(),
+            "writes are numbered in order, so a completion covers all lower numbers"
+        );
         self.persistence.write(number, hard.as_ref());
         self.earn_reads(&entries);
         out.push(Action::Write(WriteJob {
@@ -169,6 +205,8 @@ impl<M: StateMachine> Replica<M> {
         let index = LogIndex::new(raw.index);
         let term = Term::new(raw.term);
         let staged = self.staged.remove(&(index, term));
+        // The engine makes a new leader's blank entry itself, so a staged entry of another kind at
+        // that place is one that the engine has dropped.
         let staged =
             staged.filter(|entry| (entry.kind == EntryKind::Blank) == engine::is_blank(raw));
         match staged {
@@ -217,6 +255,7 @@ impl<M: StateMachine> Replica<M> {
                 self.peers.note_unsent(to);
                 continue;
             };
+            // The engine waits for the result of a snapshot forever, so a lost offer is repeated.
             if matches!(body, PeerBody::Snapshot { .. }) {
                 self.peers.note_offer(to, self.ticks);
             }
@@ -240,6 +279,7 @@ impl<M: StateMachine> Replica<M> {
             Some(PeerEntry { kind, batch })
         };
         let entries = raw.entries.iter().map(entry).collect::<Option<Vec<_>>>()?;
+        // A replica that may have lost entries marks its vote, so that the winner records the loss.
         Some(match engine::outbound(raw, entries)? {
             PeerBody::VoteReply {
                 pre: false,

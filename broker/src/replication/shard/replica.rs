@@ -1,5 +1,37 @@
-//! One replica of one Raft group: the engine, its log, the state machine, and the queues between
-//! them.
+//! One replica of one Raft group: the engine (the `raft` crate), its log, the state machine, and
+//! the queues between them.
+//!
+//! The shard owns the replica and makes all calls; the other files of this module add methods to
+//! it. Most calls only give the engine an input. The output is handled in the replica's next turn
+//! (`ready.rs`). A call that returns a [`Halt`] is the last one before `end`.
+//!
+//! # Positions in the log
+//!
+//! | position | the entries up to it are |
+//! |---|---|
+//! | retention point (in the store) | removed |
+//! | applied (`applying`) | applied to the state machine |
+//! | persisted | reported durable by the local disk |
+//! | committed | durable on a majority, which need not include this replica |
+//! | last | in the log; those that are not committed may be replaced |
+//!
+//! Applied is at most the lower of persisted and committed, and either of these may be ahead of the
+//! other. The store's *tail* has a slot for each entry that is not applied, so only applied entries
+//! can be evicted from memory.
+//!
+//! # Two roles
+//!
+//! The engine's role changes with any message or tick. The *announced* role (`leadership`) is the
+//! one that the state machine knows, and follows in the next turn. A leader is *ready* once it has
+//! applied an entry of its own term. It appends only while it is ready and both roles agree,
+//! because the state machine decides on proposals with state that is valid for one leadership.
+//!
+//! # The life of a proposal
+//!
+//! It is in `waiting`, then its entry is in `staged` and its responder in `tickets`, and at last
+//! the responder gets the outcome. Proposals wait only on a ready leader: a change of the announced
+//! role refuses them. Those in `tickets` then fail with `Unknown` unless they are committed,
+//! because the next leader may keep their entries.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -37,6 +69,7 @@ pub(super) struct Replica<M: StateMachine> {
     pub(super) identity: LogIdentity,
     pub(super) epoch: Epoch,
     pub(super) limits: Limits,
+    /// The engine, which owns the store.
     pub(super) raw: RawNode<Store>,
     pub(super) machine: M,
     /// The members as of the last applied entry.
@@ -49,13 +82,14 @@ pub(super) struct Replica<M: StateMachine> {
     pub(super) campaign_rank: CampaignRank,
     /// Proposals that are not appended yet.
     pub(super) waiting: VecDeque<(M::Proposal, Responder<M::Reply>)>,
-    /// The state machine is not ready for the first of them.
+    /// The state machine is not ready for the first of them, and will call `resume_machine`.
     pub(super) preparing: bool,
     /// The replica is in the shard's queue for pages.
     pub(super) awaits_pages: bool,
     pub(super) tickets: Tickets<M::Reply>,
     pub(super) reads: Reads,
-    /// Entries that the engine holds and has not returned in a `Ready` yet.
+    /// Entries that were given to the engine since its last `Ready`. The engine has only a form of
+    /// its own, and may drop an entry or get another for the same index, so the key has the term.
     pub(super) staged: BTreeMap<(LogIndex, Term), Entry>,
     pub(super) time: LogTime,
     pub(super) persistence: Persistence,
@@ -68,6 +102,7 @@ pub(super) struct Replica<M: StateMachine> {
     pub(super) may_have_lost: bool,
     /// Commit index, high watermark and log start as last reported to the state machine.
     pub(super) published: (LogIndex, Offset, Offset),
+    /// How often a follower's next index had to be corrected in the engine.
     pub(super) repaired_progress: u64,
     /// Bytes that were appended while there was a learner, and that may be read for it without the
     /// throttle.
@@ -91,6 +126,7 @@ impl<M: StateMachine> Replica<M> {
         let engine = engine_config(identity.replica, recovered.applied.index, window, config);
         let mut raw = RawNode::new(&engine, recovered.store, &logger)
             .map_err(|error| Halt::Broken(format!("the Raft engine did not start: {error}")))?;
+        // Otherwise the leader sends each follower one more message for each commit.
         raw.skip_bcast_commit(!M::FOLLOWERS_APPLY_AT_ONCE);
         let term = Term::new(raw.raft.term);
         Ok(Self {
@@ -146,6 +182,8 @@ impl<M: StateMachine> Replica<M> {
         for (_, responder) in self.waiting.drain(..) {
             responder.settle(Err(error));
         }
+        // These proposals are in the log, so `Closed`, which promises that they are not, would be
+        // wrong.
         self.tickets.fail(if error == GroupError::Closed {
             GroupError::Unknown
         } else {
@@ -165,6 +203,22 @@ impl<M: StateMachine> Replica<M> {
         self.tickets.fail(GroupError::Unknown);
         self.reads.fail(GroupError::Closed);
         (self.machine, self.status)
+    }
+
+    /// Asserts the invariants that hold after each turn.
+    pub(super) fn check(&self) {
+        assert!(
+            self.raw.store().tail().first() <= self.applying.index().next(),
+            "the tail has a slot for each entry that is not applied"
+        );
+        if self.waiting.is_empty() {
+            assert!(!self.preparing, "only a waiting proposal is prepared");
+        } else {
+            assert!(
+                self.leadership.announced().ready,
+                "proposals wait only on a ready leader"
+            );
+        }
     }
 
     pub(super) const fn group(&self) -> GroupId {
@@ -239,6 +293,7 @@ impl<M: StateMachine> Replica<M> {
         self.tick_engine(may_campaign);
         self.forget_silent_leader();
         self.ticks += 1;
+        // The engine gives up a transfer after an election timeout, without notice.
         if self.is_leader() && self.raw.raft.lead_transferee.is_none() {
             self.leadership.set_successor(None);
         }
@@ -281,6 +336,8 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn campaign(&mut self) -> Result<(), Halt> {
         let raft = &self.raw.raft;
         let is_needed = raft.leader_id == INVALID_ID && raft.state != StateRole::Candidate;
+        // A sole voter wins at once, and the engine panics if a new leader has entries that are not
+        // durable.
         if is_needed && self.persistence.is_idle() {
             self.raw
                 .campaign()
