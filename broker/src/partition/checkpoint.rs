@@ -2,6 +2,26 @@
 //! groups and the compaction passes, as of one log entry.
 //!
 //! Equal states have equal bytes. Bytes that are not exactly one state are refused.
+//!
+//! A state begins with a u16 version. Each version adds to the one before, and the lowest one that
+//! can hold the state is written:
+//!
+//! 1. The deduplication state.
+//! 2. The positions of consumer groups.
+//! 3. The u64 offset below which records were deleted, and the orders of the last 64 compaction
+//!    passes.
+//! 4. For each position, the reasons of parked records, the leased records and the times of blocks:
+//!    what the changes with the tags 9 to 11 store.
+//! 5. The positions of spools, from the one that moved longest ago: their number, and for each a
+//!    u64 producer id, a u32 epoch, and as varints the next sequence and the number of messages.
+//! 6. The window of ids in part 1 is empty, and a part follows that differs between replicas: the
+//!    window of the ids that are in no table yet; as u64, the offset that the tables must reach,
+//!    the offset after the last record with an id, and the time of the newest id that was forgotten
+//!    early; and the u32 length of this part. Topics that can have tables write it after their
+//!    first id.
+//!
+//! Version 7 is that of a promoted copy: the u64 offset of the promotion, followed by a whole state
+//! of another version.
 
 use bytes::Bytes;
 use quorate_protocol::{

@@ -1,7 +1,35 @@
 //! The state machine of one partition: decides which batches are appended, and applies log entries.
 //!
-//! Applied state changes only in `apply`. On a leader, `admit` also keeps the entries that are not
-//! applied yet; that state is dropped when the leadership ends.
+//! The shard's task makes all calls, except while the replica is being opened on a disk thread. No
+//! call on the task waits for the disk. Sessions never call the machine; they read what it
+//! publishes in `progress`, `cursors` and `cache`.
+//!
+//! # Two kinds of state
+//!
+//! | | applied | in flight |
+//! |---|---|---|
+//! | what | producers' sequences, message ids, cursors, deletions, compaction passes, promotion | sequences and ids of appended entries that are not applied; `recent_keys` |
+//! | where | on every replica | on a ready leader |
+//! | changed by | `apply`, for each committed entry, in order | `admit`, for each proposal |
+//! | lost | never: a checkpoint and the log after it restore it | when the leadership ends |
+//!
+//! `admit` consults both, so it recognises a retry whose original is not committed yet. A new
+//! leader is ready only after it has applied all entries of earlier terms, so it needs no state in
+//! flight from its predecessor.
+//!
+//! All checks belong in `admit`: `apply` cannot refuse an entry, and must give the same answers on
+//! every replica. A committed entry that it cannot decode is a panic, which halts this replica,
+//! because skipping the entry would make the replicas differ.
+//!
+//! # The checks of a batch, in order
+//!
+//! 1. The partition is writable, and the batch obeys the rules of its topic.
+//! 2. Its sequence numbers are the producer's next ones.
+//! 3. Its message ids are new.
+//! 4. Its condition holds, and the quota has room.
+//!
+//! Duplicates are found before step 4, because a retry must get the receipt of its original even if
+//! that original has made the condition false or has filled the quota.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -85,8 +113,10 @@ pub struct PartitionMachine {
     /// Of a compacted topic, while this replica leads.
     recent_keys: RecentKeys,
     quota: Option<StorageGate>,
-    /// Once it is open.
+    /// `None` until `attach`.
     log: Option<LogReader>,
+    /// The last entry that was applied since `restore`; zero if there is none.
+    applied: LogIndex,
 }
 
 /// The log entry that a batch becomes if it is appended.
@@ -115,6 +145,7 @@ impl PartitionMachine {
             recent_keys: RecentKeys::default(),
             quota: None,
             log: None,
+            applied: LogIndex::ZERO,
         }
     }
 
@@ -182,6 +213,8 @@ impl PartitionMachine {
             return Admission::Answer(Reply::Refused(refusal));
         }
         let fingerprint = BatchFingerprint::of_draft(&draft);
+        // A spool's condition is the position that its batch follows, which takes the place of the
+        // check of sequences.
         if fingerprint.producer.spool_owner().is_some() {
             let position = self.dedup.spool_position(fingerprint.producer);
             return match check_spool(&fingerprint, condition, position) {
@@ -201,6 +234,7 @@ impl PartitionMachine {
             }
             SequenceVerdict::InFlight { index, position } => {
                 let reply = Reply::Published(Receipt::duplicate(position, fingerprint.count));
+                // Without `early`, the receipt promises a commit, so it waits for the original.
                 if early {
                     Admission::Answer(reply)
                 } else {
@@ -237,6 +271,8 @@ impl PartitionMachine {
                 IdVerdict::Partial { known, in_flight } => {
                     let reply =
                         Reply::Refused(Refusal::partial_duplicate(known, fingerprint.count));
+                    // The producer takes the known ids as stored, so the answer waits until they
+                    // are committed.
                     return match in_flight {
                         Some(index) => Admission::Join { index, reply },
                         None => Admission::Answer(reply),
@@ -250,6 +286,7 @@ impl PartitionMachine {
         let next = stamp.base_offset;
         let holds = condition.map(|condition| condition.check(&draft, next, &self.recent_keys));
         if let Err(refusal) = holds.transpose().and_then(|_| self.charge_quota(&draft)) {
+            // `reserve` has recorded the ids, and a retry must not be taken for a duplicate.
             self.dedup.release_ids(index);
             return Admission::Answer(Reply::Refused(refusal));
         }
@@ -321,6 +358,8 @@ impl PartitionMachine {
                 self.progress.lose_from(from);
             }
             Ok(ControlRecord::DeleteBelow { start }) => self.progress.delete_below(start),
+            // A copy skips the offsets that its source no longer has. In a compacted topic such
+            // gaps are normal; in any other, everything before the gap is gone too.
             Ok(ControlRecord::Skip { to }) if !self.rules.compacted => {
                 self.progress.delete_below(to)
             }
@@ -340,32 +379,24 @@ impl PartitionMachine {
                 let time = batch.base_timestamp_us();
                 self.progress.compactions.write().order(order, time);
             }
-            record => assert!(
-                record.is_ok(),
-                "the committed control record at index {index} is of a kind that this build does not know"
-            ),
+            Ok(_) => {}
+            Err(_) => undecodable(index, "is of a kind that this build does not know"),
         }
         None
     }
 
     fn apply_cursors(&self, index: LogIndex, changes: &[u8]) {
-        let applied = self.cursors.write().apply(changes);
-        assert!(
-            applied.is_ok(),
-            "the committed control record of cursors at index {index} is malformed"
-        );
+        if self.cursors.write().apply(changes).is_err() {
+            undecodable(index, "has malformed changes of cursors");
+        }
     }
 
     fn apply_duplicates(&mut self, index: LogIndex, batch: &RecordBatch, note: &[u8]) {
-        let decoded = checkpoint::decode_duplicates(note);
-        assert!(
-            decoded.is_ok(),
-            "the committed control record of duplicates at index {index} is malformed"
-        );
-        if let Ok((fingerprint, first)) = decoded {
-            self.dedup
-                .apply_duplicates(index, fingerprint, first, batch.append_time());
-        }
+        let Ok((fingerprint, first)) = checkpoint::decode_duplicates(note) else {
+            undecodable(index, "has malformed duplicates")
+        };
+        self.dedup
+            .apply_duplicates(index, fingerprint, first, batch.append_time());
     }
 }
 
@@ -422,16 +453,15 @@ impl StateMachine for PartitionMachine {
     }
 
     fn admit(&mut self, proposal: Proposal, slot: EntrySlot) -> Admission<Reply> {
+        assert!(
+            slot.index > self.applied,
+            "a new entry comes after all applied ones"
+        );
         // An entry that was admitted at this index or a later one was never appended.
         self.dedup.drop_in_flight(slot.index);
         self.recent_keys.end_at(slot.next_offset);
         self.refresh_rules();
-        let stamp = Stamp {
-            base_offset: slot.next_offset,
-            term: slot.term,
-            append_time: slot.append_time,
-            group: slot.group,
-        };
+        let stamp = slot.stamp();
         let record = match proposal {
             // The proposal may have waited in a queue since its session checked the fence.
             Proposal::Publish { .. } | Proposal::Cursors(_) if self.progress.fence.is_set() => {
@@ -484,6 +514,11 @@ impl StateMachine for PartitionMachine {
     }
 
     fn apply(&mut self, entry: &Entry) -> Applied<Reply> {
+        assert!(
+            entry.index > self.applied,
+            "entries are applied once, and in order"
+        );
+        self.applied = entry.index;
         self.refresh_rules();
         let trim = match entry.kind {
             EntryKind::Data => {
@@ -510,7 +545,9 @@ impl StateMachine for PartitionMachine {
 
     fn role_changed(&mut self, role: RaftRole, term: Term, ready: bool, leader: Option<ReplicaId>) {
         if role != RaftRole::Leader || !ready {
-            self.dedup.drop_in_flight(LogIndex::new(0));
+            // The next leader may replace the entries in flight. Only a leader searches ids, so
+            // the memory for that is freed too.
+            self.dedup.drop_in_flight(LogIndex::ZERO);
             self.dedup.window.drop_index();
             self.filed_ids.unload();
             self.recent_keys.clear();
@@ -545,6 +582,8 @@ impl StateMachine for PartitionMachine {
         if let Some(end) = promoted_at {
             self.progress.promote(end);
         }
+        // After a swap of its files, a replica is opened again with the same machine.
+        self.applied = LogIndex::ZERO;
         self.dedup = dedup;
         self.dedup.share_spools(&self.progress.spools);
         *self.cursors.write() = cursors;
@@ -559,6 +598,14 @@ impl StateMachine for PartitionMachine {
         self.report_window();
         Ok(())
     }
+}
+
+#[expect(
+    clippy::panic,
+    reason = "the shard halts the replica, which must not skip an entry"
+)]
+fn undecodable(index: LogIndex, why: &str) -> ! {
+    panic!("the committed control record at index {index} {why}")
 }
 
 fn append_control(record: &ControlRecord, stamp: Stamp, reply: Option<Reply>) -> Admission<Reply> {

@@ -1,6 +1,29 @@
 //! [`Registry`]: opens, finds and deletes the partitions of this broker.
 //!
 //! It never changes the directory of a Raft group that the caller has not named.
+//!
+//! # The state of a replica
+//!
+//! | state | it is in | it gets there by |
+//! |---|---|---|
+//! | closed | no map | `close`, `delete`, or an `open` that fails without finding damage |
+//! | damaged | `damaged_replicas` | an `open` that finds its files lost, damaged or possibly incomplete |
+//! | open | `groups` | `open`; it takes part in its Raft group, but sessions cannot find it |
+//! | published | `groups` and `published` | `publish` |
+//!
+//! A new replica is published only after the metadata has recorded that it was created (`made` in
+//! its spec). From then on, a missing directory is a loss and is never created again, so a replica
+//! that served clients cannot come back empty under the same id.
+//!
+//! An open replica that halts, or in which a read finds damage, keeps its state here until it is
+//! closed; `damaged` lists it together with those that could not be opened. `loss_accepted` and
+//! `reopen` are no states, but requests to the next `open`.
+//!
+//! # Concurrency
+//!
+//! Any task may look up partitions. The maps share one lock, which is never held across an `await`.
+//! The calls of `open`, `publish`, `close` and `delete` for one group must not overlap; in a
+//! broker, the task that follows the metadata makes them all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -309,6 +332,7 @@ impl Registry {
             }
             let preferred = partition.members().holders().next();
             let stands_in = preferred.is_some_and(|(replica, _)| replica != spec.replica);
+            // `take` has cleared the marks, and the next call must find this group again.
             if stands_in {
                 marked.mark(spec.group);
             }
@@ -373,6 +397,7 @@ impl Registry {
             self.shared.replication.set_holders(spec.group, holders);
         }
         partition.settings().set(spec.settings);
+        // A log gets the size of its segments when it is opened.
         if needs_smaller_segments(&own.settings, &spec.settings, spec.segment_bytes) {
             self.request_reopen(own.replica);
         }
@@ -393,7 +418,8 @@ impl Registry {
         open.reopen.remove(&spec.replica);
         match &opened {
             Ok(partition) => {
-                open.groups.insert(spec.group, partition.clone());
+                let before = open.groups.insert(spec.group, partition.clone());
+                debug_assert!(before.is_none(), "a group is closed before it is reopened");
                 self.marks().changed_ids.mark(spec.group);
                 open.loss_accepted.remove(&spec.replica);
             }
@@ -443,6 +469,8 @@ impl Registry {
             source,
         })?;
         let (id, resume, marks) = (spec.group, group.resumer(), Arc::clone(&self.shared.marks));
+        // The state machine is moved into the group, so it gets the means to wake the group only
+        // now.
         progress.ids.resume_with(move || {
             marks.changed_ids.mark(id);
             resume();
@@ -577,12 +605,14 @@ impl Registry {
             return exists.then_some(()).ok_or_else(lost);
         }
         match self.on_disk(dir, log_identity).await.map_err(failed)? {
+            // Replica ids only grow, so the spec is outdated.
             Ok(Some(found)) if found.replica > spec.replica => {
                 return Err(PartitionOpenError::Superseded {
                     folder: path(),
                     found: found.replica,
                 });
             }
+            // This replica was created before a restart, but not reported to the metadata.
             Ok(Some(found)) if found.replica == spec.replica => return Ok(()),
             Ok(None) => return Ok(()),
             Ok(Some(_)) | Err(quorate_storage::OpenError::Damaged { .. }) => {}
@@ -619,6 +649,7 @@ impl Registry {
 
     /// Closes the replica of a group and keeps its directory.
     pub async fn close(&self, group: GroupId) {
+        // First, so that no new session gets a partition whose group is closing.
         self.withdraw(group);
         self.shared.replication.close_group(group).await;
     }
@@ -674,6 +705,7 @@ impl Registry {
         };
         partition.closed().cancel();
         let key = (partition.spec().topic, partition.spec().partition);
+        // Another group may have been published under this key since.
         if open
             .published
             .get(&key)

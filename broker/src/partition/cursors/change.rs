@@ -1,4 +1,25 @@
 //! The changes that a control record makes to consumer group cursors, and their encoding.
+//!
+//! The content of the record is a u8 version 1, the number of changes, and for each a u8 tag, the
+//! number of the consumer group, and these fields. Numbers without a type are varints, and times
+//! are Unix times in µs. Tags from 9 on need feature level 3.
+//!
+//! | tag | fields |
+//! |---|---|
+//! | 1 begin | next offset |
+//! | 2 own | generation, u128 member, session timeout in ms |
+//! | 3 settle | offset, count, pairs of gap and length |
+//! | 4 fail | offset, attempts, u8 parked, time of the failure, delay in ms, reason |
+//! | 5 reset | next offset, generation |
+//! | 6 end | |
+//! | 7 hold | u128 member, session timeout in ms |
+//! | 8 reopen | |
+//! | 9 park | offset, attempts, reason |
+//! | 10 lease | u128 member, offset, attempt, time, length in ms |
+//! | 11 defer | number of a block of 4,096 offsets, time |
+//! | 12 set | length, a [`GroupPosition`] as on the wire, without owner and members |
+//!
+//! [`CursorChange`] has their effects. A parked record counts as settled.
 
 use std::time::Duration;
 
