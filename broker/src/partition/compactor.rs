@@ -38,7 +38,7 @@ impl Compactor {
     async fn maintain_ids(&self) {
         loop {
             tokio::time::sleep(IDS_INTERVAL).await;
-            let changed = self.registry.marks().changed_ids.take();
+            let changed = self.registry.worklists().changed_ids.take();
             let changed = self.registry.of_groups(&changed);
             changed.iter().for_each(Partition::maintain_ids);
         }
@@ -47,7 +47,7 @@ impl Compactor {
     async fn each_second<F: Future<Output = ()>>(&self, work: impl Fn(Partition) -> F) {
         loop {
             tokio::time::sleep(SEARCH_INTERVAL).await;
-            let compacted = self.registry.marks().compacted.get();
+            let compacted = self.registry.worklists().compacted.get();
             for partition in self.registry.of_groups(&compacted) {
                 work(partition).await;
             }

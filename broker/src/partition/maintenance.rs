@@ -147,7 +147,7 @@ impl Registry {
                 .short_dedup_window(now_micros)
                 .map(|window| (partition, window))
         };
-        let cut = self.of_groups(&self.marks().cut_window.get());
+        let cut = self.of_groups(&self.worklists().cut_window.get());
         let led = cut.into_iter().filter(Partition::is_ready_leader);
         let mut short: Vec<_> = led.filter_map(with_window).collect();
         short.sort_by_key(|(_, window)| *window);

@@ -25,7 +25,6 @@ mod handle;
 mod health;
 mod machine;
 mod maintenance;
-mod marks;
 mod open_error;
 mod progress;
 mod promotion;
@@ -42,6 +41,7 @@ mod segment_ages;
 mod space;
 mod spec;
 mod subscribers;
+mod worklists;
 
 pub use append::{AppendError, PendingAppend};
 pub(crate) use change_log::{ChangeCursor, ChangeLog};

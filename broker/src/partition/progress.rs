@@ -14,7 +14,7 @@ use crate::partition::change_log::ChangeLog;
 use crate::partition::compaction::CompactionHistory;
 use crate::partition::copy::{CopyStatus, Fence};
 use crate::partition::dedup::{SharedIds, Spools};
-use crate::partition::marks::Marks;
+use crate::partition::worklists::Worklists;
 use crate::replication::RaftRole;
 
 /// The role of a replica in its partition.
@@ -95,7 +95,7 @@ impl LeadershipChanges {
 pub(crate) struct Progress {
     group: GroupId,
     changes: Arc<LeadershipChanges>,
-    marks: Arc<Marks>,
+    worklists: Arc<Worklists>,
     /// The last known leader; zero if there was none.
     last_leader: AtomicU64,
     /// Why the stored records are damaged, once they are.
@@ -133,7 +133,7 @@ impl Progress {
         Self {
             group,
             changes,
-            marks: Arc::default(),
+            worklists: Arc::default(),
             last_leader: AtomicU64::new(0),
             damage: OnceLock::new(),
             ids: Arc::default(),
@@ -152,15 +152,15 @@ impl Progress {
         }
     }
 
-    /// Lets the periodic tasks find this partition in `marks`.
-    pub(crate) fn marked_in(self, marks: Arc<Marks>) -> Self {
-        Self { marks, ..self }
+    /// Lets the periodic tasks find this partition in `worklists`.
+    pub(crate) fn listed_in(self, worklists: Arc<Worklists>) -> Self {
+        Self { worklists, ..self }
     }
 
     /// Publishes up to when message ids were dropped.
     pub(crate) fn set_ids_cut(&self, micros: u64) {
         if self.ids.cut_micros.swap(micros, Ordering::Relaxed) == 0 && micros > 0 {
-            self.marks.cut_window.mark(self.group);
+            self.worklists.cut_window.add(self.group);
         }
     }
 
@@ -220,7 +220,7 @@ impl Progress {
             return;
         }
         if leadership.ready {
-            self.marks.stand_ins.mark(self.group);
+            self.worklists.stand_ins.add(self.group);
         }
         let taken_over = leadership.leader.is_some_and(|leader| {
             let before = self.last_leader.swap(leader.get(), Ordering::Relaxed);
@@ -233,7 +233,7 @@ impl Progress {
 
     /// Returns whether this is the first report of damage.
     pub(crate) fn note_damage(&self, why: String) -> bool {
-        self.marks.damaged.mark(self.group);
+        self.worklists.damaged.add(self.group);
         self.damage.set(why).is_ok()
     }
 

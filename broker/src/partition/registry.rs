@@ -51,7 +51,6 @@ use crate::partition::dedup::TABLE_IDS_DEFAULT;
 use crate::partition::handle::{Partition, PartitionMetrics};
 use crate::partition::health::{DiskStall, ReplicaHealth};
 use crate::partition::machine::PartitionMachine;
-use crate::partition::marks::Marks;
 use crate::partition::open_error::{DeleteError, PartitionOpenError};
 use crate::partition::progress::{LeadershipChanges, Progress};
 use crate::partition::quarantine::quarantine;
@@ -61,6 +60,7 @@ use crate::partition::retention::needs_smaller_segments;
 use crate::partition::rules::Rules;
 use crate::partition::space::SpaceReports;
 use crate::partition::spec::{DeletedReplica, PartitionSpec, durability, group_dir, group_of_dir};
+use crate::partition::worklists::Worklists;
 use crate::quotas::{StorageAccounts, StorageGate};
 use crate::replication::{Durability, GroupSpec, Halt, Inspection, Replication};
 
@@ -161,7 +161,7 @@ struct RegistryInner {
     open: RwLock<OpenPartitions>,
     cached_bytes: Arc<CacheTotal>,
     leadership_changes: Arc<LeadershipChanges>,
-    marks: Arc<Marks>,
+    worklists: Arc<Worklists>,
     metrics: Arc<Metrics>,
     space: SpaceReports,
     disk_stall: watch::Sender<Option<DiskStall>>,
@@ -210,7 +210,7 @@ impl Registry {
                 open: RwLock::default(),
                 quotas: Arc::default(),
                 cached_bytes: Arc::default(),
-                marks: Arc::default(),
+                worklists: Arc::default(),
                 leadership_changes: Arc::new(LeadershipChanges::new(&metrics)),
                 metrics,
                 table_ids: AtomicUsize::new(TABLE_IDS_DEFAULT),
@@ -291,8 +291,8 @@ impl Registry {
         open.published.values().cloned().collect()
     }
 
-    pub(super) fn marks(&self) -> &Marks {
-        &self.shared.marks
+    pub(super) fn worklists(&self) -> &Worklists {
+        &self.shared.worklists
     }
 
     /// The open partitions of these groups.
@@ -319,8 +319,8 @@ impl Registry {
     /// Those of [`Self::led`] whose preferred leader is another replica, or whose group is among
     /// `others`.
     pub(crate) fn led_as_stand_in_or(&self, others: &BTreeSet<GroupId>) -> Vec<Partition> {
-        let marked = &self.marks().stand_ins;
-        let mut groups = marked.take();
+        let worklist = &self.worklists().stand_ins;
+        let mut groups = worklist.take();
         groups.extend(others);
         let mut led = self.of_groups(&groups);
         led.retain(|partition| {
@@ -332,9 +332,9 @@ impl Registry {
             }
             let preferred = partition.members().holders().next();
             let stands_in = preferred.is_some_and(|(replica, _)| replica != spec.replica);
-            // `take` has cleared the marks, and the next call must find this group again.
+            // `take` has emptied the worklist, and the next call must find this group again.
             if stands_in {
-                marked.mark(spec.group);
+                worklist.add(spec.group);
             }
             stands_in || others.contains(&spec.group)
         });
@@ -392,7 +392,7 @@ impl Registry {
         }
         if partition.members() != spec.members {
             partition.set_members(spec.members.clone());
-            self.marks().stand_ins.mark(spec.group);
+            self.worklists().stand_ins.add(spec.group);
             let holders = spec.members.holders().collect();
             self.shared.replication.set_holders(spec.group, holders);
         }
@@ -420,7 +420,7 @@ impl Registry {
             Ok(partition) => {
                 let before = open.groups.insert(spec.group, partition.clone());
                 debug_assert!(before.is_none(), "a group is closed before it is reopened");
-                self.marks().changed_ids.mark(spec.group);
+                self.worklists().changed_ids.add(spec.group);
                 open.loss_accepted.remove(&spec.replica);
             }
             Err(error) if error.is_damage() || error.report(&*self.shared.storage) => {
@@ -440,7 +440,7 @@ impl Registry {
         self.check_directory(&spec, &dir).await?;
         let changes = Arc::clone(&self.shared.leadership_changes);
         let mut progress =
-            Progress::new(spec.group, changes).marked_in(Arc::clone(&self.shared.marks));
+            Progress::new(spec.group, changes).listed_in(Arc::clone(&self.shared.worklists));
         progress.fence = self.fence();
         let progress = Arc::new(progress);
         progress
@@ -468,11 +468,15 @@ impl Registry {
             partition: label,
             source,
         })?;
-        let (id, resume, marks) = (spec.group, group.resumer(), Arc::clone(&self.shared.marks));
+        let (id, resume, worklists) = (
+            spec.group,
+            group.resumer(),
+            Arc::clone(&self.shared.worklists),
+        );
         // The state machine is moved into the group, so it gets the means to wake the group only
         // now.
         progress.ids.resume_with(move || {
-            marks.changed_ids.mark(id);
+            worklists.changed_ids.add(id);
             resume();
         });
         let metrics = &self.shared.metrics;
@@ -558,7 +562,7 @@ impl Registry {
             return Vec::new();
         }
         let halted = replication.halted().borrow().clone();
-        let mut groups = self.marks().damaged.get();
+        let mut groups = self.worklists().damaged.get();
         groups.extend(halted.keys());
         let open = self.shared.open.read();
         let running = groups.iter().filter_map(|group| {
@@ -660,9 +664,9 @@ impl Registry {
         let mut open = self.shared.open.write();
         let before = open.published.insert(key, partition.clone());
         drop(open);
-        self.marks().stand_ins.mark(partition.spec().group);
+        self.worklists().stand_ins.add(partition.spec().group);
         if partition.is_compacted() {
-            self.marks().compacted.mark(partition.spec().group);
+            self.worklists().compacted.add(partition.spec().group);
         }
         // A leadership gained before now was not visible to sessions.
         let replica = partition.spec().replica;
@@ -699,7 +703,7 @@ impl Registry {
     fn withdraw(&self, group: GroupId) {
         let mut open = self.shared.open.write();
         open.damaged_replicas.remove(&group);
-        self.marks().forget(group);
+        self.worklists().forget(group);
         let Some(partition) = open.groups.remove(&group) else {
             return;
         };

@@ -6,16 +6,16 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use quorate_protocol::GroupId;
 
-/// A set of Raft groups. The visitor checks each one: a mark may be outdated.
+/// A set of Raft groups. The visitor checks each one: an entry may be outdated.
 #[derive(Debug, Default)]
-pub(crate) struct MarkedGroups(Mutex<BTreeSet<GroupId>>);
+pub(crate) struct Worklist(Mutex<BTreeSet<GroupId>>);
 
-impl MarkedGroups {
-    pub(crate) fn mark(&self, group: GroupId) {
+impl Worklist {
+    pub(crate) fn add(&self, group: GroupId) {
         self.0.lock().insert(group);
     }
 
-    pub(crate) fn unmark(&self, group: GroupId) {
+    pub(crate) fn remove(&self, group: GroupId) {
         self.0.lock().remove(&group);
     }
 
@@ -28,26 +28,26 @@ impl MarkedGroups {
     }
 }
 
-/// The marks of all partitions of a broker.
+/// The worklists of a broker.
 #[derive(Debug, Default)]
-pub(crate) struct Marks {
+pub(crate) struct Worklists {
     /// Stored records are damaged.
-    pub(crate) damaged: MarkedGroups,
+    pub(crate) damaged: Worklist,
     /// The topic is compacted, which never changes.
-    pub(crate) compacted: MarkedGroups,
+    pub(crate) compacted: Worklist,
     /// Message ids were dropped, so the deduplication window may be short.
-    pub(crate) cut_window: MarkedGroups,
+    pub(crate) cut_window: Worklist,
     /// Work on the tables of message ids has ended since the last visit, and may have failed.
-    pub(crate) changed_ids: MarkedGroups,
+    pub(crate) changed_ids: Worklist,
     /// This replica may lead although it is not the preferred leader.
-    pub(crate) stand_ins: MarkedGroups,
+    pub(crate) stand_ins: Worklist,
 }
 
-impl Marks {
-    /// Removes the marks of a replica that is closed.
+impl Worklists {
+    /// Removes a replica that is closed.
     pub(crate) fn forget(&self, group: GroupId) {
-        for marked in [&self.damaged, &self.compacted, &self.cut_window] {
-            marked.unmark(group);
+        for worklist in [&self.damaged, &self.compacted, &self.cut_window] {
+            worklist.remove(group);
         }
     }
 }
