@@ -176,8 +176,8 @@ async fn fenced(peers: Option<&Peers>) -> String {
     let mut rounds = 0;
     loop {
         let states = Arc::clone(&states.borrow());
-        let reason = states.values().filter(|peer| peer.fences);
-        match reason.filter_map(|peer| peer.refused.clone()).next() {
+        let mut fencing = states.values().filter(|peer| peer.fences);
+        match fencing.find_map(|peer| peer.refused.clone()) {
             Some(reason) if rounds == ROUNDS_FENCED => return reason,
             Some(_) => rounds += 1,
             None => rounds = 0,
