@@ -168,9 +168,16 @@ impl<M: StateMachine> Replication<M> {
         let inbox = Arc::new(Inbox::new());
         let batch = usize::try_from(config.group_commit_bytes_max.get()).unwrap_or(usize::MAX);
         let memory = Arc::new(RamStorage::new(config.memory_bytes_max.get()));
-        let volumes = (environment.storage, memory as Arc<dyn Storage>);
         let metrics = environment.metrics;
-        let io = IoScheduler::new(volumes, inbox.clone(), files, batch, config.tick, metrics);
+        let io = IoScheduler::new(
+            environment.storage,
+            memory as Arc<dyn Storage>,
+            inbox.clone(),
+            files,
+            batch,
+            config.tick,
+            metrics,
+        );
         let (ended, stopped) = watch::channel(false);
         let total = ProposalBudget::units(config.uncommitted_bytes_total_max.get());
         let routes = Arc::new(Routes::default());

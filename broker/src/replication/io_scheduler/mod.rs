@@ -117,7 +117,8 @@ pub(super) struct IoScheduler<M: StateMachine> {
 impl<M: StateMachine> IoScheduler<M> {
     /// The first volume is the disk, the second one memory.
     pub(super) fn new(
-        (storage, memory): (Arc<dyn Storage>, Arc<dyn Storage>),
+        storage: Arc<dyn Storage>,
+        memory: Arc<dyn Storage>,
         inbox: Arc<Inbox<Input<M>>>,
         files: ShardFiles,
         batch_bytes_max: usize,

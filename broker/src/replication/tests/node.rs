@@ -157,9 +157,16 @@ impl Node {
         let inbox = Arc::new(Inbox::new());
         let state_log = Path::new("/state.log").to_owned().into();
         let log = ShardFiles::open(&volume, &state_log, 0).expect("state is whole");
-        let volumes = (Arc::clone(&volume), Arc::clone(&volume));
         let tick = Duration::from_millis(50);
-        let io = IoScheduler::new(volumes, Arc::clone(&inbox), log, 2000, tick, Arc::default());
+        let io = IoScheduler::new(
+            Arc::clone(&volume),
+            Arc::clone(&volume),
+            Arc::clone(&inbox),
+            log,
+            2000,
+            tick,
+            Arc::default(),
+        );
         let spec = self.spec(&self.dir);
         let room = self.tail_bytes_max as usize;
         let saved = io.saved(replica(self.id));
