@@ -28,6 +28,9 @@ pub use create::BackupJob;
 #[doc(hidden)]
 pub use error::with_cluster_options;
 pub use error::{Error, Result};
+#[cfg(all(feature = "age", any(test, fuzzing)))]
+#[doc(hidden)]
+pub use format::fuzzing::backup as fuzz_backup;
 pub use mirror::{Mirror, MirrorRound};
 pub use point::{
     AccessPoint, Files, GroupPoint, LastBatch, Notes, PartitionPoint, Point, PositionPoint,

@@ -66,6 +66,12 @@ pub use crate::host::{
 #[doc(hidden)]
 pub use crate::host::{ClientsFuture, JwtClaims, JwtSettings};
 pub use crate::listener::{GatewayCertificate, TlsConfigError};
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub use crate::live::fuzzing::websocket as fuzz_websocket;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub use crate::rest::fuzzing::http as fuzz_http;
 #[doc(hidden)]
 pub use crate::tunnel_host::{
     DistrustFuture, TunnelHost, TunnelLimits, TunnelRefusal, TunnelTarget,

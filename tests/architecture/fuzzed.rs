@@ -1,4 +1,27 @@
-//! The fuzzers get every layout of the wire.
+//! The fuzzers get every layout of the wire, and their targets pass on the committed inputs.
+//!
+//! The targets of the gateway and of backups are replayed in their own crates.
+#![expect(
+    clippy::indexing_slicing,
+    reason = "the targets index only what they have checked"
+)]
+
+#[path = "../fuzz/src/batches.rs"]
+mod batches;
+#[path = "../fuzz/src/checksums.rs"]
+mod checksums;
+#[path = "../fuzz/src/log.rs"]
+mod log;
+#[path = "../fuzz/src/messages.rs"]
+mod messages;
+#[path = "../fuzz/src/peers.rs"]
+mod peers;
+#[path = "../fuzz/src/state.rs"]
+mod state;
+#[path = "../fuzz/src/tunnel.rs"]
+mod tunnel;
+
+use quorate_tests::replay_corpus;
 
 use crate::source;
 
@@ -22,4 +45,18 @@ fn every_message_and_body_is_fuzzed() {
         missing.is_empty(),
         "add to tests/fuzz/src/messages.rs: {missing:?}"
     );
+}
+
+#[test]
+fn fuzz_corpora_of_the_wire_pass() {
+    replay_corpus("batches", batches::run);
+    replay_corpus("messages", messages::run);
+    replay_corpus("peers", peers::run);
+    replay_corpus("tunnel", tunnel::run);
+}
+
+#[test]
+fn fuzz_corpora_of_the_disk_pass() {
+    replay_corpus("log", log::run);
+    replay_corpus("state", state::run);
 }

@@ -1,5 +1,29 @@
 //! Runs brokers for tests, as processes or in the process of the test, and injects faults into
 //! them.
+//!
+//! **Deadline.** Each test has the attribute `#[quorate_tests::test]`, whether it is `async` or
+//! not. After 10 minutes of real time it fails with its name, and the other tests go on. An `async`
+//! test also prints the condition that `eventually` was waiting for, and the end of its processes'
+//! logs. `TEST_DEADLINE_SECONDS` changes the limit: raise it for the long versions of tests, and
+//! lower it to find a hang sooner.
+//!
+//! **Timeouts.** A test awaits a result without a timeout of its own, unless the time is the
+//! promise that it checks. A call that demands a timeout gets `PATIENCE`, which is longer than the
+//! deadline. If a step must time out, only that step uses a client with a short timeout.
+//!
+//! **Disk.** Brokers in tests report 400 of 1,000 GiB as free, so the machine's disk raises no
+//! alarm and does not turn off the journal. The harness sets the environment variable
+//! `QRT_FIXED_SPACE` for processes (only builds with debug assertions read it), and uses
+//! `DiskStorage::with_fixed_space` in its own. A broker whose data directory is given with
+//! `ClusterPlan::with_data` reports the real space, which is how a test fills a `SmallDisk`.
+//!
+//! **Ports.** A socket is bound to port 0 and kept. If another program must bind the port, or bind
+//! it again after a restart, the test holds `ReservedPorts`. These lie between 10,000 and 12,000,
+//! where neither the kernel nor `quorate dev` chooses one, and a lock keeps other tests away.
+//!
+//! **The C library.** `cargo test` does not build it, so `ffi/tests` calls `cargo build` once, with
+//! the profile and the features of `cargo test --workspace`. Only the library itself is compiled
+//! then.
 
 #![forbid(unsafe_code)]
 #![expect(
@@ -16,6 +40,7 @@ use std::io;
 use std::io::Write;
 
 mod brokers;
+mod corpus;
 #[doc(hidden)]
 pub mod deadline;
 mod files;
@@ -37,6 +62,7 @@ mod sync_fault;
 mod waiting;
 
 pub use brokers::Brokers;
+pub use corpus::replay_corpus;
 pub use files::{LogDir, copy_dir, cut, end_of_frames, flip, overwrite};
 pub use flush_gate::FlushGate;
 pub use follow::Follower;

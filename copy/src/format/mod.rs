@@ -2,6 +2,8 @@
 
 pub(crate) mod data_file;
 pub(crate) mod document;
+#[cfg(all(feature = "age", any(test, fuzzing)))]
+pub(crate) mod fuzzing;
 pub(crate) mod large_point;
 pub(crate) mod merged;
 mod sealed_point;

@@ -90,7 +90,7 @@ pub(crate) async fn events(
     Ok(event_stream(SseChunks(receiver)))
 }
 
-fn follow_start(headers: &HeaderMap, range: ReadRange) -> Result<FollowStart, Problem> {
+pub(super) fn follow_start(headers: &HeaderMap, range: ReadRange) -> Result<FollowStart, Problem> {
     if range.until.is_some() || range.limit.is_some() || range.cursor.is_some() {
         let detail = "event streams do not end: `until`, `limit` and `cursor` are for pages only";
         return Err(Problem::invalid(detail));

@@ -3,6 +3,8 @@
 mod close_reason;
 mod event_stream;
 mod frame;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzzing;
 mod joined_groups;
 mod message_assembler;
 mod message_id;

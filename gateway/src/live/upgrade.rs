@@ -59,7 +59,7 @@ pub(super) async fn socket(
 }
 
 /// The value of `Sec-WebSocket-Accept`, if the request is a valid upgrade request.
-fn accept(headers: &HeaderMap) -> Result<HeaderValue, Problem> {
+pub(super) fn accept(headers: &HeaderMap) -> Result<HeaderValue, Problem> {
     let has =
         |name, word: &str| list_items(headers, name).any(|found| found.eq_ignore_ascii_case(word));
     if !has(header::UPGRADE, "websocket") || !has(header::CONNECTION, "upgrade") {

@@ -31,7 +31,7 @@ pub(super) fn routes() -> Routes {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-struct NewTopic {
+pub(super) struct NewTopic {
     name: String,
 }
 

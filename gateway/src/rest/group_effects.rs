@@ -24,7 +24,7 @@ pub(super) fn routes() -> Routes {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-struct EffectsQuery {
+pub(super) struct EffectsQuery {
     /// The change: release, reset, drop or delete.
     #[cfg_attr(test, schemars(required))]
     of: Option<String>,

@@ -71,7 +71,7 @@ pub(super) fn routes() -> Routes {
 /// Unknown parameters are ignored, because existing clients may send them.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-struct DescriptionQuery {
+pub(super) struct DescriptionQuery {
     /// Leave out partitions without a leader instead of responding with 503.
     partial: Option<bool>,
 }
@@ -163,7 +163,7 @@ async fn configure(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-struct ParkedQuery {
+pub(super) struct ParkedQuery {
     /// Only this topic.
     topic: Option<String>,
     /// Only the records after this one: TOPIC/PARTITION@OFFSET.
@@ -209,7 +209,7 @@ async fn list_parked(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-struct RecordsToDrop {
+pub(super) struct RecordsToDrop {
     /// Each record as TOPIC/PARTITION@OFFSET.
     #[cfg_attr(test, schemars(length(min = 1)))]
     records: Vec<String>,
@@ -266,7 +266,7 @@ async fn remove(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-struct NewPosition {
+pub(super) struct NewPosition {
     /// Where the group continues: earliest, latest, offset:N, time:T or last:N.
     to: String,
     /// Only this topic. Default: all topics that the group has consumed.
@@ -323,7 +323,7 @@ pub(super) fn named(topic: Option<&str>) -> Result<Option<&str>, Problem> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-struct RecordsAside {
+pub(super) struct RecordsAside {
     /// Publish the dead letters of the group to the topics that they came from. Other groups of
     /// these topics get the copies too.
     dead_letters: Option<bool>,

@@ -3,6 +3,8 @@
 mod cluster;
 mod compatibility;
 mod etag;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzzing;
 mod group_effects;
 mod groups;
 mod health;

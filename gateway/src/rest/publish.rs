@@ -130,7 +130,7 @@ fn publish_result(result: &Result<Receipt, Problem>) -> PublishResult<'_> {
     }
 }
 
-fn idempotency_key(headers: &HeaderMap) -> Result<Option<MessageId>, Problem> {
+pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<MessageId>, Problem> {
     let Some(value) = headers.get(IDEMPOTENCY_KEY) else {
         return Ok(None);
     };
@@ -145,14 +145,14 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<MessageId>, Problem> {
 }
 
 /// An invalid trace context is ignored, as the W3C standard demands.
-fn traceparent(headers: &HeaderMap) -> Option<Bytes> {
+pub(super) fn traceparent(headers: &HeaderMap) -> Option<Bytes> {
     let context = headers.get(TRACEPARENT)?.as_bytes();
     let usable = context.len() <= TRACEPARENT_BYTES_MAX && TraceContext::parse(context).is_some();
     usable.then(|| Bytes::copy_from_slice(context))
 }
 
 /// The fields of all `tracestate` headers, which together are one list.
-fn tracestate(headers: &HeaderMap) -> Option<Bytes> {
+pub(super) fn tracestate(headers: &HeaderMap) -> Option<Bytes> {
     let fields: Vec<_> = headers
         .get_all(TRACESTATE)
         .iter()

@@ -40,7 +40,7 @@ pub(super) fn routes() -> Routes {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-struct DeleteParameters {
+pub(super) struct DeleteParameters {
     /// The first records to keep: latest (delete all), offset:N, time:T or last:N; T is RFC 3339 or
     /// -30d.
     #[cfg_attr(test, schemars(required))]

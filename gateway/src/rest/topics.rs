@@ -116,7 +116,7 @@ async fn create(
 /// Unknown parameters are ignored, because existing clients may send them.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-struct ChangeQuery {
+pub(super) struct ChangeQuery {
     /// Only report the effects of the change. Gateways before version 0.4 ignore this, and make the
     /// change.
     dry_run: Option<bool>,

@@ -63,7 +63,7 @@ pub(crate) async fn renew(caller: &Caller, token: &str, app: &App) -> Result<Cal
 const SUBPROTOCOL: &str = "bearer.";
 
 /// The token of `Authorization: Bearer TOKEN`, or of the subprotocol `bearer.TOKEN`.
-fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
+pub(crate) fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     let Some(value) = headers.get(header::AUTHORIZATION) else {
         let mut offered = list_items(headers, header::SEC_WEBSOCKET_PROTOCOL);
         return Ok(offered.find_map(|word| word.strip_prefix(SUBPROTOCOL)));

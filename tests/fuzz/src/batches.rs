@@ -44,7 +44,7 @@ fn read(batch: &RecordBatch) {
     }
 }
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     if let Ok(batch) = RecordBatch::parse(Bytes::copy_from_slice(input)) {
         read(&batch);
     }

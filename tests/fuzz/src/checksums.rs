@@ -1,6 +1,6 @@
 //! Corrects the checksums of changed files, so that the changes reach the code after the checks.
 //!
-//! The formats are those of `docs/internals/storage.md`.
+//! Each format is described at the top of its source file in `storage/src`.
 
 use quorate_protocol::crc32c;
 
@@ -28,13 +28,13 @@ fn close(bytes: &mut [u8], from: usize, to: usize) {
 
 /// Corrects a file that ends with a checksum of all bytes before it: a checkpoint, an index, a swap
 /// record.
-pub fn whole_file(bytes: &mut [u8]) {
+pub(crate) fn whole_file(bytes: &mut [u8]) {
     if let Some(end) = bytes.len().checked_sub(4) {
         close(bytes, 0, end);
     }
 }
 
-pub fn segment(bytes: &mut [u8]) {
+pub(crate) fn segment(bytes: &mut [u8]) {
     close(bytes, 0, 52);
     if let Some(sector) = bytes.get(..512).map(crc32c) {
         for mark in [512, 1024] {
@@ -89,7 +89,7 @@ fn footer(bytes: &mut [u8], frames_end: usize, chain: u32) {
 }
 
 /// Corrects the blocks of a state log.
-pub fn state_log(bytes: &mut [u8]) {
+pub(crate) fn state_log(bytes: &mut [u8]) {
     let mut at = 8;
     while let Some(count) = read(bytes, at + 4) {
         let end = (count as usize).saturating_mul(32).saturating_add(at + 16);

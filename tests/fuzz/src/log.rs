@@ -15,7 +15,7 @@ use quorate_storage::{
     log_identity, open_log,
 };
 
-use crate::checksums;
+use super::checksums;
 
 const DIR: &str = "g/7-0000000000000009";
 const CONFIG: LogConfig = LogConfig {
@@ -62,7 +62,7 @@ const FILES: [(&str, &[u8]); 8] = [
 const PRESENT: usize = 5;
 
 /// Each bit of the first byte selects whether the checksums of a file are corrected.
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let Some((repaired, changes)) = input.split_first() else {
         return;
     };

@@ -30,7 +30,7 @@ struct FuzzTarget {
     heap: (usize, usize),
 }
 
-static TARGETS: [FuzzTarget; 6] = [
+static TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "messages",
         run: messages::run,
@@ -60,6 +60,26 @@ static TARGETS: [FuzzTarget; 6] = [
         name: "tunnel",
         run: tunnel::run,
         heap: (16, 256 << 10),
+    },
+    #[cfg(fuzzing)]
+    FuzzTarget {
+        name: "websocket",
+        run: quorate_gateway::fuzz_websocket,
+        heap: (512, 256 << 10),
+    },
+    // The position in partition 16,384 takes 128 KiB.
+    #[cfg(fuzzing)]
+    FuzzTarget {
+        name: "http",
+        run: quorate_gateway::fuzz_http,
+        heap: (4096, 4 << 20),
+    },
+    // LZ4 expands a byte to at most 255.
+    #[cfg(fuzzing)]
+    FuzzTarget {
+        name: "backup",
+        run: |input| _ = quorate_copy::fuzz_backup(input),
+        heap: (4096, 4 << 20),
     },
 ];
 

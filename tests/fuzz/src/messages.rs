@@ -42,7 +42,7 @@ macro_rules! dispatch {
     };
 }
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let Some((header, rest)) = input.split_first_chunk() else {
         return;
     };

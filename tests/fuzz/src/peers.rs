@@ -64,7 +64,7 @@ fn chunk(body: &[u8]) {
     assert_eq!(again, body);
 }
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let Some((header, body)) = input.split_first_chunk() else {
         return;
     };

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use quorate_protocol::BrokerId;
 use quorate_storage::{DataDir, SimulatedStorage, StateLog, Storage};
 
-use crate::checksums;
+use super::checksums;
 
 const STATES: &str = "state/0.log";
 
 /// The first byte selects the file, and whether checksums are corrected.
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let Some((kind, rest)) = input.split_first() else {
         return;
     };

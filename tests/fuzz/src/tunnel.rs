@@ -13,7 +13,7 @@ fn now<T>(future: impl Future<Output = T>) -> Option<T> {
     }
 }
 
-pub fn run(input: &[u8]) {
+pub(crate) fn run(input: &[u8]) {
     let mut rest = input;
     if let Some(Ok(answer)) = now(TunnelAnswer::read(&mut rest)) {
         assert_eq!([&answer.to_bytes(), rest].concat(), input);

@@ -34,8 +34,10 @@ pub const CALLS: [Call; 12] = [
     crate::deferred::requests,
 ];
 
-/// Every server address is replaced by this one, so that no input connects to another machine.
-const SERVERS: &std::ffi::CStr = c"127.0.0.1:1";
+/// The options that name a host.
+const ADDRESS_OPTIONS: [&str; 3] = ["servers", "tunnel", "proxy"];
+/// Replaces their values, so that no input looks up a name or connects to another machine.
+const LOOPBACK: &std::ffi::CStr = c"127.0.0.1:1";
 
 fn config_new(_: &mut Given<'_>) {
     let config = quorate_config_new();
@@ -51,8 +53,8 @@ fn config_set(given: &mut Given<'_>) {
     let config = choose(given, HandleKind::Config);
     let key = given.text();
     let value = given.text();
-    let value = if key.contains("servers") {
-        SERVERS.as_ptr()
+    let value = if ADDRESS_OPTIONS.iter().any(|name| key.contains(name)) {
+        LOOPBACK.as_ptr()
     } else {
         value.pointer()
     };
