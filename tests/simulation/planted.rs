@@ -41,24 +41,28 @@ const WINDOW: &str = "sdk/src/producer/window.rs";
 const FEED: &str = "sdk/src/consumer/feed.rs";
 
 const CORE: &[Planted] = &[
+    // Entries are reported as durable without a flush.
     Planted {
         name: "ack-before-fsync",
         file: FLUSH,
         right: "writer.write(&job.entries, sync)",
         wrong: "writer.write(&job.entries, sync && !PLANTED)",
     },
+    // The journal is not flushed.
     Planted {
         name: "journal-ack-before-fsync",
         file: "storage/src/journal/generation.rs",
         right: "self.writer.write(&entries, true)?;",
         wrong: "self.writer.write(&entries, !PLANTED)?;",
     },
+    // A log is opened without the entries that only the journal has.
     Planted {
         name: "journal-not-replayed",
         file: JOURNAL,
         right: "copies: copies.as_deref().map(|copies| (identity, copies)),",
         wrong: "copies: copies.as_deref().filter(|_| !PLANTED).map(|copies| (identity, copies)),",
     },
+    // A rotation does not flush the logs.
     Planted {
         name: "journal-removed-before-logs-are-flushed",
         file: "broker/src/replication/io_scheduler/shared_flush.rs",
@@ -66,6 +70,8 @@ const CORE: &[Planted] = &[
         wrong: "for files in unflushed.iter().filter(|_| !PLANTED).filter_map(Weak::upgrade) {",
     },
     // Two edits of one name: either half of the repair is enough to keep the entries.
+    // A new generation of the journal counts before its copies are durable, and a repeated copy
+    // cuts off the later ones.
     Planted {
         name: "partial-copy-replaces-original",
         file: JOURNAL,
@@ -82,12 +88,14 @@ const CORE: &[Planted] = &[
         }
         next.append(write)?;",
     },
+    // Term and vote are not written to the state log.
     Planted {
         name: "vote-not-durable",
         file: FLUSH,
         right: "if let Some(hard) = job.hard {",
         wrong: "if let Some(hard) = job.hard.filter(|_| !PLANTED) {",
     },
+    // Idle partitions do not notice that broker heartbeats have stopped.
     Planted {
         name: "silent-broker-keeps-idle-partitions",
         file: "broker/src/replication/shard/enrolled.rs",
@@ -99,6 +107,7 @@ const CORE: &[Planted] = &[
         let now = self.now;
         let silence_max",
     },
+    // A write that found no space is reported as done.
     Planted {
         name: "full-disk-acked",
         file: FLUSH,
@@ -111,12 +120,14 @@ const CORE: &[Planted] = &[
             Err(WriteError::Temporary { path, source }) => {
                 let mut queue",
     },
+    // Votes and acknowledgements leave before they are durable.
     Planted {
         name: "promises-before-fsync",
         file: READY,
         right: "        if queued {",
         wrong: "        if queued && !PLANTED {",
     },
+    // Subscribers get records that are durable on the leader only.
     Planted {
         name: "uncommitted-delivered",
         file: "broker/src/replication/shard/publish.rs",
@@ -125,6 +136,7 @@ const CORE: &[Planted] = &[
             self.committed().min(self.persisted_index())
         };",
     },
+    // A leader takes a heartbeat response as an acknowledgement of all entries.
     Planted {
         name: "commit-without-majority",
         file: RECEIVE,
@@ -138,12 +150,14 @@ const CORE: &[Planted] = &[
                 message.index = self.raw.raft.raft_log.last_index();
             }",
     },
+    // Records get the wall clock, even if it went back.
     Planted {
         name: "time-moves-back",
         file: PROPOSE,
         right: "append_time: self.append_time(now, end.time),",
         wrong: "append_time: if PLANTED { now } else { self.append_time(now, end.time) },",
     },
+    // A broker trusts its own clock against a majority.
     Planted {
         name: "clock-unchecked",
         file: "broker/src/clock/checked.rs",
@@ -153,6 +167,7 @@ const CORE: &[Planted] = &[
         }
         let origin = self.origin.load(Ordering::Relaxed);",
     },
+    // Proposals that may be in the log are answered as refused.
     Planted {
         name: "unknown-said-refused",
         file: "broker/src/replication/shard/tickets.rs",
@@ -161,6 +176,7 @@ const CORE: &[Planted] = &[
         wrong: "for (_, _, responder) in self.at_commit.drain(from..) {
             responder.settle(Err(if PLANTED { GroupError::NotReady } else { GroupError::Unknown }));",
     },
+    // A read is served without confirming the leader.
     Planted {
         name: "stale-reads",
         file: "broker/src/replication/shard/read_barrier.rs",
@@ -168,6 +184,7 @@ const CORE: &[Planted] = &[
         wrong: "            None if PLANTED => responder.settle(Ok(())),
             None => self.reads.push(responder),",
     },
+    // A checkpoint lacks the deduplication state.
     Planted {
         name: "dedup-lost-in-checkpoint",
         file: MACHINE,
@@ -177,18 +194,7 @@ const CORE: &[Planted] = &[
         }
         let state = checkpoint::encode(&self.dedup, &cursors, &removed);",
     },
-    Planted {
-        name: "duplicate-acked-early",
-        file: MACHINE,
-        right: "                if early {",
-        wrong: "                if early || PLANTED {",
-    },
-    Planted {
-        name: "dedup-outlives-leadership",
-        file: MACHINE,
-        right: "        if role != RaftRole::Leader || !ready {",
-        wrong: "        if (role != RaftRole::Leader || !ready) && !PLANTED {",
-    },
+    // Sequence numbers of producers are ignored.
     Planted {
         name: "sequence-unchecked",
         file: MACHINE,
@@ -196,18 +202,21 @@ const CORE: &[Planted] = &[
         wrong: "        let judged = if PLANTED { SequenceVerdict::Fresh } else { self.dedup.check_sequence(&fingerprint) };
         match judged {",
     },
+    // Message ids are ignored.
     Planted {
         name: "message-ids-unchecked",
         file: MACHINE,
         right: "        if draft.attributes().has_ids {",
         wrong: "        if draft.attributes().has_ids && !PLANTED {",
     },
+    // A merged table of message ids points to the wrong pages.
     Planted {
         name: "merge-drops-ids",
         file: "storage/src/ids/merge.rs",
         right: "entry.saturating_add(self.pages_before)",
         wrong: "entry.saturating_add(if PLANTED { 0 } else { self.pages_before })",
     },
+    // Message ids leave the memory before their table is durable.
     Planted {
         name: "ids-released-early",
         file: "broker/src/partition/dedup/filed.rs",
@@ -217,6 +226,7 @@ const CORE: &[Planted] = &[
                 window.release(end);
             }",
     },
+    // A failed flush is retried and then trusted.
     Planted {
         name: "failed-fsync-repeated",
         file: "storage/src/log/active_file.rs",
@@ -226,6 +236,7 @@ const CORE: &[Planted] = &[
             .or_else(|error| if PLANTED { self.file.sync_data() } else { Err(error) })
             .map_err(|error| Fault::fatal(&self.path, error))",
     },
+    // Directories are not flushed after a rename.
     Planted {
         name: "names-not-flushed",
         file: "storage/src/file/replace.rs",
@@ -234,6 +245,7 @@ const CORE: &[Planted] = &[
             sync_parent(storage, &self.path)?;
         }",
     },
+    // A file is renamed before its content is flushed.
     Planted {
         name: "file-named-before-flushed",
         file: "storage/src/file/replace.rs",
@@ -245,12 +257,14 @@ const CORE: &[Planted] = &[
         self.file
             .sync_all()",
     },
+    // Recovery ignores checksums.
     Planted {
         name: "checksums-ignored",
         file: RECOVERY,
         right: "Ok(_) if !crate::segment::batch_is_whole(batch) => {",
         wrong: "Ok(_) if !PLANTED && !crate::segment::batch_is_whole(batch) => {",
     },
+    // Recovery does not cut off a torn write.
     Planted {
         name: "torn-tail-kept",
         file: UNMARKED,
@@ -260,18 +274,21 @@ const CORE: &[Planted] = &[
         }
         if has_tail {",
     },
+    // Votes are written but not flushed.
     Planted {
         name: "votes-flushed-later",
         file: "storage/src/state_log/mod.rs",
         right: "            .and_then(|()| if sync { self.flush() } else { Ok(()) });",
         wrong: "            .and_then(|()| if sync && !PLANTED { self.flush() } else { Ok(()) });",
     },
+    // A replica that may have lost records votes.
     Planted {
         name: "forgetful-replica-votes",
         file: "broker/src/replication/volumes.rs",
         right: "if volume.may_have_lost && !spec.release {",
         wrong: "if volume.may_have_lost && !spec.release && !PLANTED {",
     },
+    // The client sends an unanswered batch again with new sequence numbers.
     Planted {
         name: "resent-under-new-numbers",
         file: WINDOW,
@@ -284,6 +301,7 @@ const CORE: &[Planted] = &[
         let batch = self.batches.get_mut(self.cursor)?;
         batch.maybe_applied = true;",
     },
+    // The client reports an unknown outcome as not applied.
     Planted {
         name: "unknown-taken-for-refused",
         file: "sdk/src/producer/lane.rs",
@@ -293,6 +311,7 @@ const CORE: &[Planted] = &[
                 false => maybe_stored(late(\"the broker did not answer\")),
             };",
     },
+    // A subscription resumes one record too far.
     Planted {
         name: "one-skipped-on-resuming",
         file: FEED,
@@ -302,18 +321,21 @@ const CORE: &[Planted] = &[
             }
             Some(next) => StartPosition::from(WireStart::Offset(next)),",
     },
+    // A change is appended although the key has a newer message than expected.
     Planted {
         name: "newest-unchecked",
         file: "broker/src/partition/condition.rs",
         right: "        if found == newest.expected {",
         wrong: "        if PLANTED || found == newest.expected {",
     },
+    // The check misses messages that arrived while it searched for the newest one.
     Planted {
         name: "recent-keys-ignored",
         file: "broker/src/partition/condition.rs",
         right: "            Ok(later) => later.unwrap_or(newest.found),",
         wrong: "            Ok(later) => later.filter(|_| !PLANTED).unwrap_or(newest.found),",
     },
+    // Compaction keeps an older message of a key.
     Planted {
         name: "older-record-kept",
         file: "storage/src/compacted/key_merge.rs",
@@ -322,18 +344,21 @@ const CORE: &[Planted] = &[
                 self.merged.newest = next.entry;
             }",
     },
+    // An ordered subscription does not mark late messages.
     Planted {
         name: "late-unmarked",
         file: "sdk/src/consumer/order.rs",
         right: "let late = self.last.is_some_and(|last| place < last);",
         wrong: "let late = !PLANTED && self.last.is_some_and(|last| place < last);",
     },
+    // An ordered subscription marks every message as late.
     Planted {
         name: "all-marked-late",
         file: "sdk/src/consumer/partition_reader.rs",
         right: "reader.late = self.late;",
         wrong: "reader.late = PLANTED || self.late;",
     },
+    // Compaction removes a tombstone too early.
     Planted {
         name: "deletion-dropped-early",
         file: "storage/src/compaction/pass.rs",

@@ -1,5 +1,39 @@
 //! Histories in which a majority is healthy, and the fault of another broker stays while the checks
-//! run. `docs/internals/testing.md` lists the faults and the checks.
+//! run.
+//!
+//! The faults and their kinds:
+//!
+//! * A link of 1 to 12.5 MB/s, with a queue of 20 to 100 ms: A follower has missed up to 50 MB of
+//!   up to 200 partitions. The same while a third broker is down. It needs snapshots. Replicas move
+//!   to it.
+//! * A disk that never answers: No client writes. Applications run. A client is revoked.
+//! * A bad sector in any segment: It cannot be read. It has a wrong bit. The same while a third
+//!   broker is down. A snapshot needs it. It is in the only replica, before records that the
+//!   journal has.
+//! * A cut: A broker reaches clients, but not the metadata leader.
+//!
+//! Probes use topics that are otherwise idle, and most probes are new clients with new principals.
+//! In some histories the usual applications run beside them.
+//!
+//! What is checked while the fault lasts:
+//!
+//! * L3: Publishes, subscriptions, reads, lookups and groups succeed within 15 s, also on a new
+//!   topic. Only the disk's threads call a hung disk.
+//! * L4: No probe gets a final error or misses a record.
+//! * L5: A replica that is behind gains 0.8 of its link. A replica with a bad sector is rebuilt
+//!   within 30 s after reading it, unless a third broker is down.
+//! * L6: A slow link carries at most 1.2 bytes for each stored one. With other faults, a broker is
+//!   sent at most three times a damaged partition, twice what clients send, and 20 kB/s. No Raft
+//!   group has more than 8 elections.
+//! * L7: When a broker or replica has been stuck for 30 s, no broker says `ok`. Each healthy one
+//!   has an alarm that names the broker, or shows it as `down`. For a hung disk it is
+//!   `disk_stalled`.
+//! * L8: A revoked client is refused 3 s after `limits.metadata_silence_ms_max`.
+//! * L9: The loss of acknowledged records gives readers an error, and raises an alarm.
+//!
+//! Beside applications, all that they send during a follower's absence counts as missed, so the
+//! limits of its link are less exact there. Then the fault ends, and the checks of every history
+//! follow.
 
 mod catch_up;
 mod elections;

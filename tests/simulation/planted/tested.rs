@@ -237,4 +237,24 @@ pub(crate) const TESTED: &[TestedBug] = &[
             wrong: "streams - streams / 8 * usize::from(!PLANTED)",
         },
     },
+    // A duplicate is acknowledged before its first copy is committed.
+    TestedBug {
+        test: "duplicate_of_an_uncommitted_batch_waits_for_its_commit",
+        bug: Planted {
+            name: "duplicate-acked-early",
+            file: "broker/src/partition/machine.rs",
+            right: "                if early {",
+            wrong: "                if early || PLANTED {",
+        },
+    },
+    // Uncommitted deduplication entries survive a lost leadership.
+    TestedBug {
+        test: "answers_match_the_model_on_random_histories",
+        bug: Planted {
+            name: "dedup-outlives-leadership",
+            file: "broker/src/partition/machine.rs",
+            right: "        if role != RaftRole::Leader || !ready {",
+            wrong: "        if (role != RaftRole::Leader || !ready) && !PLANTED {",
+        },
+    },
 ];
