@@ -6,13 +6,15 @@ on:
       job:
         required: true
         type: string
+      part:
+        type: string
 
 permissions:
   contents: read
 
 jobs:
   run:
-    name: ${{ inputs.job }}
+    name: ${{ inputs.job }} ${{ inputs.part }}
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     container:
@@ -29,12 +31,13 @@ jobs:
       - run: |
           rustup component add clippy rustfmt
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: bash .ci/run "$JOB"
+      - run: bash .ci/run "$JOB" "$PART"
         env:
           JOB: ${{ inputs.job }}
-      - if: failure()
+          PART: ${{ inputs.part }}
+      - if: failure() && inputs.part == 'fuzzing'
         uses: actions/upload-artifact@v4
         with:
-          name: fuzzing-inputs-${{ inputs.job }}
+          name: fuzzing-inputs
           path: tests/fuzz/artifacts
           if-no-files-found: ignore

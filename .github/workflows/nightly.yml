@@ -9,6 +9,11 @@ permissions:
 
 jobs:
   nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [seeds, long, power-cuts, fuzzing, hunt]
     uses: ./.github/workflows/job.yml
     with:
       job: nightly
+      part: ${{ matrix.part }}

@@ -53,11 +53,11 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
         },
     },
     Task {
-        name: "fuzz-lock",
-        about: "that tests/fuzz/Cargo.lock is up to date",
+        name: "fuzz",
+        about: "cargo check, on tests/fuzz with its lock file",
         action: || {
-            let arguments = "tree --quiet --locked --manifest-path tests/fuzz/Cargo.toml --depth 0";
-            task::run(&mut task::command("cargo", arguments))
+            let arguments = "check --locked --no-default-features --manifest-path tests/fuzz/Cargo.toml --target-dir";
+            task::run(task::command("cargo", arguments).arg(task::target_dir().join("fuzz")))
         },
     },
     Task {
@@ -81,7 +81,7 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
     },
     Task {
         name: "platforms",
-        about: "cargo check, for macOS and Windows",
+        about: "cargo check, for macOS and Windows, and without the feature `age`",
         action: crate::platforms::check,
     },
     Task {
@@ -114,6 +114,11 @@ const PYTHON_PROJECTS: [&str; 6] = [
 pub(crate) fn run(names: &[&str]) -> Result {
     let lints = match names {
         [] => LINTS.iter().collect(),
+        ["--except", names @ ..] => {
+            task::select(LINTS.iter(), names)?;
+            let others = LINTS.iter().filter(|lint| !names.contains(&lint.name));
+            others.collect()
+        }
         _ => task::select(LINTS.iter(), names)?,
     };
     for lint in lints {

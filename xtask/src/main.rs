@@ -32,7 +32,7 @@ cargo xtask generate [NAME...]
   Rewrites generated files. Without a name, all of these:
 {}  Only when named, because a change to them is a decision:
 {}
-cargo xtask lint [NAME...]
+cargo xtask lint [--except] [NAME...]
   Runs the linters of CI until one fails. Without a name, all of these:
 {}
 cargo xtask package NAME [DIR] [--target TRIPLE] [--profile dev|release|dist]
