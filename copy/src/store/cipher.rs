@@ -3,6 +3,25 @@
 //! A writer draws one key when it starts, and age encrypts that key for the recipients. Each block
 //! carries the result, so it needs no other file. An age file for each block would cost a key
 //! agreement for each, and a backup of `--follow` has very many small ones.
+//!
+//! ```text
+//! | AES-256-GCM ciphertext | tag: 16 | nonce: 12 | the key as an age file | its length: u32 LE |
+//! ```
+//!
+//! A [`Cipher`] seals if it has recipients, and opens if it has identities. A writer needs no
+//! private key, and then cannot read its own blocks. The public keys are enough to make a valid
+//! block, so the tag detects changes, but does not identify the writer.
+//!
+//! In format 3 the readable part of a file is the associated data of its block, so that a block
+//! cannot be moved to another file. Format 2 has none: version 0.4 reads and writes it that way.
+//!
+//! Invariants:
+//! * A key seals at most `BLOCKS_MAX` blocks. Nonces are random, and a repeated one would reveal
+//!   plaintext and allow forgeries.
+//! * A block is input: whatever its bytes are, opening it gives its content or an error.
+//!
+//! The bytes of a key are wiped once the cipher is set up. Copies that the compiler or age have
+//! made are out of reach.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,6 +29,7 @@ use std::sync::Arc;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use zeroize::Zeroizing;
 
 use crate::error::{Error, Result};
 use crate::store::keys::{self, AgeIdentity, AgeRecipient, needs_key};
@@ -19,6 +39,8 @@ const RECIPIENTS_MAX: usize = 16;
 /// How many keys of writers a reader remembers. Files are read in about the order of their writing.
 const REMEMBERED_MAX: usize = 256;
 const KEY_LEN: usize = 32;
+/// The bytes of the length at the end of a block.
+const LENGTH_LEN: usize = size_of::<u32>();
 /// Random nonces are safe for this many blocks of one key. Then the writer draws another key.
 const BLOCKS_MAX: u64 = 1 << 32;
 
@@ -49,8 +71,14 @@ struct Sealer {
     /// In the order of their labels, and each once.
     recipients: Vec<AgeRecipient>,
     labels: Vec<String>,
-    /// The current key, and how many blocks it has sealed.
-    current: Mutex<(Arc<WriterKey>, u64)>,
+    current: Mutex<CurrentKey>,
+}
+
+#[derive(Debug)]
+struct CurrentKey {
+    key: Arc<WriterKey>,
+    /// How many blocks it was handed out for.
+    blocks: u64,
 }
 
 #[derive(Debug)]
@@ -63,11 +91,13 @@ struct WriterKey {
 #[derive(Debug)]
 struct Opener {
     identities: Vec<AgeIdentity>,
+    /// Keys by their age files, which saves a key agreement for each block.
     remembered: Mutex<HashMap<Vec<u8>, Arc<LessSafeKey>>>,
 }
 
 impl Cipher {
     pub(super) fn encrypt_for(&mut self, mut recipients: Vec<AgeRecipient>) -> Result<()> {
+        // `check_writer` compares the lists, so the order on the command line must not matter.
         recipients.sort_by(|one, other| one.label.cmp(&other.label));
         recipients.dedup_by(|one, other| one.label == other.label);
         if !(1..=RECIPIENTS_MAX).contains(&recipients.len()) {
@@ -80,7 +110,10 @@ impl Cipher {
             ));
         }
         self.sealer = Some(Arc::new(Sealer {
-            current: Mutex::new((WriterKey::draw(&recipients)?, 0)),
+            current: Mutex::new(CurrentKey {
+                key: WriterKey::draw(&recipients)?,
+                blocks: 0,
+            }),
             labels: recipients.iter().map(|key| key.label.clone()).collect(),
             recipients,
         }));
@@ -176,7 +209,7 @@ impl Cipher {
         let sealer = sealer.next_key()?;
         let length =
             u32::try_from(sealer.wrapped.len()).map_err(|_| failed("its key is too long"))?;
-        block.reserve_exact(AES_256_GCM.tag_len() + NONCE_LEN + sealer.wrapped.len() + 4);
+        block.reserve_exact(AES_256_GCM.tag_len() + NONCE_LEN + sealer.wrapped.len() + LENGTH_LEN);
         let nonce: [u8; NONCE_LEN] = random()?;
         (sealer.key)
             .seal_in_place_append_tag(
@@ -185,6 +218,7 @@ impl Cipher {
                 &mut block,
             )
             .map_err(|_| failed("the cipher has failed"))?;
+        // The rest follows the ciphertext, so that the block is encrypted and decrypted in place.
         block.extend_from_slice(&nonce);
         block.extend_from_slice(&sealer.wrapped);
         block.extend_from_slice(&length.to_le_bytes());
@@ -208,10 +242,10 @@ impl Cipher {
 
 impl WriterKey {
     fn draw(recipients: &[AgeRecipient]) -> Result<Arc<Self>> {
-        let secret: [u8; KEY_LEN] = random()?;
+        let secret = Zeroizing::new(random::<KEY_LEN>()?);
         Ok(Arc::new(Self {
             key: key_of(&secret)?,
-            wrapped: keys::encrypt(&secret, recipients)?,
+            wrapped: keys::encrypt(secret.as_slice(), recipients)?,
         }))
     }
 }
@@ -220,11 +254,13 @@ impl Sealer {
     /// The key for one more block.
     fn next_key(&self) -> Result<Arc<WriterKey>> {
         let mut current = self.current.lock();
-        if current.1 == BLOCKS_MAX {
-            *current = (WriterKey::draw(&self.recipients)?, 0);
+        if current.blocks >= BLOCKS_MAX {
+            current.key = WriterKey::draw(&self.recipients)?;
+            current.blocks = 0;
         }
-        current.1 += 1;
-        Ok(Arc::clone(&current.0))
+        // Counted under the lock and before the use, because blocks are sealed in parallel.
+        current.blocks += 1;
+        Ok(Arc::clone(&current.key))
     }
 }
 
@@ -233,10 +269,13 @@ impl Opener {
         if let Some(key) = self.remembered.lock().get(wrapped) {
             return Ok(Arc::clone(key));
         }
+        // The lock is not held meanwhile. Two threads may decrypt the same key, with the same
+        // result.
         let secret = keys::decrypt(name, wrapped, &self.identities)?;
         let secret = secret.ok_or_else(|| undecryptable(name))?;
         let key = Arc::new(key_of(&secret)?);
         let mut remembered = self.remembered.lock();
+        // The store decides how many keys there are. One that is needed again is decrypted again.
         if remembered.len() >= REMEMBERED_MAX {
             remembered.clear();
         }
@@ -247,7 +286,7 @@ impl Opener {
 
 /// The length of the ciphertext with its tag, the nonce, and the encrypted key.
 fn parts(block: &[u8]) -> Option<(usize, Nonce, &[u8])> {
-    let (rest, length) = block.split_last_chunk::<4>()?;
+    let (rest, length) = block.split_last_chunk::<LENGTH_LEN>()?;
     let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
     let (rest, wrapped) = rest.split_at_checked(rest.len().checked_sub(length)?)?;
     let (ciphertext, nonce) = rest.split_last_chunk::<NONCE_LEN>()?;
@@ -362,7 +401,7 @@ mod tests {
     fn block_beyond_the_limit_of_a_key_gets_a_new_key() {
         let (recipient, identity) = generate(false);
         let writer = writer(&[&recipient]).unwrap();
-        writer.sealer.as_ref().unwrap().current.lock().1 = BLOCKS_MAX - 2;
+        writer.sealer.as_ref().unwrap().current.lock().blocks = BLOCKS_MAX - 2;
         let [one, last, next] = [(); 3].map(|()| {
             let block = writer.seal(b"record".to_vec(), b"place").unwrap();
             let opened = reader(&identity).open("f", block.clone().into(), b"place");

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use age::{DecryptError, Decryptor, Encryptor, pq, x25519};
 use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
+use zeroize::Zeroizing;
 
 use crate::error::Error;
 
@@ -120,12 +121,12 @@ pub(super) fn decrypt<const N: usize>(
     name: &str,
     wrapped: &[u8],
     identities: &[AgeIdentity],
-) -> Result<Option<[u8; N]>, Error> {
+) -> Result<Option<Zeroizing<[u8; N]>>, Error> {
     let keys = (identities.iter()).map(|identity| &*identity.key as &dyn age::Identity);
     match Decryptor::new_buffered(wrapped).and_then(|file| file.decrypt(keys)) {
         Ok(mut file) => {
-            let mut secret = [0; N];
-            Ok(file.read_exact(&mut secret).ok().map(|()| secret))
+            let mut secret = Zeroizing::new([0; N]);
+            Ok(file.read_exact(secret.as_mut_slice()).ok().map(|()| secret))
         }
         Err(DecryptError::NoMatchingKeys) => {
             Err(needs_key(format!("{name} is encrypted for another key")))

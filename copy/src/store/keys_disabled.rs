@@ -3,6 +3,8 @@
 
 use std::str::FromStr;
 
+use zeroize::Zeroizing;
+
 use crate::error::{Error, Result};
 
 const UNSUPPORTED: &str = "this build of quorate has no support for encrypted backups";
@@ -44,7 +46,7 @@ pub(super) fn decrypt<const N: usize>(
     _: &str,
     _: &[u8],
     _: &[AgeIdentity],
-) -> Result<Option<[u8; N]>> {
+) -> Result<Option<Zeroizing<[u8; N]>>> {
     Err(unsupported())
 }
 
