@@ -49,6 +49,18 @@ impl Error {
         }
     }
 
+    /// The error for a state that only a bug of this client can cause. The client runs inside
+    /// another program, so it panics only in debug builds.
+    #[cold]
+    #[track_caller]
+    pub(crate) fn defect(invariant: &str) -> Self {
+        let message = format!("an invariant of the client does not hold: {invariant}");
+        if cfg!(debug_assertions) {
+            unreachable!("{message}");
+        }
+        Self::new(ErrorCode::INTERNAL, message).with_help("report this defect of the client")
+    }
+
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(ErrorCode::INVALID_ARGUMENT, message)
     }

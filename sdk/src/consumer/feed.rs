@@ -1,8 +1,19 @@
 //! The task that follows one partition for a subscription: keeps a SUBSCRIBE stream, checks what it
 //! receives, and resumes after a lost stream.
 //!
-//! Invariant: offsets in the queue strictly increase. Missing records are queued as a gap in their
-//! place.
+//! The feed opens a stream, to the leader or to a follower in the client's zone, and reads it until
+//! a [`StreamEnd`]: it then ends, opens another one at once, or does so after a backoff.
+//! `progress.next` is unknown until a broker has resolved the start. Every later stream starts at
+//! that offset, so that a start such as "latest" is resolved only once. An end by time becomes an
+//! offset when a later record arrives, or when the time has come and the leader is asked.
+//!
+//! Invariants:
+//! * While a stream is open, `progress.next` is known and never falls; each frame is checked for
+//!   that. So offsets in the queue strictly increase. Only `on_truncated` can move a feed back,
+//!   when the log ends before its position.
+//! * Missing records are queued as a gap in their place, unless the filter has left them out.
+//! * Credit is a total of one stream, and is granted as the queue has room.
+//! * Unless the feed is cancelled, its last item is `Done` or `Failed`.
 
 mod source;
 mod stream_end;
@@ -38,6 +49,9 @@ use crate::topology::PartitionRef;
 
 /// The shortest and the longest time between two time marks.
 const MARK_INTERVALS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(50));
+
+/// Time marks in the time for which an ordered subscription waits, so that one may be late.
+const MARKS_PER_WAIT: u32 = 4;
 
 /// Follows one partition.
 #[derive(Debug)]
@@ -98,6 +112,8 @@ impl Feed {
                     let ended = self.run_stream(stream, source).await;
                     attempts.stream_ended(since, self.progress.received > 0);
                     match ended {
+                        // A follower's error says nothing about the partition, so another replica
+                        // is tried at once. Being too slow is the application's own matter.
                         StreamEnd::Interrupted(Rejected { error, .. })
                             if source == FeedSource::Follower
                                 && error.code() != ErrorCode::SLOW_CONSUMER =>
@@ -148,6 +164,7 @@ impl Feed {
             code if code.is_retryable() || self.core.pool.may_recover(error) => Ok(()),
             code if code.class() == ErrorClass::Local && code != ErrorCode::IDENTITY_FILES => {
                 match code {
+                    // If the client itself was closed, `run` ends the feed.
                     ErrorCode::CLOSED => Ok(()),
                     _ => Err(error.clone()),
                 }
@@ -168,6 +185,7 @@ impl Feed {
         };
         let to = match self.on_truncated {
             OnTruncated::Error => return Err(error.clone()),
+            // The position is beyond the log, so these records were not removed by retention.
             OnTruncated::SkipRemoved if from > end => return Err(error.clone()),
             OnTruncated::Earliest | OnTruncated::SkipRemoved => start,
             OnTruncated::Latest => end,
@@ -224,6 +242,7 @@ impl Feed {
                 // Records that are skipped do not show their time.
                 end = StartPosition::from(WireStart::Time(self.progress.until_us));
             }
+            // This stream is opened only for the offset in its acceptance.
             let mut stream = self.open_with(leader, end, 1).await?;
             self.progress.until = stream.accept.start;
             stream.receiver.stop();
@@ -290,6 +309,7 @@ impl Feed {
             },
             credit: Credit::new(credit),
         };
+        // The parameters are far below the limit of a blob, and a broker refuses an empty one.
         let params = params.to_blob().unwrap_or_default();
         self.core
             .stream_open(StreamType::SUBSCRIBE, self.topic_id, self.queue.id, params)
@@ -298,6 +318,7 @@ impl Feed {
     fn accepted(&mut self, accept: &StreamAccept, credit: u64) {
         self.progress.received = 0;
         self.progress.granted = credit;
+        // Only the first stream sets the end. Otherwise the tail would move with each new stream.
         if !std::mem::replace(&mut self.progress.accepted, true) {
             match Until::try_from(self.until) {
                 Ok(Until::Offset(offset)) => self.progress.until = offset,
@@ -323,6 +344,7 @@ impl Feed {
         let time_reached = core.clock.wall_reaches(self.progress.until_us);
         tokio::pin!(moved, time_reached);
         let mut audience = queue.signals.audience.subscribe();
+        // The broker assumes one subscriber until it is told otherwise.
         if *audience.borrow() != 1 {
             audience.mark_changed();
         }
@@ -380,7 +402,8 @@ impl Feed {
     /// needs them.
     async fn send_options(&mut self, stream: &mut Stream) -> Result<()> {
         if !self.marks_within.is_zero() {
-            let every = (self.marks_within / 4).clamp(MARK_INTERVALS.0, MARK_INTERVALS.1);
+            let every =
+                (self.marks_within / MARKS_PER_WAIT).clamp(MARK_INTERVALS.0, MARK_INTERVALS.1);
             let every_ms = millis_u32(every);
             stream.sender.send_optional(&MarkTimes { every_ms }).await?;
         }
@@ -408,7 +431,18 @@ impl Feed {
         })
     }
 
+    /// Takes a frame, and ends the feed if records could be delivered twice after it.
     fn take(&mut self, frame: Frame, broker: &Arc<str>) -> Result<(), StreamEnd> {
+        let before = self.progress.next;
+        self.take_frame(frame, broker)?;
+        if before.is_none() || self.progress.next < before {
+            let defect = Error::defect("the position of an open feed is known and never falls");
+            return Err(StreamEnd::Final(QueueItem::Failed(defect)));
+        }
+        Ok(())
+    }
+
+    fn take_frame(&mut self, frame: Frame, broker: &Arc<str>) -> Result<(), StreamEnd> {
         match frame.header.kind {
             Kind::RECORDS => self.take_records(frame.body, broker),
             Kind::PROGRESS => {
@@ -478,9 +512,11 @@ impl Feed {
     /// Queues a batch. Returns whether the end is reached.
     fn take_batch(&mut self, batch: RecordBatch, broker: &Arc<str>) -> bool {
         let next = self.progress.next.unwrap_or_else(|| batch.base_offset());
+        // A broker sends whole stored batches, so one can begin before the position.
         if batch.attributes().control || batch.next_offset() <= next {
             return false;
         }
+        // Append times never fall within a partition, so all later batches are beyond the end too.
         if batch.append_time().micros() >= self.progress.until_us {
             self.progress.until = next;
             return true;

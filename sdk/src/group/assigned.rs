@@ -346,6 +346,14 @@ impl Assigned {
         }
     }
 
+    /// Ends the member with an internal error if an invariant of its state does not hold.
+    pub(super) fn check(&self) {
+        let checked = self.state.lock().check();
+        if let Err(defect) = checked {
+            self.fail(defect);
+        }
+    }
+
     /// Whether the member must rejoin to get back the partitions that it has given up.
     pub(super) fn take_expired(&self, broker: BrokerId) -> bool {
         let mut state = self.state.lock();

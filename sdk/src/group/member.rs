@@ -1,4 +1,21 @@
 //! The stream of a member with one broker: joins, sends heartbeats, and settles records.
+//!
+//! | state | ends when | next |
+//! |---|---|---|
+//! | connecting | the broker accepts the stream | joining |
+//! | joining: `joined_at` is set | `GroupJoined` arrives | joined |
+//! | joined | the application leaves | leaving |
+//! | leaving | all answers are stored, or after `LEAVE_TIME_MAX` | the task ends |
+//!
+//! An error before the member leaves suspends this broker's partitions, and leads to connecting
+//! after a backoff. A final error ends the whole member. What must survive a stream is in
+//! [`Assigned`]; a [`Schedule`] belongs to one stream.
+//!
+//! Invariants:
+//! * A session counts from when the join or the ping was *sent*. The broker counts from when it
+//!   arrived, so the member gives a partition up before the broker assigns it to another.
+//! * A stream that is to be opened again is reset, because finishing it means leaving the group.
+//! * The shared state passes its own check at each heartbeat, or the member ends.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -22,6 +39,8 @@ use crate::group::assigned::Assigned;
 use crate::random::random;
 use crate::retry::Retry;
 
+/// Heartbeats in one session timeout. Several can go unanswered before the session ends.
+const PINGS_PER_SESSION: u32 = 6;
 /// How long releasing the partitions may take when the member leaves.
 const LEAVE_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -74,6 +93,7 @@ struct Schedule {
     joined_at: Option<Duration>,
     /// When the unanswered ping was sent.
     pinged: Option<Duration>,
+    /// The number of the last ping.
     nonce: u64,
     /// The term of the next Assign frame.
     term: Term,
@@ -122,6 +142,8 @@ impl MemberStream {
                 StreamEnd::Left => return,
                 StreamEnd::Failed(error) => error,
             };
+            // The settings matched when the member first joined, so the group was changed since.
+            // The member tries once more, expecting only the settings that cannot change.
             let was_changed = error.code() == ErrorCode::ALREADY_EXISTS && *self.decided.borrow();
             if was_changed && take(&mut self.expects_all) {
                 continue;
@@ -181,6 +203,7 @@ impl MemberStream {
             session_ms: millis_u32(self.assigned.options.session_timeout),
             stays: self.identity.stays,
         };
+        // The parameters are far below the limit of a blob, and a broker refuses an empty one.
         let params = params.to_blob().unwrap_or_default();
         core.stream_open(
             StreamType::GROUP,
@@ -206,9 +229,10 @@ impl MemberStream {
         self.assigned
             .connect(self.broker, stream.knows_failing_jobs, stream.rtt);
         let mut work = self.assigned.work_for(self.broker);
+        // Answers and the demand may be left from the stream before.
         work.mark_changed();
         let mut schedule = Schedule {
-            ping_at: began + options.session_timeout / 6,
+            ping_at: began + options.session_timeout / PINGS_PER_SESSION,
             flush_at: None,
             joined_at: Some(began),
             pinged: None,
@@ -249,6 +273,7 @@ impl MemberStream {
         if schedule.expire_at.is_some_and(|at| at <= now) {
             schedule.expire_at = self.assigned.expire_handlers();
         }
+        // Without records from this broker, the check runs with each heartbeat.
         let is_watched = schedule.watch_at.unwrap_or(schedule.ping_at) <= now;
         if is_watched {
             schedule.watch_at = self.assigned.check_in_flight(self.broker);
@@ -261,12 +286,15 @@ impl MemberStream {
             self.flush(stream, schedule, false).await?;
         }
         if schedule.ping_at <= now {
+            self.assigned.check();
             self.assigned.expire();
+            // The broker may still count these partitions as assigned. It assigns them again only
+            // on a new stream.
             if self.assigned.take_expired(self.broker) {
                 let message = "the program was stopped for longer than the session time";
                 return Err(Error::new(ErrorCode::SESSION_EXPIRED, message));
             }
-            schedule.ping_at = now + self.assigned.options.session_timeout / 6;
+            schedule.ping_at = now + self.assigned.options.session_timeout / PINGS_PER_SESSION;
             schedule.nonce += 1;
             schedule.pinged = Some(now);
             let nonce = schedule.nonce;
@@ -312,6 +340,7 @@ impl MemberStream {
         if let Some(running) = self.assigned.announcement(self.broker) {
             stream.sender.send(&running).await?;
         }
+        // A wider demand comes last, and a Fetch carries its own.
         let Some(fetch) = self.assigned.take_fetch(self.broker, stream.knows_fetch) else {
             return send_demand(stream, demand).await;
         };
@@ -343,6 +372,7 @@ impl MemberStream {
             Kind::GROUP_JOINED => self.take_settings(&frame.decode()?, schedule)?,
             Kind::PONG => {
                 let Pong { nonce } = frame.decode()?;
+                // The answer to an older ping must not confirm the time of the newest.
                 if nonce == schedule.nonce
                     && let Some(sent) = schedule.pinged.take()
                 {
@@ -378,6 +408,7 @@ impl MemberStream {
                 .report_quota(QuotaLimit::Deliver, &frame.decode()?),
             Kind::LEND => schedule.lend = Some(frame.decode()?),
             Kind::RECORDS => {
+                // Records that no Lend frame has announced are not leased to this member.
                 if let Some(lend) = schedule.lend.take() {
                     let (broker, name) = (self.broker, &schedule.broker_name);
                     let suspects = take(&mut schedule.suspects);
@@ -425,10 +456,14 @@ impl MemberStream {
     /// Commits the answers, releases the partitions, and ends the stream.
     async fn leave(&self, stream: &mut Stream, schedule: &mut Schedule) -> Result<()> {
         let is_aborted = self.assigned.is_aborted();
+        // After a crash nothing is released, so that the broker treats the records in flight as
+        // suspects. A named member keeps its partitions for its next process.
         let release = !is_aborted && (!self.identity.stays || self.leave.is_cancelled());
         // A dead letter may still be on its way.
         let mut work = self.assigned.work_for(self.broker);
         let finishing = async {
+            // The end of the stream alone would say neither that the application has crashed, nor
+            // that a named member does not return.
             if is_aborted || (release && self.identity.stays) {
                 let code = if is_aborted {
                     ErrorCode::SESSION_EXPIRED

@@ -1,4 +1,19 @@
 //! The state of a member's partitions and broker sessions. No I/O, no clock.
+//!
+//! The application and the member's stream to each broker share it under one lock. A partition is
+//!
+//! | state | until when it may be used | next |
+//! |---|---|---|
+//! | confirmed | its broker's session, which each heartbeat extends | suspended or lost |
+//! | suspended: its stream or its leader is gone | fixed in `suspended_until` | confirmed, if a leader assigns the same generation; or lost |
+//! | lost: not in `partitions` | | assigned again, with a new `period` |
+//!
+//! Invariants; [`AssignedState::check`] verifies the last three at each heartbeat:
+//! * No record is delivered after that time, because another member may have the partition then.
+//! * An answer counts only in the `period` in which its record was delivered.
+//! * The broker of each partition has a session. Sessions are never removed.
+//! * A member that has failed has no partitions.
+//! * A batch asks for records only while the application has an [`Interest`] in them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,13 +51,10 @@ pub(super) struct AssignedState {
     /// How fast it takes records while many are in flight.
     pub(super) collecting: RateMeter,
     pub(super) batch: BatchFetch,
-    /// Whether the application waits for a record of a work queue.
-    pub(super) starving: bool,
+    pub(super) interest: Interest,
     /// Since when records have been ready for an application that has not polled again.
     pub(super) offered: Option<Duration>,
-    /// Whether the application has stopped waiting.
-    pub(super) is_standby: bool,
-    /// Whether it waits for a record that has not failed.
+    /// Whether the application last waited for a record that has not failed.
     pub(super) wants_untried: bool,
     pub(super) guard: CrashGuard,
     /// None unless the application reads notices.
@@ -54,6 +66,7 @@ pub(super) struct AssignedState {
     pub(super) in_flight: usize,
     /// The partition whose turn it is, and how many records it has had.
     pub(super) turn: Option<(PartitionKey, u32)>,
+    /// The number of the last request to any broker.
     pub(super) last_request: u64,
     /// Counts new assignments of partitions.
     pub(super) periods: u64,
@@ -62,12 +75,24 @@ pub(super) struct AssignedState {
     pub(super) leader_lost: Arc<Notify>,
 }
 
+/// Whether the application waits for a record of a work queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Interest {
+    /// It has not asked, or has got what it asked for.
+    None,
+    /// It has asked, and got nothing yet.
+    Waiting,
+    /// It has asked, but does not poll now. It gets only records that no other member wants.
+    Idle,
+}
+
 /// Whether the member has stopped.
 #[derive(Debug)]
 pub(super) enum Ending {
     No,
     /// The error was not returned to the application yet.
     Failed(Error),
+    /// The application has ended the member, or has got this error.
     Ended(Option<Error>),
 }
 
@@ -87,9 +112,8 @@ impl AssignedState {
             rate: RateMeter::default(),
             collecting: RateMeter::default(),
             batch: BatchFetch::default(),
-            starving: false,
+            interest: Interest::None,
             offered: None,
-            is_standby: false,
             wants_untried: false,
             guard: CrashGuard::default(),
             notices: None,
@@ -102,6 +126,22 @@ impl AssignedState {
             ending: Ending::No,
             leader_lost: Arc::default(),
         }
+    }
+
+    /// Whether the application has asked for a record of a work queue, and has not got one.
+    pub(super) fn is_starving(&self) -> bool {
+        self.interest != Interest::None
+    }
+
+    pub(super) fn check(&self) -> Result<()> {
+        let has_session = |owned: &OwnedPartition| self.brokers.contains_key(&owned.broker);
+        if !self.partitions.values().all(has_session) {
+            return Err(Error::defect("the broker of a partition has a session"));
+        }
+        if matches!(self.ending, Ending::Failed(_)) && !self.partitions.is_empty() {
+            return Err(Error::defect("a member that has failed has no partitions"));
+        }
+        self.check_interest()
     }
 
     /// Rejects an assignment from a stale leader. The member would get records that the newer
@@ -226,6 +266,8 @@ impl AssignedState {
             return NextDelivery::Wait(None);
         };
         let session = self.brokers.get(&owned.broker);
+        // The partition is only removed at the next heartbeat, and another member may have it
+        // already.
         if owned.valid_until(session) <= now {
             return NextDelivery::Wait(None);
         }
@@ -356,6 +398,8 @@ impl AssignedState {
             if owned.suspended_until.is_none() {
                 self.leader_lost.notify_one();
             }
+            // The time is fixed now: later heartbeats with this broker say nothing about the
+            // partition.
             let until = owned.valid_until(self.brokers.get(&owned.broker));
             owned.suspended_until = Some(until);
             owned.progress.suspend();
@@ -366,8 +410,10 @@ impl AssignedState {
         let Some(owned) = self.partitions.remove(&key) else {
             return;
         };
+        // Answers for these records will be ignored, so they must not take the place of others.
         self.in_flight = self.in_flight.saturating_sub(owned.progress.delivered());
         self.guard.forget(key);
+        // An application that was never told of the partition is not told of its loss.
         if let Some(notices) = self.notices.as_mut().filter(|_| owned.is_noticed) {
             notices.push(key, &owned.topic, PartitionChange::Lost);
         }

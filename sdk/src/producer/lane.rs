@@ -1,5 +1,18 @@
 //! One partition of a producer: the queue that callers fill, and the window that the sender works
 //! on.
+//!
+//! A batch is in the queue until it gets its sequence, and then in the window until the broker has
+//! answered it or the lane gives it up. A lane is open, then closed (it refuses new messages, and
+//! still sends the accepted ones), and then finished: its queue and its window are empty.
+//!
+//! Invariants:
+//! * Each accepted message gets one result. A batch that expires in the window has its result at
+//!   once, but stays there; `SentBatch::settled` keeps it from being counted again.
+//! * The memory of a batch returns to the budget once, when the lane no longer has its bytes.
+//! * A batch that may be in the log fails with the outcome `Unknown`.
+//! * Nothing is sent from a window that fails its check: the lane fails all messages and ends.
+//! * `window` is locked before `queue`, and neither is held while a batch is settled, because that
+//!   can call the application.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -161,6 +174,13 @@ impl Lane {
     /// What the sender has to do next on an open stream.
     pub(super) fn next_step(&self, now: Duration) -> NextStep {
         let mut window = self.window.lock();
+        if let Err(defect) = window.check() {
+            drop(window);
+            self.give_up(&defect);
+            return NextStep::Done;
+        }
+        // The order matters: the broker discards batches until the rewind, and refuses a new batch
+        // that comes before those which are sent again.
         if now < window.paused_until() {
             return NextStep::Wait(Some(window.paused_until()));
         }
@@ -174,6 +194,7 @@ impl Lane {
                 condition: window.expected_by_last(),
             };
         }
+        // While the window is full, messages stay in the queue, where their batch can still grow.
         let next = if window.can_send_new() {
             self.queue.lock().next(now, window.is_idle())
         } else {
@@ -253,6 +274,7 @@ impl Lane {
     /// How many accepted messages have no result yet.
     pub(super) fn in_flight(&self) -> u64 {
         let accepted = self.queue.lock().accepted();
+        // The two are not read at the same instant, so later messages may have a result already.
         accepted.saturating_sub(self.destination.answered())
     }
 
@@ -267,6 +289,7 @@ impl Lane {
         for (sent, base_offset) in answered {
             self.context.budget.give_back(sent.reserved);
             let counters = &self.context.core.counters;
+            // A batch that has expired was counted as failed, and that result stands.
             if !sent.settled {
                 counters.messages_acked.add(u64::from(sent.count));
                 self.counts.lock().acked += u64::from(sent.count);
@@ -289,6 +312,7 @@ impl Lane {
 
     /// Level `none`: batches that the transport has taken are settled.
     pub(super) fn sent_without_ack(&self) {
+        // They stay in the window until the broker's ack, for which `received` waits.
         let sent = self.window.lock().expire(Duration::MAX);
         for (state, count) in sent {
             state.settle(Settled::Sent);
@@ -326,6 +350,7 @@ impl Lane {
             Error::new(ErrorCode::TIMEOUT, message)
                 .because(core.obstacle(self.partition_ref(), last_failure))
         };
+        // Refused batches come first: the next step would report their outcome as unknown.
         let refused = self.window.lock().take_refused(now);
         for (sent, with) in refused {
             self.settle_without_ack(&sent, with);
@@ -364,6 +389,7 @@ impl Lane {
             Settled::Failed(error) => {
                 self.fail(&sent.state, sent.count, &error.at(&self.destination))
             }
+            // The log already had the ids of all its records.
             settled => {
                 let counters = &self.context.core.counters;
                 counters.messages_acked.add(u64::from(sent.count));
@@ -476,6 +502,8 @@ impl Lane {
     }
 
     fn note_answered(&self) {
+        // Both locks are held, so that a batch on its way from the queue to the window is not
+        // missed.
         let window = self.window.lock();
         let queue = self.queue.lock();
         let oldest = window.oldest_number().or_else(|| queue.oldest_number());

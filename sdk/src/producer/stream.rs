@@ -15,7 +15,6 @@ use crate::error::{Error, Result};
 use crate::level::AckLevel;
 use crate::producer::lane::{Lane, NextStep};
 use crate::producer::window::NackEffect;
-use crate::retry::RETRY_MIN;
 
 /// How long to wait for answers of a leader that was replaced.
 const LATE_ACKS_WAIT: Duration = Duration::from_millis(20);
@@ -192,7 +191,7 @@ impl AnswerReader<'_> {
 /// Handles a refusal. Returns an error if the stream ends.
 fn take_nack(lane: &Lane, nack: &Nack) -> Option<Rejected> {
     let now = lane.context.core.clock.monotonic();
-    let effect = lane.window.lock().nack(nack, now, RETRY_MIN);
+    let effect = lane.window.lock().nack(nack, now);
     match effect {
         NackEffect::Continue(answered) => {
             for (sent, with) in answered {

@@ -1,14 +1,34 @@
-//! The batches of one partition that were sent and are not answered, in order.
+//! The batches of one partition that were sent and are not answered, in order. No I/O, no clock.
 //!
-//! Pure. Invariant: sequences are contiguous. A batch is sent again with the same bytes, unless the
-//! broker said that neither it nor any later batch was written.
+//! ```text
+//!  0                              cursor                    batches.len()
+//!  | sent on the current stream   | to be sent again        | a new batch begins at `next`
+//! ```
+//!
+//! An ack removes batches from the front. A new stream moves the cursor to 0, and a refusal moves
+//! it to the refused batch.
+//!
+//! What is known about a batch decides what may be done with it:
+//!
+//! | `maybe_applied` | `maybe_applied_before` | the batch |
+//! |---|---|---|
+//! | true | false | may be in the log; a refusal of this attempt proves that it is not |
+//! | true | true | may be in the log even if this attempt is refused |
+//! | false | | is not in the log: every attempt was refused |
+//!
+//! Invariants; [`Window::check`] verifies the first two before anything is sent:
+//! * Sequences are contiguous, and the last batch ends at `next`. The partition refuses a gap. Only
+//!   between [`Window::take_doubtful`] and [`Window::renew`] are there gaps, and no stream is open.
+//! * There are at most [`BATCHES_IN_FLIGHT_MAX`] batches, all of which the partition can recognise.
+//! * A batch is sent again with the same bytes, unless the broker has said that neither it nor any
+//!   later batch was written, or that it has lost them. Otherwise it could be stored twice.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::internal::BATCHES_IN_FLIGHT_MAX;
+use quorate_protocol::internal::{BATCHES_IN_FLIGHT_MAX, Backoff};
 use quorate_protocol::{
     Ack, BatchIdentity, Credit, ErrorClass, ErrorCode, Nack, Offset, PUBLISH_HEADER_LEN,
     ProducerEpoch, ProducerGranted, ProducerId, Sequence,
@@ -19,9 +39,10 @@ use crate::level::AckLevel;
 use crate::message::Condition;
 use crate::producer::batch_state::{BatchState, Settled};
 use crate::producer::rebuild::rebuild;
+use crate::retry::RETRY_MIN;
 
-/// After this many refusals in a row, the wait does not double any more.
-const REFUSALS_DOUBLED_MAX: u32 = 6;
+/// The longest pause after a refusal that names no time, reached at the seventh in a row.
+const PAUSE_MAX: Duration = RETRY_MIN.saturating_mul(64);
 /// The credit that a frame costs besides its batch.
 const FRAME_OVERHEAD: u64 = PUBLISH_HEADER_LEN as u64;
 
@@ -32,8 +53,10 @@ pub(super) struct SentBatch {
     pub(super) count: u32,
     pub(super) bytes: Bytes,
     pub(super) state: Arc<BatchState>,
+    /// Its bytes in the producer's budget, which are returned when it leaves the window.
     pub(super) reserved: usize,
     pub(super) deadline: Duration,
+    /// Its place among the batches of the lane. Unlike `base`, it never changes.
     pub(super) number: u64,
     /// The precondition of its message.
     pub(super) condition: Option<Condition>,
@@ -56,6 +79,57 @@ impl SentBatch {
         let next = self.base.checked_add(u64::from(self.count));
         next.unwrap_or(Sequence::new(u64::MAX))
     }
+
+    /// Gives the same records another identity. The checksum covers it, so the batch is rebuilt.
+    fn set_identity(&mut self, identity: BatchIdentity) -> Result<()> {
+        let rebuilt = rebuild(&self.bytes, identity, &[])?;
+        (self.bytes, self.count) = rebuilt.ok_or_else(|| Error::defect("a batch has records"))?;
+        self.base = identity.base_sequence;
+        Ok(())
+    }
+
+    /// The result of this batch after it was refused; `None` if it is to be sent again. An error
+    /// ends the stream.
+    fn take_refusal(&mut self, error: &Error) -> Result<Option<Settled>> {
+        let code = error.code();
+        // Damage on the way does not recur, but damage in this process's memory does.
+        let first_damage = code == ErrorCode::CORRUPT_BATCH && !self.damaged;
+        self.damaged |= first_damage;
+        let again = first_damage || (code.is_retryable() && code != ErrorCode::CORRUPT_BATCH);
+        if again || (self.maybe_applied && code.is_retryable()) {
+            Ok(None)
+        } else if self.maybe_applied && code != ErrorCode::PRECONDITION_FAILED {
+            // The broker may have used its sequence, so no other batch can have that sequence, and
+            // this one will never be accepted. An expected offset is compared only after the broker
+            // has found that the batch is not in its log.
+            Err(error.clone())
+        } else {
+            Ok(Some(Settled::Failed(error.clone())))
+        }
+    }
+
+    /// Removes the records whose ids the log already has, so that only the others are sent again.
+    /// Returns the result of the batch if none is left.
+    fn drop_known(
+        &mut self,
+        nack: &Nack,
+        identity: BatchIdentity,
+        committed: AckLevel,
+    ) -> Result<Option<Settled>> {
+        // The list comes from the broker, so neither its order nor its range is relied on.
+        let mut known = nack.duplicates.to_vec();
+        known.sort_unstable();
+        known.retain(|(index, _)| *index < self.count);
+        let indexes: Vec<u32> = known.iter().map(|(index, _)| *index).collect();
+        let rebuilt = rebuild(&self.bytes, identity, &indexes)?;
+        self.state.remove_known(&known, committed);
+        let Some((bytes, count)) = rebuilt else {
+            return Ok(Some(Settled::Known));
+        };
+        self.bytes = bytes;
+        self.count = count;
+        Ok(None)
+    }
 }
 
 /// The batches in flight of one producer in one partition.
@@ -69,12 +143,14 @@ pub(super) struct Window {
     batches: VecDeque<SentBatch>,
     /// Index of the first batch that was not sent on the current stream.
     cursor: usize,
+    /// The credit of the current stream, and how much of it is used: totals in bytes.
     granted: u64,
     used: u64,
+    /// After a refusal the broker discards batches until it gets this sequence in a REWIND frame.
     rewind: Option<Sequence>,
     paused_until: Duration,
-    /// Refusals since the last ack.
-    refusals: u32,
+    /// The pauses after the refusals since the last ack.
+    backoff: Backoff,
     /// The last refusal on this stream, until an ack comes.
     refusal: Option<Error>,
     /// Counts acks.
@@ -106,7 +182,7 @@ impl Window {
             used: 0,
             rewind: None,
             paused_until: Duration::ZERO,
-            refusals: 0,
+            backoff: Backoff::new(RETRY_MIN, PAUSE_MAX),
             refusal: None,
             answers: 0,
         }
@@ -167,28 +243,40 @@ impl Window {
     /// log.
     pub(super) fn renew(&mut self, producer: ProducerGranted) -> Result<()> {
         self.producer = producer;
-        let mut next = Sequence::ZERO;
-        for index in 0..self.batches.len() {
-            let identity = self.identity(next);
-            let Some(batch) = self.batches.get_mut(index) else {
-                break;
-            };
-            if let Some((bytes, count)) = rebuild(&batch.bytes, identity, &[])? {
-                batch.bytes = bytes;
-                batch.count = count;
-            }
-            batch.base = next;
+        let mut identity = self.identity(Sequence::ZERO);
+        for batch in &mut self.batches {
+            batch.set_identity(identity)?;
             batch.maybe_applied = false;
             batch.maybe_applied_before = false;
-            next = batch.next();
+            identity.base_sequence = batch.next();
         }
-        self.next = next;
+        self.next = identity.base_sequence;
+        Ok(())
+    }
+
+    /// Checks the invariants for what can be sent next: the last batch that was sent, and all after
+    /// it. Unless batches are being sent again, that is one batch.
+    pub(super) fn check(&self) -> Result<()> {
+        let len = self.batches.len();
+        if self.cursor > len || len > BATCHES_IN_FLIGHT_MAX {
+            return Err(Error::defect(
+                "the cursor is within a window of limited size",
+            ));
+        }
+        let mut next = self.next;
+        for batch in self.batches.range(self.cursor.saturating_sub(1)..).rev() {
+            if batch.next() != next {
+                return Err(Error::defect("the sequences in flight are contiguous"));
+            }
+            next = batch.base;
+        }
         Ok(())
     }
 
     /// Prepares a new stream: all batches in flight are sent again, before any new one.
     pub(super) fn reopen(&mut self, credit: Credit) {
         for batch in &mut self.batches {
+            // No answer to the attempts on the old stream will come.
             batch.maybe_applied_before = batch.maybe_applied;
         }
         self.cursor = 0;
@@ -223,6 +311,8 @@ impl Window {
 
     /// Whether the credit allows another batch.
     fn has_credit(&self) -> bool {
+        // Any credit allows a whole batch, or one that is larger than the credit would never be
+        // sent.
         self.used < self.granted
     }
 
@@ -273,7 +363,7 @@ impl Window {
             .base_sequence
             .checked_add(u64::from(ack.count))
             .unwrap_or(Sequence::new(u64::MAX));
-        self.refusals = 0;
+        self.backoff.reset();
         self.refusal = None;
         self.answers += 1;
         let mut answered = Vec::new();
@@ -284,6 +374,7 @@ impl Window {
             let distance = front.base.distance_from(ack.base_sequence);
             let offset = ack.base_offset.and_then(|base| base.checked_add(distance));
             if let Some(front) = self.batches.pop_front() {
+                // A faulty broker can acknowledge a batch that this stream has not sent.
                 self.cursor = self.cursor.saturating_sub(1);
                 answered.push((front, offset));
             }
@@ -302,9 +393,11 @@ impl Window {
     }
 
     /// Handles the refusal of all batches from a sequence on.
-    pub(super) fn nack(&mut self, nack: &Nack, now: Duration, wait: Duration) -> NackEffect {
+    pub(super) fn nack(&mut self, nack: &Nack, now: Duration) -> NackEffect {
         let error = nack_error(nack);
         for batch in &mut self.batches {
+            // Only from `unproposed_sequence` on is this attempt known not to be written. The
+            // batches before it can still be committed.
             if batch.base >= nack.unproposed_sequence {
                 batch.maybe_applied = batch.maybe_applied_before;
                 batch.refused = Some(error.clone());
@@ -312,30 +405,42 @@ impl Window {
                 batch.maybe_applied_before = true;
             }
         }
+        // The broker ends the stream after the same codes: `ends_stream` in its session.
         let stays = match nack.code.class() {
             ErrorClass::Reroute | ErrorClass::Auth => false,
             ErrorClass::Fenced => nack.code == ErrorCode::PARTIAL_DUPLICATE,
             _ => true,
         };
-        let at = self
-            .batches
-            .iter()
-            .position(|batch| batch.base == nack.from_sequence);
-        let Some(at) = at.filter(|_| stays) else {
+        let identity = self.identity(nack.from_sequence);
+        let mut batches = self.batches.iter_mut().enumerate();
+        let found = batches.find(|(_, batch)| batch.base == nack.from_sequence);
+        let Some((at, batch)) = found.filter(|_| stays) else {
+            // The refused batches count as unsent, so that they can expire as not applied while
+            // there is no stream.
             let first = nack.unproposed_sequence;
             let refused = self.batches.partition_point(|batch| batch.base < first);
             self.cursor = self.cursor.min(refused);
             return NackEffect::End(error);
         };
         self.refusal = Some(error.clone());
-        let settled = self.amend(at, nack, &error);
+        let result = if nack.code == ErrorCode::PARTIAL_DUPLICATE {
+            batch.drop_known(nack, identity, self.committed)
+        } else {
+            batch.take_refusal(&error)
+        };
+        let next = batch.next();
+        let settled = result.and_then(|result| match result {
+            Some(with) => self.remove(at, nack.from_sequence, with),
+            // The batch may have fewer records now.
+            None => self.renumber(at + 1, next).map(|()| Vec::new()),
+        });
         self.cursor = at;
         self.rewind = Some(nack.from_sequence);
         match settled {
             Ok(answered) => {
+                // If the cause was removed from the window, there is nothing to wait for.
                 if nack.code != ErrorCode::PARTIAL_DUPLICATE && answered.is_empty() {
-                    let wait = wait * (1 << self.refusals.min(REFUSALS_DOUBLED_MAX));
-                    self.refusals += 1;
+                    let wait = self.backoff.next_wait();
                     self.paused_until = now + error.retry_after().unwrap_or(wait);
                 }
                 NackEffect::Continue(answered)
@@ -344,77 +449,25 @@ impl Window {
         }
     }
 
-    /// Removes the refused batch if it must not be sent again.
-    fn amend(&mut self, at: usize, nack: &Nack, error: &Error) -> Result<Vec<SettledBatch>> {
-        if nack.code == ErrorCode::PARTIAL_DUPLICATE {
-            return self.drop_known(at, nack);
-        }
-        let Some(batch) = self.batches.get_mut(at) else {
-            return Ok(Vec::new());
-        };
-        let first_damage = nack.code == ErrorCode::CORRUPT_BATCH && !batch.damaged;
-        batch.damaged |= first_damage;
-        let again =
-            first_damage || (nack.code.is_retryable() && nack.code != ErrorCode::CORRUPT_BATCH);
-        if again || (batch.maybe_applied && nack.code.is_retryable()) {
-            Ok(Vec::new())
-        } else if batch.maybe_applied && nack.code != ErrorCode::PRECONDITION_FAILED {
-            // The broker may have used its sequence, so no other batch can have that sequence, and
-            // this one will never be accepted. An expected offset is compared only after the broker
-            // has found that the batch is not in its log.
-            Err(error.clone())
-        } else {
-            self.remove(at, nack.from_sequence, Settled::Failed(error.clone()))
-        }
-    }
-
-    /// Removes one batch. The later batches move up to its sequence.
-    fn remove(&mut self, at: usize, next: Sequence, with: Settled) -> Result<Vec<SettledBatch>> {
+    /// Removes the batch at index `at`, whose sequence is `base`. The later batches move up.
+    fn remove(&mut self, at: usize, base: Sequence, with: Settled) -> Result<Vec<SettledBatch>> {
+        // This comes first, so that after an error the batch is still here to get a result.
+        self.renumber(at + 1, base)?;
         let removed = self.batches.remove(at);
-        self.renumber(at, next)?;
-        Ok(removed.map(|sent| (sent, with)).into_iter().collect())
-    }
-
-    /// Removes the records that the log already has, so that only the others are sent again.
-    fn drop_known(&mut self, at: usize, nack: &Nack) -> Result<Vec<SettledBatch>> {
-        let identity = self.identity(nack.from_sequence);
-        let committed = self.committed;
-        let Some(batch) = self.batches.get_mut(at) else {
-            return Ok(Vec::new());
-        };
-        let mut known = nack.duplicates.to_vec();
-        known.sort_unstable();
-        known.retain(|(index, _)| *index < batch.count);
-        let indexes: Vec<u32> = known.iter().map(|(index, _)| *index).collect();
-        let rebuilt = rebuild(&batch.bytes, identity, &indexes)?;
-        batch.state.remove_known(&known, committed);
-        let Some((bytes, count)) = rebuilt else {
-            return self.remove(at, nack.from_sequence, Settled::Known);
-        };
-        batch.bytes = bytes;
-        batch.count = count;
-        let next = batch.next();
-        self.renumber(at + 1, next)?;
-        Ok(Vec::new())
+        let removed = removed.ok_or_else(|| Error::defect("a refused batch is in the window"))?;
+        Ok(vec![(removed, with)])
     }
 
     /// Renumbers the batches from index `at` on, starting with sequence `next`.
-    fn renumber(&mut self, at: usize, mut next: Sequence) -> Result<()> {
-        for index in at..self.batches.len() {
-            let identity = self.identity(next);
-            let Some(batch) = self.batches.get_mut(index) else {
-                break;
-            };
-            if batch.base != next {
-                if let Some((bytes, count)) = rebuild(&batch.bytes, identity, &[])? {
-                    batch.bytes = bytes;
-                    batch.count = count;
-                }
-                batch.base = next;
+    fn renumber(&mut self, at: usize, next: Sequence) -> Result<()> {
+        let mut identity = self.identity(next);
+        for batch in self.batches.iter_mut().skip(at) {
+            if batch.base != identity.base_sequence {
+                batch.set_identity(identity)?;
             }
-            next = batch.next();
+            identity.base_sequence = batch.next();
         }
-        self.next = next;
+        self.next = identity.base_sequence;
         Ok(())
     }
 
@@ -454,6 +507,7 @@ impl Window {
     /// Removes expired batches whose every attempt was refused: they cannot be in the log.
     pub(super) fn take_refused(&mut self, now: Duration) -> Vec<SettledBatch> {
         let mut taken = Vec::new();
+        // A removal renumbers all later batches, so none of them may be sent or in the log.
         let sent_or_doubtful = self.batches.iter().rposition(|batch| batch.maybe_applied);
         let mut at = sent_or_doubtful.map_or(0, |last| last + 1).max(self.cursor);
         while let Some(batch) = self.batches.get(at) {
@@ -463,7 +517,7 @@ impl Window {
                 Some(error) => match self.remove(at, base, Settled::Failed(error)) {
                     Ok(removed) => taken.extend(removed),
                     // The window built these bytes, so rebuilding them cannot fail. If it does, the
-                    // stream reports the error.
+                    // batch expires like an unanswered one, and `check` finds any gap.
                     Err(_) => break,
                 },
                 None => at += 1,

@@ -1,13 +1,33 @@
 //! Flow control of a work queue: how many records a member requests from each broker, and when it
 //! returns prefetched records that its application does not take.
+//!
+//! A demand is a level, not an increment: the records of that broker that the member may hold at a
+//! time. It is the sum of those in flight, the broker's share of those to prefetch, and some that
+//! wait for their keys. Prefetching hides the round trip from a fast application, but a slow one
+//! would keep records from idle members, so the number follows the application's speed.
+//!
+//! | [`Interest`] | becomes | when |
+//! |---|---|---|
+//! | any | `Waiting` | the application polls and finds nothing |
+//! | any | `None` | it gets a record, or its call for a batch returns |
+//! | `Waiting` | `Idle` | records have been ready for `OFFER_TIME`, and it has not polled again |
+//! | `None` | `Idle` | it is slow, and polls for batches without waiting |
+//!
+//! The member cannot see that the application has dropped the future of a call. So when records are
+//! ready, it sets `offered` and wakes the application; a poll clears `offered`.
+//!
+//! Invariants: a member that has ended demands nothing, and an open circuit breaker limits the
+//! prefetching to one record for each broker. A batch wants no records in the state `None`, which
+//! `check_interest` verifies.
 
 use std::time::Duration;
 
 use quorate_protocol::{BrokerId, Demand};
 
+use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
 use crate::group::owned::{BrokerSession, Taking};
-use crate::group::state::{AssignedState, Ending};
+use crate::group::state::{AssignedState, Ending, Interest};
 
 /// An application with more records in flight than this probably batches them, as for one database
 /// insert. Judged by its answers alone it would seem slow, and get one record per round trip.
@@ -20,33 +40,49 @@ const LONG_RUNNING: Duration = Duration::from_secs(1);
 /// The rate is measured over this many round trips, so that prefetched records last until more have
 /// arrived.
 const ROUND_TRIPS: u32 = 3;
+/// The member prefetches what its application needs in this many windows of the rate.
+const WINDOWS_AHEAD: usize = 2;
+/// One of this many parts of the prefetched records is divided evenly among the brokers. By recent
+/// deliveries alone, a broker that had no records would get no demand, and could never send any.
+const PARTS: usize = 4;
+/// Fewer records that are taken together do not count as a batch.
+const BATCH_MIN: usize = 2;
 
-/// A broker's share of the `ahead` records to prefetch. A quarter is divided evenly among the
-/// `leaders` brokers with partitions, the rest by their recent deliveries: `sent` from this one,
+/// A broker's share of the `ahead` records to prefetch. One part is divided evenly among the
+/// `leaders` brokers with partitions, the others by their recent deliveries: `sent` from this one,
 /// `all` in total.
-fn share(ahead: usize, leaders: usize, (sent, all): (usize, usize)) -> usize {
+fn share(ahead: usize, leaders: usize, sent: usize, all: usize) -> usize {
+    // Every division rounds up, so that a demand for one record reaches every broker.
     let even = ahead.div_ceil(leaders.max(1));
-    match all {
-        0 => even,
-        _ => (even + 3 * (ahead * sent).div_ceil(all)).div_ceil(4),
+    if all == 0 {
+        return even;
     }
+    let by_deliveries = (ahead * sent).div_ceil(all);
+    (even + (PARTS - 1) * by_deliveries).div_ceil(PARTS)
 }
 
 impl AssignedState {
     /// Notes that the application waits for a record, and lets the brokers know that it has
     /// capacity.
     pub(in crate::group) fn starve(&mut self, untried: bool) {
-        let now = (true, false, untried);
-        if self.is_work_queue() && (self.starving, self.is_standby, self.wants_untried) != now {
-            (self.starving, self.is_standby, self.wants_untried) = now;
+        let is_known = self.interest == Interest::Waiting && self.wants_untried == untried;
+        if self.is_work_queue() && !is_known {
+            self.interest = Interest::Waiting;
+            self.wants_untried = untried;
             self.brokers.values_mut().for_each(BrokerSession::hurry);
         }
     }
 
+    pub(in crate::group) fn check_interest(&self) -> Result<()> {
+        if self.batch.wanted > 0 && self.interest == Interest::None {
+            return Err(Error::defect("only a waiting application wants a batch"));
+        }
+        Ok(())
+    }
+
     /// Notes that the application has what it has waited for.
     pub(super) fn stop_starving(&mut self) {
-        self.starving = false;
-        self.is_standby = false;
+        self.interest = Interest::None;
         self.batch.wanted = 0;
         self.batch.round = None;
     }
@@ -72,7 +108,7 @@ impl AssignedState {
     pub(in crate::group) fn speed(&mut self, now: Duration) -> usize {
         let answered = self.rate.recent(now);
         // The answers for one batch come together, however long it has taken.
-        let is_one_batch = self.batch.last_size >= answered.max(2);
+        let is_one_batch = self.batch.last_size >= answered.max(BATCH_MIN);
         let answered = if is_one_batch { 0 } else { answered };
         answered.max(self.collecting.recent(now))
     }
@@ -87,15 +123,17 @@ impl AssignedState {
             if self.partitions.values().any(|owned| owned.broker == *id) {
                 session.received.window = self.rate.window;
                 let recent = session.received.recent(now);
-                leaders = leaders + 1;
-                all = all + recent;
+                leaders += 1;
+                all += recent;
                 rtt = rtt.max(session.rtt);
                 sent = sent.or_else(|| (*id == broker).then_some(recent));
             }
         }
         self.rate.window = rtt * ROUND_TRIPS;
         self.collecting.window = rtt * ROUND_TRIPS;
-        sent.map_or_else(|| ahead.min(1), |sent| share(ahead, leaders, (sent, all)))
+        // A broker assigns a partition only to a member that has a demand, so one that has assigned
+        // none is asked for one record.
+        sent.map_or_else(|| ahead.min(1), |sent| share(ahead, leaders, sent, all))
     }
 
     /// Returns prefetched records to the brokers if the application has stopped polling. Returns
@@ -106,7 +144,7 @@ impl AssignedState {
                 .values()
                 .any(|owned| owned.progress.prefetched() > 0)
         };
-        if !self.starving || !has_prefetched() {
+        if !self.is_starving() || !has_prefetched() {
             return false;
         }
         let Some(since) = self.offered else {
@@ -115,7 +153,7 @@ impl AssignedState {
         };
         if now >= since + OFFER_TIME {
             self.offered = None;
-            self.is_standby = true;
+            self.interest = Interest::Idle;
             // The batch has to ask for these records again.
             self.batch.round = None;
             self.partitions
@@ -143,9 +181,14 @@ impl Assigned {
             return Demand::default();
         }
         let is_open = state.breaker.is_open();
-        let ahead = if is_open { 0 } else { state.speed(now) * 2 };
+        let is_starving = state.is_starving();
+        let ahead = if is_open {
+            0
+        } else {
+            state.speed(now) * WINDOWS_AHEAD
+        };
         // A record that waits for its announcement is one that the application wants.
-        let ahead = ahead.max(usize::from(state.starving || state.guard.waiting.is_some()));
+        let ahead = ahead.max(usize::from(is_starving || state.guard.waiting.is_some()));
         let free = self.options.leases_max().saturating_sub(state.in_flight);
         // Any one broker may have all records of a batch.
         let batch = if is_open { 0 } else { state.batch.wanted };
@@ -160,10 +203,12 @@ impl Assigned {
             records += owned.progress.delivered();
             // Records that wait for their keys must not take the place of one that could be
             // delivered.
-            let keys = owned.progress.keys().filter(|_| state.starving);
+            let keys = owned.progress.keys().filter(|_| is_starving);
             let waiting = keys
                 .map_or(0, |keys| keys.waiting())
                 .min(usize::try_from(owned.progress.prefetched()).unwrap_or(usize::MAX));
+            // Prefetched records go back if the application needs none, or if records that wait for
+            // their keys fill all the room. A batch that is being taken may still need them.
             let is_unused = ahead == 0 && owned.progress.prefetched() > 0;
             if (is_unused || (waiting > 0 && waiting >= free)) && state.batch.may_return() {
                 owned.return_prefetched();
@@ -174,7 +219,7 @@ impl Assigned {
         Demand {
             records: u32::try_from(records).unwrap_or(u32::MAX),
             untried: is_open && state.wants_untried,
-            standby: state.is_standby,
+            standby: state.interest == Interest::Idle,
         }
     }
 
@@ -184,6 +229,8 @@ impl Assigned {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
         state.guard.expire(now);
+        // If the program crashes now, this record is the only suspect, and the broker can count the
+        // attempt against it.
         if state.in_flight == 1 {
             let since = now.checked_sub(LONG_RUNNING);
             let mut all = state.partitions.iter();
@@ -223,10 +270,10 @@ mod tests {
 
     #[test]
     fn broker_with_the_backlog_gets_most_of_the_demand() {
-        assert_eq!(share(900, 9, (0, 0)), 100);
-        assert_eq!(share(900, 9, (500, 500)), 700);
-        assert_eq!(share(900, 9, (0, 500)), 25);
-        assert_eq!(share(900, 1, (500, 500)), 900);
-        assert_eq!([0, 1].map(|ahead| share(ahead, 9, (0, 500))), [0, 1]);
+        assert_eq!(share(900, 9, 0, 0), 100);
+        assert_eq!(share(900, 9, 500, 500), 700);
+        assert_eq!(share(900, 9, 0, 500), 25);
+        assert_eq!(share(900, 1, 500, 500), 900);
+        assert_eq!([0, 1].map(|ahead| share(ahead, 9, 0, 500)), [0, 1]);
     }
 }

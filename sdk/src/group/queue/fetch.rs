@@ -8,7 +8,7 @@ use quorate_protocol::{BrokerId, Fetch};
 use crate::group::assigned::Assigned;
 use crate::group::owned::{BatchWait, BrokerSession};
 use crate::group::queue::fetch_round::{BatchStep, ROUND_TIME_MAX, Round};
-use crate::group::state::{AssignedState, Ending};
+use crate::group::state::{AssignedState, Ending, Interest};
 
 /// For this long after a round, records whose keys have become free are delivered without another
 /// one. Otherwise each record of a busy key would take a round trip.
@@ -60,9 +60,12 @@ impl AssignedState {
     /// A slow application that polls without waiting finds only prefetched records, so the member
     /// asks for those that no other member wants.
     pub(super) fn stand_by(&mut self, now: Duration) {
-        if self.batch.polled > 0 && self.is_work_queue() && !self.starving && self.speed(now) == 0 {
-            self.starving = true;
-            self.is_standby = true;
+        if self.batch.polled > 0
+            && self.is_work_queue()
+            && !self.is_starving()
+            && self.speed(now) == 0
+        {
+            self.interest = Interest::Idle;
             self.batch.wanted = self.batch.polled;
             self.brokers.values_mut().for_each(BrokerSession::hurry);
         }
@@ -139,7 +142,7 @@ impl Assigned {
     pub(in crate::group) fn end_batch(&self, size: usize) {
         let mut state = self.state.lock();
         if state.is_work_queue() {
-            let was_asking = state.starving || state.batch.wanted > 0;
+            let was_asking = state.is_starving() || state.batch.wanted > 0;
             state.stop_starving();
             state.batch.last_size = size;
             if was_asking {

@@ -8,7 +8,7 @@ use quorate_protocol::{
 use super::*;
 use crate::producer::batch_state::Destination;
 
-const WAIT: Duration = Duration::from_millis(10);
+const WAIT: Duration = RETRY_MIN;
 
 fn window() -> Window {
     let producer = ProducerGranted {
@@ -103,6 +103,7 @@ fn check_bytes(window: &Window) {
         next = Some(batch.next());
     }
     assert!(next.is_none_or(|next| next == window.next));
+    window.check().unwrap();
 }
 
 fn resent(window: &mut Window) -> usize {
@@ -116,7 +117,7 @@ fn refusal_keeps_the_doubt_about_earlier_attempts() {
     window.reopen(Credit::new(1 << 20));
     while window.resend().is_some() {}
     send(&mut window, 1);
-    window.nack(&nack(0, 0, ErrorCode::DISK_FULL), Duration::ZERO, WAIT);
+    window.nack(&nack(0, 0, ErrorCode::DISK_FULL), Duration::ZERO);
     let doubts: Vec<_> = window
         .batches
         .iter()
@@ -124,13 +125,9 @@ fn refusal_keeps_the_doubt_about_earlier_attempts() {
         .collect();
     assert_eq!(doubts, [true, true, true, false]);
     while window.resend().is_some() {}
-    window.nack(
-        &nack(0, 4, ErrorCode::AMBIGUOUS_COMMIT),
-        Duration::ZERO,
-        WAIT,
-    );
+    window.nack(&nack(0, 4, ErrorCode::AMBIGUOUS_COMMIT), Duration::ZERO);
     while window.resend().is_some() {}
-    window.nack(&nack(0, 0, ErrorCode::DISK_FULL), Duration::ZERO, WAIT);
+    window.nack(&nack(0, 0, ErrorCode::DISK_FULL), Duration::ZERO);
     assert!(window.batches.iter().all(|batch| batch.maybe_applied));
 }
 
@@ -193,7 +190,7 @@ fn sending_stops_without_credit_or_with_a_full_window() {
 fn transient_refusal_resends_the_same_batches() {
     let mut window = window();
     send_all(&mut window, [3, 2, 4]);
-    let effect = window.nack(&nack(3, 5, ErrorCode::AMBIGUOUS_COMMIT), WAIT, WAIT);
+    let effect = window.nack(&nack(3, 5, ErrorCode::AMBIGUOUS_COMMIT), WAIT);
     assert!(matches!(effect, NackEffect::Continue(failed) if failed.is_empty()));
     assert_eq!(window.take_rewind(), Some(Sequence::new(3)));
     assert_eq!(window.paused_until(), WAIT * 2);
@@ -208,22 +205,47 @@ fn wait_doubles_until_an_ack_comes() {
     send_all(&mut window, [1, 1, 1]);
     let mut pause = || {
         let refusal = nack(1, 1, ErrorCode::NOT_ENOUGH_REPLICAS);
-        let effect = window.nack(&refusal, Duration::ZERO, WAIT);
+        let effect = window.nack(&refusal, Duration::ZERO);
         assert!(matches!(effect, NackEffect::Continue(_)));
         window.paused_until()
     };
     assert_eq!([pause(), pause(), pause()], [WAIT, 2 * WAIT, 4 * WAIT]);
     window.ack(&ack(0, 1)).unwrap();
     let refusal = nack(1, 1, ErrorCode::NOT_ENOUGH_REPLICAS);
-    window.nack(&refusal, Duration::ZERO, WAIT);
+    window.nack(&refusal, Duration::ZERO);
     assert_eq!(window.paused_until(), WAIT);
+}
+
+#[test]
+fn wait_stops_doubling_at_the_seventh_refusal() {
+    let mut window = window();
+    send(&mut window, 1);
+    let pauses = [(); 9].map(|()| {
+        let refusal = nack(0, 0, ErrorCode::NOT_ENOUGH_REPLICAS);
+        window.nack(&refusal, Duration::ZERO);
+        window.paused_until()
+    });
+    assert_eq!(
+        pauses,
+        [1, 2, 4, 8, 16, 32, 64, 64, 64].map(|factor| WAIT * factor)
+    );
+}
+
+#[test]
+#[cfg_attr(debug_assertions, should_panic(expected = "are contiguous"))]
+fn gap_between_batches_to_resend_is_a_defect() {
+    let mut window = window();
+    send_all(&mut window, [3, 2, 4]);
+    window.batches.remove(1);
+    window.reopen(Credit::new(1 << 20));
+    assert_eq!(window.check().unwrap_err().code(), ErrorCode::INTERNAL);
 }
 
 #[test]
 fn later_batches_move_up_when_one_is_refused() {
     let mut window = window();
     send_all(&mut window, [3, 2, 4]);
-    let effect = window.nack(&nack(3, 3, ErrorCode::BATCH_TOO_LARGE), WAIT, WAIT);
+    let effect = window.nack(&nack(3, 3, ErrorCode::BATCH_TOO_LARGE), WAIT);
     let NackEffect::Continue(failed) = effect else {
         panic!("{effect:?}");
     };
@@ -241,7 +263,7 @@ fn known_records_are_removed_and_the_rest_renumbered() {
     let [_, state, _] = send_all(&mut window, [3, 3, 4]);
     let mut refusal = nack(3, 3, ErrorCode::PARTIAL_DUPLICATE);
     refusal.duplicates = Bounded::clipped([(1, Offset::new(42))]);
-    let effect = window.nack(&refusal, WAIT, WAIT);
+    let effect = window.nack(&refusal, WAIT);
     assert!(matches!(effect, NackEffect::Continue(failed) if failed.is_empty()));
     assert_eq!(bases(&window), [0, 3, 5]);
     check_bytes(&window);
@@ -259,7 +281,7 @@ fn sequence_is_reused_when_the_whole_batch_is_known() {
     let [_, state, _] = send_all(&mut window, [3, 2, 4]);
     let mut refusal = nack(3, 3, ErrorCode::PARTIAL_DUPLICATE);
     refusal.duplicates = Bounded::clipped([(0, Offset::new(9)), (1, Offset::new(4))]);
-    let NackEffect::Continue(answered) = window.nack(&refusal, WAIT, WAIT) else {
+    let NackEffect::Continue(answered) = window.nack(&refusal, WAIT) else {
         panic!("the stream goes on");
     };
     assert!(matches!(answered.as_slice(), [(_, Settled::Known)]));
@@ -279,9 +301,9 @@ fn damaged_batch_fails_after_one_more_attempt() {
     let mut window = window();
     send(&mut window, 1);
     let refusal = nack(0, 0, ErrorCode::CORRUPT_BATCH);
-    assert!(matches!(window.nack(&refusal, WAIT, WAIT), NackEffect::Continue(f) if f.is_empty()));
+    assert!(matches!(window.nack(&refusal, WAIT), NackEffect::Continue(f) if f.is_empty()));
     assert_eq!(resent(&mut window), 1);
-    assert!(matches!(window.nack(&refusal, WAIT, WAIT), NackEffect::Continue(f) if f.len() == 1));
+    assert!(matches!(window.nack(&refusal, WAIT), NackEffect::Continue(f) if f.len() == 1));
     assert!(window.is_empty());
     assert!(window.is_fresh());
 }
@@ -291,7 +313,7 @@ fn batches_stay_when_fencing_or_rerouting_ends_the_stream() {
     for code in [ErrorCode::PRODUCER_FENCED, ErrorCode::NOT_LEADER] {
         let mut window = window();
         send(&mut window, 1);
-        let effect = window.nack(&nack(0, 0, code), WAIT, WAIT);
+        let effect = window.nack(&nack(0, 0, code), WAIT);
         assert!(matches!(effect, NackEffect::End(_)), "{code}");
         assert_eq!(bases(&window), [0]);
     }
@@ -301,7 +323,7 @@ fn batches_stay_when_fencing_or_rerouting_ends_the_stream() {
 fn batch_refused_until_it_expires_is_not_applied() {
     let mut window = window();
     send_all(&mut window, [3, 2, 4]);
-    window.nack(&nack(3, 3, ErrorCode::DISK_FULL), WAIT, WAIT);
+    window.nack(&nack(3, 3, ErrorCode::DISK_FULL), WAIT);
     window.batches[2].deadline = Duration::from_secs(60);
     let late = Duration::from_secs(31);
     let answered = window.take_refused(late);
@@ -322,7 +344,7 @@ fn batch_refused_until_it_expires_is_not_applied() {
 fn batch_refused_by_a_draining_broker_is_not_applied() {
     let mut window = window();
     send_all(&mut window, [3, 2, 4]);
-    let effect = window.nack(&nack(3, 5, ErrorCode::DRAINING), WAIT, WAIT);
+    let effect = window.nack(&nack(3, 5, ErrorCode::DRAINING), WAIT);
     assert!(matches!(effect, NackEffect::End(_)));
     let late = Duration::from_secs(31);
     assert_eq!(window.take_refused(late).len(), 1);
@@ -335,7 +357,7 @@ fn refusal_after_an_unanswered_attempt_stays_unknown() {
     send(&mut window, 1);
     window.reopen(Credit::new(1 << 20));
     resent(&mut window);
-    window.nack(&nack(0, 0, ErrorCode::DISK_FULL), WAIT, WAIT);
+    window.nack(&nack(0, 0, ErrorCode::DISK_FULL), WAIT);
     let late = Duration::from_secs(31);
     assert!(window.take_refused(late).is_empty());
     assert_eq!(window.expire(late).len(), 1);
@@ -346,7 +368,7 @@ fn new_identity_renumbers_batches_in_flight_in_order() {
     let mut window = window();
     send_all(&mut window, [3, 2, 4]);
     window.ack(&ack(0, 3)).unwrap();
-    let effect = window.nack(&nack(3, 3, ErrorCode::OUT_OF_ORDER_SEQUENCE), WAIT, WAIT);
+    let effect = window.nack(&nack(3, 3, ErrorCode::OUT_OF_ORDER_SEQUENCE), WAIT);
     assert!(matches!(effect, NackEffect::End(_)));
     let granted = ProducerGranted {
         producer: ProducerId::new(8),
@@ -382,7 +404,7 @@ fn final_refusal_of_a_maybe_applied_batch_ends_the_stream() {
     window.reopen(Credit::new(1 << 20));
     resent(&mut window);
     let refused = nack(0, 0, ErrorCode::BATCH_TOO_LARGE);
-    let effect = window.nack(&refused, Duration::ZERO, WAIT);
+    let effect = window.nack(&refused, Duration::ZERO);
     assert!(matches!(effect, NackEffect::End(_)));
     assert!(window.drain().iter().all(|batch| batch.maybe_applied));
 }
