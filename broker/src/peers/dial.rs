@@ -1,5 +1,18 @@
 //! Keeps a connection to each peer: dials, exchanges greetings, and retries until the peer is
-//! removed.
+//! removed. One task does so for each peer.
+//!
+//! | state | function | next |
+//! |---|---|---|
+//! | connecting | `attempt` | serving, or waiting after a failure |
+//! | serving | `serve` | waiting when the connection ends; replacing when this broker has a new certificate |
+//! | replacing: serves, and dials a successor | `serve_until_replaced` | serving the successor; after a failure it tries again later |
+//! | waiting | `keep_connected` | connecting, after the backoff or when the peer dials this broker |
+//!
+//! Invariants:
+//! * No message is sent before the peer's greeting has shown the expected broker and data
+//!   directory. A broker that has lost its data must not be counted as the replica that it was.
+//! * The queues of a peer feed one connection at a time: `serve` runs to its end, where it closes
+//!   the connection and fails the open requests, before it is called for the next one.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -37,6 +50,7 @@ async fn keep_connected(hub: &Arc<Hub>, peer: &Arc<Peer>) {
     let mut backoff = Backoff::new(timings.retry_min, timings.retry_max);
     let mut certificate = hub.endpoint.certificate_changes();
     loop {
+        // This attempt presents the current certificate, so only a later change needs a successor.
         certificate.mark_unchanged();
         let mut connected = attempt(hub, peer).await;
         let disconnect = loop {
@@ -49,6 +63,7 @@ async fn keep_connected(hub: &Arc<Hub>, peer: &Arc<Peer>) {
             }
         };
         handle_disconnect(hub, peer, disconnect, &mut backoff);
+        // A peer that dials this broker is up, so that ends the wait.
         let wait = backoff.equal_jitter((hub.environment.entropy)());
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
@@ -168,6 +183,7 @@ async fn greet(
     }
     let ack = PeerHelloAck::decode_frame(&frame.header, &frame.body)
         .map_err(|error| invalid_response(&error))?;
+    // Until the peer has answered the greeting, only small frames are accepted.
     receiver.set_limits(PeerConnection::LIMITS);
     match starts::receive(&mut receiver, ack.features).await {
         Ok(starts) => Ok((sender, receiver, (ack, starts))),
@@ -189,6 +205,8 @@ async fn serve_until_replaced(
 ) -> Result<DialledConnection, Disconnect> {
     let connection = dialled.connection.clone();
     let mut serving = pin!(serve(hub, peer, dialled));
+    // Whether the current certificate has failed to get a successor. The first failure is logged,
+    // and later ones show in the health of the peer.
     let mut has_failed = false;
     loop {
         tokio::select! {
@@ -211,6 +229,8 @@ async fn serve_until_replaced(
             Ok(successor) => {
                 peer.health.lock().set_reconnects(true);
                 connection.close(ErrorCode::OK, RECONNECTS);
+                // It returns because of the close, and must clean up before the successor is
+                // served.
                 serving.await;
                 return Ok(successor);
             }
@@ -232,7 +252,13 @@ async fn serve_until_replaced(
 async fn serve(hub: &Arc<Hub>, peer: &Arc<Peer>, dialled: DialledConnection) -> Disconnect {
     let connection = dialled.connection.clone();
     let token = peer.removed.child_token();
-    *peer.dialled.lock() = Some(connection.downgrade());
+    let before = peer.dialled.lock().replace(connection.downgrade());
+    assert!(
+        before
+            .and_then(|before| before.upgrade())
+            .is_none_or(|before| before.lost().is_some()),
+        "one connection to a peer is served at a time"
+    );
     peer.open();
     peer.health.lock().handle_connection(hub.now(), true);
     peer.health.lock().set_reconnects(false);

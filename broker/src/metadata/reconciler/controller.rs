@@ -1,8 +1,23 @@
 //! The controller: drives the replica sets and leaderships of the partitions that this broker leads
 //! towards the state in the metadata.
 //!
-//! One task serves all Raft groups. It is stateless: after an election the new leader continues
-//! each move from the current membership.
+//! One task serves all Raft groups. A round gives leaderships away if this broker should not lead,
+//! repairs damaged replicas, takes one step of each move, returns leaderships to preferred leaders,
+//! and removes brokers that have left. A move has these steps, which [`next_step`] chooses:
+//!
+//! 1. Each new replica joins as a learner, and catches up.
+//! 2. A leader that is to leave hands over to a voter that stays; if there is none yet, after 3.
+//! 3. The learners become voters and the old replicas leave, in one change.
+//! 4. The leader reports the move to the metadata as complete.
+//!
+//! No progress is stored. Each step follows from the plan and the current members, so after an
+//! election the new leader continues, and a step that has failed is simply chosen again.
+//!
+//! Invariants:
+//! * A leader neither removes itself nor transfers the leadership to itself.
+//! * A move is reported as complete only when the voters are exactly the planned ones.
+//! * Where moves can be cancelled, members change only for a plan that was confirmed just before.
+//! * No partition moves in `settled`, so only topics that differ from it have to be searched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,6 +62,8 @@ pub(crate) struct Reconciler {
     pending_moves: BTreeMap<GroupId, PendingMove>,
     /// The last topology in which no partition was to move.
     settled: Arc<Topology>,
+    /// For how many rounds each replica has kept up. Only groups of the last round are in it, so
+    /// the count begins again after a round without the leadership.
     catch_up: BTreeMap<GroupId, CatchUpTracker>,
     repairs: RepairState,
 }
@@ -77,10 +94,13 @@ impl Reconciler {
     async fn pause(&mut self) {
         let mut stepping = true;
         for step in 0..STEPS_PER_ROUND {
+            // After a failed step the next attempt waits for the round, so that it is not repeated
+            // ten times a second.
             if !stepping || self.pending_moves.is_empty() {
                 return tokio::time::sleep(ROUND / STEPS_PER_ROUND * (STEPS_PER_ROUND - step))
                     .await;
             }
+            // The timer starts before the work, so that the work does not lengthen the round.
             let next = tokio::time::sleep(ROUND / STEPS_PER_ROUND);
             self.update_moves();
             let led = self.context.registry.led().into_iter();
@@ -97,6 +117,13 @@ impl Reconciler {
             .changed_assignments(&self.settled)
             .any(|(_, assignment)| assignment.moving.is_some());
         if !is_moving {
+            debug_assert!(
+                Arc::ptr_eq(&topology, &self.settled)
+                    || topology
+                        .assignments()
+                        .all(|(_, assignment)| assignment.moving.is_none()),
+                "a move is in a topic that has changed"
+            );
             self.pending_moves.clear();
             self.settled = topology;
             return;
@@ -141,6 +168,7 @@ impl Reconciler {
             .registry
             .led_as_stand_in_or(&moving)
             .into_iter();
+        // An inspection is a request to the shard, so the groups with nothing to do are left out.
         let concerned = led.filter(|partition| {
             let spec = partition.spec();
             let preferred = partition.members().holders().next();
@@ -155,9 +183,9 @@ impl Reconciler {
             .map(|(partition, _)| partition.spec().group)
             .collect();
         self.catch_up.retain(|group, _| groups.contains(group));
-        for (partition, now) in &inspected {
+        for (partition, seen) in &inspected {
             let catch_up = self.catch_up.entry(partition.spec().group).or_default();
-            catch_up.record_round(now.last, &now.progress);
+            catch_up.record_round(seen.last, &seen.progress);
         }
         inspected
     }
@@ -170,7 +198,7 @@ impl Reconciler {
     }
 
     /// The members of a moving group that may vote or lead.
-    fn replicas_ready(&self, partition: PartitionRef, now: &Inspection) -> BTreeSet<ReplicaId> {
+    fn replicas_ready(&self, partition: PartitionRef, seen: &Inspection) -> BTreeSet<ReplicaId> {
         let mut ready = self.replicas_caught_up(partition.group, ROUNDS_TO_VOTE);
         let topology = self.context.topology();
         let planned = topology.assignment(partition).map(Assignment::planned);
@@ -180,7 +208,7 @@ impl Reconciler {
             let mut planned = planned.into_iter().flatten();
             planned.any(|held| held.replica == *replica && held.created)
         };
-        ready.extend(complete_members(now.commit, &now.progress).filter(created));
+        ready.extend(complete_members(seen.commit, &seen.progress).filter(created));
         ready
     }
 
@@ -194,7 +222,7 @@ impl Reconciler {
         let mut changes = Vec::new();
         let mut done = Vec::new();
         let damaged = self.context.liveness.damaged_replicas();
-        for (partition, now) in inspected {
+        for (partition, seen) in inspected {
             let group = partition.spec().group;
             let Some(pending_move) = self.pending_moves.get(&group) else {
                 continue;
@@ -203,24 +231,28 @@ impl Reconciler {
                 voters: pending_move.to.clone(),
                 learners: Vec::new(),
             };
-            // A leader that leaves hands over to the first one that has caught up.
+            // A leader that leaves hands over to the first one that has caught up, so replicas with
+            // damage come last.
             let last = damaged.among(&partition.spec().label(), &partition.members());
             target.voters.sort_by_key(|voter| last.contains(voter));
             let view = GroupView {
                 own: partition.spec().replica,
-                membership: &now.membership,
-                caught_up: &self.replicas_ready(pending_move.partition, now),
+                membership: &seen.membership,
+                caught_up: &self.replicas_ready(pending_move.partition, seen),
             };
-            match next_step(&target, &view) {
+            let step = next_step(&target, &view);
+            check_step(&step, &target, &view);
+            match step {
                 Step::Transfer(next) if may_transfer => partition.transfer(next),
                 Step::Wait | Step::Transfer(_) => {}
                 Step::Change(step) => changes.push((partition.clone(), step, pending_move)),
-                Step::Done => done.push((partition, now, pending_move.clone())),
+                Step::Done => done.push((partition, seen, pending_move.clone())),
             }
         }
         if !changes.is_empty() && !self.context.confirm_plans().await {
             return false;
         }
+        // Confirming has updated the metadata, in which a move may be cancelled by now.
         changes.retain(|(_, _, pending_move)| self.context.is_planned(pending_move));
         let changes = changes
             .into_iter()
@@ -251,12 +283,12 @@ impl Reconciler {
         let settled = inspected
             .iter()
             .filter(|(partition, _)| !self.pending_moves.contains_key(&partition.spec().group));
-        let returns = settled.filter_map(|(partition, now)| {
+        let returns = settled.filter_map(|(partition, seen)| {
             let (preferred, broker) = partition.members().holders().next()?;
             let keeps_up = self
                 .replicas_caught_up(partition.spec().group, ROUNDS_TO_LEAD)
                 .contains(&preferred);
-            let votes = now.membership.voters.contains(&preferred);
+            let votes = seen.membership.voters.contains(&preferred);
             let is_fit = eligible.contains(&broker)
                 && !damaged.may_contain(&partition.spec().label(), broker);
             (keeps_up && votes && is_fit).then_some((partition, preferred))
@@ -278,12 +310,12 @@ impl Reconciler {
         if empty.is_empty() || group.status().role != RaftRole::Leader {
             return;
         }
-        let Some(now) = group.inspect().await.filter(|now| now.ready) else {
+        let Some(seen) = group.inspect().await.filter(|seen| seen.ready) else {
             return;
         };
         for id in empty {
             let broker = topology.brokers.get(&id);
-            let Some(broker) = broker.filter(|broker| !now.membership.contains(broker.replica))
+            let Some(broker) = broker.filter(|broker| !seen.membership.contains(broker.replica))
             else {
                 continue;
             };
@@ -300,11 +332,31 @@ impl Reconciler {
     }
 }
 
+/// Checks a step before it is taken. The wrong one could leave a group without its leader, or let
+/// brokers delete the files of a voter.
+fn check_step(step: &Step, target: &TargetMembers, view: &GroupView<'_>) {
+    match step {
+        Step::Wait => {}
+        Step::Transfer(next) => {
+            assert_ne!(*next, view.own, "a leader hands over to another replica")
+        }
+        Step::Change(changes) => assert!(
+            !changes.contains(&Change::Remove(view.own)),
+            "a leader does not remove itself"
+        ),
+        Step::Done => assert_eq!(
+            BTreeSet::from_iter(&view.membership.voters),
+            BTreeSet::from_iter(&target.voters),
+            "a complete move has the planned voters"
+        ),
+    }
+}
+
 /// The state of those partitions that this broker is ready to lead.
 async fn inspect(partitions: impl Iterator<Item = Partition>) -> Vec<(Partition, Inspection)> {
     let inspections = partitions.map(|partition| async {
-        let now = partition.inspect().await.filter(|now| now.ready)?;
-        Some((partition, now))
+        let seen = partition.inspect().await.filter(|seen| seen.ready)?;
+        Some((partition, seen))
     });
     join_all(inspections).await.into_iter().flatten().collect()
 }

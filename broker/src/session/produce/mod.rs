@@ -3,8 +3,22 @@
 //! Frames are read while earlier batches are still being committed. Two limits bound the memory of
 //! one producer: [`BATCHES_IN_FLIGHT_MAX`] batches, and the credit of the stream.
 //!
+//! | [`Phase`] | becomes | when |
+//! |---|---|---|
+//! | `Open` | `Discarding` | a Nack was sent that does not end the stream |
+//! | `Discarding` | `Open` | the producer sends a Rewind |
+//! | either | `Finishing` | the producer has finished its side |
+//! | any | `Ending` | the session ends |
+//!
 //! A batch that has to wait for a quota is held, and no further frame is read until the quota
 //! admits it. Its deadline begins then.
+//!
+//! Invariants:
+//! * From the first failure until the Rewind, no batch is handed to the partition. The Nack can
+//!   therefore say from which sequence on nothing was written, and the producer may renumber those.
+//! * The Nack is sent only when every batch in flight has its outcome, for the same reason.
+//! * At most one batch is held, and it is newer than all in flight.
+//! * Each batch returns its credit once: with its outcome, or when it is discarded.
 
 mod ack_queue;
 mod in_flight;
@@ -33,6 +47,9 @@ use crate::session::stream::deadline::{DeadlineTimer, limited};
 use crate::session::stream::{Refusal, Stream, StreamError, trace};
 use crate::transport::ReceivedFrame;
 
+/// When a producer may try again if there was no memory for its stream.
+const NO_MEMORY_RETRY_MS: u32 = 1_000;
+
 /// Serves one PRODUCE stream until either side ends it.
 pub(super) async fn serve(
     session: &Arc<Session>,
@@ -47,7 +64,7 @@ pub(super) async fn serve(
     let share = fairness.join(session.identity().key(), session.monotonic());
     let lease = session.lease(share.credit()).ok_or_else(|| {
         let detail = "the broker has no memory left for another producer stream";
-        Refusal::new(ErrorCode::OVERLOADED, detail).retry_after_ms(1000)
+        Refusal::new(ErrorCode::OVERLOADED, detail).retry_after_ms(NO_MEMORY_RETRY_MS)
     })?;
     let throttle = session.throttle(Direction::Publish).with_share(share);
     let recorder = BatchRecorder {
@@ -91,6 +108,7 @@ struct ProduceStream<'a> {
     partition: Partition,
     params: ProduceParams,
     producer_state: ProducerState,
+    /// Expires at the earliest deadline in flight, or before it.
     timer: DeadlineTimer,
     /// The batch that waits for a quota, until `quota_timer` expires.
     held: Option<ReceivedBatch>,
@@ -124,15 +142,20 @@ enum Phase {
 /// What a PRODUCE stream handles next.
 enum ProduceEvent {
     Batch(BatchEvent),
+    /// `None`: the producer has finished its side.
     Frame(Option<ReceivedFrame>),
+    /// A deadline may have passed.
     Overdue,
+    /// The quota may admit the held batch now.
     Turn,
+    /// The session ends.
     Ending,
 }
 
 impl ProduceStream<'_> {
     async fn run(mut self) -> Result<(), StreamError> {
         loop {
+            // An earlier batch has failed or the stream ends, so the producer sends this one again.
             if self.held.is_some() && !self.can_append() {
                 self.discard_held();
             }
@@ -141,14 +164,16 @@ impl ProduceStream<'_> {
             }
             match self.next_event().await? {
                 ProduceEvent::Batch(BatchEvent::Settled) => self.send_acks().await?,
+                // Nothing is to be sent, but the next frame may be read now.
                 ProduceEvent::Batch(BatchEvent::Enqueued) => {}
                 ProduceEvent::Frame(Some(frame)) => self.handle_frame(frame).await?,
                 ProduceEvent::Frame(None) => self.phase = Phase::Finishing,
                 ProduceEvent::Overdue => self.handle_overdue().await?,
                 ProduceEvent::Turn => {
-                    if let Some(held) = self.held.take() {
-                        self.append_or_hold(held).await?;
-                    }
+                    let Some(held) = self.held.take() else {
+                        unreachable!("only a held batch waits for its turn");
+                    };
+                    self.append_or_hold(held).await?;
                 }
                 ProduceEvent::Ending => self.phase = Phase::Ending,
             }
@@ -158,6 +183,7 @@ impl ProduceStream<'_> {
     /// Waits for the next event. Outcomes come before new batches.
     async fn next_event(&mut self) -> Result<ProduceEvent, StreamError> {
         let can_read = self.can_read();
+        // `ending` stays ready, and would keep the timer from being polled.
         let can_end = self.phase != Phase::Ending;
         let Self {
             session,
@@ -209,6 +235,8 @@ impl ProduceStream<'_> {
             if ends_stream(nack.code) {
                 return Ok(true);
             }
+            // This returns the credit of a held batch that was discarded. The producer needs it to
+            // send again.
             self.send_acks().await?;
             if self.phase == Phase::Open {
                 self.phase = Phase::Discarding;
@@ -232,6 +260,7 @@ impl ProduceStream<'_> {
             nack.code,
             ErrorCode::AMBIGUOUS_COMMIT | ErrorCode::NOT_LEADER | ErrorCode::LEADER_UNKNOWN
         );
+        // A broker that still leads can answer the next attempt itself.
         if !lost || self.partition.leadership().borrow().role == RaftRole::Leader {
             return nack;
         }
@@ -287,6 +316,7 @@ impl ProduceStream<'_> {
             let detail = "the producer sent more bytes than the stream's credit allows";
             return Err(StreamError::fault(ErrorCode::CREDIT_EXCEEDED, detail));
         }
+        // The producer sent this batch before it had the Nack.
         if self.phase == Phase::Discarding {
             return self.discard(bytes).await;
         }
@@ -302,6 +332,7 @@ impl ProduceStream<'_> {
 
     /// Appends a batch if the quota admits it, and holds it otherwise.
     async fn append_or_hold(&mut self, received: ReceivedBatch) -> Result<(), StreamError> {
+        assert!(self.held.is_none(), "no batch overtakes a held one");
         let Some(delay) = self.producer_state.throttle.poll(received.bytes) else {
             self.append(&received.header, received.batch, received.bytes);
             return Ok(());
@@ -317,6 +348,7 @@ impl ProduceStream<'_> {
 
     async fn discard(&mut self, bytes: u64) -> Result<(), StreamError> {
         self.producer_state.discard(bytes);
+        // A discarded batch has no ack that would carry its credit.
         if self.producer_state.owes_credit() {
             self.send_acks().await?;
         }
@@ -325,6 +357,11 @@ impl ProduceStream<'_> {
 
     /// Begins to append a batch to the partition. Its bytes are not copied again.
     fn append(&mut self, header: &PublishHeader, batch: BytesMut, bytes: u64) {
+        assert!(self.can_append(), "no batch follows a failed one");
+        assert!(
+            self.producer_state.in_flight.len() < BATCHES_IN_FLIGHT_MAX,
+            "the partition remembers every batch in flight"
+        );
         let now = self.session.monotonic();
         let deadline = now.saturating_add(limited(header.deadline_ms));
         self.timer.arm(now, deadline);
@@ -352,6 +389,7 @@ impl ProduceStream<'_> {
             Ok(draft) => {
                 let partition = self.partition.clone();
                 let header = *header;
+                // These levels are answered before the commit.
                 let early = header.level <= AckLevel::LEADER;
                 let now_micros = self.session.now_micros();
                 let append = async move {
@@ -368,6 +406,7 @@ impl ProduceStream<'_> {
                     .in_flight
                     .enqueue(context, Box::pin(append));
             }
+            // The failure waits in line, because outcomes are sent in order.
             Err(error) => self.producer_state.in_flight.fail(context, error),
         }
     }
@@ -383,6 +422,7 @@ impl ProduceStream<'_> {
         let draft =
             DraftBatch::parse(batch).map_err(|error| failed(error.code(), &error.to_string()))?;
         let params = &self.params;
+        // The principal was checked for the producer id of the stream, and for no other.
         let own = draft.producer_id() == params.producer && draft.producer_epoch() == params.epoch;
         if !own || level > AckLevel::QUORUM {
             let detail = "the producer id, epoch or ack level of the batch does not fit the stream";
@@ -401,6 +441,7 @@ impl ProduceStream<'_> {
         if self.producer_state.expire(now) {
             self.send_acks().await?;
         }
+        // Acks do not reset the timer, so it may have expired for a batch that is long done.
         if let Some(deadline) = self.producer_state.in_flight.deadline() {
             self.timer.arm(now, deadline);
         }
@@ -416,5 +457,6 @@ fn ends_stream(code: ErrorCode) -> bool {
         class,
         ErrorClass::Reroute | ErrorClass::Auth | ErrorClass::Fenced
     );
+    // That code only asks for the batch again, without the records that the log has.
     ends && code != ErrorCode::PARTIAL_DUPLICATE
 }

@@ -1,5 +1,25 @@
 //! One partition of a work queue: which records are free, and which member holds each of the
-//! others.
+//! others. No I/O, no clock.
+//!
+//! | a record below `end` is | in | until |
+//! |---|---|---|
+//! | free | `free` | it is leased or claimed |
+//! | leased | `held` of a member | the member answers for it, returns it, or is forgotten |
+//! | in its backoff, or leased to a receipt | `failed` | that time is over |
+//! | delayed | `delayed` | its delivery time |
+//! | parked | `parked` | a redrive: `reopening`, then `Writing::reopened`, then free |
+//! | settled | none of these | |
+//!
+//! This state is ahead of the log. Changes collect in `changes`, and one write at a time stores
+//! them. If a write fails, the work queue drops this struct and loads it again from the log.
+//!
+//! Invariants:
+//! * Only free records are leased, and only to a member in `members`.
+//! * Leases are not in the log, but their possible holders are. A new leader leases nothing below
+//!   `unknown_below` until each of those members has claimed its records or is forgotten.
+//! * A request succeeds only after the write with its changes.
+//! * With key order, the next record of a key is leased only once the log has the earlier one as
+//!   settled. Otherwise a new leader could deliver the earlier one after it.
 
 mod delayed_records;
 mod delays;
@@ -88,10 +108,13 @@ pub(super) struct QueuePartition {
     /// The range of records that were removed before they were settled, until a member is notified.
     missed: Option<(Offset, Offset)>,
     pub(super) members: BTreeMap<MemberId, MemberLeases>,
+    /// The changes for the next write, and the requests that are answered after it.
     pub(super) changes: Vec<CursorChange>,
     pub(super) requests: Vec<(StreamNumber, u64)>,
     writing: Option<Writing>,
+    /// After a failed read, no other one starts before this time.
     paused_until: Duration,
+    /// Whether a watch for a rise of the high watermark is running.
     awaiting: bool,
 }
 
@@ -141,6 +164,7 @@ impl QueuePartition {
         for (start, end) in cursor.parked_ranges() {
             partition.parked.insert(start, end);
         }
+        // The cursor can be ahead of the high watermark that came with the leadership.
         partition.end = partition.end.max(cursor.reach());
         partition.consumed_below = partition.end;
         partition.free.insert(cursor.reach(), partition.end);
@@ -210,10 +234,12 @@ impl QueuePartition {
         }
     }
 
+    /// Updates `unknown_below` after the known members have changed.
     fn find_unknown(&mut self) {
         if self.members.values().all(|leases| leases.known) {
             self.unknown_below = Offset::ZERO;
         } else if self.unknown_below == Offset::ZERO {
+            // Set only once: no earlier leader can have leased a record that was committed later.
             self.unknown_below = self.end;
         }
     }
@@ -291,6 +317,7 @@ impl QueuePartition {
         for (start, end) in leases.held.iter() {
             self.free.insert(start, end);
         }
+        // A session of 0 removes the member from the log.
         self.changes.push(CursorChange::Hold {
             member: id,
             session_ms: 0,
@@ -360,6 +387,7 @@ impl QueuePartition {
         let Some(leases) = self.members.get_mut(&id) else {
             return 0;
         };
+        // A claim replaces what the member held: leases can be lost with its earlier stream.
         for (start, end) in std::mem::take(&mut leases.held).iter() {
             self.free.insert(start, end);
         }
@@ -415,6 +443,7 @@ impl QueuePartition {
     }
 
     fn grow(&mut self, high_watermark: Offset) {
+        // Without a position it is not known yet from where the group consumes.
         if self.is_loaded() {
             self.free.insert(self.end, high_watermark);
         }
@@ -523,13 +552,20 @@ impl QueuePartition {
         id: MemberId,
         records: &RangeSet,
     ) -> Vec<(Offset, u32)> {
+        let Some(leases) = self.members.get_mut(&id) else {
+            unreachable!("a member is added before its first lease");
+        };
         let mut failed = Vec::new();
         for (from, to) in records.iter() {
-            self.free.remove(from, to);
+            let were_free = self.free.remove(from, to).into_iter();
+            let were_free: u64 = were_free.map(|(start, end)| end.distance_from(start)).sum();
+            assert_eq!(
+                were_free,
+                to.distance_from(from),
+                "leased records were free"
+            );
             failed.extend(self.failed.listed(from, to));
-            if let Some(leases) = self.members.get_mut(&id) {
-                leases.held.insert(from, to);
-            }
+            leases.held.insert(from, to);
         }
         failed
     }
@@ -539,6 +575,7 @@ impl QueuePartition {
         if self.writing.is_some() || (self.changes.is_empty() && self.requests.is_empty()) {
             return None;
         }
+        // Resets get their generations only now, when the write before them has ended.
         let mut generation = self.generation.unwrap_or_default();
         let mut members = Vec::new();
         for change in &mut self.changes {

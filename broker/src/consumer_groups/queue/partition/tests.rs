@@ -217,6 +217,7 @@ fn next_leader_reads_a_block_of_delayed_records_when_due() {
         high_watermark: Offset::new(end),
     };
     let mut partition = QueuePartition::new(&led, log.get(GROUP), START, START);
+    partition.add_member(MEMBER, Duration::from_secs(10));
     let from = partition.take_times_read(START).unwrap();
     assert_eq!(from.get(), end - 1);
     partition.times_read(START, START, from, delayed(end - 1, end));
