@@ -1,8 +1,20 @@
 //! One subscriber of one topic. It reads history from the log first, then live events from the
 //! feed's shared ring. One that is ordered by time reads only the log.
 //!
-//! Invariant: in each partition, each record is either written once, in order, or reported as
-//! missing.
+//! | [`RecordSource`] | becomes | when |
+//! |---|---|---|
+//! | `Log` | `Ring` | the ring holds every record from the follower's positions on |
+//! | `Log` | `Paused` | the subscriber accepts no data |
+//! | `Ring` | `Paused` | the ring has dropped the follower's next entry |
+//! | `Paused` | `Log` | there is space for output |
+//! | any but `Ordered` | `Ring` | a slow subscriber skips to the latest event |
+//!
+//! Invariants:
+//! * In each partition, each record is either written once, in order, or reported as missing. The
+//!   log and the ring overlap, so everything passes `Positions::take`, which drops what the
+//!   follower has had.
+//! * The index of a follower is never beyond the end of the ring, where it would skip entries.
+//! * A follower that is ordered by time keeps its source: the ring is in the order of arrival.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -153,6 +165,7 @@ impl Follower {
             }),
             was_at_end: false,
         };
+        // If the ring has moved on meanwhile, the first write reads the log.
         follower.switch_to_ring();
         Ok(follower)
     }
@@ -233,7 +246,12 @@ impl Follower {
         bytes_max: usize,
     ) -> WriteProgress {
         let state = self.listener.feed.state();
+        assert!(
+            index <= state.ring.end_index(),
+            "a follower is within the ring"
+        );
         let Some(entries) = state.ring.entries_from(index) else {
+            // The follower was too slow for the ring, but the log may still have its records.
             drop(state);
             self.source = RecordSource::Paused;
             return WriteProgress::More;
@@ -277,8 +295,9 @@ impl Follower {
         out: &mut Vec<u8>,
     ) -> WriteProgress {
         let RecordSource::Log { log, read } = &mut self.source else {
-            return WriteProgress::More;
+            unreachable!("the source is the log");
         };
+        // With a busy topic the log is never pending, so the ring is also tried in between.
         *read = read.wrapping_add(1);
         let look = read.is_multiple_of(RING_CHECK_INTERVAL);
         let item = match log.poll_next(cx) {
@@ -300,7 +319,7 @@ impl Follower {
         out: &mut Vec<u8>,
     ) -> WriteProgress {
         let RecordSource::Ordered(reader) = &mut self.source else {
-            return WriteProgress::More;
+            unreachable!("the source is ordered by time");
         };
         if let Poll::Ready(item) = reader.poll_next(cx) {
             return self.write_item(item, writer, out);
@@ -321,6 +340,7 @@ impl Follower {
     ) -> WriteProgress {
         match item {
             Some(Ok(record)) => self.write_record(&record, writer, out),
+            // A subscription reports a gap as an error, and continues after it.
             Some(Err(error)) => match error.gap() {
                 Some(gap) => {
                     let partition = gap.partition.get();
@@ -378,6 +398,7 @@ impl Follower {
                 let state = self.listener.feed.state();
                 state.ring.exceeds(index, &self.next, limit)
             }
+            // It has fallen out of the ring, unless it is still reading its history.
             RecordSource::Log { .. } | RecordSource::Paused => self.was_at_end,
             RecordSource::Ordered(_) => false,
         }
@@ -385,6 +406,10 @@ impl Follower {
 
     /// Skips all waiting events and reports them as missing.
     pub(crate) fn skip_to_latest(&mut self, writer: &impl EventWriter, out: &mut Vec<u8>) {
+        assert!(
+            !matches!(self.source, RecordSource::Ordered(_)),
+            "a follower that is ordered by time never lags"
+        );
         let state = self.listener.feed.state();
         let skipped = self.next.skip_to(state.ring.end_positions());
         self.source = RecordSource::Ring(state.ring.end_index());
