@@ -118,7 +118,8 @@ impl Follower {
     /// `ordered_within`, the events of all partitions come in timestamp order.
     pub(crate) async fn start(
         feeds: &Arc<TopicFeeds>,
-        (topic, format): (&str, EventFormat),
+        topic: &str,
+        format: EventFormat,
         start: FollowStart,
         ordered_within: Option<Duration>,
         notifier: &Arc<Notifier>,
@@ -134,7 +135,7 @@ impl Follower {
         }
         let follows_added = start.follows_added();
         if let Some(wait) = ordered_within {
-            let mut follower = Self::start_ordered(feeds, (listener, format), start, wait).await?;
+            let mut follower = Self::start_ordered(feeds, listener, format, start, wait).await?;
             follower.next.follow_added(follows_added);
             return Ok(follower);
         }
@@ -172,7 +173,8 @@ impl Follower {
 
     async fn start_ordered(
         feeds: &Arc<TopicFeeds>,
-        (listener, format): (FeedListener, EventFormat),
+        listener: FeedListener,
+        format: EventFormat,
         start: FollowStart,
         wait: Duration,
     ) -> Result<Self, Problem> {
@@ -345,7 +347,7 @@ impl Follower {
                 Some(gap) => {
                     let partition = gap.partition.get();
                     let (from, to) = (gap.from.get(), gap.to.get());
-                    self.write_gap_from_log((partition, from, to), gap.reason, writer, out);
+                    self.write_gap_from_log(partition, from, to, gap.reason, writer, out);
                 }
                 None => return WriteProgress::Ended(FeedEnd::Failed(error)),
             },
@@ -364,7 +366,9 @@ impl Follower {
 
     fn write_gap_from_log(
         &mut self,
-        (partition, from, to): (u32, u64, u64),
+        partition: u32,
+        from: u64,
+        to: u64,
         reason: GapReason,
         writer: &impl EventWriter,
         out: &mut Vec<u8>,

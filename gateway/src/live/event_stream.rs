@@ -52,8 +52,14 @@ pub(crate) async fn events(
     let start = follow_start(headers, range)?;
     let notifier = Arc::new(Notifier::default());
     let from_end = matches!(start, FollowStart::At(Start::Latest, _));
-    let feed = (topic, EventFormat::Stream);
-    let starting = Follower::start(app.feeds(), feed, start, order, &notifier);
+    let starting = Follower::start(
+        app.feeds(),
+        topic,
+        EventFormat::Stream,
+        start,
+        order,
+        &notifier,
+    );
     let follower = tokio::time::timeout(START_TIMEOUT, starting)
         .await
         .map_err(|_| Problem::of(ErrorCode::TIMEOUT, "the stream did not start within 20 s"))??;

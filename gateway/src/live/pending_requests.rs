@@ -259,9 +259,16 @@ async fn subscribe(
 ) -> Result<Started, Problem> {
     app.check_reach(&request.topic).await?;
     let start = FollowStart::At(request.start, request.partitions);
-    let topic = (request.topic.as_str(), request.format);
     let order = request.ordered_within;
-    let follower = Follower::start(app.feeds(), topic, start, order, &notifier).await?;
+    let follower = Follower::start(
+        app.feeds(),
+        request.topic.as_str(),
+        request.format,
+        start,
+        order,
+        &notifier,
+    )
+    .await?;
     Ok(Started::Subscribed(Box::new(Subscriber {
         writer,
         follower,

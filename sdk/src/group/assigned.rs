@@ -192,7 +192,8 @@ impl Assigned {
         broker: BrokerId,
         term: Term,
         assign: &Assign,
-        (details, suspects): (&[AssignDetails], &[Suspects]),
+        details: &[AssignDetails],
+        suspects: &[Suspects],
     ) -> Result<()> {
         let now = self.core.clock.monotonic();
         let key = (assign.topic, assign.partition);

@@ -385,7 +385,7 @@ impl MemberStream {
                 let (details, suspects) =
                     (take(&mut schedule.details), take(&mut schedule.suspects));
                 self.assigned
-                    .assign(self.broker, schedule.term, &assign, (&details, &suspects))?;
+                    .assign(self.broker, schedule.term, &assign, &details, &suspects)?;
             }
             Kind::ASSIGN_DETAILS => schedule.details.push(frame.decode()?),
             Kind::SUSPECTS => schedule.suspects.push(frame.decode()?),
@@ -414,7 +414,8 @@ impl MemberStream {
                     let suspects = take(&mut schedule.suspects);
                     self.assigned.receive_leases(
                         broker,
-                        (&lend, &suspects),
+                        &lend,
+                        &suspects,
                         frame.body.clone(),
                         name,
                     )?;

@@ -115,7 +115,6 @@ pub(super) struct IoScheduler<M: StateMachine> {
 }
 
 impl<M: StateMachine> IoScheduler<M> {
-    /// The first volume is the disk, the second one memory.
     pub(super) fn new(
         storage: Arc<dyn Storage>,
         memory: Arc<dyn Storage>,

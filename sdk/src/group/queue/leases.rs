@@ -99,7 +99,8 @@ impl Assigned {
     pub(in crate::group) fn receive_leases(
         &self,
         broker: BrokerId,
-        (lend, suspects): (&Lend, &[Suspects]),
+        lend: &Lend,
+        suspects: &[Suspects],
         body: Bytes,
         name: &Arc<str>,
     ) -> Result<()> {
