@@ -107,7 +107,7 @@ impl EventRing {
 
     /// The index after the newest entry.
     pub(super) fn end_index(&self) -> u64 {
-        self.first_index + u64::try_from(self.entries.len()).unwrap_or(u64::MAX)
+        self.first_index + self.entries.len() as u64
     }
 
     /// The index from which a follower with these positions reads the ring; `None` if records that

@@ -486,7 +486,7 @@ impl Feed {
     }
 
     fn take_records(&mut self, mut body: Bytes, broker: &Arc<str>) -> Result<(), StreamEnd> {
-        let len = u64::try_from(body.len()).unwrap_or(u64::MAX);
+        let len = body.len() as u64;
         self.progress.received = self.progress.received.saturating_add(len);
         let counters = &self.core.counters;
         counters.bytes_received.add(len);

@@ -240,9 +240,7 @@ impl Lane {
         let counters = &self.context.core.counters;
         counters.messages_sent.add(u64::from(count));
         counters.batches_sent.add(1);
-        counters
-            .bytes_sent
-            .add(u64::try_from(bytes.len()).unwrap_or(u64::MAX));
+        counters.bytes_sent.add(bytes.len() as u64);
         window.push(SentBatch {
             base: identity.base_sequence,
             count,

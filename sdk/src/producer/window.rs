@@ -351,7 +351,7 @@ impl Window {
     }
 
     fn spend(&mut self, bytes: &Bytes) {
-        let bytes = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        let bytes = bytes.len() as u64;
         self.used = self
             .used
             .saturating_add(bytes.saturating_add(FRAME_OVERHEAD));

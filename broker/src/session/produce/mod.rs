@@ -311,7 +311,7 @@ impl ProduceStream<'_> {
     }
 
     async fn handle_publish(&mut self, mut body: BytesMut) -> Result<(), StreamError> {
-        let bytes = u64::try_from(body.len()).unwrap_or(u64::MAX);
+        let bytes = body.len() as u64;
         if self.producer_state.receive(bytes).is_err() {
             let detail = "the producer sent more bytes than the stream's credit allows";
             return Err(StreamError::fault(ErrorCode::CREDIT_EXCEEDED, detail));
