@@ -12,6 +12,7 @@ mod batches;
 mod checksums;
 #[path = "../fuzz/src/log.rs"]
 mod log;
+#[expect(clippy::too_many_lines, reason = "one function lists all messages")]
 #[path = "../fuzz/src/messages.rs"]
 mod messages;
 #[path = "../fuzz/src/peers.rs"]
