@@ -63,7 +63,7 @@ pub(crate) struct PrivateKey {
 }
 
 /// The connection options and the private key, as most commands have them.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct ConnectionOptions {
     #[command(flatten)]
     pub(crate) target: Target,
