@@ -129,10 +129,12 @@ impl Liveness {
             .values()
             .filter(|peer| peer.denies_membership)
             .count();
-        match states.values().any(|peer| peer.state == Reach::Up) {
-            false if refusing * 2 > states.len() => MembershipDenial::Most,
-            false if refusing > 0 => MembershipDenial::Some,
-            _ => MembershipDenial::None,
+        if refusing == 0 || states.values().any(|peer| peer.state == Reach::Up) {
+            MembershipDenial::None
+        } else if refusing * 2 > states.len() {
+            MembershipDenial::Most
+        } else {
+            MembershipDenial::Some
         }
     }
 

@@ -279,7 +279,7 @@ impl Node {
         let writes = process
             .writes
             .iter()
-            .flat_map(|(_, entries)| entries.first());
+            .filter_map(|(_, entries)| entries.first());
         self.torn_from = writes.map(|(index, _)| *index).min().unwrap_or(u64::MAX);
         self.storage.stop_after(changes);
         let before = self.storage.changes();
@@ -298,7 +298,7 @@ impl Node {
         let writes = process
             .writes
             .iter()
-            .flat_map(|(_, entries)| entries.first());
+            .filter_map(|(_, entries)| entries.first());
         self.torn_from = writes.map(|(index, _)| *index).min().unwrap_or(u64::MAX);
         self.storage.stop_after(rng.below(14) as u64);
         for _ in 0..rng.below(4) {
