@@ -58,8 +58,9 @@ impl Metadata {
         if changed {
             self.shared.proposer.directory().check_support(level)?;
         }
-        let stays_still =
-            changed && level >= BALANCING_LEVEL && self.topology().topics().next().is_some();
+        // A cluster that has the balancer already keeps its settings.
+        let balancer_begins = self.feature_level() < BALANCING_LEVEL && level >= BALANCING_LEVEL;
+        let stays_still = balancer_begins && self.topology().topics().next().is_some();
         if changed && !dry_run {
             self.propose(Command::RaiseLevel { level }).await?;
             self.reaches_level(level, APPLY_TIME_MAX).await;
