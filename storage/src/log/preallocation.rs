@@ -20,14 +20,12 @@ use crate::segment::PAGE;
 /// The chunk of a log that has written less than this lately. With at most one and a half chunks
 /// ahead, 10,000 slow logs hold less than 1 GiB of zeros.
 const CHUNK_MIN: u64 = 64 << 10;
-/// Each chunk ends with a flush that delays the writer's next flush. Chunks of this size are few,
-/// and their flushes are short.
-const CHUNK_MAX: u64 = 4 << 20;
-/// Written bytes count half after this many microseconds, so a chunk lasts a steady writer for 5 to
+/// The writer's next flush waits until the chunk is on the device, and all replicas reach a chunk
+/// at the same time. So this size decides the slowest acks of a light load.
+const CHUNK_MAX: u64 = 256 << 10;
+/// Written bytes count half after this many microseconds, so a chunk lasts a slow writer for 5 to
 /// 10 s.
 const HALF_LIFE_US: u64 = 5_000_000;
-/// Bytes written at a time. The writer may have to wait for one such write.
-const PIECE: usize = 256 << 10;
 /// A volume with less than this share of free space keeps it for entries.
 const FREE_SHARE_MIN: u64 = 8;
 /// A log whose flushes are larger is not preallocated. Writing the zeros would take longer than the
@@ -209,28 +207,25 @@ impl Job {
             Err(error) if is_temporary(&error) => return Ok(()),
             opened => opened?,
         };
-        let zeros = vec![0; PIECE];
-        let mut written = false;
-        while self.write_piece(&*file, &zeros)? {
-            written = true;
+        if self.write_zeros(&*file)? {
+            file.sync_data()?;
         }
-        if written { file.sync_data() } else { Ok(()) }
+        Ok(())
     }
 
-    /// Writes zeros at the frontier; returns false when the chunk is done. A temporary error ends
-    /// the chunk: the writer reports it when it needs the space.
-    fn write_piece(&self, file: &dyn File, zeros: &[u8]) -> io::Result<bool> {
+    /// Returns whether it has written any. The writer reports a temporary error when it needs the
+    /// space.
+    fn write_zeros(&self, file: &dyn File) -> io::Result<bool> {
         let mut frontier = self.frontier.lock();
-        let left = self.goal.saturating_sub(frontier.at);
-        let piece = zeros.get(..crate::layout::in_memory(left)).unwrap_or(zeros);
-        if frontier.stopped || piece.is_empty() {
+        if frontier.stopped || frontier.at >= self.goal {
             return Ok(false);
         }
-        match file.write_vectored_at(&[IoSlice::new(piece)], frontier.at) {
+        let zeros = vec![0; crate::layout::in_memory(self.goal - frontier.at)];
+        match file.write_vectored_at(&[IoSlice::new(&zeros)], frontier.at) {
             Err(error) if is_temporary(&error) => return Ok(false),
             written => written?,
         }
-        frontier.at = frontier.at.saturating_add(piece.len() as u64);
+        frontier.at = self.goal;
         Ok(true)
     }
 }
@@ -249,7 +244,7 @@ mod tests {
     #[test]
     fn chunk_follows_the_rate_and_not_the_total() {
         assert_eq!(chunk_at_rate(1_000), CHUNK_MIN);
-        assert!((500_000..=1_000_000).contains(&chunk_at_rate(100_000)));
+        assert!((100_000..=200_000).contains(&chunk_at_rate(20_000)));
         assert_eq!(chunk_at_rate(CHUNK_MAX + 1), CHUNK_MAX);
     }
 

@@ -89,6 +89,26 @@ fn zeros_are_written_only_ahead_of_many_small_flushes() {
 }
 
 #[test]
+fn small_flush_never_waits_for_many_zeros() {
+    let (memory, storage) = memory();
+    let mut opened = create(&storage, 64 << 20);
+    let len = || {
+        let files = storage.list(&dir()).unwrap();
+        let segment = files.iter().find(|file| file.name.ends_with(".seg"));
+        let path = dir().join(&segment.unwrap().name);
+        memory.contents(&path).unwrap().len()
+    };
+    let mut steps = Vec::new();
+    for one in entries(100, 20_000).chunks(1) {
+        let before = len();
+        opened.writer.write(one, true).unwrap();
+        steps.push(len() - before);
+    }
+    let largest = steps.into_iter().max().unwrap();
+    assert!((256 << 10..280 << 10).contains(&largest), "{largest}");
+}
+
+#[test]
 fn zeros_follow_what_is_written_and_go_when_idle() {
     let root = tempfile::tempdir().unwrap();
     let disk = Arc::new(DiskStorage::with_fixed_space());
