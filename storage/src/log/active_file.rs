@@ -179,8 +179,11 @@ impl ActiveFile {
         if self.marked > mark {
             // The longer valid mark counts, so both must be lowered. Each has its own flush, so
             // that a torn write leaves the other one valid.
+            let higher = self.marked;
             for _ in MARK_SECTORS {
-                self.write_mark(mark)?;
+                // After a full disk the truncation is repeated, and must lower the other one too.
+                self.write_mark(mark)
+                    .inspect_err(|_| self.marked = higher)?;
                 self.sync_data()?;
             }
         }

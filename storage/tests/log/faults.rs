@@ -122,6 +122,33 @@ fn any_failed_sync_is_fatal_and_keeps_acknowledged_entries() {
 }
 
 #[test]
+fn repeated_truncation_lowers_both_durable_marks() {
+    for space in (0..2_000).step_by(200) {
+        let (memory, storage) = memory();
+        let mut opened = create(&storage, 1 << 20);
+        let written = entries(6, 60);
+        for one in written.chunks(1) {
+            opened.writer.write(one, true).unwrap();
+        }
+        opened.writer.write(&[], true).unwrap();
+        let mut place = Place::after(&written[0]);
+        place.term += 1;
+        let replacement = [place.data(1, 60)];
+        memory.copy_on_write();
+        memory.limit_space(Some(space));
+        if opened.writer.write(&replacement, true).is_err() {
+            memory.limit_space(None);
+            opened.writer.write(&replacement, true).unwrap();
+        }
+        memory.limit_space(None);
+        memory.crash(Crash::Synced);
+        let opened = try_open(&storage, 1 << 20).unwrap_or_else(|error| panic!("{space}: {error}"));
+        let expected = [&written[..1], &replacement].concat();
+        assert!(same(&all_entries(&opened.reader), &expected), "{space}");
+    }
+}
+
+#[test]
 fn log_is_unchanged_and_usable_after_a_full_disk() {
     for space in (0..12_000).step_by(97) {
         let (memory, storage) = memory();
