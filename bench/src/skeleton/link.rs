@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
-    ClientConfig, Connection, Endpoint, EndpointConfig, MtuDiscoveryConfig, Runtime, ServerConfig,
-    TokioRuntime, TransportConfig, VarInt,
+    ClientConfig, Connection, Endpoint, EndpointConfig, Runtime, ServerConfig, TokioRuntime,
+    TransportConfig, VarInt,
 };
 use quorate_net::{CappedSocket, payload_bytes_max};
 use rustls::crypto::CryptoProvider;
@@ -108,18 +108,17 @@ fn tls(identity: &Path) -> Result<(ServerConfig, ClientConfig), IdentityError> {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    let mut provider =
+        quorate_net::with_fast_packets(rustls::crypto::aws_lc_rs::default_provider());
     let suites = &mut provider.cipher_suites;
     suites.retain(|suite| suite.suite() == CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 }
 
 fn transport(datagram_bytes_max: u16) -> Result<TransportConfig, BenchError> {
-    let mut discovery = MtuDiscoveryConfig::default();
-    discovery.upper_bound(datagram_bytes_max);
     let mut transport = TransportConfig::default();
     transport
-        .mtu_discovery_config(Some(discovery))
+        .mtu_discovery_config(Some(quorate_net::mtu_discovery(datagram_bytes_max)))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
         .send_window(SEND_WINDOW_BYTES)
         .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().map_err(BenchError::skeleton)?));

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
-    AckFrequencyConfig, ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig,
-    ServerConfig, TransportConfig, ValidationTokenConfig, VarInt,
+    AckFrequencyConfig, ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig,
+    ValidationTokenConfig, VarInt,
 };
+use quorate_net::{MTU_NETWORK, mtu_discovery};
 
 use crate::clock::Clock;
 use crate::transport::congestion::{CloseableFactory, EndpointClosing};
@@ -27,15 +28,12 @@ const INCOMING_BYTES_EACH: u64 = 64 * 1024;
 const CRYPTO_BUFFER_BYTES: usize = 16 * 1024;
 const RETRY_TOKEN_LIFETIME: Duration = Duration::from_secs(15);
 
-/// The largest datagram payload that path MTU discovery tries on loopback, and on a network.
+/// The largest datagram payload that path MTU discovery tries on loopback.
 const MTU_LOOPBACK: u16 = 16_384;
-const MTU_NETWORK: u16 = 1_452;
 /// The same for datagrams to clients on loopback. quinn keeps one send buffer per connection, which
 /// has 13,200 bytes after the handshake and doubles for a larger probe. Five such datagrams fill
 /// one segmented send.
 const MTU_LOOPBACK_CLIENT: u16 = 13_000;
-/// The datagram payload that every path carries, where path MTU discovery begins.
-const MTU_FLOOR: u16 = 1_200;
 /// The largest datagram payload that is received from a network.
 const PAYLOAD_NETWORK: u16 = 1_472;
 
@@ -226,7 +224,7 @@ fn transport_config(
         MTU_NETWORK
     };
     let datagram_bytes = carried.min(path.datagram_bytes_max);
-    let discovery = discovery(datagram_bytes);
+    let discovery = mtu_discovery(datagram_bytes);
     let usual_window = quorate_net::initial_window(datagram_bytes);
     let initial_window = profile.initial_window.unwrap_or(usual_window);
     let mut config = TransportConfig::default();
@@ -247,17 +245,6 @@ fn transport_config(
     let inner = path.links.congestion.factory(initial_window);
     config.congestion_controller_factory(Arc::new(CloseableFactory { inner, endpoint }));
     config
-}
-
-/// Path MTU discovery finds large datagrams in two steps, not ten, because each probe costs the
-/// receiver: it reads the padding byte by byte.
-fn discovery(datagram_bytes_max: u16) -> MtuDiscoveryConfig {
-    let mut discovery = MtuDiscoveryConfig::default();
-    discovery.upper_bound(datagram_bytes_max);
-    if datagram_bytes_max > MTU_NETWORK {
-        discovery.minimum_change((datagram_bytes_max - MTU_FLOOR) / 3);
-    }
-    discovery
 }
 
 #[cfg(test)]

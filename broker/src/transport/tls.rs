@@ -131,7 +131,7 @@ impl Crypto {
     /// X25519MLKEM768, or with X25519 for clients without it.
     #[must_use]
     pub fn aws_lc() -> Self {
-        Self::of(aws_lc_rs::default_provider())
+        Self::of(quorate_net::with_fast_packets(aws_lc_rs::default_provider()))
     }
 
     /// Another provider, with the same preferences among the suites and key exchanges it has.

@@ -1,5 +1,6 @@
 //! `bench` with real brokers: files, comparisons, and the figures of every workload.
 
+use quorate_tests::could_not_run;
 use serde_json::Value;
 
 use crate::process::{CommandOutput, Home, JsonProcess};
@@ -282,6 +283,30 @@ fn skeleton_uses_the_datagram_size_of_mtu() {
     assert!((1200..=1452).contains(&datagrams), "{skeleton}");
     let refused = bench(&home, &["e2e", "--nodes", "1", "--skeleton"]);
     assert_eq!(refused.code, 2, "{}", refused.stderr);
+}
+
+#[quorate_tests::test]
+fn datagrams_grow_on_a_loopback_with_a_small_mtu() {
+    let home = Home::new();
+    let isolated = |then: &str| {
+        let mut command = home.program("unshare");
+        let script = format!("ip link set lo up mtu 1500 && {then}");
+        command.args(["--user", "--map-root-user", "--net", "sh", "-c", &script]);
+        command.arg(env!("CARGO_BIN_EXE_quorate"));
+        command
+    };
+    let probe = isolated("true").output();
+    if !probe.is_ok_and(|probe| probe.status.success()) {
+        let why = "this machine does not allow a network namespace";
+        return could_not_run("datagrams_grow_on_a_loopback_with_a_small_mtu", why);
+    }
+    let bench = "exec \"$0\" bench pub --nodes 1 --skeleton --repeat 1 --in-flight 1 --warmup 1s \
+                 --duration 1s --json";
+    let ran = CommandOutput::of(&mut isolated(bench));
+    assert_eq!(ran.code, 0, "{}{}", ran.stdout, ran.stderr);
+    let run = &ran.objects()[0]["skeleton"]["runs"][0];
+    let datagrams = run["datagram_bytes"].as_u64().unwrap();
+    assert!((1201..=1452).contains(&datagrams), "{run}");
 }
 
 #[quorate_tests::test]

@@ -4,8 +4,8 @@
 //! UDP sends that the kernel accepts, how often packets are acknowledged, congestion control,
 //! addresses without their secrets, and trace contexts.
 //!
-//! It also has the rules of dialling. Sockets and the time are arguments; the only socket that it
-//! opens is the probe that explains a silent address.
+//! It also has the rules of dialling. Sockets and the time are arguments; it opens a socket only to
+//! explain a silent address, or to read the MTU of loopback.
 #![forbid(unsafe_code)]
 
 mod acknowledgements;
@@ -16,6 +16,9 @@ mod chain_causes;
 mod congestion;
 mod joining_socket;
 mod machine_socket;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod packet_keys;
+mod path_mtu;
 #[doc(hidden)]
 pub mod platform;
 mod revocation_lists;
@@ -34,6 +37,11 @@ pub use crate::chain::{ChainVerifier, Purpose, certificate_error, refuse_tls12};
 pub use crate::chain_causes::{ChainCause, WRONG_ORDER, chain_cause, has_wrong_order};
 pub use crate::congestion::{Congestion, initial_window};
 pub use crate::machine_socket::machine_socket;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[doc(hidden)]
+pub use crate::packet_keys::with_fast_packets;
+#[doc(hidden)]
+pub use crate::path_mtu::{MTU_FLOOR, MTU_NETWORK, mtu_discovery};
 #[doc(hidden)]
 pub use crate::revocation_lists::{ListSet, RevocationLists};
 #[doc(hidden)]
@@ -43,6 +51,11 @@ pub use crate::sources::{RecentSources, SourceKey};
 pub use crate::trace_context::TraceContext;
 #[doc(hidden)]
 pub use crate::unreached::{Cause, Unreached, any_source};
+
+/// On other systems, the provider's own packet encryption is used.
+#[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
+#[doc(hidden)]
+pub use std::convert::identity as with_fast_packets;
 
 #[cfg(test)]
 mod tests;

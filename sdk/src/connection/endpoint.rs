@@ -10,10 +10,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{
-    ClientConfig, Endpoint, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TokioRuntime,
-    TransportConfig, VarInt,
+    ClientConfig, Endpoint, EndpointConfig, IdleTimeout, TokioRuntime, TransportConfig, VarInt,
 };
-use quorate_net::{CappedSocket, Congestion, SourcePort, payload_bytes_max};
+use quorate_net::{
+    CappedSocket, Congestion, MTU_NETWORK, SourcePort, mtu_discovery, payload_bytes_max,
+};
 use quorate_protocol::ErrorCode;
 use rustls::CipherSuite;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -44,9 +45,6 @@ pub(super) const LINGER: Duration = Duration::from_secs(1);
 /// interval finds a broker that is just starting.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 const MTU_LOOPBACK: u16 = 16_384;
-pub(super) const MTU_NETWORK: u16 = 1_452;
-/// Every path carries datagrams of this size. Discovery begins here.
-pub(super) const MTU_FLOOR: u16 = 1_200;
 
 /// The kind of an address. Loopback addresses have their own socket, because they carry larger
 /// datagrams.
@@ -230,22 +228,11 @@ fn preferred(mut provider: CryptoProvider) -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// Discovery finds large datagrams in two steps instead of ten, because a receiver processes the
-/// padding of each probe byte by byte.
-fn discovery(mtu: u16) -> MtuDiscoveryConfig {
-    let mut discovery = MtuDiscoveryConfig::default();
-    discovery.upper_bound(mtu);
-    if mtu > MTU_NETWORK {
-        discovery.minimum_change((mtu - MTU_FLOOR) / 3);
-    }
-    discovery
-}
-
 fn transport(mtu: u16, congestion: Congestion) -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
         .congestion_controller_factory(congestion.factory(quorate_net::initial_window(mtu)))
-        .mtu_discovery_config(Some(discovery(mtu)))
+        .mtu_discovery_config(Some(mtu_discovery(mtu)))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
         .send_window(SEND_WINDOW_BYTES)

@@ -46,7 +46,7 @@ impl Default for Environment {
 
 #[cfg(feature = "aws-lc-rs")]
 fn provider() -> CryptoProvider {
-    rustls::crypto::aws_lc_rs::default_provider()
+    quorate_net::with_fast_packets(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 #[cfg(all(feature = "ring", not(feature = "aws-lc-rs")))]

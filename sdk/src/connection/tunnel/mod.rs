@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
 use crate::config::ClientOptions;
-use crate::connection::endpoint::{LINGER, MTU_NETWORK, client_config, host_of};
+use crate::connection::endpoint::{LINGER, client_config, host_of};
 use crate::connection::environment::Environment;
 use crate::connection::identity::Identity;
 use crate::connection::tunnel::gateway::TunnelGateway;
@@ -77,7 +77,7 @@ impl Tunnels {
             Error::new(ErrorCode::CONNECT, message)
         };
         // Also on loopback: the stream may lead to a slow link, and the next one to another relay.
-        let mtu = MTU_NETWORK.min(options.datagram_bytes_max);
+        let mtu = quorate_net::MTU_NETWORK.min(options.datagram_bytes_max);
         let config = client_config(identity, &self.environment, mtu, options.congestion)?;
         let socket = Arc::new(TunnelSocket::new(Arc::clone(&self.gateway), tunnel.peer));
         let (defaults, runtime) = (EndpointConfig::default(), Arc::new(TokioRuntime));

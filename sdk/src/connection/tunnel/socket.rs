@@ -24,7 +24,6 @@ use quorate_protocol::{ErrorClass, ErrorCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 
-use crate::connection::endpoint::MTU_FLOOR;
 use crate::connection::tunnel::gateway::{OpenTunnel, TunnelGateway};
 use crate::error::Error;
 use crate::random::random;
@@ -205,7 +204,7 @@ impl AsyncUdpSocket for TunnelSocket {
 
     /// quinn's buffers hold this many datagrams, and so the largest frame.
     fn max_receive_segments(&self) -> usize {
-        FRAME_BYTES_MAX.div_ceil(MTU_FLOOR.into())
+        FRAME_BYTES_MAX.div_ceil(quorate_net::MTU_FLOOR.into())
     }
 
     /// The relay forbids fragments, so QUIC may discover the size of datagrams.
