@@ -26,16 +26,20 @@ pub fn put_varint(bytes: &mut Vec<u8>, value: u64) {
 /// Decodes an integer and removes it from `input`.
 ///
 /// `None` if the input ends inside the integer or the integer does not fit into 64 bits.
-#[inline]
+#[inline(always)]
 pub fn take_varint(input: &mut &[u8]) -> Option<u64> {
-    let (&first, rest) = input.split_first()?;
-    if first < 0x80 {
-        *input = rest;
-        return Some(u64::from(first));
-    }
-    let mut value = u64::from(first & 0x7f);
-    let mut shift = 7;
-    let mut left = rest;
+    // A record has five of these, and most have one or two bytes.
+    let (value, rest) = match *input {
+        [low @ ..0x80, rest @ ..] => (u64::from(*low), rest),
+        [low, high @ ..0x80, rest @ ..] => (u64::from(low & 0x7f) | u64::from(*high) << 7, rest),
+        longer => split_varint(longer)?,
+    };
+    *input = rest;
+    Some(value)
+}
+
+fn split_varint(mut left: &[u8]) -> Option<(u64, &[u8])> {
+    let (mut value, mut shift) = (0, 0);
     loop {
         let (&byte, rest) = left.split_first()?;
         left = rest;
@@ -44,8 +48,7 @@ pub fn take_varint(input: &mut &[u8]) -> Option<u64> {
         }
         value |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
-            *input = left;
-            return Some(value);
+            return Some((value, left));
         }
         shift += 7;
     }

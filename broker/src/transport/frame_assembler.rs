@@ -182,10 +182,11 @@ impl FrameAssembler {
         grow(body, len, self.waiting, self.proven);
         while body.len() < len {
             let piece = self.pieces.front_mut()?;
-            let part = piece.split_to(piece.len().min(len - body.len()));
-            body.extend_from_slice(&part);
-            self.waiting -= part.len();
-            self.taken += part.len() as u64;
+            let count = piece.len().min(len - body.len());
+            body.extend_from_slice(piece.split_at(count).0);
+            piece.advance(count);
+            self.waiting -= count;
+            self.taken += count as u64;
             if piece.is_empty() {
                 self.pieces.pop_front();
             }

@@ -70,7 +70,8 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<RecordView<'a>, BatchError>;
 
-    #[inline]
+    // The compiler would call this, and the caller would read the record back from memory.
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         let index = self.index;
         if index == self.count {
@@ -119,7 +120,7 @@ impl<'a> Iterator for Headers<'a> {
 impl ExactSizeIterator for Headers<'_> {}
 impl FusedIterator for Headers<'_> {}
 
-#[inline]
+#[inline(always)]
 fn read_record<'a>(input: &mut &'a [u8], base: u64) -> Result<RecordView<'a>, &'static str> {
     let len = take_varint(input).ok_or("its length is truncated or too large")?;
     let mut record = take(input, len).ok_or("it is longer than the batch")?;
@@ -164,7 +165,7 @@ fn read_header<'a>(input: &mut &'a [u8]) -> Result<(&'a str, Option<&'a [u8]>), 
 }
 
 /// Reads optional bytes. Their length is stored plus one; zero means none.
-#[inline]
+#[inline(always)]
 fn read_optional<'a>(input: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     match take_varint(input)?.checked_sub(1) {
         None => Some(None),

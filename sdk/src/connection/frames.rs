@@ -130,8 +130,9 @@ impl FrameReceiver {
             let Some(chunk) = self.chunks.front_mut() else {
                 return false;
             };
-            let part = chunk.split_to(chunk.len().min(len - self.body.len()));
-            self.body.extend_from_slice(&part);
+            let count = chunk.len().min(len - self.body.len());
+            self.body.extend_from_slice(chunk.split_at(count).0);
+            chunk.advance(count);
             if chunk.is_empty() {
                 self.chunks.pop_front();
             }

@@ -158,7 +158,7 @@ impl BatchReader {
         Ok(used)
     }
 
-    #[inline]
+    #[inline(always)]
     fn record(&self, view: &RecordView<'_>) -> Record {
         let slice = |field: &[u8]| self.payload.slice_ref(field);
         let headers = view.headers();
