@@ -1,7 +1,7 @@
 //! Compares the instruction counts of the hot paths with their budgets.
 //!
 //! The counts do not depend on the load of the machine, so that even small regressions are visible.
-//! They do not include the kernel, the disk and the network.
+//! They do not include the kernel and the disk.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -11,6 +11,7 @@
 mod brokers;
 mod budget;
 mod callgrind;
+mod packets;
 mod paths;
 
 use std::error::Error;

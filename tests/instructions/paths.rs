@@ -16,8 +16,8 @@ use quorate_storage::{
     Checkpoint, Entry, EntryKind, LogConfig, LogIdentity, RamStorage, Storage, create_log, open_log,
 };
 
-use crate::Outcome;
 use crate::brokers::with_partition;
+use crate::{Outcome, packets};
 
 /// One hot path.
 pub(crate) struct Path {
@@ -33,7 +33,7 @@ pub(crate) struct Path {
 /// Messages per batch when encoding, decoding and delivering.
 const MESSAGES: u32 = 100;
 
-pub(crate) const PATHS: [Path; 7] = [
+pub(crate) const PATHS: [Path; 8] = [
     Path {
         name: "encode",
         unit: "a message of 128 B in a batch of 100",
@@ -82,6 +82,13 @@ pub(crate) const PATHS: [Path; 7] = [
         units_per_round: 1,
         rounds: 1000,
         run: catch_up,
+    },
+    Path {
+        name: "packet",
+        unit: "a datagram of 1,452 B between two brokers, sent and received",
+        units_per_round: packets::DATAGRAMS_PER_FRAME,
+        rounds: 60,
+        run: packets::transfer,
     },
 ];
 
