@@ -2,21 +2,23 @@
 
 import math
 import re
-from collections import Counter
+from decimal import ROUND_CEILING, ROUND_FLOOR, ROUND_HALF_EVEN, Context, Decimal
 from pathlib import Path
 
-from rows import BROKERS, RIVALS, TABLES, Metric, Other, Result, Row, Table
+from rows import BROKERS, LARGE_PACKETS, RIVALS, SHAPES, Metric, Other, Result, Row, Table
 
 ROOT = Path(__file__).parent.parent
 PAGE = ROOT / "docs/reference/performance.md"
-RATIO = Metric("ratio", "")
+RATIO = Metric("ratio", "", more_is_better=True)
 Results = dict[str, Result]
 
 
-def show(value: float, metric: Metric = RATIO, digits: int = 3) -> str:
-    rounded = float(f"{value / metric.divisor:.{digits}g}")
-    decimals = max(0, digits - 1 - math.floor(math.log10(rounded)))
-    return f"{rounded:,.{decimals}f}"
+def show(value: float, metric: Metric = RATIO, digits: int = 3, own: bool = True) -> str:
+    """Quorate's values are rounded to the worse side, those of other brokers to the nearest."""
+    exact = Decimal(f"{value / metric.divisor:.9g}")
+    worse = ROUND_FLOOR if metric.more_is_better else ROUND_CEILING
+    rounded = Context(prec=digits, rounding=worse if own else ROUND_HALF_EVEN).plus(exact)
+    return f"{rounded:,.{max(0, digits - 1 - rounded.adjusted())}f}"
 
 
 def spread(values: list[float], metric: Metric = RATIO, digits: int = 3) -> str:
@@ -36,47 +38,57 @@ def rival(name: str) -> str:
 
 def origin(result: Result) -> str:
     runs = "one run" if result["runs"] == 1 else f"{result['runs']} runs"
-    return f"{runs} of {result['build']}"
+    return f"{runs} of {result['build']}, on {result['machine']}"
 
 
 def setup(results: Results) -> str:
-    machines = sorted({result["machine"] for result in results.values()})
+    [common] = {origin(result) for result in results.values()}
     others = [other for result in results.values() for other in result["others"].values()]
     versions = sorted({other["version"] for other in others} - {""})
-    return f"Machine: {'; '.join(machines)}. Other brokers: {', '.join(versions)}.\n"
+    return f"Each row has {common}. Other brokers: {', '.join(versions)}.\n"
 
 
-def lines(row: Row, result: Result, note: str) -> list[str]:
+def lines(row: Row, result: Result) -> list[str]:
     compared = []
     for name, other in result["others"].items():
         if row.change:
-            compared.append(f"the same without `{row.change}` | {spread(other['ratio'], digits=2)}")
+            ratio = Metric("ratio", "", more_is_better=row.metric.more_is_better)
+            compared.append(f"without `{row.change}` | {spread(other['ratio'], ratio, 2)}")
         else:
             speed = advantage(row, other)
             bold = "**" if speed[0] < 1 else ""
-            value = f": {show(other['value'], row.metric)}" if other["value"] else ""
+            value = f": {show(other['value'], row.metric, own=False)}" if other["value"] else ""
             compared.append(f"{rival(name)}{value} | {bold}{spread(speed, digits=2)}{bold}")
     arguments = f"{row.arguments} {row.change}".strip()
-    own = f"{row.title}{note} | `{arguments}` | {spread(result['value'], row.metric)}"
+    own = f"{row.title} | `{arguments}` | {spread(result['value'], row.metric)}"
     first, *further = compared or ["|"]
-    return [f"| {own} | {first} |", *(f"| | | | {other} |" for other in further)]
+    return [f"| {own} | {first} |", *(f"|||| {other} |" for other in further)]
+
+
+def measured(table: Table, results: Results) -> list[tuple[Row, Result]]:
+    return [(row, results[row.name]) for row in table.rows if row.name in results]
 
 
 def table_text(table: Table, results: Results) -> str:
-    measured = [(row, results[row.name]) for row in table.rows if row.name in results]
-    if not measured:
-        return ""
-    [(usual, _)] = Counter(origin(result) for _, result in measured).most_common(1)
     ratio = "Quorate's speed, other = 1" if table is BROKERS else "ratio"
     text = [
-        f"Each row has {usual}.",
-        f"Its command is `quorate bench ARGUMENTS`, by default with `{table.usual}`.\n",
+        f"The command is `quorate bench ARGUMENTS`, by default with `{table.usual}`.\n",
         f"| workload | arguments | Quorate | compared with | {ratio} |",
         "|---|---|---|---|---|",
     ]
-    for row, result in measured:
-        text += lines(row, result, "" if origin(result) == usual else f" ({origin(result)})")
+    for row, result in measured(table, results):
+        text += lines(row, result)
     return "\n".join(text) + "\n"
+
+
+def large_packets(results: Results) -> str:
+    parts = [
+        f"{row.title} {show(result['value'][0], row.metric)} {row.metric.unit}, "
+        f"{spread(advantage(row, other), digits=2)} times the rate of a {RIVALS[name].title}"
+        for row, result in measured(LARGE_PACKETS, results)
+        for name, other in result["others"].items()
+    ]
+    return f"With the large packets of plain loopback, Quorate {', and '.join(parts)}.\n"
 
 
 def plot(results: Results) -> str:
@@ -116,23 +128,27 @@ def plot(results: Results) -> str:
 
 def headlines(results: Results) -> str:
     """The figures of the README."""
-    rows = {row.name: row for row in BROKERS.rows}
+    metrics = {row.name: row.metric for row in BROKERS.rows}
     text = ""
-    for name, sentence in [
-        ("publish", "**Throughput:** {} acknowledged messages a second."),
-        ("one-in-flight", "**Latency:** a median of {} ms with one message in flight."),
-        ("failover", "**Failover:** after `kill -9` of the leader, acks pause for {} ms."),
+    for names, sentence, other_sentence in [
+        (["publish"], "**Throughput:** {} acknowledged messages a second.", "{}"),
+        (
+            ["one-in-flight", "one-in-flight-p99"],
+            "**Latency** with one message in flight: a median of {} ms, and a p99 of {} ms.",
+            "{} and {} ms",
+        ),
+        (["failover"], "**Failover:** after `kill -9` of the leader, acks pause for {} ms.", ""),
     ]:
-        if name in results:
-            metric, result = rows[name].metric, results[name]
-            text += f"* {sentence.format(show(result['value'][0], metric, 2))}\n"
-            unit = "" if metric.more_is_better else f" {metric.unit}"
-            others = [
-                f"{rival(against)}: {show(other['value'], metric, 2)}{unit}."
-                for against, other in result["others"].items()
-                if other["value"]
-            ]
-            text += f"  {' '.join(others)}\n" if others else ""
+        if not all(name in results for name in names):
+            continue
+        own = [show(results[name]["value"][0], metrics[name]) for name in names]
+        text += f"* {sentence.format(*own)}\n"
+        others = []
+        for against in results[names[0]]["others"]:
+            values = [(results[name]["others"][against]["value"], metrics[name]) for name in names]
+            shown = [show(value, metric, own=False) for value, metric in values if value]
+            others.append(f"{rival(against)}: {other_sentence.format(*shown)}.")
+        text += f"  {' '.join(others)}\n" if others else ""
     return text
 
 
@@ -147,7 +163,8 @@ def replace(path: Path, part: str, text: str) -> None:
 
 def write(results: Results) -> None:
     replace(PAGE, "setup", setup(results))
-    for table in TABLES:
+    for table in (BROKERS, SHAPES):
         replace(PAGE, table.name, table_text(table, results))
+    replace(PAGE, LARGE_PACKETS.name, large_packets(results))
     PAGE.with_suffix(".svg").write_text(plot(results))
     replace(ROOT / "README.md", "headlines", headlines(results))

@@ -2,12 +2,14 @@
 
 Usage: python3 bench/results.py [--trial] QUORATE [ROW]...
 
-QUORATE is a build of the profile `dist` with the feature `rivals`. `rabbitmq-server`,
-`nats-server` and `redis-server` must be on the PATH, and the machine must be idle.
+QUORATE is a build of the profile `dist` with the feature `rivals`. `rabbitmq-server` and
+`nats-server` must be on the PATH, and the machine must be idle.
 
-A ROW is a name from bench/rows.py, or a table: `brokers` or `shapes`. The default is all rows.
-Each result is saved in bench/results.json as soon as it is measured, and the other rows keep
-theirs. With `--trial` a row has one pair of runs instead of five, and any profile is accepted.
+A ROW is the name of a row or a table in bench/rows.py. The default is all rows. Each result is
+saved in bench/results.json as soon as it is measured. The other rows keep theirs only if they are
+from the same version, profile and machine.
+
+With `--trial` a row has one pair of runs instead of five, and any profile is accepted.
 """
 
 import argparse
@@ -22,6 +24,7 @@ from operator import getitem
 from pathlib import Path
 
 import page
+from isolated import set_mtu
 from rows import RIVALS, TABLES, Metric, Other, Result, Row, Table
 from runner import CommandError, Json, Runner, temporary_runner
 
@@ -92,8 +95,9 @@ def against_rivals(report: Json, metric: Metric) -> dict[str, Other]:
 
 
 @cache
-def alternate(runner: Runner, commands: tuple[str, ...], pairs: int) -> list[list[Json]]:
+def alternate(runner: Runner, mtu: int, commands: tuple[str, ...], pairs: int) -> list[list[Json]]:
     """The reports of each round. Rows that differ only in their metric share them."""
+    set_mtu(mtu)
     return [[bench(runner, command) for command in commands] for _ in range(pairs)]
 
 
@@ -105,7 +109,7 @@ def command_of(table: Table, row: Row) -> str:
 def measure(runner: Runner, table: Table, row: Row, pairs: int) -> Result:
     command, metric = command_of(table, row), row.metric
     if row.change:
-        rounds = alternate(runner, (command, table.command(row.arguments)), pairs)
+        rounds = alternate(runner, row.mtu, (command, table.command(row.arguments)), pairs)
         report = rounds[0][0]
         both = [(value(changed, metric), value(plain, metric)) for changed, plain in rounds]
         values = [changed for changed, _ in both]
@@ -113,17 +117,18 @@ def measure(runner: Runner, table: Table, row: Row, pairs: int) -> Result:
         others = {"unchanged": Other(version="", value=None, ratio=ratio)}
     elif row.against:
         # One command alternates the brokers, and starts their servers once.
-        report = bench(runner, f"{command} --repeat {pairs}")
+        [[report]] = alternate(runner, row.mtu, (f"{command} --repeat {pairs}",), 1)
         values = [value(report, metric)]
         if pairs > 1:
             values = find(report["repeats"], metric, "Quorate", report["results"])["values"]
         others = against_rivals(report, metric)
     else:
-        reports = [report for [report] in alternate(runner, (command,), pairs)]
+        reports = [report for [report] in alternate(runner, row.mtu, (command,), pairs)]
         report, values, others = reports[0], [value(one, metric) for one in reports], {}
     host, tool = report["host"], report["tool"]
     return Result(
         command=command,
+        mtu=row.mtu,
         machine=f"{host['cores']} cores of {host['cpu']}, {host['fs']}",
         build=f"Quorate {tool['version']}, profile `{tool['cargo_profile']}`",
         runs=pairs,
@@ -135,8 +140,10 @@ def measure(runner: Runner, table: Table, row: Row, pairs: int) -> Result:
 def load() -> page.Results:
     """The recorded results, without those of rows that were changed or removed since."""
     recorded: page.Results = json.loads(RECORDED.read_text())
-    commands = {row.name: command_of(table, row) for table in TABLES for row in table.rows}
-    return {name: one for name, one in recorded.items() if commands.get(name) == one["command"]}
+    rows = {row.name: (command_of(table, row), row.mtu) for table in TABLES for row in table.rows}
+    return {
+        name: one for name, one in recorded.items() if rows.get(name) == (one["command"], one["mtu"])
+    }
 
 
 def save(results: page.Results) -> None:
@@ -174,13 +181,16 @@ def main() -> None:
         for table, row in chosen:
             began = time.monotonic()
             try:
-                results[row.name] = measure(runner, table, row, 1 if arguments.trial else PAIRS)
+                result = measure(runner, table, row, 1 if arguments.trial else PAIRS)
             except CommandError as error:
                 failed.append(row.name)
                 print(f"{row.name} FAILED: {error}", flush=True)
                 continue
+            origin = page.origin(result)
+            results = {name: one for name, one in results.items() if page.origin(one) == origin}
+            results[row.name] = result
             save(results)
-            shown = "\n".join(page.lines(row, results[row.name], ""))
+            shown = "\n".join(page.lines(row, result))
             print(f"{row.name} took {time.monotonic() - began:.0f} s\n{shown}", flush=True)
     if failed:
         sys.exit(f"these rows keep their earlier results, if they have any: {' '.join(failed)}")

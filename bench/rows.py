@@ -15,13 +15,11 @@ class Metric:
 
 
 RATE = Metric("msgs_per_s", "messages/s", more_is_better=True)
-DELIVERIES = Metric("deliveries_per_s", "deliveries/s", more_is_better=True)
 ACK = Metric("ack_latency_us.p50", "ms", 1000)
+ACK_P99 = Metric("ack_latency_us.p99", "ms", 1000)
 ACK_GAP = Metric("failover.ack_gap_ms", "ms")
-BYTES = Metric("mb_per_s", "MB/s")
-FLUSHES = Metric("costs.flushes_per_s", "flushes/s")
+BYTES = Metric("mb_per_s", "MB/s", more_is_better=True)
 BUSIEST = Metric("costs.busiest_thread_us_per_message", "µs")
-CPU = Metric("costs.cpu_us_per_message", "µs")
 
 
 @dataclass(frozen=True)
@@ -38,15 +36,16 @@ RIVALS = {
     "nats:batch": Rival("NATS batch ingest", False),
     "nats": Rival("NATS", False),
     "nats:fsync": Rival("NATS", True),
-    "redis": Rival("Redis", False),
-    "redis:fsync": Rival("Redis", True),
 }
+
+
+ETHERNET, LOOPBACK = 1_500, 65_536
 
 
 @dataclass(frozen=True)
 class Row:
     """A run of `quorate bench`, which alternates with the brokers of `against`, or with a run
-    that lacks `change`."""
+    that lacks `change`. `mtu` holds for all brokers and clients."""
 
     name: str
     title: str
@@ -54,6 +53,7 @@ class Row:
     metric: Metric = RATE
     against: str = ""
     change: str = ""
+    mtu: int = ETHERNET
 
 
 @dataclass(frozen=True)
@@ -83,6 +83,7 @@ class Result(TypedDict):
     """The result of a row. Lists have the median, the smallest and the largest of all runs."""
 
     command: str
+    mtu: int
     machine: str
     build: str
     runs: int
@@ -94,34 +95,39 @@ BATCHED = "rabbitmq,rabbitmq:stream,nats:batch"
 STREAM = "rabbitmq:stream"
 # With one reader, a backlog that takes over a second to read would take far longer to fill.
 READ = "sub --rate 0 --consumers 2"
+BACKLOG = f"{READ} --messages 5000000"
+STEADY = "e2e --rate 3000 --size 1KiB --duration 8s"
+SINGLE = "pub --in-flight 1 --duration 1s"
+ALL = "rabbitmq,rabbitmq:stream,nats,nats:fsync"
 BROKERS = Table(
     "brokers",
     "--nodes 3 --size 128B --duration 2s --warmup 500ms",
     [
         Row("publish", "Publish", "pub", RATE, BATCHED),
         Row("publish-1k", "Publish 1 KiB", "pub --size 1KiB", RATE, BATCHED),
-        Row("ethernet", "Publish, Ethernet-sized datagrams", "pub --mtu 1452"),
-        Row("single", "Publish, one broker", "pub --nodes 1", RATE, "redis,redis:fsync"),
-        Row("backlog", "Read a backlog", f"{READ} --messages 5000000", RATE, STREAM),
+        Row("backlog", "Read a backlog", BACKLOG, RATE, STREAM),
         Row("backlog-1k", "Read 1 KiB", f"{READ} --messages 800000 --size 1KiB", RATE, STREAM),
-        Row("fanout", "100 subscribers", "fanout", DELIVERIES, "nats"),
         Row("queue", "Work queue", "queue --messages 0 --duration 3s", RATE, "rabbitmq,nats"),
         Row("group", "Consumer group", "group --messages 0 --duration 3s", RATE, "nats"),
-        Row("latency", "Ack latency, 10,000/s", "e2e --rate 10000", ACK, "nats"),
-        Row(
-            "one-in-flight",
-            "Ack latency, one in flight",
-            "pub --in-flight 1 --duration 1s",
-            ACK,
-            "rabbitmq,rabbitmq:stream,nats,nats:fsync",
-        ),
+        Row("latency", "Ack at 3,000/s, median", STEADY, ACK, "nats"),
+        Row("latency-p99", "Ack at 3,000/s, p99", STEADY, ACK_P99, "nats"),
+        Row("one-in-flight", "Ack of one in flight, median", SINGLE, ACK, ALL),
+        Row("one-in-flight-p99", "Ack of one in flight, p99", SINGLE, ACK_P99, ALL),
         Row("failover", "Pause after the leader is killed", "failover --duration 3s", ACK_GAP),
+    ],
+)
+LARGE_PACKETS = Table(
+    "large-packets",
+    BROKERS.usual,
+    [
+        Row("publish-loopback", "publishes", "pub", RATE, STREAM, mtu=LOOPBACK),
+        Row("backlog-loopback", "reads", BACKLOG, RATE, STREAM, mtu=LOOPBACK),
     ],
 )
 
 KEYS = "pub --warmup 2s --rate 2000 --keys 10000"
 AWAITING = "pub --warmup 3s --producers 200 --in-flight 1"
-BUSY = "pub --producers 16 --in-flight 4096 --mtu 1452"
+BUSY = "pub --producers 16 --in-flight 4096"
 DISTANT = "pub --client-rtt 80ms"
 THREADS = "--set node.threads=4"
 SOME, MANY = "--partitions 48", "--partitions 500"
@@ -129,16 +135,12 @@ SHAPES = Table(
     "shapes",
     "--nodes 3 --size 128B --duration 3s --warmup 1s",
     [
-        Row("keys-48", "Keys: median ack", KEYS, ACK, change=SOME),
         Row("keys-500", "Keys: median ack", KEYS, ACK, change=MANY),
-        Row("keys-flushes", "Keys: flushes", KEYS, FLUSHES, change=MANY),
         Row("keys-rate", "Keys at full speed", "pub --keys 10000", change=SOME),
         Row("awaiting", "Clients that await each ack", AWAITING, RATE, "nats"),
         Row("awaiting-48", "Clients that await each ack", AWAITING, change=SOME),
         Row("threads-busiest", "CPU per message, busiest thread", BUSY, BUSIEST, change=THREADS),
-        Row("threads-all", "CPU per message, all brokers", BUSY, CPU, change=THREADS),
         Row("distant", "Distant client", f"{DISTANT} --warmup 3s", BYTES),
-        Row("distant-ack", "Distant client: median ack", f"{DISTANT} --rate 200", ACK),
         Row(
             "distant-brokers",
             "Distant brokers",
@@ -155,4 +157,4 @@ SHAPES = Table(
         ),
     ],
 )
-TABLES = [BROKERS, SHAPES]
+TABLES = [BROKERS, LARGE_PACKETS, SHAPES]
