@@ -19,6 +19,9 @@
 //! without new entries lets the mark catch up. Bytes below the mark are overwritten or removed only
 //! after the mark was lowered durably.
 //!
+//! Entries after `durable` can be durable too, as copies in the *journal*, which is one file that
+//! many logs flush together. [`Journal::stage`](crate::Journal::stage) then sets `is_journaled`.
+//!
 //! # Errors
 //!
 //! | error | the log | the writer |
@@ -107,9 +110,9 @@ impl LogWriter {
 
     /// Writes entries in order. With `sync`, everything written so far is durable when this
     /// returns. If the index of an entry is not above the last one, the log is first truncated
-    /// there. Without entries this only flushes, and if there is nothing to flush, it brings the
-    /// durable mark up to date and frees the preallocated space. It also brings the mark up to date
-    /// if the journal has copies of entries, so that the journal can drop them.
+    /// there. With `sync` and without entries this only flushes, and if there is nothing to flush,
+    /// it brings the durable mark up to date and frees the preallocated space. It also brings the
+    /// mark up to date if the journal has copies of entries, so that the journal can drop them.
     ///
     /// # Errors
     /// After `Temporary` the log is usable and has none of these entries. `Invalid` changes
@@ -327,6 +330,7 @@ impl LogWriter {
             frames.for_each(|slice| crc.update(slice));
         }
         self.active_file.note_written(end.position);
+        self.scratch.clear();
         self.scratch.shrink_to(SCRATCH_KEPT);
         self.active_file.end = end;
         self.add_to_segment(&frames);
@@ -378,8 +382,8 @@ impl LogWriter {
         let covered = self.active_file.durable.length..self.active_file.end.position;
         self.flush()?;
         if entries.is_empty() && std::mem::take(&mut self.is_journaled) {
-            // This one flush has covered many that were acknowledged. Without their copies, only
-            // the mark shows that damage in them is no torn write.
+            // The journal is about to drop its copies of acknowledged entries. The second flush
+            // puts them below the mark, so that recovery would not cut off damage among them.
             self.flush()?;
         }
         let active_file = &mut self.active_file;
