@@ -92,7 +92,8 @@ impl SentBatch {
     /// ends the stream.
     fn take_refusal(&mut self, error: &Error) -> Result<Option<Settled>> {
         let code = error.code();
-        // Damage on the way does not recur, but damage in this process's memory does.
+        // Damage on the way does not recur, but damage in this process's memory does. So a damaged
+        // batch is sent once more, or until its deadline if an earlier attempt may be in the log.
         let first_damage = code == ErrorCode::CORRUPT_BATCH && !self.damaged;
         self.damaged |= first_damage;
         let again = first_damage || (code.is_retryable() && code != ErrorCode::CORRUPT_BATCH);
@@ -224,7 +225,7 @@ impl Window {
     pub(super) fn start_over(&mut self, producer: ProducerGranted) -> Vec<SentBatch> {
         self.producer = producer;
         self.next = Sequence::ZERO;
-        self.batches.drain(..).collect()
+        self.drain()
     }
 
     /// Removes the batches that may be in the log. [`Self::renew`] must follow, because their
@@ -239,8 +240,8 @@ impl Window {
         doubtful
     }
 
-    /// Continues under a new producer id and keeps the batches in flight, which must not be in the
-    /// log.
+    /// Continues under a new producer id and keeps the batches in flight, none of which is in the
+    /// log: each was refused, or the leader has said that it lost them.
     pub(super) fn renew(&mut self, producer: ProducerGranted) -> Result<()> {
         self.producer = producer;
         let mut identity = self.identity(Sequence::ZERO);
@@ -366,33 +367,33 @@ impl Window {
         self.backoff.reset();
         self.refusal = None;
         self.answers += 1;
-        let mut answered = Vec::new();
-        while let Some(front) = self.batches.front() {
-            if front.base < ack.base_sequence || front.next() > end {
-                break;
-            }
-            let distance = front.base.distance_from(ack.base_sequence);
+        let is_covered =
+            |batch: &&SentBatch| batch.base >= ack.base_sequence && batch.next() <= end;
+        let covered = self.batches.iter().take_while(is_covered).count();
+        // Checked first: a batch that has left the window must get a result.
+        if self
+            .batches
+            .get(covered)
+            .is_some_and(|next| next.base < end)
+        {
+            let (first, count) = (ack.base_sequence, ack.count);
+            let message = format!(
+                "an ack of {count} records from sequence {first} matches no batch in flight"
+            );
+            return Err(Error::new(ErrorCode::PROTOCOL_VIOLATION, message));
+        }
+        // A faulty broker can acknowledge a batch that this stream has not sent.
+        self.cursor = self.cursor.saturating_sub(covered);
+        let answered = self.batches.drain(..covered).map(|batch| {
+            let distance = batch.base.distance_from(ack.base_sequence);
             let offset = ack.base_offset.and_then(|base| base.checked_add(distance));
-            if let Some(front) = self.batches.pop_front() {
-                // A faulty broker can acknowledge a batch that this stream has not sent.
-                self.cursor = self.cursor.saturating_sub(1);
-                answered.push((front, offset));
-            }
-        }
-        match self.batches.front() {
-            Some(front) if front.base < end => {
-                let first = ack.base_sequence;
-                let count = ack.count;
-                let message = format!(
-                    "an ack of {count} records from sequence {first} matches no batch in flight"
-                );
-                Err(Error::new(ErrorCode::PROTOCOL_VIOLATION, message))
-            }
-            _ => Ok(answered),
-        }
+            (batch, offset)
+        });
+        Ok(answered.collect())
     }
 
-    /// Handles the refusal of all batches from a sequence on.
+    /// Handles the refusal of all batches from `from_sequence` on. If that batch changes, the later
+    /// ones are renumbered: the partition accepts no gap, so none of them is in the log without it.
     pub(super) fn nack(&mut self, nack: &Nack, now: Duration) -> NackEffect {
         let error = nack_error(nack);
         for batch in &mut self.batches {

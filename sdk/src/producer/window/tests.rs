@@ -150,6 +150,9 @@ fn ack_that_matches_no_batch_is_an_error() {
     send(&mut window, 3);
     assert!(window.ack(&ack(0, 2)).is_err());
     assert!(window.ack(&ack(1, 2)).is_err());
+    send(&mut window, 2);
+    assert!(window.ack(&ack(0, 4)).is_err());
+    assert_eq!(window.ack(&ack(0, 5)).unwrap().len(), 2);
 }
 
 #[test]
