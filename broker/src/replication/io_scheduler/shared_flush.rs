@@ -7,13 +7,14 @@
 //!
 //! # Invariants
 //!
-//! - The journal owns the queue of a group, which stays `running`, from `share_flush` until it
-//!   passes the group on after the flush. So the work of a group keeps its order, and the group is
-//!   in `waiting` at most once.
+//! - The journal owns the queue of a group from `share_flush` until it passes the group on after
+//!   the flush, and that queue starts no other work meanwhile. So the work of a group keeps its
+//!   order, and the group is in `waiting` at most once.
 //! - At most one thread is in `serve_journal`, and there is one while `waiting` is not empty.
 //! - A log with entries that are durable only in the journal has `in_journal` set, and is in
 //!   `unflushed` or in the list that the current rotation took from there. `stage` sees to both
-//!   under the lock of the writer, before the copies are appended.
+//!   under the lock of the writer, before the copies are appended. `GroupFiles::flush_log` clears
+//!   the flag under the same lock, which orders the accesses to it.
 //!
 //! # Rotation
 //!
@@ -37,8 +38,8 @@ use crate::replication::poison::Poison;
 use crate::replication::shard::action::WriteJob;
 use crate::replication::shard::input::{Completion, Input};
 
-/// Bytes that one flush of the journal covers, unless one write exceeds them. Every group in a
-/// flush waits for all of its bytes.
+/// A flush of the journal takes no further write once it has these bytes, because every group in it
+/// waits for all of them. A simulated volume may choose less.
 const FLUSH_BYTES_MAX: u64 = 4 << 20;
 /// The journal needs so many free bytes: several times its largest size.
 const FREE_BYTES_MIN: u64 = 1 << 30;
@@ -155,7 +156,8 @@ impl<M: StateMachine> IoScheduler<M> {
         let generation_age = self.journal_policy.lock().generation_age();
         for (_, job) in &staged {
             self.metrics.group_commit_records.observe(job.records());
-            // The mark can cover these entries only after a rotation has flushed them.
+            // An idle log is flushed once more, so that its durable mark covers its last entries.
+            // That is of no use before a rotation has flushed the entries themselves.
             let wait = generation_age + mark_wait(job.group);
             self.mark_timer.postpone(job.group, wait);
         }
@@ -167,8 +169,8 @@ impl<M: StateMachine> IoScheduler<M> {
         Ok(())
     }
 
-    /// Writes a group's next job to its log and to `write`. `None`: the job stays queued, and needs
-    /// a flush of its own.
+    /// Writes a group's next job to its log and to `write`. `None`: the job, if there is one, stays
+    /// queued and needs a flush of its own. That write also reports an I/O error of this one.
     fn stage(&self, files: &Arc<GroupFiles>, write: &mut JournalWrite) -> Option<WriteJob> {
         self.check_owned(&files.queue.lock());
         // A rotation may be flushing this log, and the other groups must not wait for that.

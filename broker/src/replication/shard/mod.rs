@@ -18,14 +18,15 @@
 //! | halted | `halted` | it returns an error or panics, or the volume fails | fails with `Poisoned` |
 //!
 //! A paused replica keeps its place in `groups`, but its timers are outdated: `idle` counts its
-//! ticks, and sends and answers its heartbeats. `call_paced` resumes it before any call, so a
-//! replica never notices the pause. Swapping and halted groups have no replica; they become awake
-//! when they are opened again.
+//! ticks, and sends and answers its heartbeats. `call_paced` resumes it before it gets an input
+//! or a tick, so a replica never notices the pause. A group of one member takes no ticks, and so
+//! never pauses. Swapping and halted groups have no replica; they become awake when they are opened
+//! again.
 //!
 //! # Work lists
 //!
-//! - `dirty` and `ticking` have only awake groups. `check_group` asserts this and the table above
-//!   whenever a replica pauses, resumes or leaves.
+//! - `dirty` and `ticking` have only awake groups, except within `tick`. `check_group` asserts this
+//!   and the table above whenever a replica pauses, resumes or leaves.
 //! - `paging` and `awaiting_pages` limit the *pages*: runs of entries that a leader reads from its
 //!   disk for a follower. They may name groups in any state, and are cleaned when they are read.
 //!
@@ -157,7 +158,7 @@ impl<M: StateMachine> Shard<M> {
         self.pacing.round_trip = round_trip;
     }
 
-    /// Sets how many bytes a lane holds without dropping messages.
+    /// Sets how many bytes the queue to another broker holds without dropping messages.
     pub(in crate::replication) const fn set_lane_bytes(&mut self, bytes: usize) {
         self.pacing.lane_bytes = bytes;
     }
@@ -331,7 +332,8 @@ impl<M: StateMachine> Shard<M> {
         self.panics
     }
 
-    /// Halts all replicas after a failure of the volume: nothing is acknowledged from here on.
+    /// Halts all replicas after a failure of the volume. One that is opened later acknowledges
+    /// nothing either, because the failed volume completes no write.
     pub fn poison(&mut self) {
         self.ticking.clear();
         self.awake.clear();
@@ -418,8 +420,9 @@ impl<M: StateMachine> Shard<M> {
     fn tick(&mut self, out: &mut Vec<Action<M>>) {
         self.pacing.tick();
         self.pause_idle_replicas(out);
-        // A leader that leaves its sets hears nothing for one round trip, which must not fail its
-        // quorum check.
+        // An enrolled leader shares one heartbeat for each broker with others (`enrolled.rs`). When
+        // it returns to its own heartbeats, it hears nothing for one round trip, which must not
+        // fail its quorum check.
         let half_timeout = self.config.tick.as_micros() * self.config.election_ticks as u128 / 2;
         let may_enrol = self.pacing.round_trip.as_micros() < half_timeout;
         // These paused replicas are in `ticking` only until the loop below resumes them.
@@ -489,7 +492,7 @@ impl<M: StateMachine> Shard<M> {
         let backlogged =
             held > most && self.awake_replicas().map(Replica::unwritten).sum::<usize>() > most;
         let was = std::mem::replace(&mut self.backlogged, backlogged);
-        // No input would start the proposals that have waited.
+        // No input would start the proposals that have waited. A paused replica has none.
         if was && !self.backlogged {
             let waiting = self
                 .groups

@@ -11,14 +11,21 @@
 //! | any | `Waiting` | the application polls and finds nothing |
 //! | any | `None` | it gets a record, or its call for a batch returns |
 //! | `Waiting` | `Idle` | records have been ready for `OFFER_TIME`, and it has not polled again |
-//! | `None` | `Idle` | it is slow, and polls for batches without waiting |
+//! | `None` | `Idle` | it is slow, and polls for batches without waiting (`stand_by`) |
+//!
+//! An application *starves* while it is `Waiting` or `Idle`. The demand of an `Idle` one says
+//! `standby`, and brokers prefer other members.
 //!
 //! The member cannot see that the application has dropped the future of a call. So when records are
 //! ready, it sets `offered` and wakes the application; a poll clears `offered`.
 //!
-//! Invariants: a member that has ended demands nothing, and an open circuit breaker limits the
-//! prefetching to one record for each broker. A batch wants no records in the state `None`, which
-//! `check_interest` verifies.
+//! The circuit breaker (`circuit_breaker.rs`) opens while every record fails, and then wants an
+//! *untried* one, which has never failed. The `guard` (`crash_guard.rs`) *announces* a record to
+//! its broker before the delivery, so that a crash can be attributed to it.
+//!
+//! Invariants: a member that has ended demands nothing. An open breaker limits the prefetching to
+//! one record for each broker, besides those that wait for their keys. A batch wants no records in
+//! the state `None`, which `check_interest` verifies.
 
 use std::time::Duration;
 
@@ -75,7 +82,9 @@ impl AssignedState {
 
     pub(in crate::group) fn check_interest(&self) -> Result<()> {
         if self.batch.wanted > 0 && self.interest == Interest::None {
-            return Err(Error::defect("only a waiting application wants a batch"));
+            return Err(Error::defect(
+                "an application without interest wants no batch",
+            ));
         }
         Ok(())
     }
@@ -129,6 +138,7 @@ impl AssignedState {
                 sent = sent.or_else(|| (*id == broker).then_some(recent));
             }
         }
+        // The rates extend a window that is shorter than a tenth of a second.
         self.rate.window = rtt * ROUND_TRIPS;
         self.collecting.window = rtt * ROUND_TRIPS;
         // A broker assigns a partition only to a member that has a demand, so one that has assigned
@@ -187,7 +197,8 @@ impl Assigned {
         } else {
             state.speed(now) * WINDOWS_AHEAD
         };
-        // A record that waits for its announcement is one that the application wants.
+        // The application has already asked for a record whose announcement is not confirmed yet,
+        // so that record must not be returned as unused.
         let ahead = ahead.max(usize::from(is_starving || state.guard.waiting.is_some()));
         let free = self.options.leases_max().saturating_sub(state.in_flight);
         // Any one broker may have all records of a batch.
