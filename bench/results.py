@@ -141,9 +141,8 @@ def load() -> page.Results:
     """The recorded results, without those of rows that were changed or removed since."""
     recorded: page.Results = json.loads(RECORDED.read_text())
     rows = {row.name: (command_of(table, row), row.mtu) for table in TABLES for row in table.rows}
-    return {
-        name: one for name, one in recorded.items() if rows.get(name) == (one["command"], one["mtu"])
-    }
+    measured = {name: (one["command"], one["mtu"]) for name, one in recorded.items()}
+    return {name: one for name, one in recorded.items() if rows.get(name) == measured[name]}
 
 
 def save(results: page.Results) -> None:

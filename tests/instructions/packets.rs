@@ -45,11 +45,13 @@ pub(crate) fn transfer(frames: u64) -> Outcome<()> {
         let dialled = dialled.await?;
         let accepted = second.accept().await.ok_or("the endpoint is closed")?;
         accepted.raise_limits();
+        let discovered = async {
+            while dialled.stats().mtu != DATAGRAM_BYTES {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(timeout, discovered).await?;
         tokio::try_join!(send(&dialled, frames), receive(&accepted, frames))?;
-        let mtu = dialled.stats().mtu;
-        if mtu != DATAGRAM_BYTES {
-            return Err(format!("the datagrams had {mtu} bytes").into());
-        }
         Ok(())
     })
 }
