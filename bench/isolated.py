@@ -18,6 +18,8 @@ INSIDE = "--inside"
 SIOCSIFFLAGS = 0x8914
 SIOCSIFMTU = 0x8922
 IFF_UP = 1
+# From the smallest of IPv6 to the default of loopback.
+MTUS = range(1_280, 65_537)
 
 
 def configure_loopback(request: int, value: int) -> None:
@@ -34,7 +36,7 @@ def set_mtu(mtu: int) -> None:
 
 def main() -> None:
     arguments = sys.argv[1:]
-    if not arguments:
+    if not arguments or (arguments[0].startswith("-") and arguments[0] not in ("--mtu", INSIDE)):
         sys.exit(__doc__)
     if arguments[0] == INSIDE and os.getpid() == 1:
         configure_loopback(SIOCSIFFLAGS, IFF_UP)
@@ -42,8 +44,8 @@ def main() -> None:
         socket.sethostname("localhost")
         command = arguments[1:]
         if command[0] == "--mtu":
-            if len(command) < 3 or not command[1].isdecimal():
-                sys.exit(__doc__)
+            if len(command) < 3 or not command[1].isdecimal() or int(command[1]) not in MTUS:
+                sys.exit(f"--mtu needs a number from {MTUS[0]} to {MTUS[-1]}, and then a command")
             set_mtu(int(command[1]))
             command = command[2:]
     else:
