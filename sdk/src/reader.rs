@@ -202,10 +202,12 @@ impl Read {
         let limit = core.options.client.request_timeout;
         let _pending = core.pool.begin_request();
         let mut refused = None;
-        let time = (core.clock.monotonic(), limit.saturating_sub(self.spent));
+        let now = core.clock.monotonic();
+        let left = limit.saturating_sub(self.spent);
         let throttled = Mutex::default();
         let reading = self.retrying(&mut refused, &throttled);
-        if let Some(page) = within_unthrottled(&core.executor, time, &throttled, reading).await {
+        if let Some(page) = within_unthrottled(&core.executor, now, left, &throttled, reading).await
+        {
             return page;
         }
         Err(refused.unwrap_or_else(|| {

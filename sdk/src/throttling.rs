@@ -47,7 +47,8 @@ impl ThrottledTime {
 /// time is over.
 pub(crate) async fn within_unthrottled<T>(
     executor: &Handle,
-    (now, limit): (Duration, Duration),
+    now: Duration,
+    limit: Duration,
     throttled: &Mutex<ThrottledTime>,
     work: impl Future<Output = T>,
 ) -> Option<T> {

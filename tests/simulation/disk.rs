@@ -346,7 +346,7 @@ impl Disk {
         Arc::clone(&self.volume.lock())
     }
 
-    fn record(&self, what: Change, position: u64, (length, checksum): (usize, u32)) {
+    fn record(&self, what: Change, position: u64, length: usize, checksum: u32) {
         trace::record(Event::Wrote {
             host: self.host,
             what,
@@ -424,7 +424,7 @@ impl Mounted {
         change(&self.disk, &self.power)?;
         self.disk.note_call("a change", path);
         let name = path.as_os_str().as_encoded_bytes();
-        self.disk.record(what, 0, (name.len(), crc32c(name)));
+        self.disk.record(what, 0, name.len(), crc32c(name));
         Ok(())
     }
 
@@ -626,7 +626,7 @@ impl Opened {
     fn flush(&self) -> io::Result<()> {
         change(&self.disk, &self.power)?;
         self.disk.note_call("a flush", &self.path);
-        self.disk.record(Change::Flush, 0, (0, 0));
+        self.disk.record(Change::Flush, 0, 0, 0);
         self.file.sync_all()
     }
 }
@@ -675,8 +675,7 @@ impl File for Opened {
         self.count_aimed(position);
         let length = slices.iter().map(|slice| slice.len()).sum();
         let checksum = slices.first().map_or(0, |slice| crc32c(slice));
-        self.disk
-            .record(Change::Write, position, (length, checksum));
+        self.disk.record(Change::Write, position, length, checksum);
         if self.disk.fails(1) {
             let half = slices.len().div_ceil(2);
             self.file.write_vectored_at(&slices[..half], position)?;
@@ -696,7 +695,7 @@ impl File for Opened {
     fn set_len(&self, len: u64) -> io::Result<()> {
         change(&self.disk, &self.power)?;
         self.disk.note_call("set_len", &self.path);
-        self.disk.record(Change::Length, len, (0, 0));
+        self.disk.record(Change::Length, len, 0, 0);
         self.file.set_len(len)
     }
 

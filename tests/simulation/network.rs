@@ -180,7 +180,7 @@ impl Network {
 
     pub(crate) fn send(&self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
         let mut state = self.state.lock();
-        let (bytes, arrivals) = state.apply_faults((from, to), bytes);
+        let (bytes, arrivals) = state.apply_faults(from, to, bytes);
         if let (Some(volumes), [Some(_), _]) = (&mut state.volumes, arrivals) {
             let volume = volumes.entry((from.ip(), to.ip())).or_default();
             volume.datagrams += 1;
@@ -238,7 +238,8 @@ impl State {
     /// Applies the faults to a datagram; returns its bytes and the arrival times of its copies.
     fn apply_faults(
         &mut self,
-        (from, to): (SocketAddr, SocketAddr),
+        from: SocketAddr,
+        to: SocketAddr,
         bytes: &[u8],
     ) -> (Arc<[u8]>, [Option<Duration>; 2]) {
         let mut copy: Arc<[u8]> = bytes.into();

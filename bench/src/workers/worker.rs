@@ -59,7 +59,7 @@ async fn serve_coordinator(stream: UnixStream) -> Result<(), BenchError> {
                 .transpose()
                 .map_err(BenchError::Process)?;
             let target = Quorate::new(settings, &assignment.topic, ack, group);
-            work(target, &assignment, (&mut reader, &mut writer)).await
+            work(target, &assignment, &mut reader, &mut writer).await
         }
         #[cfg(feature = "rivals")]
         TargetConfig::Nats {
@@ -71,17 +71,17 @@ async fn serve_coordinator(stream: UnixStream) -> Result<(), BenchError> {
             let target = crate::target::Nats::new(servers, identity, &assignment.topic, group)
                 .partitioned(*partitions)
                 .batched(*batch);
-            work(target, &assignment, (&mut reader, &mut writer)).await
+            work(target, &assignment, &mut reader, &mut writer).await
         }
         #[cfg(feature = "rivals")]
         TargetConfig::RabbitQueue(listener) => {
             let target = crate::target::RabbitQueue::new(listener.clone(), &assignment.topic);
-            work(target, &assignment, (&mut reader, &mut writer)).await
+            work(target, &assignment, &mut reader, &mut writer).await
         }
         #[cfg(feature = "rivals")]
         TargetConfig::RabbitStream(listener) => {
             let target = crate::target::RabbitStream::new(listener.clone(), &assignment.topic);
-            work(target, &assignment, (&mut reader, &mut writer)).await
+            work(target, &assignment, &mut reader, &mut writer).await
         }
         #[cfg(feature = "rivals")]
         TargetConfig::Redis {
@@ -91,7 +91,7 @@ async fn serve_coordinator(stream: UnixStream) -> Result<(), BenchError> {
         } => {
             let target = crate::target::Redis::new(server, identity, &assignment.topic, group)?
                 .partitioned(*partitions);
-            work(target, &assignment, (&mut reader, &mut writer)).await
+            work(target, &assignment, &mut reader, &mut writer).await
         }
     };
     match done {
@@ -103,7 +103,8 @@ async fn serve_coordinator(stream: UnixStream) -> Result<(), BenchError> {
 async fn work<T: Target>(
     target: T,
     assignment: &Assignment,
-    (reader, writer): (&mut MessageReader, &mut MessageWriter),
+    reader: &mut MessageReader,
+    writer: &mut MessageWriter,
 ) -> Result<(), BenchError> {
     let begun = MonotonicTime::now();
     let meter = Arc::new(Mutex::new(Meter::new()?));
@@ -511,7 +512,7 @@ mod tests {
         let (target, assignment) = (Watched::default(), one_reader());
         let start = MonotonicTime::now().after(Duration::from_millis(200));
         ours.writer.send(&Instruction::Start(start)).await.unwrap();
-        let channel = (&mut theirs.reader, &mut theirs.writer);
+        let Channel { reader, writer } = &mut theirs;
         let caught_up = async {
             loop {
                 if let Some(WorkerReport::CaughtUp(at)) = ours.reader.next().await.unwrap() {
@@ -520,7 +521,7 @@ mod tests {
             }
         };
         let end = tokio::select! {
-            ended = work(target.clone(), &assignment, channel) => panic!("{ended:?}"),
+            ended = work(target.clone(), &assignment, reader, writer) => panic!("{ended:?}"),
             at = caught_up => at,
         };
         let first = target.0.lock().unwrap();

@@ -54,11 +54,12 @@ impl Teams {
     async fn work(
         &self,
         member: &Client,
-        (group, topic): (&str, &str),
+        group: &str,
+        topic: &str,
         settings: &[(&str, &str)],
     ) -> Group {
         self.admin.publish(topic, "job").await.unwrap();
-        let mut group = join(member, (group, topic), settings).await.unwrap();
+        let mut group = join(member, group, topic, settings).await.unwrap();
         let job = group.next().await.unwrap().unwrap();
         job.ack_wait().await.unwrap();
         group
@@ -71,7 +72,7 @@ impl Teams {
     /// Returns after a whole round in which records were released.
     async fn release_round(&self) {
         for _ in 0..2 {
-            self.work(&self.admin, ("control", "control"), RELEASE)
+            self.work(&self.admin, "control", "control", RELEASE)
                 .await
                 .close()
                 .await;
@@ -87,7 +88,8 @@ const RELEASE: &[(&str, &str)] = &[("group.release", "true")];
 
 async fn join(
     member: &Client,
-    (group, topic): (&str, &str),
+    group: &str,
+    topic: &str,
     settings: &[(&str, &str)],
 ) -> quorate::Result<Group> {
     let joining = member.group(group).topics([topic]);
@@ -110,7 +112,7 @@ async fn release_deletes_only_for_identities_that_may_delete() {
         teams.client("b/one").await,
         teams.client("report").await,
     );
-    let refused = join(&report, ("report", "a.ledger"), RELEASE)
+    let refused = join(&report, "report", "a.ledger", RELEASE)
         .await
         .unwrap_err();
     assert_denied(
@@ -124,10 +126,10 @@ async fn release_deletes_only_for_identities_that_may_delete() {
     create.set("release", "true").await.unwrap();
     let skip = report.admin().reset_group("workers", Start::Latest);
     assert_denied(&skip.topic("a.jobs").await.unwrap_err(), "may not");
-    let own = teams.work(&a, ("workers", "a.jobs"), RELEASE).await;
+    let own = teams.work(&a, "workers", "a.jobs", RELEASE).await;
     assert_eq!(told(&own), "");
     let mut events = b.events();
-    let other = teams.work(&b, ("workers", "b.orders"), &[]).await;
+    let other = teams.work(&b, "workers", "b.orders", &[]).await;
     assert!(
         told(&other).contains("client/a/one may not delete b.orders"),
         "{}",
@@ -137,7 +139,7 @@ async fn release_deletes_only_for_identities_that_may_delete() {
         events.next().await.unwrap(),
         Event::SettingsInherited { .. }
     ) {}
-    let reader = teams.work(&report, ("workers", "a.ledger"), RELEASE).await;
+    let reader = teams.work(&report, "workers", "a.ledger", RELEASE).await;
     assert!(
         told(&reader).contains("client/report may not delete a.ledger"),
         "{}",
@@ -186,7 +188,7 @@ async fn release_without_the_right_raises_an_alarm() {
     for _ in 0..1_000 {
         drop(producer.send("job").await.unwrap());
     }
-    let mut group = join(&report, ("workers", "a.jobs"), &[]).await.unwrap();
+    let mut group = join(&report, "workers", "a.jobs", &[]).await.unwrap();
     for _ in 0..1_000 {
         group.next().await.unwrap().unwrap().ack();
     }
@@ -213,19 +215,14 @@ async fn author_outlasts_a_restart_and_gets_no_foreign_letter() {
         .allow("client/b/*", "publish", "a.dlq");
     inbox.await.unwrap();
     let letters = [("group.dead_letter", "a.dlq"), ("group.order", "none")];
-    let refused = join(
-        &teams.client("report").await,
-        ("workers", "a.jobs"),
-        &letters,
-    )
-    .await;
+    let refused = join(&teams.client("report").await, "workers", "a.jobs", &letters).await;
     assert_denied(
         &refused.unwrap_err(),
         "may not publish to a.dlq: no rule allows it; group.dead_letter needs",
     );
     let a = teams.client("a/one").await;
     teams
-        .work(&a, ("workers", "a.jobs"), &letters)
+        .work(&a, "workers", "a.jobs", &letters)
         .await
         .close()
         .await;
@@ -236,7 +233,7 @@ async fn author_outlasts_a_restart_and_gets_no_foreign_letter() {
         teams.brokers.application(&teams.runs).await,
         teams.client("b/one").await,
     );
-    let mut group = join(&b, ("workers", "b.orders"), &[]).await.unwrap();
+    let mut group = join(&b, "workers", "b.orders", &[]).await.unwrap();
     let told = told(&group);
     assert!(
         told.starts_with("group.order = none; group.dead_letter = a.dlq has no effect"),
@@ -299,17 +296,13 @@ async fn team_sees_and_changes_only_its_own_groups() {
     );
     a.admin().create_group("unused").await.unwrap();
     teams.admin.admin().create_group("billing").await.unwrap();
+    teams.work(&a, "billing", "a.jobs", &[]).await.close().await;
     teams
-        .work(&a, ("billing", "a.jobs"), &[])
+        .work(&a, "shared", "a.ledger", &[])
         .await
         .close()
         .await;
-    teams
-        .work(&a, ("shared", "a.ledger"), &[])
-        .await
-        .close()
-        .await;
-    let _member = teams.work(&b, ("shared", "b.orders"), &[]).await;
+    let _member = teams.work(&b, "shared", "b.orders", &[]).await;
     teams.admin.publish("a.jobs", "waiting").await.unwrap();
     assert_sees_team_a_only(&ops).await;
     for group in ["billing", "unused"] {
@@ -361,7 +354,7 @@ async fn team_sees_and_changes_only_its_own_groups() {
 async fn reserved_name_ends_the_members_of_others() {
     let teams = Teams::start(Brokers::new(1), 1).await;
     let (a, b) = (teams.client("a/one").await, teams.client("b/one").await);
-    let mut intruder = join(&b, ("a.workers", "b.orders"), &[]).await.unwrap();
+    let mut intruder = join(&b, "a.workers", "b.orders", &[]).await.unwrap();
     let reserve = |actions| {
         teams
             .admin
@@ -385,7 +378,7 @@ async fn reserved_name_ends_the_members_of_others() {
         "reserves its name",
     );
     assert!(b.admin().groups().await.unwrap().is_empty());
-    teams.work(&a, ("a.workers", "a.jobs"), &[]).await;
+    teams.work(&a, "a.workers", "a.jobs", &[]).await;
 }
 
 #[quorate_tests::test]
@@ -394,11 +387,7 @@ async fn groups_need_all_topics_until_an_upgrade_is_finalized() {
     brokers.set_newest_level(1, 2);
     let teams = Teams::start(brokers, 1).await;
     let a = teams.client("a/one").await;
-    teams
-        .work(&a, ("billing", "a.jobs"), &[])
-        .await
-        .close()
-        .await;
+    teams.work(&a, "billing", "a.jobs", &[]).await.close().await;
     assert_denied(&a.admin().groups().await.unwrap_err(), "cluster finalize");
     assert_denied(
         &a.admin().delete_group("billing").await.unwrap_err(),
@@ -431,7 +420,7 @@ async fn broker_decides_for_the_caller_that_a_gateway_names() {
         caller.publish("b.orders", "x").await.err(),
         caller.read("b.orders").await.err(),
         caller.subscribe("b.orders").await.err(),
-        join(&caller, ("workers", "b.orders"), &[]).await.err(),
+        join(&caller, "workers", "b.orders", &[]).await.err(),
         caller.admin().delete_topic("b.orders").await.err(),
         caller
             .admin()

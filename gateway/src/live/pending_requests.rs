@@ -105,7 +105,9 @@ impl PendingRequests {
     /// Starts a request. Requests that need no waiting are answered at once.
     pub(super) fn start(
         &mut self,
-        (app, caller, notifier): (&App, &Caller, &Arc<Notifier>),
+        app: &App,
+        caller: &Caller,
+        notifier: &Arc<Notifier>,
         (id, request): (&RequestId, Request),
         subscribers: &mut Subscribers,
         out: &mut Vec<u8>,

@@ -256,7 +256,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             let out = &mut self.socket.out;
             let request = (&id, request);
             self.requests.start(
-                (&self.app, &self.caller, &self.notifier),
+                &self.app,
+                &self.caller,
+                &self.notifier,
                 request,
                 subscribers,
                 out,

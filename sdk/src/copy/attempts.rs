@@ -84,8 +84,8 @@ impl<'a> TimedAttempts<'a> {
         let core = self.of.core();
         let _pending = core.pool.begin_request();
         let work = Box::pin(core.while_leader_unchanged(self.of.place(), leader, work));
-        let time = (core.clock.monotonic(), self.left());
-        match within_unthrottled(&core.executor, time, throttled, work).await {
+        let now = core.clock.monotonic();
+        match within_unthrottled(&core.executor, now, self.left(), throttled, work).await {
             Some(Ok(done)) => Ok(Some(done)),
             Some(Err(rejected)) => self
                 .failed(rejected.retry_if_topic_unknown())

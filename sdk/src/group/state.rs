@@ -299,7 +299,8 @@ impl AssignedState {
     pub(super) fn candidate(
         &self,
         partition: PartitionKey,
-        (offset, attempt): (Offset, u32),
+        offset: Offset,
+        attempt: u32,
     ) -> Option<GuardedRecord> {
         let owned = self.partitions.get(&partition)?;
         let session = self.brokers.get(&owned.broker);
@@ -323,7 +324,6 @@ impl AssignedState {
         now: Duration,
         taking: Taking,
     ) -> NextDelivery {
-        let record = (delivered.record.offset, delivered.attempt);
         if taking == (Taking::InBatch { several: true })
             && !self.guard.is_passive()
             && self.partitions.values().any(|owned| owned.lag() > 0)
@@ -331,7 +331,11 @@ impl AssignedState {
             self.guard.skip_first_records();
         }
         if !self.guard.is_passive()
-            && let Some(candidate) = self.candidate(delivered.partition, record)
+            && let Some(candidate) = self.candidate(
+                delivered.partition,
+                delivered.record.offset,
+                delivered.attempt,
+            )
             && let Err(until) = self.guard.admit(now, candidate, self.in_flight)
             && let Some(owned) = self.partitions.get_mut(&delivered.partition)
         {

@@ -105,9 +105,10 @@ impl Publish {
         // than this one.
         let limit = timeout.saturating_add(Duration::from_millis(100));
         let core = self.owner.core();
-        let time = (core.clock.monotonic(), limit);
+        let now = core.clock.monotonic();
         let throttled = &core.throttling.publishing;
-        let Some(published) = within_unthrottled(&core.executor, time, throttled, publishing).await
+        let Some(published) =
+            within_unthrottled(&core.executor, now, limit, throttled, publishing).await
         else {
             let message = format!("{}: no receipt within {timeout:?}", self.topic);
             let error = Error::new(ErrorCode::TIMEOUT, message);

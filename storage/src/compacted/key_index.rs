@@ -141,7 +141,8 @@ impl KeyIndex {
     /// An index of the records from `start` on, with files in this directory.
     pub(crate) fn new(
         name: &'static str,
-        (storage, dir): (&Arc<dyn Storage>, &Path),
+        storage: &Arc<dyn Storage>,
+        dir: &Path,
         start: Offset,
     ) -> Self {
         Self {

@@ -215,7 +215,8 @@ impl CompactionPass {
             return Ok(bytes);
         }
         let (tables, end) = index.tables_until(until)?;
-        let rest = KeyIndex::new("pass", self.log.shared().place(), end.max(from));
+        let log = self.log.shared();
+        let rest = KeyIndex::new("pass", &log.storage, &log.dir, end.max(from));
         self.work = Work::IndexRest { from, tables, rest };
         Ok(0)
     }

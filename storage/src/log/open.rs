@@ -209,7 +209,7 @@ pub(crate) fn open_with(
             state: RwLock::new(state),
             pins: Mutex::default(),
             compacted: RwLock::new(compacted),
-            keys: KeyIndex::new("index", (storage, dir), Offset::ZERO),
+            keys: KeyIndex::new("index", storage, dir, Offset::ZERO),
             ids: RwLock::new(ids),
             compaction: Mutex::default(),
         }),

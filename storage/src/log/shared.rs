@@ -61,11 +61,6 @@ impl SharedLog {
         };
     }
 
-    /// Where the files of the log are.
-    pub(crate) fn place(&self) -> (&Arc<dyn Storage>, &Path) {
-        (&self.storage, &self.dir)
-    }
-
     pub(crate) fn compacted(&self) -> Option<Arc<CompactedView>> {
         self.compacted.read().clone()
     }

@@ -445,7 +445,7 @@ impl World {
                 partition,
             } => {
                 if let Some(at) = of(&self.clients, stream) {
-                    self.assign(leader, at, (assignment, partition));
+                    self.assign(leader, at, assignment, partition);
                 }
             }
             Action::Unassign {
@@ -515,7 +515,7 @@ impl World {
     }
 
     /// The member may get records of a partition, and says which it has.
-    fn assign(&mut self, leader: usize, at: usize, (assignment, partition): (u32, PartitionKey)) {
+    fn assign(&mut self, leader: usize, at: usize, assignment: u32, partition: PartitionKey) {
         let client = &mut self.clients[at];
         client.assignments.retain(|_, held| *held != partition);
         client.assignments.insert(assignment, partition);

@@ -248,7 +248,9 @@ impl Assigned {
             let only = all.find_map(|(key, owned)| {
                 Some((*key, owned.progress.delivered_before(since?).pop()?))
             });
-            if let Some(candidate) = only.and_then(|(key, record)| state.candidate(key, record)) {
+            if let Some((key, (offset, attempt))) = only
+                && let Some(candidate) = state.candidate(key, offset, attempt)
+            {
                 state.guard.announce(now, candidate, true);
             }
         }
