@@ -20,8 +20,12 @@ struct Upgrade {
 impl Upgrade {
     /// Starts a cluster of the earlier version.
     async fn start() -> Self {
+        Self::start_at(1).await
+    }
+
+    async fn start_at(level: u16) -> Self {
         let mut brokers = Brokers::new(3);
-        (1..=3).for_each(|id| brokers.set_newest_level(id, 1));
+        (1..=3).for_each(|id| brokers.set_newest_level(id, level));
         let runs = (1..).zip(brokers.start_cluster(3).await).collect();
         Self { brokers, runs }
     }
@@ -125,6 +129,23 @@ async fn upgraded_cluster_keeps_its_replicas_and_finalize_says_so() {
         report.blocked[0].contains("no replica is moved"),
         "{report:?}"
     );
+    runs.into_iter().for_each(BrokerRun::kill);
+}
+
+#[quorate_tests::test]
+async fn finalize_is_silent_on_a_balancer_that_runs_already() {
+    let mut upgrade = Upgrade::start_at(4).await;
+    upgrade.client(1).await.create_topic("orders").await;
+    for id in 1..=3 {
+        upgrade.restart(id, 5).await.unwrap();
+    }
+    status_when(&mut upgrade.client(1).await, all_up).await;
+    let runs: Vec<_> = upgrade.runs.into_values().collect();
+    let admin = upgrade.brokers.application(&runs[..1]).await.admin();
+    let finalized = admin.finalize().await.unwrap();
+    assert!(finalized.changed);
+    assert!(!finalized.detail.contains("balancer"), "{finalized:?}");
+    assert!(admin.balance().await.unwrap().settings.replicas);
     runs.into_iter().for_each(BrokerRun::kill);
 }
 

@@ -512,3 +512,82 @@ fn stage(
     }
     pieces
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use bytes::Bytes;
+    use quorate_protocol::{
+        BatchBuilder, BatchIdentity, ByteSize, GroupId, GroupTag, HybridTime, Offset, RecordDraft,
+        ReplicaId, Stamp, Term,
+    };
+
+    use super::*;
+    use crate::entry::EntryKind;
+    use crate::file::{SimulatedStorage, Storage};
+    use crate::{Checkpoint, LogIdentity, create_log, open_log};
+
+    const GROUP: GroupId = GroupId::new(1);
+    const TERM: Term = Term::new(1);
+
+    fn new_writer() -> LogWriter {
+        let storage: Arc<dyn Storage> = Arc::new(SimulatedStorage::inline());
+        let dir = Path::new("/log");
+        let identity = LogIdentity {
+            group: GROUP,
+            tag: GroupTag::new(1),
+            replica: ReplicaId::new(1),
+        };
+        let first = Checkpoint {
+            index: LogIndex::new(1),
+            term: TERM,
+            membership: Bytes::new(),
+            next_offset: Offset::ZERO,
+            last_time: HybridTime::default(),
+            log_start: Offset::ZERO,
+            chain: 0,
+            state: Bytes::new(),
+        };
+        create_log(&storage, dir, identity, &first).unwrap();
+        let config = LogConfig {
+            segment_bytes: ByteSize::new(16 << 20),
+            segment_age: Duration::ZERO,
+            compacted: false,
+        };
+        open_log(&storage, dir, config).unwrap().writer
+    }
+
+    /// An entry with one record, small enough to be copied.
+    fn small_entry(offset: u64) -> Entry {
+        let mut builder = BatchBuilder::new(COPY_MAX);
+        let record = RecordDraft {
+            key: None,
+            value: Some(&[7; COPY_MAX / 2]),
+            headers: &[],
+            timestamp_us: 0,
+            id: None,
+        };
+        builder.push(&record).unwrap();
+        let batch = builder.finish(BatchIdentity::default()).stamp(Stamp {
+            base_offset: Offset::new(offset),
+            term: TERM,
+            append_time: HybridTime::default(),
+            group: GROUP,
+        });
+        Entry {
+            index: LogIndex::new(offset + 2),
+            kind: EntryKind::Data,
+            batch,
+        }
+    }
+
+    #[test]
+    fn large_write_does_not_keep_its_buffer() {
+        let mut writer = new_writer();
+        let count = 4 * SCRATCH_KEPT / COPY_MAX;
+        let entries: Vec<_> = (0..count as u64).map(small_entry).collect();
+        writer.write(&entries, true).unwrap();
+        assert!(writer.scratch.capacity() <= SCRATCH_KEPT);
+    }
+}
