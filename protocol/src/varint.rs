@@ -84,7 +84,7 @@ impl Scratch {
 
     #[inline]
     pub(crate) fn byte(&mut self, byte: u8) {
-        debug_assert!(self.len < SCRATCH_LEN, "scratch space is sized for its use");
+        assert!(self.len < SCRATCH_LEN, "scratch space is sized for its use");
         if let Some(slot) = self.bytes.get_mut(self.len) {
             *slot = byte;
             self.len += 1;

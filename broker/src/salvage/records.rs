@@ -228,7 +228,7 @@ impl<E> RecordScan<'_, E> {
             let mut builder = BatchBuilder::new(0);
             for _ in 0..count {
                 let pushed = builder.push(&record);
-                debug_assert!(pushed.is_ok(), "the batch is far below its limit");
+                assert!(pushed.is_ok(), "the batch is far below its limit");
             }
             let batch = builder.finish(BatchIdentity::default()).stamp(Stamp {
                 base_offset: self.next,
