@@ -9,12 +9,11 @@ use quorate::Client;
 use quorate::copy::{CopyMark, GroupDefinition, TopicDefinition};
 use quorate_protocol::{ErrorCode, Offset, TopicId};
 
-use crate::clock;
 use crate::error::{Error, Result};
 use crate::point::{
     AccessPoint, GroupPoint, RevocationPoint, RulePoint, TopicPoint, TopicQuotaPoint,
 };
-use crate::revocations;
+use crate::{clock, revocations};
 pub use topic::TargetTopic;
 
 /// The cluster that receives copies. Every change may be repeated.

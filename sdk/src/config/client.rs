@@ -5,10 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_net::Congestion;
-use quorate_net::without_secrets;
-use quorate_protocol::ClusterId;
-use quorate_protocol::{ZONE_NAME_FORM, is_zone_name};
+use quorate_net::{Congestion, without_secrets};
+use quorate_protocol::{ClusterId, ZONE_NAME_FORM, is_zone_name};
 
 use crate::config::address::with_port;
 use crate::config::identity_text::{IdentityText, PemSource};

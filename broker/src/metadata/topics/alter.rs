@@ -21,8 +21,7 @@ use crate::metadata::state::limits::to_usize;
 use crate::metadata::state::topology::Topic;
 use crate::metadata::topics::change::TopicChange;
 use crate::metadata::topics::validate;
-use crate::partition::DEDUP_IDS_MAX;
-use crate::partition::needs_smaller_segments;
+use crate::partition::{DEDUP_IDS_MAX, needs_smaller_segments};
 
 /// Timeout for a broker to report how many records its partitions would lose.
 const EXPIRED_TIME_MAX: Duration = Duration::from_secs(1);

@@ -289,7 +289,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_record_is_refused_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
+        fn arbitrary_record_causes_no_panic(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
             let mut cursors = Cursors::default();
             // Random bytes may also be a valid record.
             let _ = cursors.apply(&bytes);
