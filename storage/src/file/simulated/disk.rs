@@ -355,10 +355,21 @@ impl Disk {
             .into_iter()
             .partition::<Vec<_>, _>(|change| change.dir == dir || removed.contains(&change.dir));
         self.pending = later;
-        if !now.is_empty() {
-            for change in now {
-                set(&mut self.durable, change.set);
-            }
+        // The search takes long on a disk with many files, and most changes only add or move one.
+        let mut has_unlinked = false;
+        for change in now {
+            let before = change
+                .set
+                .iter()
+                .filter_map(|(path, _)| self.durable.get(path)?.file());
+            let after = change
+                .set
+                .iter()
+                .filter_map(|(_, node)| node.as_ref()?.file());
+            has_unlinked |= !before.collect::<BTreeSet<_>>().is_subset(&after.collect());
+            set(&mut self.durable, change.set);
+        }
+        if has_unlinked {
             self.drop_unreachable();
         }
         Ok(())
