@@ -160,3 +160,15 @@ async fn claim_of_a_name_is_unknown_when_no_answer_comes() {
     let published = client.publish("orders", "1").await;
     assert_eq!(published.unwrap_err().outcome(), Outcome::NotApplied);
 }
+
+#[quorate_tests::test]
+async fn producer_names_say_that_a_broker_is_too_old() {
+    let cluster = FakeCluster::start(1).await;
+    let admin = cluster.client().await.admin();
+    let listed = admin.producer_names(None, "*").await.unwrap_err();
+    let deleted = admin.delete_producer_names(None, "*").await.unwrap_err();
+    for error in [listed, deleted] {
+        assert_eq!(error.code(), quorate::ErrorCode::UNSUPPORTED_VERSION);
+        assert!(error.to_string().contains("before 0.5"), "{error}");
+    }
+}

@@ -564,6 +564,16 @@ impl FakeStream {
     }
 
     fn answer(&self, request: &Request) -> Reply {
+        if [Op::LIST_PRODUCER_NAMES, Op::DELETE_PRODUCER_NAMES].contains(&request.op) {
+            // The answer of version 0.4.
+            return Reply {
+                correlation: request.correlation,
+                code: ErrorCode::INVALID_ARGUMENT,
+                detail: Text::clipped("unknown request Op(0x75)"),
+                retry_after_ms: 0,
+                body: Blob::default(),
+            };
+        }
         let mut state = self.shared.state.lock();
         let is_fenced = request.op == Op::INIT_PRODUCER
             && state.names_taken
