@@ -57,5 +57,6 @@ mod topics;
 mod torture;
 mod traces;
 mod tunnel;
+mod upgrade;
 mod work;
 mod zones;

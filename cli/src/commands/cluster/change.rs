@@ -1,6 +1,7 @@
 //! The subcommands that change a cluster. Each sends one request.
 
 use quorate::{BrokerId, ChangeCluster, Client, PartitionId};
+use quorate_protocol::FEATURE_LEVELS;
 use serde::Serialize;
 
 use crate::client::settings::{ConnectionOptions, Settings};
@@ -174,6 +175,9 @@ async fn make(change: &Change, settings: &Settings, output: &Output) -> Result<E
             let subject = format!("broker {id}");
             drain_wait::until_nothing_is_led(&client.admin(), &[id], &subject).await?;
         }
+        if matches!(change, Change::Finalize(_)) && !done.changed {
+            warn_of_older_brokers(client, output).await?;
+        }
         Ok((done.changed, done.detail))
     };
     let (changed, detail) = settings.with_client(work).await?;
@@ -195,6 +199,18 @@ async fn make(change: &Change, settings: &Settings, output: &Output) -> Result<E
         detail => output.line(format_args!("{what}: {detail}"))?,
     }
     Ok(Exit::Done)
+}
+
+/// Brokers that nobody has restarted yet answer that their level is the newest. That is no error,
+/// because a script may use this command for a cluster that stays at the earlier version.
+async fn warn_of_older_brokers(client: &Client, output: &Output) -> Result<(), Failure> {
+    if client.admin().cluster_status().await?.feature_level < *FEATURE_LEVELS.end() {
+        output.remark(
+            "the brokers run an earlier version than this command",
+            "to upgrade, install the new version on every host, and run `quorate cluster restart --rolling` first",
+        );
+    }
+    Ok(())
 }
 
 impl Change {
