@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::Client;
+use quorate::{BalanceReport, Client};
 use quorate_broker::metadata::{AssignedReplica, Assignment, Topology};
 use quorate_protocol::{GroupId, MoveReason};
 use tokio::sync::watch;
@@ -137,6 +137,19 @@ pub(crate) fn wait_until_balanced(world: &mut World, client: Client) -> Result<(
     world
         .wait(BALANCED_WITHIN, &balanced)
         .ok_or("B4 the balancer's steps do not end")
+}
+
+/// Pauses the balancer, and waits for the running moves. A replica that is still being filled when
+/// the brokers stop would differ from the others.
+pub(crate) async fn end_moves(client: Client) {
+    let admin = client.admin();
+    while admin.set_balancing().paused(true).await.is_err() {
+        tokio::time::sleep(PAUSE).await;
+    }
+    let is_still = |report: BalanceReport| report.settings.paused && report.moves_total == 0;
+    while !admin.balance().await.is_ok_and(is_still) {
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 impl Watched {

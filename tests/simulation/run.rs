@@ -644,7 +644,11 @@ impl Run {
         let checking = topic_copies::check(client.clone(), self.shared.clone()?);
         let checked = self.world.clients[PROBING].host.spawn(checking);
         self.expect("Y1 the copies of topics cannot be read", CALM, &checked)?;
-        self.compare_orders(client)
+        self.compare_orders(client.clone())?;
+        let ended = self.world.clients[PROBING]
+            .host
+            .spawn(balancer::end_moves(client));
+        self.expect("L2 the moves of replicas do not end", CALM, &ended)
     }
 
     /// C12: two clients read the end of two topics in the same order.
