@@ -15,6 +15,20 @@ async fn kill_leader(site: &mut Site, topic: &str) {
     site.brokers.restart(leader).await;
 }
 
+/// The number of data files inside merged files, whose names are `FIRST-NEXT`.
+fn merged_data_files(dest: &str) -> usize {
+    let mut merged = files(format!("{dest}/merged"));
+    merged.retain(|path| !path.parent().unwrap().ends_with("points"));
+    let names = merged
+        .iter()
+        .map(|path| path.file_name().unwrap().to_str().unwrap());
+    let ranges = names.map(|name| name.split_once('-').unwrap());
+    let number = |text: &str| text.parse::<usize>().unwrap();
+    ranges
+        .map(|(first, next)| number(next) - number(first))
+        .sum()
+}
+
 #[quorate_tests::test]
 async fn records_are_equal_after_kills_of_copies_and_leaders() {
     let mut site = Site::start(3).await;
@@ -39,7 +53,8 @@ async fn records_are_equal_after_kills_of_copies_and_leaders() {
     kill_leader(&mut site, "orders").await;
     Ran::from(backup.unwrap().wait_with_output().await.unwrap()).object(0);
     let verified = site.json(0, &format!("backup verify {dest}")).await;
-    assert_eq!(verified["files"], data_files(), "no file was written twice");
+    let stored = data_files() + merged_data_files(&dest);
+    assert_eq!(verified["files"], stored, "no file was written twice");
 
     let line = format!("backup restore {dest} --topics orders --as again --json");
     let restored = async |site: &Site| {
