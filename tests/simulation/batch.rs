@@ -24,12 +24,6 @@ const CPU_TIME_MAX: Duration = Duration::from_secs(600);
 /// Violations that are printed per seed.
 const PRINTED_MAX: usize = 20;
 
-/// Settings of glibc's allocator for the process of a seed: it keeps freed memory, in huge pages.
-/// That saves almost a tenth of the CPU time.
-const MALLOC: &str = "glibc.malloc.tcache_count=4096:glibc.malloc.hugetlb=1:\
-    glibc.malloc.top_pad=0x4000000:glibc.malloc.mmap_threshold=0x2000000:\
-    glibc.malloc.trim_threshold=0x40000000";
-
 static PANICS: AtomicU64 = AtomicU64::new(0);
 
 /// Simulates a seed in this process; returns whether all guarantees held.
@@ -138,7 +132,6 @@ fn run_planted(seed: u64, batch: &Batch, planted: &str, more: &[&str]) -> Ended 
     let program = std::env::current_exe().unwrap();
     let output = process::Command::new(program)
         .env("PLANTED", planted)
-        .env("GLIBC_TUNABLES", MALLOC)
         .args(["--seed", &seed.to_string()])
         .args(["--seconds", &batch.seconds.to_string()])
         .args(["--brokers", &batch.brokers.to_string()])
