@@ -1,4 +1,4 @@
-//! The subcommands that change a cluster. Each sends one request.
+//! The subcommands that change a cluster.
 
 use quorate::{BrokerId, ChangeCluster, Client, PartitionId};
 use quorate_protocol::FEATURE_LEVELS;
