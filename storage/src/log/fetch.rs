@@ -36,6 +36,16 @@ impl ReadTarget {
         }
     }
 
+    /// Whether the first wanted frame is before this position.
+    fn begins_before(&self, cursor: &LogCursor) -> bool {
+        match self {
+            Self::Offsets(from, _) => *from < cursor.next_offset,
+            Self::Entries(from, _) => *from < cursor.next_index,
+            // No frame may be as late as that.
+            Self::Time(_) => true,
+        }
+    }
+
     fn continues_at(&self, entry: &IndexEntry) -> bool {
         match self {
             Self::Offsets(_, until) => entry.offset < *until,
@@ -54,6 +64,7 @@ pub(crate) struct ReadSpan {
     pub(crate) epoch: u64,
     pub(crate) start: LogCursor,
     pub(crate) end: u64,
+    wanted: ReadTarget,
     file: Arc<dyn File>,
 }
 
@@ -102,6 +113,7 @@ impl ReadPlan {
             epoch: state.epoch,
             start,
             end: end.map_or(segment.end.position, IndexEntry::position),
+            wanted: *wanted,
             file: Arc::clone(&loaded.file),
         })
     }
@@ -131,6 +143,7 @@ impl ReadSpan {
             at: 0,
             cursor: self.start,
             end: self.end,
+            wanted: Some(self.wanted),
         }
     }
 }
@@ -183,6 +196,8 @@ pub(crate) struct Frames {
     at: usize,
     cursor: LogCursor,
     end: u64,
+    /// What the frames must include. It is checked at their end.
+    wanted: Option<ReadTarget>,
 }
 
 impl Iterator for Frames {
@@ -191,10 +206,13 @@ impl Iterator for Frames {
     fn next(&mut self) -> Option<Self::Item> {
         let position = self.cursor.position;
         if position >= self.end {
-            return None;
+            // Only a wrong index leads here without it, and the reader would ask again forever.
+            let is_missing = !self.wanted.take()?.begins_before(&self.cursor);
+            return is_missing.then_some(Err((position, "a frame is not where the index says")));
         }
         let found = self.take().map_err(|why| {
             self.end = 0;
+            self.wanted = None;
             (position, why)
         });
         Some(found)

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use quorate_storage::{Entry, SimulatedStorage, Storage};
+use quorate_storage::{Entry, EntryKind, SimulatedStorage, Storage};
 
 use crate::fixture::*;
+
+const BEYOND_THE_END: u32 = 100_000;
 
 fn sealed_log() -> (Arc<SimulatedStorage>, Arc<dyn Storage>, Vec<Entry>, u64) {
     let (memory, storage) = memory();
@@ -75,12 +77,14 @@ fn index_of_another_segment_is_rebuilt() {
     check_reads(&storage, &written);
 }
 
-/// Writes an index file that is intact and belongs to the segment, but points to wrong positions.
-fn forge(memory: &SimulatedStorage, base: u64) -> Vec<u8> {
+/// Writes an index file that is intact and belongs to the segment, but whose positions are too
+/// large by `shift`.
+fn forge(memory: &SimulatedStorage, base: u64, shift: u32) -> Vec<u8> {
     let mut bytes = memory.contents(&index_file(base)).unwrap();
     let entries = 32..bytes.len() - 4;
     for entry in bytes[entries].chunks_mut(32) {
-        entry[24] = entry[24].wrapping_add(8);
+        let position = u32::from_le_bytes(entry[24..28].try_into().unwrap());
+        entry[24..28].copy_from_slice(&(position + shift).to_le_bytes());
     }
     let end = bytes.len() - 4;
     let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, &bytes[..end]) as u32;
@@ -92,7 +96,7 @@ fn forge(memory: &SimulatedStorage, base: u64) -> Vec<u8> {
 #[test]
 fn truncation_is_correct_when_the_index_has_wrong_positions() {
     let (memory, storage, written, base) = sealed_log();
-    forge(&memory, base);
+    forge(&memory, base, 8);
     let mut opened = open(&storage, 40_000);
     let kept = base as usize + 18;
     let mut place = Place {
@@ -111,7 +115,34 @@ fn truncation_is_correct_when_the_index_has_wrong_positions() {
 #[test]
 fn index_with_wrong_positions_is_rebuilt() {
     let (memory, storage, written, base) = sealed_log();
-    let bytes = forge(&memory, base);
-    check_reads(&storage, &written);
-    assert_ne!(memory.contents(&index_file(base)).unwrap(), bytes);
+    for shift in [8, BEYOND_THE_END] {
+        let bytes = forge(&memory, base, shift);
+        check_reads(&storage, &written);
+        assert_ne!(memory.contents(&index_file(base)).unwrap(), bytes);
+    }
+}
+
+/// From such a position there is no frame that could fail a check.
+#[test]
+fn each_kind_of_read_notices_positions_beyond_the_end() {
+    let (memory, storage, written, base) = sealed_log();
+    let later = written.iter().skip(base as usize + 20);
+    let mut data = later.filter(|entry| entry.kind == EntryKind::Data);
+    let batch = &data.next().unwrap().batch;
+    let (from, micros) = (batch.base_offset(), batch.append_time().micros());
+    let intact = open(&storage, 40_000)
+        .reader
+        .offset_at_time(micros)
+        .unwrap();
+
+    forge(&memory, base, BEYOND_THE_END);
+    let reader = open(&storage, 40_000).reader;
+    assert_eq!(
+        read(&reader, from.get(), from.get() + 1, 1)[0].base_offset(),
+        from
+    );
+    drop(reader);
+    forge(&memory, base, BEYOND_THE_END);
+    let reader = open(&storage, 40_000).reader;
+    assert_eq!(reader.offset_at_time(micros).unwrap(), intact);
 }
