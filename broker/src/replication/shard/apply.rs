@@ -68,6 +68,8 @@ impl<M: StateMachine> Replica<M> {
             entry.index <= self.committed().min(self.persisted_index()),
             "an entry is applied only when it is committed and durable here"
         );
+        // Before the entry and not after it, because a replay may have ended with a segment.
+        self.request_checkpoint(out);
         let end = self
             .applying
             .end()
@@ -90,7 +92,6 @@ impl<M: StateMachine> Replica<M> {
         if let Some(point) = applied.trim {
             self.trim(point, out);
         }
-        self.request_checkpoint(out);
         Ok(())
     }
 
@@ -187,8 +188,8 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn request_checkpoint(&mut self, out: &mut Vec<Action<M>>) {
         let end = self.applying.end();
         let index = end.index;
-        // The end of a segment shows only when the next entry arrives, which may be long after this
-        // one was applied. So each `Ready` calls this too.
+        // The end of a segment shows only when the next entry arrives, which may be long before it
+        // is applied. So each `Ready` calls this too.
         if !self.retention.needs_checkpoint(index)
             || self.raw.store().segment_at(index.next()).is_none()
         {

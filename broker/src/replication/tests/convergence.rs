@@ -76,6 +76,7 @@ impl Sim {
             })
             .collect();
         assert_eq!(states.len(), 1, "states differ: {states:?}");
+        members.iter().for_each(|id| self.check_checkpoints(*id));
         let logs: Vec<_> = members.iter().map(|id| self.log(*id)).collect();
         let first = logs
             .iter()
@@ -91,6 +92,24 @@ impl Sim {
                 "logs differ"
             );
             self.check_fates(log);
+        }
+    }
+
+    /// Retention may stop at the end of any segment, and a snapshot needs the checkpoint there.
+    fn check_checkpoints(&self, id: u64) {
+        let node = &self.nodes[&id];
+        while node.storage.run_one() {}
+        let stored = node.checkpoints().indices().unwrap();
+        let segments = node.process.as_ref().unwrap().reader.segments();
+        for segment in segments
+            .iter()
+            .filter(|one| one.last_index < self.view(id).applied)
+        {
+            let end = segment.last_index;
+            assert!(
+                stored.contains(&end),
+                "replica {id} has no checkpoint at {end}"
+            );
         }
     }
 

@@ -475,9 +475,7 @@ impl Sim {
         let target = &self.nodes[&to];
         let process = source.process.as_ref()?;
         let view = source.view()?;
-        let identity = target_identity(source);
-        let store = CheckpointStore::new(source.volume(), &source.dir, identity);
-        let checkpoint = store.load(install.index).ok()?;
+        let checkpoint = source.checkpoints().load(install.index).ok()?;
         let sealed = process.reader.segments();
         let whole = sealed
             .iter()
@@ -559,6 +557,12 @@ fn as_carried(message: PeerMessage) -> PeerMessage {
     let mut received = Envelope::decode(body).expect("an encoded envelope decodes");
     assert_eq!(received, sent);
     received.messages.remove(0)
+}
+
+impl Node {
+    pub(super) fn checkpoints(&self) -> CheckpointStore {
+        CheckpointStore::new(self.volume(), &self.dir, target_identity(self))
+    }
 }
 
 fn target_identity(node: &Node) -> quorate_storage::LogIdentity {
