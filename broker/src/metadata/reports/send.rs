@@ -251,7 +251,7 @@ impl StatusReporter {
         }
         let has_new_peer = !connected.is_subset(&self.history.connected);
         if regular || has_new_peer {
-            self.send_alarms(&connected, has_new_peer);
+            self.send_alarms(&connected, has_new_peer || full);
         }
         if regular {
             self.note_low_disks(&connected);
@@ -339,9 +339,9 @@ impl StatusReporter {
     }
 
     /// Sends the alarms of this broker while there are any, and once more after the last one has
-    /// ended. A new peer may know those from before a restart, so it gets an empty list too.
-    /// Brokers of version 0.1 refuse them.
-    fn send_alarms(&mut self, connected: &BTreeSet<BrokerId>, has_new_peer: bool) {
+    /// ended. With `repeat` it sends an empty list too: a peer may have missed that one, or know
+    /// the alarms from before a restart. Brokers of version 0.1 refuse them.
+    fn send_alarms(&mut self, connected: &BTreeSet<BrokerId>, repeat: bool) {
         let topology = Arc::clone(&self.proposer.directory().applied.topology.borrow());
         let registry = self.leaders.registry();
         let clock = self.clock.as_ref();
@@ -357,7 +357,7 @@ impl StatusReporter {
             .iter()
             .any(|alarm| AlarmKind::CopyPaused.matches(alarm));
         let had_alarms = std::mem::replace(&mut self.history.had_alarms, !alarms.is_empty());
-        if alarms.is_empty() && !had_alarms && !has_new_peer {
+        if alarms.is_empty() && !had_alarms && !repeat {
             return;
         }
         let body = PeerAlarms {
