@@ -91,6 +91,7 @@ fn measure(stage: &mut Stage, world: &mut World, missed: u64, before: u64) {
         rate, partitions, ..
     } = stage.setup;
     let began = clock::now();
+    let published = stage.from_applications;
     let allowed = Duration::from_millis(missed * 100_000 / (rate * GAIN_PERCENT)) + REPORTED;
     let synced = in_sync(stage, world, id_of(stage.victim));
     let mut rounds = Vec::new();
@@ -104,18 +105,22 @@ fn measure(stage: &mut Stage, world: &mut World, missed: u64, before: u64) {
         clock::now() - began,
         stage.sent_to(world, stage.victim) - before,
     );
+    // The victim also has to store what the applications publish meanwhile.
+    let newer = stage.from_applications - published;
     let what = format!("{missed} bytes of {partitions} partitions over a link of {rate} bytes/s");
     trace::log(
         "lasting",
-        &format!("{what}: {sent} sent in {took:?} of {allowed:?}"),
+        &format!("{what}, {newer} new ones: {sent} sent in {took:?} of {allowed:?}"),
     );
     if !is_synced {
         stage.report(format!(
             "L5 a replica does not get {what} in {took:?}; {sent} were sent"
         ));
     }
-    if sent * 100 > missed * SENT_PERCENT {
-        stage.report(format!("L6 {sent} bytes are sent for {what}"));
+    if sent * 100 > (missed + newer) * SENT_PERCENT {
+        stage.report(format!(
+            "L6 {sent} bytes are sent for {what}, and {newer} new ones"
+        ));
     }
     for round in rounds {
         world.wait(FOREVER, &round);
