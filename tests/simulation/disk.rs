@@ -54,6 +54,8 @@ struct State {
     later_aims: Vec<Aim>,
     /// Whether the next read and the next write fail.
     failing: [bool; 2],
+    /// The file whose next read fails.
+    failing_file: Option<PathBuf>,
     /// Even a write into blocks that a file has finds no space.
     refuses_overwrites: bool,
     damaged: bool,
@@ -108,6 +110,7 @@ impl Disk {
             aim: None,
             later_aims: Vec::new(),
             failing: [false; 2],
+            failing_file: None,
             refuses_overwrites: false,
             damaged: false,
             hang: None,
@@ -149,6 +152,16 @@ impl Disk {
     /// Makes the next read fail.
     pub(crate) fn fail_read(&self) {
         self.state.lock().failing[0] = true;
+    }
+
+    /// Makes the next read of a file fail. The file need not exist yet.
+    pub(crate) fn fail_read_of(&self, path: &Path) {
+        self.state.lock().failing_file = Some(path.to_owned());
+    }
+
+    /// Whether that read has happened.
+    pub(crate) fn has_failed_read(&self) -> bool {
+        self.state.lock().failing_file.is_none()
     }
 
     /// Makes the next write fail half-way.
@@ -239,6 +252,13 @@ impl Disk {
             sector.path == path && start < sector.bytes.end && sector.bytes.start < start + length
         };
         let mut state = self.state.lock();
+        if state
+            .failing_file
+            .take_if(|file| waits && file == path)
+            .is_some()
+        {
+            return Err(rustix::io::Errno::IO.into());
+        }
         let Some(sector) = state.sector.as_mut().filter(is_read) else {
             return Ok(());
         };
@@ -337,6 +357,7 @@ impl Disk {
         state.aim = None;
         state.later_aims = Vec::new();
         state.failing = [false; 2];
+        state.failing_file = None;
         state.hang = None;
         state.sector = None;
     }

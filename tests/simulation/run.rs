@@ -505,6 +505,11 @@ impl Run {
                     let checked = lasting::check_elections(&mut self.world, &client);
                     checked.map_err(|what| self.violated(&what)).ok()?;
                 }
+                Step::DamagedMoves => {
+                    let client = self.serve()?;
+                    let checked = lasting::damaged_move::check(&mut self.world, &client);
+                    checked.map_err(|what| self.violated(&what)).ok()?;
+                }
                 _ => {}
             }
             self.restart_applications();

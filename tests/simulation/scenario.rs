@@ -72,6 +72,8 @@ pub(crate) enum Step {
     IdleElections,
     /// Give a partition its majority back while hundreds of others have lost theirs.
     HopelessElections,
+    /// Damage the new replica of each of several moves.
+    DamagedMoves,
     /// Check that the balancer comes to rest, with all replicas in sync.
     Balanced,
     /// Fence the cluster while its disks are slow and these faults occur, and lift the fence.
@@ -118,6 +120,7 @@ impl Step {
             | Self::LargeTopic
             | Self::IdleElections
             | Self::HopelessElections
+            | Self::DamagedMoves
             | Self::ManyElections => {}
             _ => self.apply_to_disk(world),
         }

@@ -18,7 +18,7 @@ use crate::scenario::{Scenario, Step};
 use crate::workload::Plan;
 use crate::{balancer, fence, large_topic, lasting};
 
-const FAMILIES: [&[Scenario]; 12] = [
+const FAMILIES: [&[Scenario]; 13] = [
     nats::ALL,
     redpanda::ALL,
     kafka::ALL,
@@ -31,6 +31,7 @@ const FAMILIES: [&[Scenario]; 12] = [
     balancer::SCENARIOS,
     fence::SCENARIOS,
     lasting::SCENARIOS,
+    lasting::damaged_move::SCENARIOS,
 ];
 
 /// All scenarios, and those of failures that Quorate had.

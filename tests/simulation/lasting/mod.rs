@@ -31,11 +31,12 @@
 //! * L8: A revoked client is refused 3 s after `limits.metadata_silence_ms_max`.
 //! * L9: The loss of acknowledged records gives readers an error, and raises an alarm.
 //!
-//! Beside applications, all that they send during a follower's absence counts as missed, so the
+//! Beside applications, all that they send counts as records for a follower, so the
 //! limits of its link are less exact there. Then the fault ends, and the checks of every history
 //! follow.
 
 mod catch_up;
+pub(crate) mod damaged_move;
 mod elections;
 mod findings;
 mod ledger;

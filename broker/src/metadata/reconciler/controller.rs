@@ -5,7 +5,7 @@
 //! repairs damaged replicas, takes one step of each move, returns leaderships to preferred leaders,
 //! and removes brokers that have left. A move has these steps, which [`next_step`] chooses:
 //!
-//! 1. Each new replica joins as a learner, and catches up.
+//! 1. Each new replica joins as a learner, and catches up. A damaged one waits for its rebuild.
 //! 2. A leader that is to leave hands over to a voter that stays; if there is none yet, after 3.
 //! 3. The learners become voters and the old replicas leave, in one change.
 //! 4. The leader reports the move to the metadata as complete.
@@ -52,6 +52,9 @@ const ROUNDS_TO_VOTE: u32 = 2;
 const ROUNDS_TO_LEAD: u32 = 3;
 /// Maximum number of leaderships returned to preferred leaders per round.
 const RETURNED_PER_ROUND: usize = 64;
+/// How often a damaged new replica returns the leadership to an old one. A broker of version 0.4,
+/// or one that lacks the alarm, hands it over again each time, and the move would never end.
+const RETURNS_MAX: u32 = 3;
 /// How long a round waits for a membership change, which continues without it.
 const CHANGE_TIME_MAX: Duration = Duration::from_millis(500);
 
@@ -65,6 +68,8 @@ pub(crate) struct Reconciler {
     /// For how many rounds each replica has kept up. Only groups of the last round are in it, so
     /// the count begins again after a round without the leadership.
     catch_up: BTreeMap<GroupId, CatchUpTracker>,
+    /// How often each damaged new replica of this broker has returned the leadership.
+    returned: BTreeMap<ReplicaId, u32>,
     repairs: RepairState,
 }
 
@@ -75,6 +80,7 @@ impl Reconciler {
             pending_moves: BTreeMap::new(),
             settled: Arc::default(),
             catch_up: BTreeMap::new(),
+            returned: BTreeMap::new(),
             repairs: RepairState::default(),
         }
     }
@@ -125,6 +131,7 @@ impl Reconciler {
                 "a move is in a topic that has changed"
             );
             self.pending_moves.clear();
+            self.returned.clear();
             self.settled = topology;
             return;
         }
@@ -206,7 +213,7 @@ impl Reconciler {
         // noticed.
         let created = |replica: &ReplicaId| {
             let mut planned = planned.into_iter().flatten();
-            planned.any(|held| held.replica == *replica && held.created)
+            planned.all(|held| held.replica != *replica || held.created)
         };
         ready.extend(complete_members(seen.commit, &seen.progress).filter(created));
         ready
@@ -215,12 +222,13 @@ impl Reconciler {
     /// Takes the next step of each move, and returns whether none has failed. A transfer blocks
     /// publishers until it ends, so it is tried once per round only.
     async fn advance_moves(
-        &self,
+        &mut self,
         inspected: &[(Partition, Inspection)],
         may_transfer: bool,
     ) -> bool {
         let mut changes = Vec::new();
         let mut done = Vec::new();
+        let topology = self.context.topology();
         let damaged = self.context.liveness.damaged_replicas();
         for (partition, seen) in inspected {
             let group = partition.spec().group;
@@ -235,15 +243,36 @@ impl Reconciler {
             // damage come last.
             let last = damaged.among(&partition.spec().label(), &partition.members());
             target.voters.sort_by_key(|voter| last.contains(voter));
+            let own = partition.spec().replica;
+            let returned = self.returned.get(&own).copied().unwrap_or(0);
+            let steps_back = partition.damage().is_some() && returned < RETURNS_MAX;
+            let is_damaged = |id: &ReplicaId| {
+                if *id == own {
+                    steps_back
+                } else {
+                    last.contains(id)
+                }
+            };
+            let assignment = topology.assignment(pending_move.partition);
+            let arriving = assignment.into_iter().flat_map(Assignment::arriving);
             let view = GroupView {
-                own: partition.spec().replica,
+                own,
+                damaged: &arriving
+                    .map(|held| held.replica)
+                    .filter(is_damaged)
+                    .collect(),
                 membership: &seen.membership,
                 caught_up: &self.replicas_ready(pending_move.partition, seen),
             };
             let step = next_step(&target, &view);
             check_step(&step, &target, &view);
             match step {
-                Step::Transfer(next) if may_transfer => partition.transfer(next),
+                Step::Transfer(next) if may_transfer => {
+                    if view.damaged.contains(&own) {
+                        self.returned.insert(own, returned + 1);
+                    }
+                    partition.transfer(next);
+                }
                 Step::Wait | Step::Transfer(_) => {}
                 Step::Change(step) => changes.push((partition.clone(), step, pending_move)),
                 Step::Done => done.push((partition, seen, pending_move.clone())),

@@ -19,6 +19,9 @@ use crate::partition::{Damage, Partition};
 const ROUNDS_TO_ACCEPT_LOSS: u32 = 10;
 /// Rounds without a leader after which a stopped replica is opened again. This loses nothing.
 const ROUNDS_TO_REOPEN: u32 = 2;
+/// Rounds in which a group must have a leader without a replica that a move adds, before that
+/// replica is rebuilt. By then the leader has its alarm, and does not make it a voter.
+const ROUNDS_TO_REBUILD_NEW: u32 = 5;
 /// Rounds without another read error after which a reopened replica counts as healthy.
 const ROUNDS_UNTIL_HEALTHY: u32 = 60;
 
@@ -29,6 +32,8 @@ pub(crate) struct RepairState {
     logged: BTreeMap<GroupId, String>,
     /// Consecutive rounds without a leader.
     leaderless: BTreeMap<GroupId, u32>,
+    /// Consecutive rounds with a leader that does not report the replica as in sync.
+    out_of_sync: BTreeMap<GroupId, u32>,
     reopened: ReopenedReplicas,
 }
 
@@ -61,10 +66,12 @@ impl ReconcilerContext {
         let RepairState {
             logged,
             leaderless,
+            out_of_sync,
             reopened,
         } = repairs;
         logged.retain(|group, _| damaged.iter().any(|damage| damage.group == *group));
         leaderless.retain(|group, _| damaged.iter().any(|damage| damage.group == *group));
+        let counted = std::mem::take(out_of_sync);
         reopened.end_round();
         for damage in damaged {
             if damage.unread && self.reopen_after_read_error(&damage, reopened) {
@@ -78,8 +85,20 @@ impl ReconcilerContext {
                 .registry
                 .by_group(group)
                 .filter(Partition::is_ready_leader);
+            let mut rounds = 0;
+            if self.is_led_without_own_replica(group) {
+                rounds = counted
+                    .get(&group)
+                    .map_or(1, |before| before.saturating_add(1));
+                out_of_sync.insert(group, rounds);
+            }
             let obstacle = match led {
                 Some(partition) => self.transfer_damaged(&partition).await,
+                // The metadata does not say whether a new replica votes already, and a group of two
+                // would never have a majority again without it.
+                None if self.is_arriving(&damage) && rounds < ROUNDS_TO_REBUILD_NEW => {
+                    (rounds == 0).then(|| "a move adds it, and may need its vote".to_owned())
+                }
                 None => self.request_rebuild(&damage).await,
             };
             let Some(obstacle) = obstacle else {
@@ -147,6 +166,22 @@ impl ReconcilerContext {
             let reachable = replicas.iter().filter(|held| up.contains(&held.broker));
             reachable.count() > replicas.len() / 2
         })
+    }
+
+    fn is_arriving(&self, damage: &Damage) -> bool {
+        let topology = self.topology();
+        let assignment = topology.assignment(partition_of_damage(damage));
+        assignment.is_some_and(|one| one.arriving().any(|held| held.replica == damage.replica))
+    }
+
+    /// Whether a reachable leader has reported the group, and not this broker as in sync. A learner
+    /// is never in sync.
+    fn is_led_without_own_replica(&self, group: GroupId) -> bool {
+        let report = self.liveness.leaders.report(group);
+        let up = self.liveness.up();
+        report.is_reported
+            && report.leader.is_some_and(|leader| up.contains(&leader))
+            && report.in_sync().all(|broker| broker != self.own_id())
     }
 
     /// A damaged replica must not lead. The next round rebuilds it. Returns what prevents the

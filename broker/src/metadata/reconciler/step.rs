@@ -27,6 +27,8 @@ pub(crate) struct GroupView<'a> {
     pub(crate) membership: &'a Membership,
     /// The members that keep up with the log.
     pub(crate) caught_up: &'a BTreeSet<ReplicaId>,
+    /// The replicas that the plan adds, and that are known to be damaged.
+    pub(crate) damaged: &'a BTreeSet<ReplicaId>,
 }
 
 /// What to do next.
@@ -51,13 +53,27 @@ pub(crate) fn next_step(target: &TargetMembers, group: &GroupView<'_>) -> Step {
     if let Some(missing) = missing(target, members) {
         return Step::Change(vec![Change::Learner(missing)]);
     }
-    let behind =
-        |voter: &&ReplicaId| !members.voters.contains(voter) && !group.caught_up.contains(voter);
-    if target.voters.iter().any(|voter| behind(&voter)) {
+    // A damaged new replica must not replace an old one, which may be the only intact copy. It
+    // returns the leadership and becomes a learner again, so that it can be rebuilt.
+    let is_old = |id: &&ReplicaId| !target.voters.contains(id) && group.caught_up.contains(id);
+    if group.damaged.contains(&group.own)
+        && let Some(old) = members.voters.iter().find(is_old)
+    {
+        return Step::Transfer(*old);
+    }
+    let is_fit = |id: &ReplicaId| group.caught_up.contains(id) && !group.damaged.contains(id);
+    let mut learners = target
+        .voters
+        .iter()
+        .filter(|id| !members.voters.contains(id));
+    if !learners.all(is_fit) {
         return Step::Wait;
     }
     let leader_stays = target.voters.contains(&group.own);
     if !leader_stays && let Some(next) = successor(target, group) {
+        if group.damaged.contains(&next) {
+            return Step::Change(vec![Change::Learner(next)]);
+        }
         return Step::Transfer(next);
     }
     let changes = remaining(target, members, group.own);
@@ -138,8 +154,28 @@ mod tests {
                 own: ReplicaId::new(own),
                 membership,
                 caught_up: &ids(caught_up).into_iter().collect(),
+                damaged: &BTreeSet::new(),
             },
         )
+    }
+
+    #[test]
+    fn damaged_new_replica_does_not_replace_the_old_one() {
+        let [old, new] = [1, 2].map(ReplicaId::new);
+        let step = |own, membership: Membership| {
+            let group = GroupView {
+                own,
+                membership: &membership,
+                caught_up: &[old, new].into(),
+                damaged: &[new].into(),
+            };
+            next_step(&to(&[2]), &group)
+        };
+        assert_eq!(step(new, members(&[1, 2], &[])), Step::Transfer(old));
+        let demoted = Step::Change(vec![Change::Learner(new)]);
+        assert_eq!(step(old, members(&[1, 2], &[])), demoted);
+        assert_eq!(step(old, members(&[1], &[2])), Step::Wait);
+        assert_eq!(step(new, members(&[2], &[])), Step::Done);
     }
 
     #[test]

@@ -243,6 +243,7 @@ impl Cluster {
         let members = &mut group.members;
         let all = members.voters.iter().chain(&members.learners);
         let view = GroupView {
+            damaged: &BTreeSet::new(),
             own: group.leader,
             membership: &members.clone(),
             caught_up: &all.copied().collect(),
