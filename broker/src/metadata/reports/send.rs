@@ -71,9 +71,9 @@ pub(crate) struct ReportHistory {
     reports: u32,
     /// The brokers that were connected at the last report.
     connected: BTreeSet<BrokerId>,
-    /// Whether this broker had alarms when it last looked for them.
-    had_alarms: bool,
-    /// Whether they asked for a pause of the copies.
+    /// Whether another broker may know of alarms that this one no longer has.
+    alarms_may_be_stale: bool,
+    /// Whether the last alarms asked for a pause of the copies.
     paused_copies: bool,
     /// The facts that were sent last.
     facts: PeerFacts,
@@ -105,7 +105,15 @@ impl ReportHistory {
         }
         let owed = self.lists > 0;
         self.lists = self.lists.saturating_sub(1);
-        owed || (regular && self.reports.is_multiple_of(REPORTS_PER_LIST))
+        let full = owed || (regular && self.reports.is_multiple_of(REPORTS_PER_LIST));
+        // A peer may have missed the end of an alarm, or know those from before a restart.
+        self.alarms_may_be_stale |= full;
+        full
+    }
+
+    /// Alarms are sent while there are any. An empty list follows the last one, and each full list.
+    fn are_alarms_due(&mut self, has_alarms: bool) -> bool {
+        std::mem::replace(&mut self.alarms_may_be_stale, has_alarms) || has_alarms
     }
 }
 
@@ -122,7 +130,7 @@ impl StatusReporter {
                         () = self.pause_is_due() => {}
                         _ = leaderships.changed() => return,
                     }
-                    self.send_alarms(&self.connected(), false);
+                    self.send_alarms(&self.connected());
                 }
             });
             let Some(woken) = stop.run_until_cancelled(next).await else {
@@ -251,7 +259,7 @@ impl StatusReporter {
         }
         let has_new_peer = !connected.is_subset(&self.history.connected);
         if regular || has_new_peer {
-            self.send_alarms(&connected, has_new_peer || full);
+            self.send_alarms(&connected);
         }
         if regular {
             self.note_low_disks(&connected);
@@ -338,10 +346,8 @@ impl StatusReporter {
         }
     }
 
-    /// Sends the alarms of this broker while there are any, and once more after the last one has
-    /// ended. With `repeat` it sends an empty list too: a peer may have missed that one, or know
-    /// the alarms from before a restart. Brokers of version 0.1 refuse them.
-    fn send_alarms(&mut self, connected: &BTreeSet<BrokerId>, repeat: bool) {
+    /// Sends the alarms of this broker if they are due. Brokers of version 0.1 refuse them.
+    fn send_alarms(&mut self, connected: &BTreeSet<BrokerId>) {
         let topology = Arc::clone(&self.proposer.directory().applied.topology.borrow());
         let registry = self.leaders.registry();
         let clock = self.clock.as_ref();
@@ -356,8 +362,7 @@ impl StatusReporter {
         self.history.paused_copies = alarms
             .iter()
             .any(|alarm| AlarmKind::CopyPaused.matches(alarm));
-        let had_alarms = std::mem::replace(&mut self.history.had_alarms, !alarms.is_empty());
-        if alarms.is_empty() && !had_alarms && !repeat {
+        if !self.history.are_alarms_due(!alarms.is_empty()) {
             return;
         }
         let body = PeerAlarms {
@@ -546,6 +551,17 @@ mod tests {
         let full =
             reports.filter(|_| history.is_full_list(true, &led(&[1]), &no_brokers, |_| false));
         assert_eq!(full.count(), 2);
+    }
+
+    #[test]
+    fn end_of_the_last_alarm_is_repeated_with_each_full_list() {
+        let mut history = ReportHistory::default();
+        let sent = (1..=2 * REPORTS_PER_LIST).filter(|report| {
+            history.is_full_list(true, &[], &BTreeSet::new(), |_| false);
+            history.are_alarms_due(*report <= 2)
+        });
+        let expected = [1, 2, 3, REPORTS_PER_LIST, 2 * REPORTS_PER_LIST];
+        assert_eq!(Vec::from_iter(sent), expected);
     }
 
     #[test]
