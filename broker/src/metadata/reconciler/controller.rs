@@ -52,9 +52,6 @@ const ROUNDS_TO_VOTE: u32 = 2;
 const ROUNDS_TO_LEAD: u32 = 3;
 /// Maximum number of leaderships returned to preferred leaders per round.
 const RETURNED_PER_ROUND: usize = 64;
-/// How often a damaged new replica returns the leadership to an old one. A broker of version 0.4,
-/// or one that lacks the alarm, hands it over again each time, and the move would never end.
-const RETURNS_MAX: u32 = 3;
 /// How long a round waits for a membership change, which continues without it.
 const CHANGE_TIME_MAX: Duration = Duration::from_millis(500);
 
@@ -245,10 +242,10 @@ impl Reconciler {
             target.voters.sort_by_key(|voter| last.contains(voter));
             let own = partition.spec().replica;
             let returned = self.returned.get(&own).copied().unwrap_or(0);
-            let steps_back = partition.damage().is_some() && returned < RETURNS_MAX;
             let is_damaged = |id: &ReplicaId| {
                 if *id == own {
-                    steps_back
+                    // A stalled disk may recover, so it is no reason to return the leadership.
+                    partition.damage().is_some()
                 } else {
                     last.contains(id)
                 }
@@ -257,6 +254,7 @@ impl Reconciler {
             let arriving = assignment.into_iter().flat_map(Assignment::arriving);
             let view = GroupView {
                 own,
+                returned,
                 damaged: &arriving
                     .map(|held| held.replica)
                     .filter(is_damaged)

@@ -9,6 +9,10 @@ use quorate_protocol::ReplicaId;
 
 use crate::replication::{Change, Membership};
 
+/// How often a damaged new replica returns the leadership to an old one. A broker of version 0.4,
+/// or one that lacks the alarm, hands it over again each time, and the move would never end.
+const RETURNS_MAX: u32 = 3;
+
 /// The planned members of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct TargetMembers {
@@ -29,6 +33,8 @@ pub(crate) struct GroupView<'a> {
     pub(crate) caught_up: &'a BTreeSet<ReplicaId>,
     /// The replicas that the plan adds, and that are known to be damaged.
     pub(crate) damaged: &'a BTreeSet<ReplicaId>,
+    /// How often the leader's replica has returned the leadership because it is damaged.
+    pub(crate) returned: u32,
 }
 
 /// What to do next.
@@ -57,6 +63,7 @@ pub(crate) fn next_step(target: &TargetMembers, group: &GroupView<'_>) -> Step {
     // returns the leadership and becomes a learner again, so that it can be rebuilt.
     let is_old = |id: &&ReplicaId| !target.voters.contains(id) && group.caught_up.contains(id);
     if group.damaged.contains(&group.own)
+        && group.returned < RETURNS_MAX
         && let Some(old) = members.voters.iter().find(is_old)
     {
         return Step::Transfer(*old);
@@ -155,6 +162,7 @@ mod tests {
                 membership,
                 caught_up: &ids(caught_up).into_iter().collect(),
                 damaged: &BTreeSet::new(),
+                returned: 0,
             },
         )
     }
@@ -168,6 +176,7 @@ mod tests {
                 membership: &membership,
                 caught_up: &[old, new].into(),
                 damaged: &[new].into(),
+                returned: 0,
             };
             next_step(&to(&[2]), &group)
         };
@@ -176,6 +185,23 @@ mod tests {
         assert_eq!(step(old, members(&[1, 2], &[])), demoted);
         assert_eq!(step(old, members(&[1], &[2])), Step::Wait);
         assert_eq!(step(new, members(&[2], &[])), Step::Done);
+    }
+
+    #[test]
+    fn damaged_new_replica_returns_the_leadership_only_so_often() {
+        let [old, new] = [1, 2].map(ReplicaId::new);
+        let step = |returned| {
+            let group = GroupView {
+                own: new,
+                membership: &members(&[1, 2], &[]),
+                caught_up: &[old, new].into(),
+                damaged: &[new].into(),
+                returned,
+            };
+            next_step(&to(&[2]), &group)
+        };
+        assert_eq!(step(RETURNS_MAX - 1), Step::Transfer(old));
+        assert_eq!(step(RETURNS_MAX), Step::Change(vec![Change::Remove(old)]));
     }
 
     #[test]

@@ -244,6 +244,7 @@ impl Cluster {
         let all = members.voters.iter().chain(&members.learners);
         let view = GroupView {
             damaged: &BTreeSet::new(),
+            returned: 0,
             own: group.leader,
             membership: &members.clone(),
             caught_up: &all.copied().collect(),
