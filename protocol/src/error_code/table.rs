@@ -172,7 +172,7 @@ const TABLE: &[ErrorInfo] = table! {
         cause "The topic was deleted and created again. The batch, cursor or position belongs to the deleted topic, and the records of that topic no longer exist.",
         fix "Open a new producer and send the messages again. To read or subscribe, start from `earliest` instead of the old cursor or position.";
     DATA_UNAVAILABLE: "the records exist but cannot be read at the moment",
-        cause "The replica on this broker is damaged and being repaired, or its disk does not respond.",
+        cause "The replica on this broker is damaged, or its disk does not respond.",
         fix "Try again shortly; another replica may be able to serve the read. If the error persists, check the log and the disk of the broker.";
     PRODUCER_FENCED: "another process has taken over this producer",
         cause "Another process opened a producer with the same name, which ends the older producer.",
