@@ -452,6 +452,7 @@ pub(crate) fn scenario_of(name: &str) -> Option<&'static str> {
         "clock-unchecked" => Some("yugabyte-31160"),
         "silent-broker-keeps-idle-partitions" => Some("many-elections"),
         "full-disk-acked" => Some("redpanda-3036"),
+        _ if name.starts_with("new-replica-") => Some("damaged-moves"),
         _ if name.starts_with("balancer-") => Some("lost-broker"),
         _ if name.starts_with("journal-") => Some("journal-power-cuts"),
         _ => None,

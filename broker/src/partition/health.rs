@@ -32,6 +32,8 @@ pub(crate) struct ReplicaHealth {
     storage: Arc<dyn Storage>,
     stall: watch::Receiver<Option<DiskStall>>,
     is_replicated: AtomicBool,
+    /// Whether the scrubber has read all of this replica for a move, since it was opened.
+    is_checked: AtomicBool,
     /// The term in which no other replica could take over from this one; zero if there is none.
     irreplaceable_in: AtomicU64,
 }
@@ -51,6 +53,7 @@ impl ReplicaHealth {
             storage,
             stall,
             is_replicated: AtomicBool::new(false),
+            is_checked: AtomicBool::new(false),
             irreplaceable_in: AtomicU64::new(0),
         }
     }
@@ -76,6 +79,15 @@ impl ReplicaHealth {
     /// Whether the replica is not known to be damaged, and its disk responds.
     pub(crate) fn is_good(&self) -> bool {
         self.progress.damage().is_none() && self.stall.borrow().is_none()
+    }
+
+    pub(super) fn set_checked(&self) {
+        self.is_checked.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the check is still to be made. A damaged replica needs none.
+    pub(super) fn needs_check(&self) -> bool {
+        !self.is_checked.load(Ordering::Relaxed) && self.progress.damage().is_none()
     }
 
     pub(crate) fn are_reads_stalled(&self) -> bool {

@@ -1,5 +1,6 @@
 //! The scrubber: slowly rereads the sealed segments, the compacted records with their keys, and the
-//! message ids of all replicas, to find damage before they are needed.
+//! message ids of all replicas, to find damage before they are needed. On request it also reads the
+//! new replica of a move, before that replaces another one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +28,14 @@ const ATTEMPTS_MAX: u32 = 3;
 /// The pause after a failed attempt. It is so long that the next failure counts as damage.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// Keeps to the scrub rate, and leaves out the active segment.
+    Regular,
+    /// Reads everything without pauses, because a move waits for it.
+    NewReplica,
+}
+
 /// A place in the files of a replica, in the order in which they are read. Ranges are half-open.
 #[derive(Debug, Clone, Copy)]
 enum Place {
@@ -45,15 +54,16 @@ enum Remaining {
 }
 
 impl Place {
-    fn all(log: &LogReader) -> [Self; 4] {
-        let sealed = log.segments().into_iter().rfind(|segment| segment.sealed);
+    fn all(log: &LogReader, pass: Pass) -> [Self; 4] {
+        let mut segments = log.segments().into_iter();
+        let last = segments.rfind(|segment| segment.sealed || pass == Pass::NewReplica);
         let compacted = Self::Compacted {
             next: log.log_start(),
             end: log.compacted_until(),
         };
         let entries = Self::Entries {
             next: log.first_index(),
-            end: sealed.map_or(LogIndex::ZERO, |segment| segment.last_index.next()),
+            end: last.map_or(LogIndex::ZERO, |segment| segment.last_index.next()),
         };
         [compacted, Self::Keys, Self::Ids, entries]
     }
@@ -122,6 +132,23 @@ impl Remaining {
     }
 }
 
+impl Registry {
+    /// Whether a new replica was read completely, and is intact. If it was not read yet, the
+    /// scrubber does that now.
+    pub(crate) fn check_copy(&self, group: GroupId, replica: ReplicaId) -> bool {
+        let open = self.by_group(group);
+        let Some(partition) = open.filter(|open| open.spec().replica == replica) else {
+            return false;
+        };
+        if partition.health().needs_check() {
+            self.worklists().unchecked.add(group);
+            self.worklists().check_requested.notify_one();
+            return false;
+        }
+        partition.health().is_good()
+    }
+}
+
 /// The scrubber task.
 pub(crate) struct Scrubber {
     pub(crate) registry: Registry,
@@ -131,15 +158,33 @@ pub(crate) struct Scrubber {
 
 impl Scrubber {
     pub(crate) async fn run(self, stop: CancellationToken) {
+        // A move does not wait for the regular pass over another replica, which can take hours.
+        let both = async { tokio::join!(self.read_regularly(), self.read_new_replicas()) };
+        stop.run_until_cancelled(both).await;
+    }
+
+    /// Never returns.
+    async fn read_new_replicas(&self) {
+        let worklists = self.registry.worklists();
+        loop {
+            worklists.check_requested.notified().await;
+            for partition in self.registry.of_groups(&worklists.unchecked.take()) {
+                let health = partition.health();
+                if health.needs_check() && self.read(&partition, Pass::NewReplica).await {
+                    health.set_checked();
+                }
+            }
+        }
+    }
+
+    /// Never returns.
+    async fn read_regularly(&self) {
         let mut read: BTreeMap<GroupId, (ReplicaId, Duration)> = BTreeMap::new();
         // It also changes when a replica is published.
         let mut changes = self.registry.leadership_changes();
         let mut repeat_at = Duration::ZERO;
         loop {
-            let pause = tokio::time::sleep(SEARCH_INTERVAL);
-            if stop.run_until_cancelled(pause).await.is_none() {
-                return;
-            }
+            tokio::time::sleep(SEARCH_INTERVAL).await;
             if !changes.has_changed().unwrap_or(true) && self.clock.monotonic() < repeat_at {
                 continue;
             }
@@ -156,10 +201,7 @@ impl Scrubber {
                 if fresh {
                     continue;
                 }
-                let done = stop.run_until_cancelled(self.read(&partition)).await;
-                if done.is_none() {
-                    return;
-                }
+                self.read(&partition, Pass::Regular).await;
                 read.insert(group, (replica, now));
             }
             let oldest = read.values().map(|(_, at)| *at).min();
@@ -167,24 +209,27 @@ impl Scrubber {
         }
     }
 
-    /// Reads the compacted records, their keys, the tables of message ids, and all sealed segments
-    /// of one replica.
-    async fn read(&self, partition: &Partition) {
+    /// Reads the compacted records, their keys, the tables of message ids, and the segments of one
+    /// replica. Returns whether it could read all of them.
+    async fn read(&self, partition: &Partition, pass: Pass) -> bool {
         let log = partition.log();
-        for place in Place::all(log) {
+        let mut is_complete = true;
+        for place in Place::all(log, pass) {
             let mut remaining = place.remaining(log);
             let mut failures = 0;
             while let Some(work) = remaining {
                 let place = work.place();
                 let error = match self.step(partition, work).await {
-                    None => return,
+                    None => return false,
                     Some(Ok(rest)) => {
                         // The checks of keys and ids begin again after an error.
                         if matches!(place, Place::Compacted { .. } | Place::Entries { .. }) {
                             failures = 0;
                         }
                         remaining = rest;
-                        tokio::time::sleep(step_pause(self.registry.scrub_rate())).await;
+                        if pass == Pass::Regular {
+                            tokio::time::sleep(step_pause(self.registry.scrub_rate())).await;
+                        }
                         continue;
                     }
                     Some(Err(error)) => error,
@@ -193,6 +238,7 @@ impl Scrubber {
                 if partition.health().note_read_error(&error) || failures == ATTEMPTS_MAX {
                     let partition = partition.spec().label();
                     tracing::warn!(partition, %error, "could not check stored records; continuing behind them");
+                    is_complete = false;
                     failures = 0;
                     remaining = place.next_segment(log).and_then(|next| next.remaining(log));
                     continue;
@@ -204,6 +250,7 @@ impl Scrubber {
                 remaining = place.remaining(log);
             }
         }
+        is_complete
     }
 
     /// Does one step on the background pool; `None` if the replica was deleted, or the broker

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 use quorate_protocol::GroupId;
+use tokio::sync::Notify;
 
 /// A set of Raft groups. The visitor checks each one: an entry may be outdated.
 #[derive(Debug, Default)]
@@ -41,6 +42,10 @@ pub(crate) struct Worklists {
     pub(crate) changed_ids: Worklist,
     /// This replica may lead although it is not the preferred leader.
     pub(crate) stand_ins: Worklist,
+    /// A leader waits until the scrubber has read this new replica.
+    pub(crate) unchecked: Worklist,
+    /// Wakes the scrubber for `unchecked`.
+    pub(crate) check_requested: Notify,
 }
 
 impl Worklists {

@@ -89,6 +89,8 @@ pub const PEER_CLIENTS_LEVEL: u16 = 4;
 
 /// Brokers answer `PEER_READ_INDEX`.
 pub const READ_INDEX_LEVEL: u16 = 5;
+/// Brokers answer `PEER_CHECK_COPY`, and a move waits for that check.
+pub const COPY_CHECK_LEVEL: u16 = 5;
 /// The last use of each consumer group is stored.
 pub const GROUP_USES_LEVEL: u16 = 5;
 /// Names of producers have a principal and a time, and can be deleted.

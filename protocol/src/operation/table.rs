@@ -271,6 +271,9 @@ operations! {
         /// Between brokers, from feature level 5 on: asks the metadata leader for an index that
         /// covers every committed entry. The request has no body, and the reply is one `u64`.
         PEER_READ_INDEX = 122;
+        /// Between brokers, from feature level 5 on: asks whether a new replica was read back
+        /// without damage.
+        PEER_CHECK_COPY = 123;
     }
 }
 

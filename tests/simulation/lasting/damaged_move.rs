@@ -1,5 +1,5 @@
 //! A replica is found damaged while a move adds it: before it votes, after that, or just as it
-//! begins to.
+//! begins to. Or its damage is one that no reader has found when the copy is complete.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -34,6 +34,15 @@ const MOVE_TIME_MAX: Duration = Duration::from_secs(40);
 /// The time until a leader knows of the damage of another replica, and has acted on it.
 const REPORTED: Duration = Duration::from_secs(4);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Harm {
+    ReadErrors,
+    /// At the start of a copy that is nearly complete.
+    FlippedBit {
+        restart: bool,
+    },
+}
+
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
     name: "damaged-moves",
     times: 1,
@@ -53,10 +62,16 @@ pub(crate) fn check(world: &mut World, client: &Client) -> Result<(), String> {
     world.network.limit_rate(hosts[TARGET], &hosts, link);
     let mut rebuilt = 0;
     for (records, replicas) in RECORDS.step_by(3).zip([1, 2, 1, 3].into_iter().cycle()) {
-        rebuilt += u32::from(check_move(world, client, replicas, records)?);
+        let is_rebuilt = check_move(world, client, replicas, records, Harm::ReadErrors)?;
+        rebuilt += u32::from(is_rebuilt);
+    }
+    assert!(rebuilt > 0, "no replica was rebuilt during a move");
+    let flips = [(1, false), (3, false), (1, true), (2, true)];
+    for ((replicas, restart), records) in flips.into_iter().zip(RECORDS.end() + 1..) {
+        let harm = Harm::FlippedBit { restart };
+        check_move(world, client, replicas, records, harm)?;
     }
     world.network.remove_rates();
-    assert!(rebuilt > 0, "no replica was rebuilt during a move");
     Ok(())
 }
 
@@ -67,6 +82,7 @@ fn check_move(
     client: &Client,
     replicas: u32,
     records: u8,
+    harm: Harm,
 ) -> Result<bool, String> {
     let ledger = Ledger::new(&format!("moved-{records}"), 1, FIRST_FILLER + records);
     let mut brokers: Vec<_> = (0..replicas as usize).map(id_of).collect();
@@ -82,26 +98,38 @@ fn check_move(
     })?;
     // The directory of a partition has the same name on every broker.
     let source = world.brokers[0].disk.volume();
-    let (segment, ..) = &damage::blocks_of(&source, Path::new(DATA), ledger.filler)[0];
-    let file = segment.with_file_name("replica.json");
-
-    // The first failure makes the broker read the file again, and the second one is damage.
+    let blocks = damage::blocks_of(&source, Path::new(DATA), ledger.filler);
+    let file = blocks[0].0.with_file_name("replica.json");
+    let quarantined = file.parent().unwrap().with_extension("damaged-1");
     let disk = Arc::clone(&world.brokers[TARGET].disk);
-    let has_failed = |_: &World| disk.has_failed_read();
-    disk.fail_read_of(&file);
+    let is_rebuilt = || disk.volume().exists(&quarantined).unwrap();
+
     brokers[0] = id_of(TARGET);
     let moving = place(client.clone(), ledger.topic.clone(), brokers);
     let moving = world.clients[PROBING].host.spawn(moving);
-    assert!(world.wait_until(MOVE_TIME_MAX, has_failed));
-    disk.fail_read_of(&file);
-    assert!(world.wait_until(MOVE_TIME_MAX, has_failed));
-    let in_time = world.wait(REPORTED, &moving);
-    let is_reported = in_time.is_none();
+    let mut in_time = None;
+    if let Harm::FlippedBit { restart } = harm {
+        flip_bit(world, &ledger, blocks.len(), restart);
+    } else {
+        // The first failure makes the broker read the file again, and the second one is damage.
+        for _ in 0..2 {
+            disk.fail_read_of(&file);
+            assert!(world.wait_until(MOVE_TIME_MAX, |_| disk.has_failed_read()));
+        }
+        in_time = world.wait(REPORTED, &moving);
+        // Until the leader has acted, it could still make the replica a voter.
+        if in_time.is_none() && is_rebuilt() {
+            return Err(format!("L9 {} is rebuilt too early", ledger.topic));
+        }
+    }
+    let is_reported = harm == Harm::ReadErrors && in_time.is_none();
     let moved = in_time.or_else(|| world.wait(MOVE_TIME_MAX, &moving));
     let moved = moved.ok_or_else(|| format!("L1 the move of {} does not end", ledger.topic))?;
     moved.map_err(|error| format!("L4 a move gets a final error: {error}"))?;
-    let quarantined = file.parent().unwrap().with_extension("damaged-1");
-    let is_rebuilt = disk.volume().exists(&quarantined).unwrap();
+    let is_rebuilt = is_rebuilt();
+    if harm != Harm::ReadErrors && !is_rebuilt {
+        return Err(format!("L9 {} has moved to a damaged copy", ledger.topic));
+    }
     let admin = client.admin();
     let status = run(world, "L1 no status is told", async move {
         admin.cluster_status().await
@@ -123,6 +151,22 @@ fn check_move(
         return Err(format!("L9 a move loses {missing} acknowledged records"));
     }
     Ok(is_rebuilt)
+}
+
+/// Waits until the regular pass of the scrubber has seen the new replica, and the rest of the copy
+/// takes less time than the next pass needs to begin.
+fn flip_bit(world: &mut World, ledger: &Ledger, blocks: usize, restart: bool) {
+    let disk = Arc::clone(&world.brokers[TARGET].disk);
+    let copied = (0..MOVE_TIME_MAX.as_millis() / PAUSE.as_millis()).find_map(|_| {
+        world.run_for(PAUSE);
+        let copied = damage::blocks_of(&disk.volume(), Path::new(DATA), ledger.filler);
+        (copied.len() > blocks * 3 / 4).then_some(copied)
+    });
+    if restart {
+        world.kill(TARGET, false, Duration::ZERO);
+    }
+    let (path, bytes, _) = &copied.expect("the copy makes progress")[0];
+    disk.spoil(path, bytes.clone(), false);
 }
 
 /// Moves the partition of a topic, and waits until it is there.

@@ -17,4 +17,18 @@ pub(super) const ALL: &[Planted] = &[
         right: "self.publish(stall);",
         wrong: "self.publish(stall.filter(|_| !PLANTED));",
     },
+    // A new replica becomes a voter without being read back.
+    Planted {
+        name: "new-replica-not-checked",
+        file: "broker/src/partition/scrub.rs",
+        right: "if partition.health().needs_check() {",
+        wrong: "if !PLANTED && partition.health().needs_check() {",
+    },
+    // A damaged new replica is rebuilt while its leader may still make it a voter.
+    Planted {
+        name: "new-replica-rebuilt-at-once",
+        file: "broker/src/metadata/reconciler/repair.rs",
+        right: "rounds < ROUNDS_TO_REBUILD_NEW =>",
+        wrong: "rounds < ROUNDS_TO_REBUILD_NEW && !PLANTED =>",
+    },
 ];

@@ -5,7 +5,8 @@
 //! repairs damaged replicas, takes one step of each move, returns leaderships to preferred leaders,
 //! and removes brokers that have left. A move has these steps, which [`next_step`] chooses:
 //!
-//! 1. Each new replica joins as a learner, and catches up. A damaged one waits for its rebuild.
+//! 1. Each new replica joins as a learner, catches up, and is read back by its broker. A damaged
+//!    one waits for its rebuild.
 //! 2. A leader that is to leave hands over to a voter that stays; if there is none yet, after 3.
 //! 3. The learners become voters and the old replicas leave, in one change.
 //! 4. The leader reports the move to the metadata as complete.
@@ -276,6 +277,11 @@ impl Reconciler {
                 Step::Done => done.push((partition, seen, pending_move.clone())),
             }
         }
+        let checks = changes.iter().map(|(_, step, pending_move)| {
+            self.context.are_copies_intact(pending_move.partition, step)
+        });
+        let mut are_intact = join_all(checks).await.into_iter();
+        changes.retain(|_| are_intact.next() == Some(true));
         if !changes.is_empty() && !self.context.confirm_plans().await {
             return false;
         }

@@ -9,6 +9,7 @@ pub(super) mod change;
 mod confirm;
 pub(super) mod context;
 pub(super) mod controller;
+pub(super) mod copy_check;
 mod first_elections;
 pub(super) mod liveness;
 pub(super) mod local_replicas;

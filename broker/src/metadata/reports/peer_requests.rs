@@ -18,6 +18,7 @@ use crate::metadata::brokers::reload_slot::ReloadSlot;
 use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::first_start::bootstrap_reply;
 use crate::metadata::quorum::propose::Proposer;
+use crate::metadata::reconciler::copy_check;
 use crate::metadata::reports::follower_reads::FollowerReads;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::state::command::LoggedCommand;
@@ -85,6 +86,8 @@ impl RequestHandler for WeakPeerRequestHandler {
                     Err(error) => Err(refusal(error.code, error.detail)),
                 },
                 Op::PEER_TRANSFER => handler.handle_transfer(&body),
+                Op::PEER_CHECK_COPY => copy_check::answer(handler.leaders.registry(), &body)
+                    .map_err(|error| refusal(ErrorCode::MALFORMED, error.to_string())),
                 Op::PEER_EXPIRED => handler.handle_expired(&body),
                 Op::PEER_RETENTION => handler.handle_retention(&body).await,
                 Op::PEER_RANGES => handler.handle_ranges(&body),
