@@ -74,7 +74,7 @@ fn broker_catches_up_over_a_slow_link() {
 #[quorate_tests::test]
 fn planted_loss_is_found_and_its_data_is_kept() {
     let home = Home::new();
-    let (ran, result) = torture(&home, &["--for", "1s", "--plant-loss"]);
+    let (ran, result) = torture(&home, &["--for", "1s", "--seed", "11", "--plant-loss"]);
     assert_eq!((ran.code, &result["ok"]), (1, &false.into()), "{result}");
     assert!(result["lost"].as_u64().unwrap() > 0, "{result}");
     let data = Path::new(result["data"].as_str().unwrap());
