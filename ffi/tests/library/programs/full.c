@@ -40,6 +40,8 @@ int main(void) {
   message.payload = body;
   message.payload_len = sizeof body;
   OK(quorate_config_set(config, "producer.in_flight_bytes_max", "4MiB"));
+  /* A message that timed out would free its space. */
+  OK(quorate_config_set(config, "producer.delivery_timeout_ms", "1h"));
   OK(quorate_producer_open(client, "orders", config, &producer));
   OK(quorate_producer_set_callback(producer, on_reports, NULL));
   printf("ready\n");
