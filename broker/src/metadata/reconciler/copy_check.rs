@@ -18,7 +18,7 @@ use crate::partition::Registry;
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::replication::Change;
 
-/// How long a request may take. It does not wait for the check, so the next step asks again.
+/// How long a request may take. The reply does not wait for the check; the next step asks again.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl ReconcilerContext {

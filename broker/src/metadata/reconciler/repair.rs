@@ -19,8 +19,8 @@ use crate::partition::{Damage, Partition};
 const ROUNDS_TO_ACCEPT_LOSS: u32 = 10;
 /// Rounds without a leader after which a stopped replica is opened again. This loses nothing.
 const ROUNDS_TO_REOPEN: u32 = 2;
-/// Rounds in which a group must have a leader without a replica that a move adds, before that
-/// replica is rebuilt. By then the leader has its alarm, and does not make it a voter.
+/// Rounds for which the leader must report a damaged new replica as out of sync before it is
+/// rebuilt. By then the leader has its alarm, and does not make it a voter.
 const ROUNDS_TO_REBUILD_NEW: u32 = 5;
 /// Rounds without another read error after which a reopened replica counts as healthy.
 const ROUNDS_UNTIL_HEALTHY: u32 = 60;
