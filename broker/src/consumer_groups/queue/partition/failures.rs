@@ -8,6 +8,8 @@ use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::members::CRASH_REASON;
 use crate::partition::cursors::{CursorChange, GroupCursor, RetryDelay};
 
+const EXPIRY_REASON: &str = "the lease ended without an answer";
+
 impl QueuePartition {
     /// Loads the persisted failures and receipt leases.
     pub(super) fn load_failures(
@@ -167,10 +169,13 @@ impl QueuePartition {
     pub(crate) fn end_waits(&mut self, now: Duration, attempts_max: u32) {
         while let Some((offset, had_receipt_lease)) = self.failed.take_due(now) {
             let attempts = self.failed.attempts(offset);
-            if had_receipt_lease && attempts_max > 0 && attempts >= attempts_max {
-                self.park(offset, attempts, "the lease ended without an answer");
-            } else {
+            if !had_receipt_lease {
                 self.free.insert(offset, offset.next());
+            } else if attempts_max > 0 && attempts >= attempts_max {
+                self.park(offset, attempts, EXPIRY_REASON);
+            } else {
+                self.reclaim(offset, offset.next());
+                self.store_failure(offset, attempts, RetryDelay::default(), EXPIRY_REASON);
             }
         }
     }

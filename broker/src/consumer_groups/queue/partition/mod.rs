@@ -17,6 +17,8 @@
 //! * Only free records are leased, and only to a member in `members`.
 //! * Leases are not in the log, but their possible holders are. A new leader leases nothing below
 //!   `unknown_below` until each of those members has claimed its records or is forgotten.
+//! * A record that is taken from its holder is leased again only once the log has that change. This
+//!   broker may have been deposed, and its successor still accepts the holder's claim or receipt.
 //! * A request succeeds only after the write with its changes.
 //! * With key order, the next record of a key is leased only once the log has the earlier one as
 //!   settled. Otherwise a new leader could deliver the earlier one after it.
@@ -59,6 +61,8 @@ struct Writing {
     reopened: RangeSet,
     /// Records that are settled once the write commits.
     done: RangeSet,
+    /// The write takes records below this offset from their holders.
+    reclaimed_below: Offset,
 }
 
 /// The unfinished business of a partition that is being closed.
@@ -90,6 +94,8 @@ pub(super) struct QueuePartition {
     end: Offset,
     /// Records below this offset may be held by members that have not claimed yet.
     unknown_below: Offset,
+    /// The next write takes records below this offset from their holders.
+    reclaiming_below: Offset,
     failed: FailedAttempts,
     pub(super) crashes: Crashes,
     delayed: DelayedRecords,
@@ -138,6 +144,7 @@ impl QueuePartition {
             settling: RangeSet::default(),
             end: led.high_watermark,
             unknown_below: Offset::ZERO,
+            reclaiming_below: Offset::ZERO,
             failed: FailedAttempts::default(),
             crashes: Crashes::default(),
             delayed: DelayedRecords::default(),
@@ -315,7 +322,10 @@ impl QueuePartition {
             return false;
         };
         for (start, end) in leases.held.iter() {
-            self.free.insert(start, end);
+            self.reclaim(start, end);
+        }
+        if !leases.known {
+            self.reclaiming_below = self.reclaiming_below.max(self.unknown_below);
         }
         // A session of 0 removes the member from the log.
         self.changes.push(CursorChange::Hold {
@@ -324,6 +334,23 @@ impl QueuePartition {
         });
         self.find_unknown();
         true
+    }
+
+    /// Frees records without an answer from their holder. The caller queues the change that ends
+    /// their leases, and they are leased again once it is committed.
+    fn reclaim(&mut self, start: Offset, end: Offset) {
+        self.free.insert(start, end);
+        self.reclaiming_below = self.reclaiming_below.max(end);
+    }
+
+    /// The first offset that may be leased. According to the log, a free record below it may have a
+    /// holder.
+    fn leasable_from(&self) -> Offset {
+        let pending = self.unknown_below.max(self.reclaiming_below);
+        match &self.writing {
+            Some(writing) => pending.max(writing.reclaimed_below),
+            None => pending,
+        }
     }
 
     /// Changes the position of the group.
@@ -507,17 +534,22 @@ impl QueuePartition {
 
     /// Whether a member could get records, or the group has no position yet.
     pub(super) fn has_work(&self, now: Duration) -> bool {
-        let ready = self.free.has_next(self.unknown_below, self.timed_below);
+        let ready = self.free.has_next(self.leasable_from(), self.timed_below);
         now >= self.paused_until && (!self.is_loaded() || ready)
     }
 
-    /// Whether records wait that a member can get after a read of the log, or after its claim.
+    /// Whether records wait that a member can get after a read or a write of the log, or after its
+    /// claim.
     pub(super) fn is_preparing_for(&self, id: MemberId, now: Duration) -> bool {
         let is_joining = match self.members.get(&id) {
             Some(leases) => !leases.has_claimed,
             None => !self.is_full(),
         };
-        self.reading_times || self.free.is_reading() || (is_joining && self.has_work(now))
+        let is_reclaiming = self.leasable_from() > self.unknown_below;
+        self.reading_times
+            || self.free.is_reading()
+            || is_reclaiming
+            || (is_joining && self.has_work(now))
     }
 
     /// Chooses the next lease. Also returns whether the member must hold nothing else.
@@ -537,7 +569,7 @@ impl QueuePartition {
                 pick: *pick,
                 ..limits
             };
-            let range = self.unknown_below..self.timed_below;
+            let range = self.leasable_from()..self.timed_below;
             self.free
                 .next_lease(range, &self.failed, self.crashes.alone(), limits)
         })?;
@@ -597,6 +629,7 @@ impl QueuePartition {
             members,
             reopened: std::mem::take(&mut self.reopening),
             done: std::mem::take(&mut self.settling),
+            reclaimed_below: std::mem::take(&mut self.reclaiming_below),
         });
         Some(std::mem::take(&mut self.changes))
     }
@@ -612,6 +645,7 @@ impl QueuePartition {
             members,
             reopened,
             done,
+            ..
         } = writing;
         done.iter()
             .for_each(|(start, end)| self.free.finish(start, end));

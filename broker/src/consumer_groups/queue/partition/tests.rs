@@ -260,7 +260,8 @@ fn lease_outlasts_member_and_leader_and_ends_as_an_attempt() {
     partition.forget(MEMBER);
     write(&mut partition, &mut log);
     for (attempts_max, again) in [(2, vec![0]), (1, vec![])] {
-        let mut partition = lead(&mut log.clone(), hold / 2);
+        let mut log = log.clone();
+        let mut partition = lead(&mut log, hold / 2);
         assert_eq!(partition.receipt_lease_time(MEMBER, &record), Some(hold));
         assert_eq!(
             partition.receipt_lease_time(MemberId::new(8), &record),
@@ -273,8 +274,38 @@ fn lease_outlasts_member_and_leader_and_ends_as_an_attempt() {
         assert_eq!(lease(&mut partition, 3).0, [1, 2]);
         partition.end_waits(hold, attempts_max);
         assert_eq!(partition.receipt_lease_time(MEMBER, &record), None);
+        // Another leader may have extended the lease, unless this one can still write.
+        assert!(lease(&mut partition, 3).0.is_empty());
+        write(&mut partition, &mut log);
+        assert_eq!(log.get(GROUP).unwrap().lessee(record.offset), None);
         assert_eq!(lease(&mut partition, 3).0, again);
         assert_eq!(partition.parked.len(), u64::from(again.is_empty()));
+    }
+}
+
+#[test]
+fn records_of_a_removed_member_wait_for_the_write() {
+    let removed = MemberId::new(8);
+    for has_claimed in [true, false] {
+        let mut log = log();
+        let mut partition = lead(&mut log, START);
+        partition.add_member(removed, Duration::from_secs(10));
+        write(&mut partition, &mut log);
+        let mut partition = lead(&mut log, START);
+        if has_claimed {
+            partition.claim(removed, &[(Offset::ZERO, Offset::new(3))]);
+        }
+        // A write that began before the removal does not count.
+        partition.requests.push((0, 1));
+        partition.take_changes().unwrap();
+        partition.forget(removed);
+        partition.written();
+        assert!(lease(&mut partition, 3).0.is_empty());
+        partition.take_changes().unwrap();
+        assert!(lease(&mut partition, 3).0.is_empty());
+        assert!(partition.is_preparing_for(MEMBER, START));
+        partition.written();
+        assert_eq!(lease(&mut partition, 3).0, [0, 1, 2]);
     }
 }
 

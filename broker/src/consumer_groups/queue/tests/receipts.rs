@@ -36,9 +36,7 @@ impl World {
             self.last_received += 1;
             let state = &mut self.leaders[0].state;
             let lost = state.settle_receipts(self.now, self.last_received, &wanted);
-            // The member has returned the record, which a leader that is cut off may lease again.
-            let is_late = !self.clients[at].running && self.leaders.len() > 1;
-            if lost.is_some_and(|unused| unused.lost.is_empty()) && !is_late {
+            if lost.is_some_and(|unused| unused.lost.is_empty()) {
                 self.received.insert(self.last_received, place);
             }
         }

@@ -57,3 +57,43 @@ fn member_that_comes_back_has_its_whole_session_time_again() {
     world.apply(ModelStep::Wait(4));
     assert_eq!(stored(&world), SESSION);
 }
+
+/// The session of member 0 expires at the deposed leader, which still reaches member 2. Meanwhile
+/// the new leader confirms an ack with one of member 0's receipts.
+#[test]
+fn deposed_leader_leases_no_record_of_an_expired_member() {
+    use ModelStep::{Failover, Freeze, Redrive, Start, Wait};
+    let history = vec![
+        Redrive,
+        Start(0),
+        Start(2),
+        Wait(30),
+        Freeze(0),
+        Redrive,
+        Wait(17),
+        Failover(vec![2]),
+    ];
+    World::run(GroupOrder::None, history, 2_801_320_340_128_127_798);
+}
+
+/// Member 0 claims its records from the new leader just before its session ends, and the deposed
+/// leader takes it for dead.
+#[test]
+fn deposed_leader_leases_no_record_of_a_member_that_moved() {
+    use ModelStep::{Failover, Freeze, Start, Thaw, Wait};
+    for seed in 0..10 {
+        let history = vec![
+            Start(0),
+            Start(2),
+            Wait(29),
+            Freeze(0),
+            Wait(18),
+            Failover(vec![2]),
+            Thaw(0),
+            Wait(1),
+            Freeze(0),
+            Wait(8),
+        ];
+        World::run(GroupOrder::None, history, seed);
+    }
+}
