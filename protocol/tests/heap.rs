@@ -102,7 +102,7 @@ fn check_lists_of_lists() {
 
 /// Valid values, and the same values with a few changed bytes.
 fn check_sampled() {
-    let mut runner = TestRunner::deterministic();
+    let mut runner = TestRunner::default();
     let choices = vec(any::<u8>(), 0..800);
     let hits = vec((any::<proptest::sample::Index>(), any::<u8>()), 0..4);
     for _ in 0..400 {
@@ -142,7 +142,7 @@ fn check_batches() {
     });
     assert!(used <= 64, "a received batch is shared, not copied: {used}");
 
-    let mut runner = TestRunner::deterministic();
+    let mut runner = TestRunner::default();
     let noise = vec(any::<u8>(), 0..2000);
     for _ in 0..400 {
         let noise = noise.new_tree(&mut runner).unwrap().current();

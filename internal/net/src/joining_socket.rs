@@ -226,7 +226,6 @@ mod tests {
     use std::task::Wake;
 
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
     use crate::tests::{RecordedSocket, transmit};
@@ -346,7 +345,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
         fn each_address_gets_its_datagrams_once_and_in_order(steps in prop::collection::vec(step(), 1..80)) {

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use proptest::test_runner::TestRunner;
 use quorate_protocol::Term;
 use quorate_storage::{
     Crash, Entry, HardState, Journal, JournalWrite, OpenError, OpenedLog, SimulatedStorage,
@@ -240,13 +239,16 @@ impl History {
     }
 }
 
-/// The last write goes through the journal, because the loss of a last flush of the log itself
-/// cannot be noticed.
-#[test]
-fn damage_of_any_acknowledged_entry_is_repaired_or_reported() {
-    let after = prop::collection::vec(upkeep(), 0..3);
-    let cases = (steps(), after, crash(), any::<prop::sample::Index>());
-    let checked = TestRunner::deterministic().run(&cases, |(steps, after, crash, victim)| {
+proptest! {
+    /// The last write goes through the journal, because the loss of a last flush of the log itself
+    /// cannot be noticed.
+    #[test]
+    fn damage_of_any_acknowledged_entry_is_repaired_or_reported(
+        steps in steps(),
+        after in prop::collection::vec(upkeep(), 0..3),
+        crash in crash(),
+        victim in any::<prop::sample::Index>(),
+    ) {
         let mut history = History::new();
         steps.iter().for_each(|step| history.run(*step).unwrap());
         while !history.append(true) {
@@ -267,15 +269,12 @@ fn damage_of_any_acknowledged_entry_is_repaired_or_reported() {
                 history.assert_stays_damaged();
             }
         }
-        Ok(())
-    });
-    checked.unwrap();
-}
+    }
 
-#[test]
-fn no_crash_is_reported_as_damage() {
-    let lives = prop::collection::vec((steps(), 0..150_u64, crash()), 1..3);
-    let checked = TestRunner::deterministic().run(&lives, |lives| {
+    #[test]
+    fn no_crash_is_reported_as_damage(
+        lives in prop::collection::vec((steps(), 0..150_u64, crash()), 1..3),
+    ) {
         let mut history = History::new();
         for (mut steps, stop, crash) in lives {
             steps.retain(|step| !matches!(step, Step::Restart(_)));
@@ -283,9 +282,7 @@ fn no_crash_is_reported_as_damage() {
             let _ = steps.iter().try_for_each(|step| history.run(*step));
             history.run(Step::Restart(crash)).unwrap();
         }
-        Ok(())
-    });
-    checked.unwrap();
+    }
 }
 
 /// The journal has the entries 5 and 6, and the log is cut after entry 2 or 3.
