@@ -16,6 +16,14 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
         action: || task::run(&mut task::command("cargo", "fmt --all --check")),
     },
     Task {
+        name: "architecture",
+        about: "xtask/architecture: layers, imports, names, comments, pages and dependencies",
+        action: || {
+            let arguments = "test --locked --quiet --package quorate-xtask --test architecture";
+            task::run(&mut task::command("cargo", arguments))
+        },
+    },
+    Task {
         name: "shell",
         about: "shellcheck, on every shell script",
         action: || run_if_installed(task::command("shellcheck", "").args(shell_scripts()?)),

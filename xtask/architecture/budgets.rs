@@ -1,4 +1,4 @@
-//! The manual stays short: each page outside the reference has a budget of words.
+//! The manual stays short: each page for users outside the reference has a budget of words.
 //!
 //! Words are counted as by `wc -w`, with code and tables.
 
@@ -16,23 +16,15 @@ const OWN_BUDGETS: &[(&str, usize)] = &[
     ("RELEASING.md", 900),
     ("SECURITY.md", 350),
     ("docs/README.md", 1_300),
-    ("docs/internals/backup.md", 1_600),
-    ("docs/internals/replication.md", 5_000),
-    ("docs/internals/speed.md", 1_900),
-    ("docs/internals/spool.md", 1_500),
-    ("docs/internals/storage.md", 5_100),
-    ("docs/internals/testing.md", 6_000),
-    ("docs/internals/tests-of-guarantees.md", 2_500),
     ("docs/start.md", 1_300),
     ("tests/conformance/README.md", 1_400),
 ];
 /// What a user reads. The sum is limited too, so that splitting a page gains nothing.
 const MANUAL: [&str; 3] = ["docs/concepts/", "docs/guides/", "docs/operations/"];
 const MANUAL_WORDS_MAX: usize = 31_000;
-/// These pages are for looking things up, and are as long as their subject.
 const REFERENCE: &str = "docs/reference/";
-/// It grows with each release, so each version has the budget of a page.
-const CHANGELOG: &str = "CHANGELOG.md";
+/// These pages are for looking things up, and are as long as their subject.
+const UNLIMITED: [&str; 3] = [REFERENCE, "docs/internals/", "CHANGELOG.md"];
 
 fn words(text: &str) -> usize {
     text.split_whitespace().count()
@@ -48,12 +40,7 @@ fn over_budget(pages: &[Source]) -> Vec<String> {
     };
     let mut manual = 0;
     for Source { path, text } in pages {
-        if path == CHANGELOG {
-            for version in text.split("\n## ") {
-                let name = version.lines().next().unwrap_or_default();
-                check(&format!("{path}, {name}"), words(version), PAGE_WORDS_MAX);
-            }
-        } else if !path.starts_with(REFERENCE) {
+        if !UNLIMITED.iter().any(|start| path.starts_with(start)) {
             let own = OWN_BUDGETS.iter().find(|(page, _)| page == path);
             check(
                 path,
@@ -100,7 +87,9 @@ fn page_with_one_word_too_many_is_found() {
         assert!(over_budget(&[page(path, budget)]).is_empty(), "{path}");
         assert_eq!(over_budget(&[page(path, budget + 1)]).len(), 1, "{path}");
     }
-    assert!(over_budget(&[page("docs/reference/new.md", 40_000)]).is_empty());
+    for path in ["docs/reference/a.md", "docs/internals/a.md", "CHANGELOG.md"] {
+        assert!(over_budget(&[page(path, 40_000)]).is_empty(), "{path}");
+    }
 }
 
 #[test]
@@ -111,18 +100,5 @@ fn manual_with_one_word_too_many_is_found() {
     assert_eq!(
         over_budget(&pages),
         ["concepts, guides and operations: 31001 words, at most 31000"]
-    );
-}
-
-#[test]
-fn version_with_one_word_too_many_is_found() {
-    let body = "word ".repeat(1_199);
-    let changelog = Source {
-        path: CHANGELOG.to_owned(),
-        text: format!("# Changelog\n## 0.2\n{body}\n## 0.1\n{body} more"),
-    };
-    assert_eq!(
-        over_budget(&[changelog]),
-        ["CHANGELOG.md, 0.1: 1201 words, at most 1200"]
     );
 }
