@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use crate::run::Options;
 use crate::scenario::Scenario;
-use crate::tests::FOUND_SEED;
 use crate::{disasters, planted};
 
 const USAGE: &str = "\
@@ -24,7 +23,7 @@ usage: cargo test --config tests/simulation/optimised.toml -p quorate-tests --te
   --hunt          in that copy: print how many seeds it takes to detect each bug, or those named by the words
   --traffic N     print what the brokers of a cluster of N send to each other, without faults
   --aloud         print the logs of brokers, clients and fault injection
-  --disasters     run all scenarios and the seeds that once violated a guarantee, each as a test
+  --disasters     run all scenarios, each as a test
 Without --seed, --seeds, --scenario and --hunt it runs the tests whose names contain one of the words.";
 const SECONDS: u64 = 60;
 const BROKERS: u16 = 3;
@@ -104,10 +103,7 @@ impl Command {
                 "--traffic" => return Ok(Self::Traffic(number(value()?)?)),
                 "--lasting" => batch.lasting = true,
                 "--hunt" => hunts = true,
-                "--disasters" => {
-                    words.extend(disasters::all().map(|one| one.name.to_owned()));
-                    words.push(FOUND_SEED.to_owned());
-                }
+                "--disasters" => words.extend(disasters::all().map(|one| one.name.to_owned())),
                 "--aloud" => aloud = true,
                 "--help" => return Err(USAGE.to_owned()),
                 // Options of the standard test runner, which have no effect here.

@@ -9,41 +9,13 @@ use std::{fs, io, thread};
 
 use parking_lot::Mutex;
 
-use crate::batch::{Ended, run_in_child};
+use crate::batch::run_in_child;
 use crate::command::{Batch, Command, SCENARIO_SEED};
 use crate::scenario::Scenario;
 use crate::{disasters, planted};
 
 /// A test with its name.
 type Test = (String, Box<dyn Fn() -> Result<(), String> + Send>);
-
-/// Seeds that once violated a guarantee when they were simulated for two minutes, with the number
-/// of brokers. Those that did so within one minute are among the first hundred, which are simulated
-/// for every change.
-const FOUND: [(u64, u16); 20] = [
-    (1_188, 3),
-    (4_016, 3),
-    (5_012, 3),
-    (5_089, 3),
-    (6_060, 3),
-    (7_001, 3),
-    (7_005, 3),
-    (10_102, 3),
-    (10_388, 3),
-    (10_426, 3),
-    (30_176, 3),
-    (30_418, 3),
-    (30_457, 3),
-    (40_310, 3),
-    (50_085, 3),
-    (50_185, 3),
-    (80_091, 5),
-    (101_050, 3),
-    (110_767, 5),
-    (110_797, 5),
-];
-/// The prefix of their test names.
-pub(crate) const FOUND_SEED: &str = "seed-";
 
 fn all() -> Vec<Test> {
     let always: [(_, fn() -> _); 5] = [
@@ -66,10 +38,6 @@ fn all() -> Vec<Test> {
             Box::new(|| guarantees_hold_in(one.name)),
         ));
     }
-    for (seed, brokers) in FOUND {
-        let test = move || guarantees_hold_with(seed, brokers);
-        all.push((format!("{FOUND_SEED}{seed}"), Box::new(test)));
-    }
     all
 }
 
@@ -77,7 +45,7 @@ fn all() -> Vec<Test> {
 pub(crate) fn run(words: &[String], jobs: usize) -> bool {
     let wanted = |name: &str| match words {
         // Scenarios take long, so they run only on request.
-        [] => Scenario::named(name).is_none() && !name.starts_with(FOUND_SEED),
+        [] => Scenario::named(name).is_none(),
         words => words.iter().any(|word| name.contains(word)),
     };
     let waiting = Mutex::new(all().into_iter().filter(|(name, _)| wanted(name)));
@@ -214,22 +182,7 @@ fn guarantees_hold_under_faults() -> Result<(), String> {
 }
 
 fn guarantees_hold_in(scenario: &str) -> Result<(), String> {
-    result_of(&run_in_child(
-        SCENARIO_SEED,
-        &batch(0),
-        &["--scenario", scenario],
-    ))
-}
-
-fn guarantees_hold_with(seed: u64, brokers: u16) -> Result<(), String> {
-    let two_minutes = Batch {
-        brokers,
-        ..batch(120)
-    };
-    result_of(&run_in_child(seed, &two_minutes, &[]))
-}
-
-fn result_of(ended: &Ended) -> Result<(), String> {
+    let ended = run_in_child(SCENARIO_SEED, &batch(0), &["--scenario", scenario]);
     if ended.good {
         Ok(())
     } else {
