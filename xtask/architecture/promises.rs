@@ -9,7 +9,7 @@ const PROMISES: &str = "docs/reference/guarantees.md";
 const TESTS: &str = "docs/internals/tests-of-guarantees.md";
 
 /// The promises whose rows say that they have no test.
-const UNTESTED: [&str; 3] = ["O11", "O9", "P2"];
+const UNTESTED: [&str; 2] = ["O11", "O9"];
 
 /// Where the named tests are.
 const TESTED: [&str; 9] = [

@@ -8,6 +8,7 @@
 )]
 
 mod access;
+mod ack_levels;
 mod admin;
 mod bootstrap;
 mod brokers;
