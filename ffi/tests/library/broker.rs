@@ -53,7 +53,7 @@ impl TestBroker {
             .envs(client_variables(options))
             // Programs are much slower under Valgrind.
             .env("QUORATE_CLIENT__CONNECT_TIMEOUT_MS", "60000")
-            .env("QUORATE_CLIENT__REQUEST_TIMEOUT_MS", "60000")
+            .env("ASAN_OPTIONS", "detect_leaks=1:abort_on_error=0")
             .stdin(Stdio::null());
         command
     }

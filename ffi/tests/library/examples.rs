@@ -5,18 +5,13 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use crate::broker::TestBroker;
-use crate::compilers::{Language, compiler};
+use crate::compilers::CC;
 use crate::support;
 use crate::support::run;
 
 pub(crate) fn example(name: &str, dir: &tempfile::TempDir) -> PathBuf {
     let file = support::workspace().join("ffi/examples").join(name);
-    let language = if name.ends_with(".c") {
-        Language::C
-    } else {
-        Language::Cpp
-    };
-    compiler(language).build(&file, &[], dir.path())
+    CC.build(&file, &[], dir.path())
 }
 
 #[quorate_tests::test]
@@ -135,7 +130,7 @@ fn first_program_of_the_manual_runs() {
     let (program, _) = program.split_once("```").unwrap();
     let file = dir.path().join("first.c");
     std::fs::write(&file, program).unwrap();
-    let built = compiler(Language::C).build(&file, &[], dir.path());
+    let built = CC.build(&file, &[], dir.path());
     assert_eq!(run(&mut broker.command(&built)), "orders/0@0\n");
 }
 
@@ -153,7 +148,7 @@ fn fragments_of_the_manual_compile() {
     );
     let file = dir.path().join("fragments.c");
     std::fs::write(&file, program).unwrap();
-    compiler(Language::C).check(&file, "c99");
+    CC.check(&file, "c99");
 }
 
 #[quorate_tests::test]

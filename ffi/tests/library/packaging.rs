@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use tempfile::TempDir;
 
 use crate::broker::TestBroker;
+use crate::compilers::{CC, CXX};
 use crate::support;
 use crate::support::{require, run};
 
@@ -231,11 +232,16 @@ fn pkg_config_builds_a_working_program() {
     let shared = dir.path().join("shared");
     line("cc", "", &shared);
     publishes_and_reads(&broker, &shared);
-    let needed = run(Command::new("readelf").arg("-d").arg(&shared));
-    assert!(
-        needed.contains("Shared library: [libquorate.so.0]"),
-        "{needed}"
-    );
+    if require("the name by which a program needs the library", "readelf") {
+        let needed = run(Command::new("readelf").arg("-d").arg(&shared));
+        assert!(
+            needed.contains("Shared library: [libquorate.so.0]"),
+            "{needed}"
+        );
+    }
+    if !CC.links_statically("a static program with pkg-config") {
+        return;
+    }
     let alone = dir.path().join("static");
     line("cc -static", "--static", &alone);
     run(broker.command(&alone).args(["orders", "20"]));
@@ -255,37 +261,49 @@ fn static_library_links_into_a_working_program() {
     run(broker.command(&program).args(["orders", "20"]));
 }
 
+/// CMake writes Makefiles by default, but can be installed without make.
+fn require_cmake() -> bool {
+    let test = "packaging with CMake";
+    require(test, "cmake") && require(test, "make")
+}
+
 #[quorate_tests::test]
 fn cmake_finds_the_package() {
-    if !require("packaging with CMake", "cmake") {
+    if !require_cmake() {
         return;
     }
     let (broker, dir) = (TestBroker::new(), support::scratch());
-    let project = format!(
-        "cmake_minimum_required(VERSION 3.13)\nproject(consumer C CXX)\n\
-         find_package(quorate 0.1 CONFIG REQUIRED)\n\
-         set(CMAKE_CXX_STANDARD 17)\n\
-         add_executable(publish \"{c}\")\ntarget_link_libraries(publish quorate::quorate)\n\
-         add_executable(publish_static \"{c}\")\n\
-         target_link_libraries(publish_static quorate::static -static)\n\
-         add_executable(roundtrip \"{cpp}\")\ntarget_link_libraries(roundtrip quorate::quorate)\n",
-        c = example("publish.c").display(),
-        cpp = example("roundtrip.cpp").display(),
-    );
+    let mut project = "cmake_minimum_required(VERSION 3.13)\nproject(consumer C)\n\
+         find_package(quorate 0.1 CONFIG REQUIRED)\n"
+        .to_owned();
+    let mut programs = vec![("publish", "publish.c", "quorate::quorate")];
+    if CC.links_statically("a static program with CMake") {
+        programs.push(("publish_static", "publish.c", "quorate::static -static"));
+    }
+    if CXX.works("a C++ program with CMake") {
+        project.push_str("enable_language(CXX)\nset(CMAKE_CXX_STANDARD 17)\n");
+        programs.push(("roundtrip", "roundtrip.cpp", "quorate::quorate"));
+    }
+    project.extend(programs.iter().map(|(program, source, libraries)| {
+        format!(
+            "add_executable({program} \"{}\")\ntarget_link_libraries({program} {libraries})\n",
+            example(source).display()
+        )
+    }));
     std::fs::write(dir.path().join("CMakeLists.txt"), project).unwrap();
     let build = dir.path().join("build");
     let mut configure = Command::new("cmake");
     configure.arg("-S").arg(dir.path()).arg("-B").arg(&build);
     run(configure.arg(format!("-DCMAKE_PREFIX_PATH={}", prefix().display())));
     run(Command::new("cmake").arg("--build").arg(&build));
-    for program in ["publish", "publish_static", "roundtrip"] {
+    for (program, _, _) in programs {
         run(broker.command(&build.join(program)).args(["orders", "20"]));
     }
 }
 
 #[quorate_tests::test]
 fn cmake_builds_the_library_with_fetch_content() {
-    if !require("packaging with CMake", "cmake") {
+    if !require_cmake() {
         return;
     }
     support::library();

@@ -1,4 +1,4 @@
-//! Runs C programs that use and misuse every function, also under AddressSanitizer and Valgrind.
+//! Runs C programs that use and misuse every function, under the sanitisers and Valgrind.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -7,15 +7,18 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 use crate::broker::TestBroker;
-use crate::compilers::{Language, compiler};
+use crate::compilers::{CC, CXX};
 use crate::support;
 use crate::support::run;
 
-const SANITIZED: [&str; 2] = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all"];
+fn source(file: &str) -> PathBuf {
+    support::workspace()
+        .join("ffi/tests/library/programs")
+        .join(file)
+}
 
 fn program(name: &str, options: &[&str], dir: &TempDir) -> PathBuf {
-    let directory = support::workspace().join("ffi/tests/library/programs");
-    compiler(Language::C).build(&directory.join(format!("{name}.c")), options, dir.path())
+    CC.build(&source(&format!("{name}.c")), options, dir.path())
 }
 
 /// Builds a program, runs it against a broker and returns its output.
@@ -24,95 +27,116 @@ fn run_program(name: &str, options: &[&str]) -> String {
     run(&mut broker.command(&program(name, options, &dir)))
 }
 
+/// Runs a program under the sanitisers, or plain where they do not work.
+fn run_sanitized(name: &str) {
+    run_program(name, CC.sanitizers(name));
+}
+
+fn run_cpp_program(name: &str, options: &[&str]) {
+    let (broker, dir) = (TestBroker::new(), support::scratch());
+    let program = CXX.build(&source(&format!("{name}.cpp")), options, dir.path());
+    run(&mut broker.command(&program));
+}
+
 #[quorate_tests::test]
 fn each_function_works_as_documented() {
-    run_program("everything", &[]);
+    run_sanitized("everything");
 }
 
 #[quorate_tests::test]
 fn misuse_returns_errors() {
-    run_program("misuse", &[]);
+    run_sanitized("misuse");
 }
 
 #[quorate_tests::test]
 fn group_gets_each_answer_of_its_members() {
-    run_program("groups", &[]);
+    run_sanitized("groups");
 }
 
 #[quorate_tests::test]
 fn jobs_have_reasons_delays_notices_and_tables() {
-    run_program("jobs", &SANITIZED);
+    run_sanitized("jobs");
 }
 
 #[quorate_tests::test]
 fn cpp_group_answers_for_its_handler() {
-    let (broker, dir) = (TestBroker::new(), support::scratch());
-    let source = support::workspace().join("ffi/tests/library/programs/classes.cpp");
-    run(&mut broker.command(&compiler(Language::Cpp).build(&source, &SANITIZED, dir.path())));
+    if CXX.works("the C++ classes") {
+        run_cpp_program("classes", CXX.sanitizers("classes"));
+    }
 }
 
 #[quorate_tests::test]
 fn patterns_expiry_deletion_and_positions_work() {
-    run_program("topics", &SANITIZED);
+    run_sanitized("topics");
 }
 
 #[quorate_tests::test]
 fn deferred_calls_complete_through_their_queue() {
-    run_program("deferred", &SANITIZED);
+    run_sanitized("deferred");
 }
 
 #[quorate_tests::test]
 fn callback_gets_each_report_once_on_one_thread() {
-    run_program("callback", &[]);
+    run_sanitized("callback");
 }
 
 #[quorate_tests::test]
 fn close_ends_calls_of_other_threads() {
-    run_program("threads", &[]);
+    run_sanitized("threads");
 }
 
 #[quorate_tests::test]
 fn forked_child_connects_but_cannot_use_parents_handles() {
-    run_program("forking", &[]);
+    // Only the plain program forks beside a busy thread, which may lock a sanitiser's allocator.
+    run_program("forking", &["-DFORK_BESIDE_BUSY_THREAD"]);
+    let sanitizers = CC.sanitizers("forking");
+    if !sanitizers.is_empty() {
+        run_program("forking", sanitizers);
+    }
 }
 
 #[quorate_tests::test]
 fn calls_work_while_a_thread_or_the_process_exits() {
-    let (broker, dir) = (TestBroker::new(), support::scratch());
-    let source = support::workspace().join("ffi/tests/library/programs/exiting.cpp");
-    run(&mut broker.command(&compiler(Language::Cpp).build(&source, &[], dir.path())));
+    if CXX.works("calls during an exit") {
+        // Plain, because the sanitisers add their own steps to the exit of a thread or a process.
+        run_cpp_program("exiting", &[]);
+    }
 }
 
 #[quorate_tests::test]
 fn threads_of_the_library_take_no_signals() {
+    // Plain, because the sanitisers change the signal mask while they start a thread.
     run_program("signals", &[]);
 }
 
 #[quorate_tests::test]
 fn spool_lock_ends_with_the_process_that_took_it() {
+    // Plain, because it forks beside the spool's threads, which may lock a sanitiser's allocator.
     run_program("spool_lock", &[]);
 }
 
 #[quorate_tests::test]
 fn service_opens_lazily_and_checks_its_health() {
-    run_program("service", &[]);
+    run_sanitized("service");
 }
 
 #[quorate_tests::test]
 fn spool_moves_to_another_cluster_only_if_asked() {
     let (first, standby, dir) = (TestBroker::new(), TestBroker::new(), support::scratch());
-    let (program, spool) = (program("standby", &[], &dir), dir.path().join("spool"));
+    let program = program("standby", CC.sanitizers("standby"), &dir);
+    let spool = dir.path().join("spool");
     run(first.command(&program).arg(&spool));
     run(standby.command(&program).arg(&spool).arg("moved"));
 }
 
 #[quorate_tests::test]
 fn log_messages_go_to_the_latest_function() {
-    run_program("logging", &[]);
+    run_sanitized("logging");
 }
 
 #[quorate_tests::test]
 fn send_allocates_per_batch_not_per_message() {
+    // Plain, because the program replaces `malloc`.
     let output = run_program("allocations", &[]);
     assert!(
         output.contains(" allocations for 200000 messages"),
@@ -123,6 +147,7 @@ fn send_allocates_per_batch_not_per_message() {
 #[quorate_tests::test]
 fn producer_memory_is_bounded_without_a_broker() {
     let (mut broker, dir) = (TestBroker::new(), support::scratch());
+    // Plain, because AddressSanitizer keeps freed memory resident.
     let mut command = broker.command(&program("full", &[], &dir));
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn().unwrap();
@@ -132,30 +157,6 @@ fn producer_memory_is_bounded_without_a_broker() {
     child.stdin.take().unwrap().write_all(b"\n").unwrap();
     let output = output.next();
     assert!(child.wait().unwrap().success(), "{output:?}");
-}
-
-#[quorate_tests::test]
-fn programs_are_clean_under_address_sanitizer() {
-    let dir = support::scratch();
-    let broker = TestBroker::new();
-    for name in [
-        "misuse",
-        "callback",
-        "threads",
-        "forking",
-        "logging",
-        "everything",
-        "groups",
-    ] {
-        // These programs need a broker without topics.
-        let own = TestBroker::new();
-        let broker = match name {
-            "everything" | "groups" => &own,
-            _ => &broker,
-        };
-        let mut command = broker.command(&program(name, &SANITIZED, &dir));
-        run(command.env("ASAN_OPTIONS", "detect_leaks=1:abort_on_error=0"));
-    }
 }
 
 fn run_under_valgrind(name: &str) {
@@ -188,6 +189,9 @@ fn misuse_callbacks_and_groups_are_clean_under_valgrind() {
 
 #[quorate_tests::test]
 fn library_exports_exactly_the_functions_of_the_header() {
+    if !support::require("the exports of the library", "nm") {
+        return;
+    }
     let library = support::library().shared.join("libquorate.so.0");
     let symbols = run(Command::new("nm")
         .args(["-D", "--defined-only"])
@@ -206,6 +210,9 @@ fn library_exports_exactly_the_functions_of_the_header() {
 
 #[quorate_tests::test]
 fn library_has_soname_and_is_never_unloaded() {
+    if !support::require("the soname of the library", "readelf") {
+        return;
+    }
     let library = support::library().shared.join("libquorate.so.0");
     let dynamic = run(Command::new("readelf").arg("-d").arg(&library));
     assert!(dynamic.contains("soname: [libquorate.so.0]"), "{dynamic}");

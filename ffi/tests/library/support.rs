@@ -1,10 +1,10 @@
 //! Paths and commands for the tests: the source tree, the built library, temporary directories.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
+use quorate_tests::could_not_run;
 use tempfile::TempDir;
 
 pub(crate) fn workspace() -> &'static Path {
@@ -98,23 +98,17 @@ pub(crate) fn run(command: &mut Command) -> String {
     out
 }
 
-/// Reports that a test could not run on this machine. Writes to stderr directly, because the test
-/// runner hides the output of passing tests.
-pub(crate) fn report_not_run(test: &str, why: &str) {
-    let _ = writeln!(std::io::stderr(), "NOT RUN: {test}: {why}");
-}
-
 /// Whether a program is installed; if not, reports that the test did not run.
 pub(crate) fn require(test: &str, program: &str) -> bool {
     let installed = is_installed(program);
     if !installed {
-        report_not_run(test, &format!("{program} is not installed"));
+        could_not_run(test, &format!("{program} is not installed"));
     }
     installed
 }
 
 /// Whether a program is installed.
-pub(crate) fn is_installed(program: &str) -> bool {
+fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
 }

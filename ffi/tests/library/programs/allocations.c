@@ -62,10 +62,10 @@ int main(void) {
       OK(status);
     }
   }
-  OK(quorate_producer_flush(producer, 60000));
+  OK(quorate_producer_flush(producer, WAIT));
   printf("%zu allocations for %d messages, %zu refused\n", counted, MESSAGES, refused);
   CHECK(counted - 8 * refused < MESSAGES / 20);
-  OK(quorate_producer_close(producer, 1000, NULL));
-  OK(quorate_close(client, 1000, NULL));
+  OK(quorate_producer_close(producer, WAIT, NULL));
+  OK(quorate_close(client, WAIT, NULL));
   return 0;
 }

@@ -38,8 +38,8 @@ static void on_reports(const quorate_delivery_t *reports, size_t n, void *ctx) {
   IS(quorate_producer_flush(context->producer, -1), QUORATE_E_WOULD_BLOCK);
   IS(quorate_producer_close(context->producer, -1, NULL), QUORATE_E_WOULD_BLOCK);
   IS(quorate_close(context->client, -1, NULL), QUORATE_E_WOULD_BLOCK);
-  IS(quorate_publish(context->client, "orders", &message, 1000, NULL), QUORATE_E_WOULD_BLOCK);
-  IS(quorate_read(context->client, "orders", NULL, 1000, &batch, NULL), QUORATE_E_WOULD_BLOCK);
+  IS(quorate_publish(context->client, "orders", &message, WAIT, NULL), QUORATE_E_WOULD_BLOCK);
+  IS(quorate_read(context->client, "orders", NULL, WAIT, &batch, NULL), QUORATE_E_WOULD_BLOCK);
 }
 
 int main(void) {
@@ -65,6 +65,6 @@ int main(void) {
   for (i = 1; i <= MESSAGES; i++) {
     CHECK(context.reported[i] == 1);
   }
-  OK(quorate_close(context.client, 1000, NULL));
+  OK(quorate_close(context.client, WAIT, NULL));
   return 0;
 }

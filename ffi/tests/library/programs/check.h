@@ -9,6 +9,9 @@
 
 #include <quorate.h>
 
+/* The timeout of a call that must not time out, even under Valgrind on a busy machine, in ms. */
+enum { WAIT = 120000 };
+
 #define CHECK(condition)                                                                  \
   do {                                                                                    \
     if (!(condition)) {                                                                   \

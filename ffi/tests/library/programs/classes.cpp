@@ -37,7 +37,7 @@ static void run_in_threads(quorate::client &client) {
       reasons[std::string(letter.payload())] = letter.header("quorate-why").value();
     }
   }
-  while (done == 0) std::this_thread::yield();
+  while (done == 0) std::this_thread::sleep_for(1ms);
   stop = true;
   one.join();
   other.join();

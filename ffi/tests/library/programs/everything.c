@@ -6,31 +6,31 @@ static void topics(quorate_client_t *client) {
   char *json = NULL;
   OK(quorate_config_set(config, "topic.partitions", "3"));
   OK(quorate_config_set(config, "producer.linger_us", "1ms"));
-  OK(quorate_topic_create(client, "three", config, 10000));
-  IS(quorate_topic_create(client, "three", config, 10000), QUORATE_E_ALREADY_EXISTS);
+  OK(quorate_topic_create(client, "three", config, WAIT));
+  IS(quorate_topic_create(client, "three", config, WAIT), QUORATE_E_ALREADY_EXISTS);
   CHECK(quorate_last_error_outcome() == QUORATE_OUTCOME_NOT_APPLIED);
   OK(quorate_topic_create(client, "orders", NULL, -1));
-  OK(quorate_topic_list(client, 10000, &json));
+  OK(quorate_topic_list(client, WAIT, &json));
   CHECK(strstr(json, "{\"topics\":[") == json && strstr(json, "\"name\":\"three\"") != NULL);
   quorate_string_free(json);
-  OK(quorate_topic_describe(client, "three", 10000, &json));
+  OK(quorate_topic_describe(client, "three", WAIT, &json));
   CHECK(strstr(json, "\"partition_list\":[{\"partition\":0") != NULL);
   quorate_string_free(json);
   OK(quorate_config_set(config, "topic.partitions", "4"));
-  OK(quorate_topic_alter(client, "three", config, 1, 10000, &json));
+  OK(quorate_topic_alter(client, "three", config, 1, WAIT, &json));
   CHECK(strstr(json, "{\"topic\":\"three\",\"changed\":true,\"partitions\":4") == json);
   quorate_string_free(json);
-  OK(quorate_topic_alter(client, "three", config, 0, 10000, NULL));
-  OK(quorate_topic_alter(client, "three", config, 0, 10000, &json));
+  OK(quorate_topic_alter(client, "three", config, 0, WAIT, NULL));
+  OK(quorate_topic_alter(client, "three", config, 0, WAIT, &json));
   CHECK(strstr(json, "\"changed\":false,\"partitions\":4") != NULL);
   quorate_string_free(json);
-  IS(quorate_topic_alter(client, "three", NULL, 0, 10000, &json), QUORATE_E_INVALID_ARGUMENT);
+  IS(quorate_topic_alter(client, "three", NULL, 0, WAIT, &json), QUORATE_E_INVALID_ARGUMENT);
   CHECK(json == NULL && strstr(quorate_last_error(), "topic.retention_time_ms") != NULL);
-  OK(quorate_topic_delete(client, "three", 10000));
-  IS(quorate_topic_describe(client, "three", 10000, &json), QUORATE_E_UNKNOWN_TOPIC);
+  OK(quorate_topic_delete(client, "three", WAIT));
+  IS(quorate_topic_describe(client, "three", WAIT, &json), QUORATE_E_UNKNOWN_TOPIC);
   CHECK(json == NULL && strstr(quorate_last_error(), "QRT-040A") != NULL);
   CHECK(!quorate_last_error_retryable() && !quorate_status_retryable(QUORATE_E_UNKNOWN_TOPIC));
-  OK(quorate_cluster_status(client, 10000, &json));
+  OK(quorate_cluster_status(client, WAIT, &json));
   CHECK(strstr(json, "{\"cluster\":\"test") == json && strstr(json, "\"health\":\"") != NULL);
   CHECK(strstr(json, "\"topic\":\"orders\"") != NULL);
   quorate_string_free(json);
@@ -54,7 +54,7 @@ static quorate_message_t whole(void) {
 static void publishing(quorate_client_t *client) {
   quorate_message_t message = whole();
   quorate_delivery_t receipt, again;
-  OK(quorate_publish(client, "orders", &message, 10000, &receipt));
+  OK(quorate_publish(client, "orders", &message, WAIT, &receipt));
   CHECK(receipt.status == QUORATE_OK && receipt.offset == 0 && receipt.partition == 0);
   CHECK(receipt.level == QUORATE_LEVEL_QUORUM && receipt.outcome == QUORATE_OUTCOME_APPLIED);
   CHECK(receipt.flags == 0 && receipt.term > 0 && receipt.timestamp_us > 1700000000000000);
@@ -62,16 +62,16 @@ static void publishing(quorate_client_t *client) {
   CHECK(again.offset == receipt.offset && (again.flags & QUORATE_DUPLICATE) != 0);
   message.partition = 7;
   message.id = NULL;
-  IS(quorate_publish(client, "orders", &message, 10000, &again), QUORATE_E_UNKNOWN_PARTITION);
+  IS(quorate_publish(client, "orders", &message, WAIT, &again), QUORATE_E_UNKNOWN_PARTITION);
   CHECK(again.status == QUORATE_E_UNKNOWN_PARTITION && (again.flags & QUORATE_NO_OFFSET) != 0);
   CHECK(again.outcome == QUORATE_OUTCOME_NOT_APPLIED);
-  IS(quorate_publish(client, "bad name", &message, 10000, NULL), QUORATE_E_INVALID_ARGUMENT);
+  IS(quorate_publish(client, "bad name", &message, WAIT, NULL), QUORATE_E_INVALID_ARGUMENT);
   message.partition = 0;
-  OK(quorate_topic_create(client, "seats", NULL, 10000));
-  OK(quorate_publish_at(client, "seats", &message, 0, 10000, &again));
+  OK(quorate_topic_create(client, "seats", NULL, WAIT));
+  OK(quorate_publish_at(client, "seats", &message, 0, WAIT, &again));
   CHECK(again.offset == 0);
-  IS(quorate_publish_at(client, "seats", &message, 0, 10000, NULL), QUORATE_E_PRECONDITION_FAILED);
-  OK(quorate_topic_delete(client, "seats", 10000));
+  IS(quorate_publish_at(client, "seats", &message, 0, WAIT, NULL), QUORATE_E_PRECONDITION_FAILED);
+  OK(quorate_topic_delete(client, "seats", WAIT));
 }
 
 static void producing(quorate_client_t *client, const char *topic, const char *ack,
@@ -93,14 +93,14 @@ static void producing(quorate_client_t *client, const char *topic, const char *a
     tags[i] = &messages[i];
   }
   tags[1] = NULL; /* no report */
-  OK(quorate_producer_send_batch(producer, messages, 3, tags, &accepted, 10000));
+  OK(quorate_producer_send_batch(producer, messages, 3, tags, &accepted, WAIT));
   CHECK(accepted == 3);
   OK(quorate_producer_send(producer, &messages[0], &tags[0], 0));
   OK(quorate_producer_send_batch(producer, messages, 0, NULL, NULL, 0));
-  OK(quorate_producer_flush(producer, 10000));
+  OK(quorate_producer_flush(producer, WAIT));
   CHECK(quorate_producer_in_flight(producer) == 0);
   while (taken < 3) {
-    ptrdiff_t n = quorate_producer_poll(producer, reports + taken, 1, 10000);
+    ptrdiff_t n = quorate_producer_poll(producer, reports + taken, 1, WAIT);
     CHECK(n == 1);
     taken += (size_t)n;
   }
@@ -111,7 +111,7 @@ static void producing(quorate_client_t *client, const char *topic, const char *a
   }
   IS(quorate_producer_poll(producer, reports, 8, 0), QUORATE_E_WOULD_BLOCK);
   OK(quorate_producer_send(producer, &messages[0], NULL, -1));
-  OK(quorate_producer_close(producer, 10000, &closed));
+  OK(quorate_producer_close(producer, WAIT, &closed));
   CHECK(closed.flushed <= 1 && closed.abandoned == 0);
   quorate_config_free(config);
 }
@@ -138,11 +138,11 @@ static void subscribing(quorate_client_t *client) {
   OK(quorate_config_set(config, "subscribe.from", "earliest"));
   OK(quorate_config_set(config, "subscribe.until", "tail"));
   OK(quorate_subscribe(client, "orders", config, &consumer));
-  OK(quorate_consumer_next(consumer, 1, 10000, &kept));
+  OK(quorate_consumer_next(consumer, 1, WAIT, &kept));
   CHECK(quorate_batch_len(kept) == 1);
   CHECK(quorate_consumer_lag(consumer) == 10);
   OK(quorate_consumer_position(consumer, &position));
-  while ((status = quorate_consumer_next(consumer, 100, 10000, &batch)) == QUORATE_OK) {
+  while ((status = quorate_consumer_next(consumer, 100, WAIT, &batch)) == QUORATE_OK) {
     records += quorate_batch_len(batch);
     CHECK(quorate_batch_at(batch, quorate_batch_len(batch)) == NULL);
     CHECK(quorate_batch_at(batch, 0)->key == NULL && quorate_batch_at(batch, 0)->id == NULL);
@@ -152,7 +152,7 @@ static void subscribing(quorate_client_t *client) {
   CHECK(batch == NULL && records == 10 && quorate_consumer_lag(consumer) == 0);
   IS(quorate_consumer_next(consumer, 1, 0, &batch), QUORATE_END);
   OK(quorate_consumer_seek(consumer, "last:2"));
-  OK(quorate_consumer_next(consumer, 1, 10000, &batch));
+  OK(quorate_consumer_next(consumer, 1, WAIT, &batch));
   CHECK(quorate_batch_at(batch, 0)->offset == 9);
   quorate_batch_free(batch);
   IS(quorate_consumer_seek(consumer, "somewhere"), QUORATE_E_INVALID_ARGUMENT);
@@ -162,7 +162,7 @@ static void subscribing(quorate_client_t *client) {
   OK(quorate_config_set(config, "subscribe.position", position));
   quorate_string_free(position);
   OK(quorate_subscribe(client, "orders", config, &consumer));
-  OK(quorate_consumer_next(consumer, 1, 10000, &batch));
+  OK(quorate_consumer_next(consumer, 1, WAIT, &batch));
   CHECK(quorate_batch_at(batch, 0)->offset == 1);
   quorate_batch_free(batch);
   OK(quorate_consumer_close(consumer, 0));
@@ -179,7 +179,7 @@ static void reading(quorate_client_t *client) {
   char *cursor;
   OK(quorate_config_set(config, "read.from", "offset:1"));
   OK(quorate_config_set(config, "read.limit", "8"));
-  OK(quorate_read(client, "orders", config, 10000, &batch, &cursor));
+  OK(quorate_read(client, "orders", config, WAIT, &batch, &cursor));
   CHECK(quorate_batch_len(batch) == 8 && quorate_batch_at(batch, 0)->offset == 1);
   CHECK(cursor != NULL);
   quorate_batch_free(batch);
@@ -189,7 +189,7 @@ static void reading(quorate_client_t *client) {
   CHECK(quorate_batch_len(batch) == 2 && quorate_batch_at(batch, 0)->offset == 9);
   CHECK(cursor == NULL);
   quorate_batch_free(batch);
-  IS(quorate_read(client, "nothing-here", config, 10000, &batch, NULL), QUORATE_E_UNKNOWN_TOPIC);
+  IS(quorate_read(client, "nothing-here", config, WAIT, &batch, NULL), QUORATE_E_UNKNOWN_TOPIC);
   quorate_config_free(config);
 }
 
@@ -199,25 +199,25 @@ static void keys(quorate_client_t *client) {
   quorate_delivery_t first, second;
   quorate_batch_t *batch;
   OK(quorate_config_set(config, "topic.storage", "compacted"));
-  OK(quorate_topic_create(client, "users", config, 10000));
+  OK(quorate_topic_create(client, "users", config, WAIT));
   quorate_config_free(config);
-  OK(quorate_get(client, "users", "ann", 3, 10000, &batch));
+  OK(quorate_get(client, "users", "ann", 3, WAIT, &batch));
   CHECK(quorate_batch_len(batch) == 0);
   quorate_batch_free(batch);
   message.key = "ann";
   message.key_len = 3;
   message.payload = "1";
   message.payload_len = 1;
-  OK(quorate_publish_after(client, "users", &message, QUORATE_NO_MESSAGE, 10000, &first));
-  IS(quorate_publish_after(client, "users", &message, QUORATE_NO_MESSAGE, 10000, NULL), QUORATE_E_PRECONDITION_FAILED);
+  OK(quorate_publish_after(client, "users", &message, QUORATE_NO_MESSAGE, WAIT, &first));
+  IS(quorate_publish_after(client, "users", &message, QUORATE_NO_MESSAGE, WAIT, NULL), QUORATE_E_PRECONDITION_FAILED);
   message.payload = "2";
-  OK(quorate_publish_after(client, "users", &message, first.offset, 10000, &second));
-  IS(quorate_publish_after(client, "users", &message, first.offset, 10000, NULL), QUORATE_E_PRECONDITION_FAILED);
-  OK(quorate_get(client, "users", "ann", 3, 10000, &batch));
+  OK(quorate_publish_after(client, "users", &message, first.offset, WAIT, &second));
+  IS(quorate_publish_after(client, "users", &message, first.offset, WAIT, NULL), QUORATE_E_PRECONDITION_FAILED);
+  OK(quorate_get(client, "users", "ann", 3, WAIT, &batch));
   CHECK(quorate_batch_len(batch) == 1 && quorate_batch_at(batch, 0)->offset == second.offset);
   CHECK(*(const char *)quorate_batch_at(batch, 0)->payload == '2');
   quorate_batch_free(batch);
-  IS(quorate_get(client, "orders", "ann", 3, 10000, &batch), QUORATE_E_INVALID_ARGUMENT);
+  IS(quorate_get(client, "orders", "ann", 3, WAIT, &batch), QUORATE_E_INVALID_ARGUMENT);
   CHECK(batch == NULL);
 }
 
@@ -225,7 +225,7 @@ static void events(quorate_client_t *client) {
   char *json = NULL;
   int created = 0;
   while (!created) {
-    OK(quorate_next_event(client, 10000, &json));
+    OK(quorate_next_event(client, WAIT, &json));
     created = strstr(json, "{\"event\":\"topic_created\",\"topic\":\"perhaps\"") == json;
     quorate_string_free(json);
   }
@@ -250,6 +250,6 @@ int main(void) {
   reading(client);
   keys(client);
   events(client);
-  OK(quorate_close(client, 10000, &closed));
+  OK(quorate_close(client, WAIT, &closed));
   return 0;
 }

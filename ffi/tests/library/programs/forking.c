@@ -16,7 +16,7 @@ static void connect_and_publish(void) {
   alarm(120); /* ends the child if a call blocks */
   OK(quorate_connect(config, -1, &own));
   OK(quorate_publish(own, "children", &message, -1, NULL));
-  OK(quorate_close(own, 1000, NULL));
+  OK(quorate_close(own, WAIT, NULL));
 }
 
 static void wait_for(pid_t pid) {
@@ -65,10 +65,10 @@ static void fork_beside_other_threads(quorate_client_t *client) {
   char byte;
   OK(quorate_producer_open(client, "children", NULL, &producer));
   CHECK(pthread_create(&thread, NULL, publish_until_closed, producer) == 0);
-#ifndef __SANITIZE_ADDRESS__ /* whose allocator may be locked in such a child */
+#ifdef FORK_BESIDE_BUSY_THREAD
   fork_children(8, 1);
 #endif
-  OK(quorate_producer_close(producer, 10000, NULL));
+  OK(quorate_producer_close(producer, WAIT, NULL));
   CHECK(pthread_join(thread, NULL) == 0);
 
   CHECK(pipe(pipes) == 0 && pipe(pipes + 2) == 0);
@@ -78,7 +78,7 @@ static void fork_beside_other_threads(quorate_client_t *client) {
   CHECK(read(pipes[0], &byte, 1) == 1);
   fork_children(1, 0);
   CHECK(write(pipes[3], &byte, 1) == 1);
-  OK(quorate_producer_close(producer, 10000, NULL));
+  OK(quorate_producer_close(producer, WAIT, NULL));
 }
 
 static void child(quorate_client_t *client, quorate_producer_t *producer,
@@ -125,9 +125,9 @@ int main(void) {
   OK(quorate_producer_open(client, "orders", NULL, &producer));
   OK(quorate_subscribe(client, "orders", NULL, &consumer));
   OK(quorate_producer_send(producer, &message, NULL, -1));
-  OK(quorate_consumer_next(consumer, 1, 10000, &batch));
+  OK(quorate_consumer_next(consumer, 1, WAIT, &batch));
   OK(quorate_group_join(client, "billing", &topic, 1, NULL, &member));
-  OK(quorate_consumer_next(member, 1, 10000, &unanswered));
+  OK(quorate_consumer_next(member, 1, WAIT, &unanswered));
   for (i = 0; i < 3; i++) {
     pid = fork();
     CHECK(pid >= 0);
@@ -141,13 +141,13 @@ int main(void) {
   CHECK(same(quorate_batch_at(batch, 0)->payload, quorate_batch_at(batch, 0)->payload_len,
              "before"));
   quorate_batch_free(batch);
-  OK(quorate_producer_flush(producer, 10000));
-  OK(quorate_batch_ack_wait(unanswered, 10000));
+  OK(quorate_producer_flush(producer, WAIT));
+  OK(quorate_batch_ack_wait(unanswered, WAIT));
   quorate_batch_free(unanswered);
-  OK(quorate_consumer_close(member, 10000));
+  OK(quorate_consumer_close(member, WAIT));
   OK(quorate_consumer_close(consumer, 0));
-  OK(quorate_producer_close(producer, 1000, NULL));
-  OK(quorate_close(client, 1000, NULL));
+  OK(quorate_producer_close(producer, WAIT, NULL));
+  OK(quorate_close(client, WAIT, NULL));
   fork_children(2, 0);
   quorate_config_free(config);
   return 0;

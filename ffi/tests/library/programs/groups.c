@@ -6,8 +6,6 @@
 
 #include "check.h"
 
-enum { WAIT = 60000 }; /* in milliseconds; programs are slow under Valgrind */
-
 static const char *const ORDERS[] = {"orders"};
 
 /* Publishes messages in one batch, so that a consumer receives them together. */
@@ -277,6 +275,7 @@ static void threads(quorate_client_t *client) {
   CHECK(pthread_create(&thread, NULL, worker, consumer) == 0);
   while (!shows(client, "threads", "\"lag\":0,")) {
     OK(quorate_consumer_commit(consumer, WAIT));
+    poll(NULL, 0, 1);
   }
   OK(quorate_consumer_commit(consumer, WAIT));
   OK(quorate_consumer_close(consumer, WAIT));

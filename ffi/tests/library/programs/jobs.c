@@ -6,8 +6,6 @@
 
 #include "check.h"
 
-enum { WAIT = 60000 };
-
 static quorate_client_t *client;
 
 /* `options` are pairs of a key and a value, and end with NULL. */

@@ -24,16 +24,16 @@ int main(void) {
   IS(quorate_set_log(on_message, &first, 6), QUORATE_E_INVALID_ARGUMENT);
   OK(quorate_set_log(on_message, &first, QUORATE_LOG_TRACE));
   client = connected();
-  OK(quorate_close(client, 1000, NULL));
+  OK(quorate_close(client, WAIT, NULL));
   CHECK(first.count > 0 && first.worst == QUORATE_LOG_TRACE);
   OK(quorate_set_log(on_message, &second, QUORATE_LOG_ERROR));
   first.replaced = 1;
   client = connected();
-  OK(quorate_close(client, 1000, NULL));
+  OK(quorate_close(client, WAIT, NULL));
   CHECK(second.worst <= QUORATE_LOG_ERROR);
   OK(quorate_set_log(NULL, NULL, 0));
   second.replaced = 1;
   client = connected();
-  OK(quorate_close(client, 1000, NULL));
+  OK(quorate_close(client, WAIT, NULL));
   return 0;
 }

@@ -19,7 +19,7 @@ static void null_arguments(void) {
   quorate_batch_free(NULL);
   quorate_config_free(NULL);
   quorate_string_free(NULL);
-  IS(quorate_connect(NULL, 1000, NULL), QUORATE_E_INVALID_ARGUMENT);
+  IS(quorate_connect(NULL, WAIT, NULL), QUORATE_E_INVALID_ARGUMENT);
   IS(quorate_producer_open(NULL, "t", NULL, &producer), QUORATE_E_INVALID_ARGUMENT);
   CHECK(producer == NULL);
   IS(quorate_producer_send(NULL, NULL, NULL, 0), QUORATE_E_INVALID_ARGUMENT);
@@ -94,9 +94,9 @@ static void connecting(void) {
   IS(quorate_connect(NULL, 0, &client), QUORATE_E_WOULD_BLOCK);
   CHECK(client == NULL);
   IS(quorate_connect(NULL, -7, &client), QUORATE_E_INVALID_ARGUMENT);
-  IS(quorate_connect(config, 1000, &client), QUORATE_E_CONNECT); /* no server */
+  IS(quorate_connect(config, WAIT, &client), QUORATE_E_CONNECT); /* no server */
   OK(quorate_config_set(config, "client.servers", address));
-  IS(quorate_connect(config, 1000, &client), QUORATE_E_IDENTITY_FILES);
+  IS(quorate_connect(config, WAIT, &client), QUORATE_E_IDENTITY_FILES);
   OK(quorate_config_load(config, NULL));
   OK(quorate_config_set(config, "client.servers", address));
   IS(quorate_connect(config, 20, &client), QUORATE_E_WAIT_TIMEOUT);
@@ -141,7 +141,7 @@ static void messages(quorate_producer_t *producer) {
   IS(quorate_producer_send_batch(producer, NULL, 2, NULL, &accepted, 0), QUORATE_E_INVALID_ARGUMENT);
   CHECK(accepted == 0);
   IS(quorate_producer_send(producer, two, NULL, INT_MIN), QUORATE_E_INVALID_ARGUMENT);
-  OK(quorate_producer_flush(producer, 10000));
+  OK(quorate_producer_flush(producer, WAIT));
 }
 
 static void handles(quorate_client_t *client) {
@@ -167,22 +167,22 @@ static void handles(quorate_client_t *client) {
   IS(quorate_close((quorate_client_t *)&object, 0, NULL), QUORATE_E_INVALID_ARGUMENT);
   IS(quorate_close((quorate_client_t *)(uintptr_t)3, 0, NULL), QUORATE_E_CLOSED);
   CHECK(quorate_batch_len((quorate_batch_t *)(uintptr_t)UINTPTR_MAX) == 0);
-  OK(quorate_producer_close(producer, 1000, NULL));
-  IS(quorate_producer_close(producer, 1000, NULL), QUORATE_E_CLOSED);
+  OK(quorate_producer_close(producer, WAIT, NULL));
+  IS(quorate_producer_close(producer, WAIT, NULL), QUORATE_E_CLOSED);
   IS(quorate_producer_send(producer, &message, NULL, -1), QUORATE_E_CLOSED);
   IS(quorate_producer_poll(producer, &report, 1, -1), QUORATE_E_CLOSED);
-  OK(quorate_consumer_close(consumer, 1000));
-  IS(quorate_consumer_close(consumer, 1000), QUORATE_E_CLOSED);
+  OK(quorate_consumer_close(consumer, WAIT));
+  IS(quorate_consumer_close(consumer, WAIT), QUORATE_E_CLOSED);
   IS(quorate_consumer_next(consumer, 1, -1, &batch), QUORATE_E_CLOSED);
   IS(quorate_producer_open(client, "a\xc3", NULL, &producer), QUORATE_E_INVALID_ARGUMENT);
   IS(quorate_producer_open(client, NULL, NULL, &producer), QUORATE_E_INVALID_ARGUMENT);
   IS(quorate_producer_open(client, "orders", NULL, NULL), QUORATE_E_INVALID_ARGUMENT);
   IS(quorate_topic_describe(client, "orders", 0, &json), QUORATE_E_WOULD_BLOCK);
-  OK(quorate_topic_describe(client, "orders", 10000, &json));
+  OK(quorate_topic_describe(client, "orders", WAIT, &json));
   quorate_string_free(json);
   quorate_string_free(json);
   quorate_string_free((char *)&object);
-  OK(quorate_read(client, "orders", NULL, 10000, &batch, NULL));
+  OK(quorate_read(client, "orders", NULL, WAIT, &batch, NULL));
   CHECK(quorate_batch_len(batch) == 2);
   quorate_batch_free(batch);
   quorate_batch_free(batch);
@@ -198,9 +198,9 @@ static void after_the_client(quorate_client_t *client) {
   OK(quorate_producer_open(client, "orders", NULL, &producer));
   OK(quorate_subscribe(client, "orders", NULL, &consumer));
   OK(quorate_producer_send(producer, &message, &message, -1));
-  OK(quorate_close(client, 10000, NULL));
-  IS(quorate_close(client, 10000, NULL), QUORATE_E_CLOSED);
-  IS(quorate_publish(client, "orders", &message, 1000, NULL), QUORATE_E_CLOSED);
+  OK(quorate_close(client, WAIT, NULL));
+  IS(quorate_close(client, WAIT, NULL), QUORATE_E_CLOSED);
+  IS(quorate_publish(client, "orders", &message, WAIT, NULL), QUORATE_E_CLOSED);
   IS(quorate_producer_send(producer, &message, NULL, -1), QUORATE_E_CLOSED);
   CHECK(quorate_producer_poll(producer, &report, 1, -1) == 1); /* reports outlive the client */
   CHECK(report.status == QUORATE_OK && report.user_data == &message);

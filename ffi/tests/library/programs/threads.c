@@ -1,7 +1,6 @@
 /* Shares a producer between many threads, and closes handles while other threads use them. */
 #define _POSIX_C_SOURCE 200809L
 #include <pthread.h>
-#include <sched.h>
 #include <time.h>
 
 #include "check.h"
@@ -60,7 +59,7 @@ static void share_producer(void) {
     pthread_join(pollers[i], NULL);
   }
   CHECK(reported == THREADS * MESSAGES && quorate_producer_in_flight(producer) == 0);
-  OK(quorate_producer_close(producer, 1000, NULL));
+  OK(quorate_producer_close(producer, WAIT, NULL));
 }
 
 static void *busy_sender(void *argument) {
@@ -99,7 +98,7 @@ static void *busy_publisher(void *argument) {
   quorate_status_t status;
   (void)argument;
   do {
-    status = quorate_publish(client, "orders", &message, 10000, NULL);
+    status = quorate_publish(client, "orders", &message, WAIT, NULL);
   } while (status == QUORATE_OK);
   IS(status, QUORATE_E_CLOSED);
   return NULL;
@@ -117,12 +116,12 @@ static void close_during_calls(void) {
     CHECK(pthread_create(&threads[i], NULL, roles[i], NULL) == 0);
   }
   while (quorate_producer_in_flight(producer) == 0) {
-    sched_yield();
+    nanosleep(&moment, NULL);
   }
   nanosleep(&moment, NULL);
-  OK(quorate_producer_close(producer, 10000, NULL));
-  OK(quorate_consumer_close(consumer, 10000));
-  OK(quorate_close(client, 10000, NULL));
+  OK(quorate_producer_close(producer, WAIT, NULL));
+  OK(quorate_consumer_close(consumer, WAIT));
+  OK(quorate_close(client, WAIT, NULL));
   for (i = 0; i < 5; i++) {
     pthread_join(threads[i], NULL);
   }

@@ -16,7 +16,7 @@ typedef struct first_message_t {
 
 static void publish(quorate_client_t *client, const char *topic, const char *payload) {
   quorate_message_t message = text(payload);
-  OK(quorate_publish(client, topic, &message, 30000, NULL));
+  OK(quorate_publish(client, topic, &message, WAIT, NULL));
 }
 
 static quorate_consumer_t *subscribed(quorate_client_t *client, const char *topic, const char *key,
@@ -32,7 +32,7 @@ static quorate_consumer_t *subscribed(quorate_client_t *client, const char *topi
 static void expect(quorate_consumer_t *consumer, const char *payload, uint32_t flags) {
   quorate_batch_t *batch;
   const quorate_record_t *record;
-  OK(quorate_consumer_next(consumer, 1, 30000, &batch));
+  OK(quorate_consumer_next(consumer, 1, WAIT, &batch));
   record = quorate_batch_at(batch, 0);
   CHECK(same(record->payload, record->payload_len, payload) && record->flags == flags);
   quorate_batch_free(batch);
@@ -42,7 +42,7 @@ static void pattern(quorate_client_t *client) {
   quorate_config_t *crowd = quorate_config_new();
   quorate_consumer_t *consumer;
   quorate_batch_t *batch;
-  OK(quorate_topic_create(client, "audit", NULL, 30000));
+  OK(quorate_topic_create(client, "audit", NULL, WAIT));
   consumer = subscribed(client, "audit,p.*", "subscribe.ordered_within_ms", "50");
   publish(client, "other", "unwanted");
   publish(client, "p.first", "of a new topic");
@@ -52,13 +52,13 @@ static void pattern(quorate_client_t *client) {
   OK(quorate_config_set(crowd, "topic.partitions", "1024"));
   OK(quorate_config_set(crowd, "topic.storage", "memory"));
   OK(quorate_config_set(crowd, "topic.retention_bytes", "1024"));
-  OK(quorate_topic_create(client, "p.crowd", crowd, 30000));
-  IS(quorate_consumer_next(consumer, 1, 30000, &batch), QUORATE_E_INVALID_ARGUMENT);
+  OK(quorate_topic_create(client, "p.crowd", crowd, WAIT));
+  IS(quorate_consumer_next(consumer, 1, WAIT, &batch), QUORATE_E_INVALID_ARGUMENT);
   CHECK(strstr(quorate_last_error(), "at most 1024") != NULL);
   publish(client, "p.second", "earlier");
   publish(client, "audit", "later");
   expect(consumer, "later", 0);
-  OK(quorate_topic_delete(client, "p.crowd", 30000));
+  OK(quorate_topic_delete(client, "p.crowd", WAIT));
   expect(consumer, "earlier", QUORATE_RECORD_LATE);
   OK(quorate_consumer_close(consumer, 0));
   quorate_config_free(crowd);
@@ -75,13 +75,13 @@ static void expiry(quorate_client_t *client) {
   fresh.expires_at_us = 7258118400000000;
   fresh.headers = &origin;
   fresh.headers_len = 1;
-  OK(quorate_publish(client, "offers", &old, 30000, NULL));
+  OK(quorate_publish(client, "offers", &old, WAIT, NULL));
   OK(quorate_producer_open(client, "offers", NULL, &producer));
   OK(quorate_producer_send(producer, &old, NULL, -1));
   OK(quorate_producer_send(producer, &fresh, NULL, -1));
-  OK(quorate_producer_close(producer, 30000, NULL));
+  OK(quorate_producer_close(producer, WAIT, NULL));
   consumer = subscribed(client, "offers", "subscribe.from", "earliest");
-  OK(quorate_consumer_next(consumer, 1, 30000, &batch));
+  OK(quorate_consumer_next(consumer, 1, WAIT, &batch));
   record = quorate_batch_at(batch, 0);
   CHECK(record->offset == 2 && record->headers_len == 2);
   CHECK(strcmp(record->headers[1].name, "quorate-expires") == 0);
@@ -103,7 +103,7 @@ static void first_version(quorate_client_t *client) {
   }
   OK(quorate_producer_open(client, "letters", NULL, &producer));
   OK(quorate_producer_send_batch(producer, (void *)messages, 4, NULL, &accepted, -1));
-  OK(quorate_producer_close(producer, 30000, NULL));
+  OK(quorate_producer_close(producer, WAIT, NULL));
   CHECK(accepted == 4);
   free(messages);
 }
@@ -113,7 +113,7 @@ static void position_in_a_batch(quorate_client_t *client) {
   quorate_batch_t *batch;
   char *before, *after;
   OK(quorate_consumer_position(consumer, &before));
-  OK(quorate_consumer_next(consumer, 4, 30000, &batch));
+  OK(quorate_consumer_next(consumer, 4, WAIT, &batch));
   OK(quorate_consumer_close(consumer, 0));
   IS(quorate_position_advance(before, batch, 4, &after), QUORATE_E_INVALID_ARGUMENT);
   IS(quorate_position_advance("0:1", batch, 0, &after), QUORATE_E_INVALID_ARGUMENT);
@@ -136,13 +136,13 @@ static void expect_first(quorate_client_t *client, const char *payload) {
 
 static void deletion(quorate_client_t *client) {
   char *json;
-  OK(quorate_topic_delete_records(client, "letters", "offset:3", -1, 1, 30000, &json));
+  OK(quorate_topic_delete_records(client, "letters", "offset:3", -1, 1, WAIT, &json));
   CHECK(strstr(json, "\"changed\":false") != NULL && strstr(json, "\"from\":0,\"to\":3") != NULL);
   quorate_string_free(json);
   expect_first(client, "a");
-  OK(quorate_topic_delete_records(client, "letters", "offset:3", 0, 0, 30000, NULL));
+  OK(quorate_topic_delete_records(client, "letters", "offset:3", 0, 0, WAIT, NULL));
   expect_first(client, "d");
-  IS(quorate_topic_delete_records(client, "letters", "noon", -1, 0, 30000, &json),
+  IS(quorate_topic_delete_records(client, "letters", "noon", -1, 0, WAIT, &json),
      QUORATE_E_INVALID_ARGUMENT);
   CHECK(json == NULL);
 }
@@ -154,6 +154,6 @@ int main(void) {
   position_in_a_batch(client);
   deletion(client);
   pattern(client);
-  OK(quorate_close(client, 5000, NULL));
+  OK(quorate_close(client, WAIT, NULL));
   return 0;
 }
