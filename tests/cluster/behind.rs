@@ -7,12 +7,11 @@ use quorate::{
 };
 use quorate_certs::{Authority, IssueRequest, Role};
 use quorate_tests::{
-    Brokers, ClusterPlan, Network, SyncFault, client_builder, could_not_run, eventually_every,
+    Brokers, ClusterPlan, Network, SyncFault, client_builder, could_not_run, eventually,
 };
 
 use crate::topic;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Enough for a move to another broker on a loaded machine.
 const PATIENT: [(&str, &str); 1] = [("client.request_timeout_ms", "60000")];
 const FIRST: BrokerId = BrokerId::new(1);
@@ -24,7 +23,7 @@ fn is_behind(status: &ClusterStatus) -> bool {
 
 /// Waits until the status at broker `id` is the wanted one.
 async fn status_when(client: &Client, id: u16, is_wanted: impl Fn(&ClusterStatus) -> bool) {
-    eventually_every(POLL_INTERVAL, "the wanted status", async || {
+    eventually("the wanted status", async || {
         let status = client.admin().cluster_status_at(BrokerId::new(id)).await;
         status.ok().filter(&is_wanted)
     })
@@ -40,7 +39,7 @@ async fn close(client: &Client) {
 /// metadata, it may still apply the first change.
 async fn create_new_topic(client: &Client) {
     for name in ["first", "new"] {
-        eventually_every(POLL_INTERVAL, "a created topic", async || {
+        eventually("a created topic", async || {
             let create = client.admin().create_topic(name).partitions(1);
             create.if_not_exists().await.ok()
         })
@@ -199,7 +198,7 @@ async fn streams_continue_while_no_broker_is_current() {
         .replicas(1)
         .await
         .unwrap();
-    eventually_every(POLL_INTERVAL, "an accepted move", async || {
+    eventually("an accepted move", async || {
         let moving = admin.move_partition("orders", PartitionId::new(0), [FIRST]);
         moving.await.ok()
     })
@@ -231,7 +230,7 @@ async fn streams_continue_while_no_broker_is_current() {
         assert!(error.is_retryable(), "{error}");
         error.to_string().contains("there is no topic wrong")
     };
-    eventually_every(POLL_INTERVAL, "errors that name the topic", async || {
+    eventually("errors that name the topic", async || {
         let admin = impatient.admin();
         let (described, read) = tokio::join!(admin.topic("wrong"), impatient.read("wrong"));
         (says_why(&described.unwrap_err()) && says_why(&read.unwrap_err())).then_some(())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate::{Client, Message, MessageId, Receipt, Record};
-use quorate_tests::{History, ObservedRecord, check, eventually, read_topic};
+use quorate_tests::{History, ObservedRecord, check, eventually_every, read_topic};
 
 /// Creates the topic `orders`.
 pub(crate) async fn create(client: &Client, partitions: u32) {
@@ -64,7 +64,8 @@ pub(crate) fn offsets(receipts: &[Receipt]) -> Vec<u64> {
 /// Waits for this many more receipts.
 pub(crate) async fn progress(history: &Arc<History>, receipts: usize) {
     let goal = history.applied() + receipts;
-    eventually("receipts", async || {
+    // The load goes on meanwhile, and each further record has to be checked later.
+    eventually_every(Duration::from_millis(10), "receipts", async || {
         (history.applied() >= goal).then_some(())
     })
     .await;

@@ -78,7 +78,7 @@ pub use replicas::{Comparison, compare_replicas, compare_volumes};
 pub use secrets::revealed;
 pub use single::SingleBroker;
 pub use sync_fault::SyncFault;
-pub use waiting::{PATIENCE, eventually, eventually_every};
+pub use waiting::{PATIENCE, eventually, eventually_blocking, eventually_every};
 
 pub use quorate_checker::{
     Answer, Attempt, Content, History, NAME_HEADER, ObservedRecord, RecordPosition, Verdict, check,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate::{Client, Error, ErrorCode};
 use quorate_broker::{Broker, InitMode};
 use quorate_certs::Role;
+use quorate_tests::eventually;
 
 use crate::renewal::issue;
 use crate::sdk::connect;
@@ -193,9 +194,11 @@ async fn rules_on_trial_end_unless_they_are_kept() {
     let other = admin.admin().change_access().allow("*", "see", "*");
     let refused = other.await.unwrap_err().to_string();
     assert!(refused.contains("quorate acl keep"), "{refused}");
-    while admin.admin().access_trial().await.unwrap().is_some() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("the end of the trial", async || {
+        let trial = admin.admin().access_trial().await.unwrap();
+        trial.is_none().then_some(())
+    })
+    .await;
     till.publish("prices", "x").await.unwrap();
     change().trial(Duration::from_secs(3_600)).await.unwrap();
     admin.admin().end_access_trial(true).await.unwrap();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_broker::{InitMode, membership_file};
 use quorate_protocol::{ClusterChangeKind, ClusterChanged, ErrorCode, Op};
+use quorate_tests::eventually;
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::cluster::{change, is_whole};
@@ -92,14 +93,10 @@ async fn running_client_refuses_a_new_cluster_of_the_same_name() {
     fs::rename(&data, &kept).unwrap();
     fs::remove_file(membership_file(&brokers.config(1, &[]))).unwrap();
     let mut runs = brokers.start_cluster(1).await;
-    let refused = async {
-        loop {
-            let error = client.admin().topics().await.unwrap_err();
-            if error.code() == ErrorCode::WRONG_CLUSTER {
-                return error;
-            }
-        }
-    };
+    let refused = eventually("the refusal", async || {
+        let error = client.admin().topics().await.unwrap_err();
+        (error.code() == ErrorCode::WRONG_CLUSTER).then_some(error)
+    });
     assert!(refused.await.help().unwrap().contains("second cluster"));
 
     // The directory of the first cluster does not belong to this machine any more.
@@ -129,6 +126,6 @@ async fn upgraded_cluster_gets_its_id_with_the_feature_level() {
     let finalize = change(ClusterChangeKind::FINALIZE, 1, &brokers);
     let mut client = brokers.client(&runs[0]).await;
     let _: ClusterChanged = client.ask(Op::CLUSTER_CHANGE, &finalize).await;
-    while cluster_id(&brokers, &runs).await.is_none() {}
+    eventually("a cluster id", async || cluster_id(&brokers, &runs).await).await;
     runs.into_iter().for_each(BrokerRun::kill);
 }

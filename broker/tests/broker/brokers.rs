@@ -13,15 +13,12 @@ use quorate_broker::{Environment, InitMode, Monitor};
 use quorate_certs::{Issued, Role};
 use quorate_protocol::{ClusterStatus, ClusterStatusRequest, Op};
 use quorate_tests::{
-    BrokerSettings, BrokerSockets, ClusterFiles, broker_name, client_builder, eventually_every,
+    BrokerSettings, BrokerSockets, ClusterFiles, broker_name, client_builder, eventually,
 };
 use tempfile::TempDir;
 
 use crate::client::Client;
 use crate::world::tls_of;
-
-/// Time between two checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The certificates, directories and sockets of all brokers. They outlive each run of a broker.
 pub(crate) struct Brokers {
@@ -238,7 +235,7 @@ pub(crate) async fn status_when(
     client: &mut Client,
     wanted: impl Fn(&ClusterStatus) -> bool,
 ) -> ClusterStatus {
-    eventually_every(POLL_INTERVAL, "the wanted status", async || {
+    eventually("the wanted status", async || {
         Some(status(client).await).filter(&wanted)
     })
     .await

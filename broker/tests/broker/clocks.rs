@@ -8,7 +8,7 @@ use quorate::{BrokerId, Client, MessageId, PartitionId, Receipt};
 use quorate_broker::clock::Clock;
 use quorate_broker::{Broker, Environment, InitMode};
 use quorate_protocol::{Alarm, ClusterStatus};
-use quorate_tests::eventually_every;
+use quorate_tests::eventually;
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::sdk::connect;
@@ -77,7 +77,7 @@ fn skewed(status: &ClusterStatus) -> Vec<u16> {
 async fn lead(client: &Client, broker: BrokerId) {
     let admin = client.admin();
     let what = format!("{broker} leads");
-    eventually_every(Duration::from_millis(50), &what, async || {
+    eventually(&what, async || {
         let partitions = admin.cluster_partitions().await.unwrap();
         if partitions[0].leader == Some(broker) {
             return Some(());

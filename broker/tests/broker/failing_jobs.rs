@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate::{Client, Commit, Group, GroupPartition, GroupRecord, JoinGroup, Message};
 use quorate_broker::Broker;
+use quorate_tests::eventually;
 
 use crate::sdk::connect;
 use crate::world::Site;
@@ -70,7 +71,9 @@ async fn crash_until_parked(
         let mut running: Vec<GroupRecord> = Vec::new();
         while running.iter().all(|job| job.offset.get() != deadly) {
             let has_place = running.len() < parallel;
-            let is_over = async { while position(client, order).await.lag > 0 {} };
+            let is_over = eventually("a lag of 0", async || {
+                (position(client, order).await.lag == 0).then_some(())
+            });
             tokio::select! {
                 biased;
                 job = group.next(), if has_place => running.push(job.unwrap().unwrap()),
@@ -228,9 +231,7 @@ async fn wait_that_was_given_up_keeps_no_job() {
     next(&mut idle).await.ack_wait().await.unwrap();
     assert!(futures_util::FutureExt::now_or_never(idle.next()).is_none());
     publish(&client, [Message::new("x")].into_iter()).await;
-    while idle.lag() == 0 {
-        tokio::task::yield_now().await;
-    }
+    eventually("a waiting job", async || (idle.lag() > 0).then_some(())).await;
     let mut other = member(&client, "none").await.unwrap();
     let job = next(&mut other).await;
     assert_eq!((job.offset.get(), job.attempt()), (1, 1));
@@ -309,7 +310,10 @@ async fn job_that_waits_for_its_key_holds_back_no_other_key() {
         }
         let running = next(&mut group).await;
         let (other, ()) = tokio::join!(next(&mut group), async {
-            while position(&client, "key").await.lag > 10 {}
+            eventually("a lag of at most 10", async || {
+                (position(&client, "key").await.lag <= 10).then_some(())
+            })
+            .await;
             publish(&client, [job("bob")].into_iter()).await;
         });
         assert_eq!(other.key.as_deref(), Some(&b"bob"[..]));

@@ -12,6 +12,7 @@ use quorate_protocol::{
     Rewind, Sequence, Start, TopicSettings,
 };
 use quorate_storage::{Crash, SimulatedStorage, Storage};
+use quorate_tests::eventually;
 
 use crate::client::{Producer, create};
 use crate::world::{Site, runtime};
@@ -274,7 +275,7 @@ async fn full_disk_refuses_batches_until_it_has_space() {
 /// Sends a batch again until it is accepted, and returns its offset.
 async fn until_acked(producer: &mut Producer, sequence: u64, batch: &[u8]) -> u64 {
     let sequence = Sequence::new(sequence);
-    loop {
+    eventually("an accepted batch", async || {
         producer.pipe.send(&Rewind { sequence }).await;
         producer.send_batch(batch, AckLevel::QUORUM).await;
         let settled = loop {
@@ -288,10 +289,9 @@ async fn until_acked(producer: &mut Producer, sequence: u64, batch: &[u8]) -> u6
                 break ack.base_offset;
             }
         };
-        if let Some(offset) = settled {
-            return offset.get();
-        }
-    }
+        Some(settled?.get())
+    })
+    .await
 }
 
 /// The machine's clock, ahead by a fixed time.

@@ -5,6 +5,7 @@ use quorate_protocol::{
     Gap, GapReason, Kind, Offset, Op, Progress, RecordDraft, RecordFilter, Sequence, Start, Text,
     TopicDescription, TopicId, TopicSettings,
 };
+use quorate_tests::eventually;
 
 use crate::client::{Client, Producer, Subscriber, values};
 use crate::world::{Site, broker_and_client};
@@ -148,13 +149,11 @@ async fn skipped_range_begins_after_what_retention_removed() {
     let wanted = DescribeTopic {
         name: Text::clipped("orders"),
     };
-    loop {
+    eventually("removed records", async || {
         let description: TopicDescription = client.ask(Op::DESCRIBE_TOPIC, &wanted).await;
-        if description.partitions[0].log_start > Offset::ZERO {
-            break;
-        }
-        tokio::task::yield_now().await;
-    }
+        (description.partitions[0].log_start > Offset::ZERO).then_some(())
+    })
+    .await;
     subscriber.pipe.send(&credit(KIB * KIB)).await;
     let (mut next, mut reasons) = (0, Vec::new());
     while next < 11 {

@@ -90,8 +90,7 @@ async fn partition_without_a_leader_fails_the_request() {
 
     let mut again = brokers.begin(lost, InitMode::Open, &[1, 2, 3]);
     again.ready().await.unwrap();
-    let whole = async { while admin.group("none").await.is_err() {} };
-    whole.await;
+    eventually("the whole group", async || admin.group("none").await.ok()).await;
     assert_eq!(admin.redrive_group("none", None).await.unwrap(), 1);
 }
 

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use quorate::{ErrorCode, Message, Offset, Start};
-use quorate_tests::eventually_every;
+use quorate_tests::eventually;
 
 use crate::failing_jobs::{member, next, position, publish, start};
-use crate::release::eventually;
 use crate::world::Site;
 
 #[quorate_tests::test]
@@ -95,7 +94,10 @@ async fn lease_is_at_most_a_week_and_parks_at_its_end() {
     assert_eq!(hold(7 * 86_400_000).await.unwrap().settled, 1);
     group.close().await;
     assert_eq!(hold(1).await.unwrap().settled, 1);
-    while position(&client, "none").await.aside == 0 {}
+    eventually("a record that is set aside", async || {
+        (position(&client, "none").await.aside > 0).then_some(())
+    })
+    .await;
     assert_eq!(
         client.settle("none").ack(receipt).await.unwrap().lost,
         [receipt]
@@ -138,7 +140,7 @@ async fn group_beyond_the_positions_of_a_partition_is_refused() {
     let refused = member(client, "none").await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::QUOTA_EXCEEDED, "{refused}");
     client.group("group-7").topics(["jobs"]).await.unwrap();
-    let alarm = eventually_every(Duration::from_millis(250), "the alarm", async || {
+    let alarm = eventually("the alarm", async || {
         admin.cluster_status().await.unwrap().alarms.pop()
     });
     let text = alarm.await.text;

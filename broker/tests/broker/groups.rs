@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate::{Client, Commit, ErrorCode, Group, GroupRecord, Message, Start};
 use quorate_broker::Broker;
+use quorate_tests::eventually;
 
 use crate::sdk::connect;
 use crate::world::Site;
@@ -398,12 +399,10 @@ async fn named_member_keeps_its_partition_until_it_leaves() {
     let named = named.session_timeout(Duration::from_secs(3_600));
     let before = named.clone().await.unwrap();
     let mut other = join(&client).await;
-    let shared = async {
-        while before.assignment().len() != 1 || other.assignment().len() != 1 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    shared.await;
+    eventually("a partition for each member", async || {
+        (before.assignment().len() == 1 && other.assignment().len() == 1).then_some(())
+    })
+    .await;
     let (_, partition) = before.assignment().into_keys().next().unwrap();
     before.close().await;
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate::{Client, Group, Message};
 use quorate_broker::Broker;
+use quorate_tests::eventually;
 
 use crate::sdk::connect;
 use crate::world::Site;
@@ -67,9 +68,10 @@ async fn handle_all(client: &Client, records: u64) {
         });
     }
     let count = || handled.lock().values().map(Vec::len).sum::<usize>() as u64;
-    while count() < records {
-        tokio::task::yield_now().await;
-    }
+    eventually("all records are handled", async || {
+        (count() >= records).then_some(())
+    })
+    .await;
     members.shutdown().await;
     for (key, numbers) in handled.lock().iter() {
         let expected: Vec<u64> = (0..records)

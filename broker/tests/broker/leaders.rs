@@ -6,6 +6,7 @@ use quorate_protocol::{
     MetadataRequest, Nack, Op, PartitionInfo, ProduceParams, ProducerGranted, StreamReject,
     StreamType, Text, TopicId, TopologyUpdate,
 };
+use quorate_tests::eventually;
 
 use crate::brokers::{BrokerRun, Brokers};
 use crate::client::Client;
@@ -24,22 +25,12 @@ async fn partition(client: &mut Client) -> (u64, PartitionInfo) {
         topics: Bounded::clipped([Text::clipped("orders")]),
         create: false,
     };
-    let asking = async {
-        loop {
-            let reply: MetadataReply = client.ask(Op::METADATA, &wanted).await;
-            let partition = reply
-                .topics
-                .first()
-                .map(|topic| topic.partitions[0].clone());
-            match partition {
-                Some(known) if known.leader.is_some() && known.term.get() > 0 => {
-                    return (reply.epoch, known);
-                }
-                _ => tokio::task::yield_now().await,
-            }
-        }
-    };
-    asking.await
+    eventually("a known leader", async || {
+        let reply: MetadataReply = client.ask(Op::METADATA, &wanted).await;
+        let known = reply.topics.first()?.partitions[0].clone();
+        (known.leader.is_some() && known.term.get() > 0).then_some((reply.epoch, known))
+    })
+    .await
 }
 
 fn place(broker: BrokerId) -> usize {
@@ -48,15 +39,11 @@ fn place(broker: BrokerId) -> usize {
 
 /// The refusal of a PRODUCE stream, once the broker has opened the partition.
 async fn refusal(client: &Client, topic: TopicId, params: &ProduceParams) -> StreamReject {
-    let asking = async {
-        loop {
-            let reject = client.rejection(StreamType::PRODUCE, topic, params).await;
-            if reject.code != ErrorCode::LEADER_NOT_READY {
-                return reject;
-            }
-        }
-    };
-    asking.await
+    eventually("an open partition", async || {
+        let reject = client.rejection(StreamType::PRODUCE, topic, params).await;
+        (reject.code != ErrorCode::LEADER_NOT_READY).then_some(reject)
+    })
+    .await
 }
 
 #[quorate_tests::test]

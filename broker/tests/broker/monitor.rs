@@ -166,12 +166,10 @@ async fn metrics_show_what_a_consumer_group_has_left() {
     }
     assert!(value(&monitor, &of("lag_seconds")) > 0.0);
     client.admin().delete_group("billing").await.unwrap();
-    let forgotten = async {
-        while monitor.metrics().contains("billing") {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    forgotten.await;
+    eventually("metrics without the group", async || {
+        (!monitor.metrics().contains("billing")).then_some(())
+    })
+    .await;
 }
 
 #[quorate_tests::test]

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use quorate::{Commit, PartitionChange, Start};
+use quorate_tests::eventually;
 
-use crate::failing_jobs::{member, next, position, start};
+use crate::failing_jobs::{member, next, start};
 use crate::world::Site;
 
 #[quorate_tests::test]
@@ -21,9 +22,7 @@ async fn partition_waits_for_its_notices() {
         (assigned.change, &*assigned.topic),
         (PartitionChange::Assigned, "jobs")
     );
-    while group.lag() < 3 {
-        position(&client, "partition").await;
-    }
+    eventually("a lag of 3", async || (group.lag() >= 3).then_some(())).await;
     assert!(group.next().now_or_never().is_none());
     drop(assigned);
     next(&mut group).await.reject("no");

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate::{Client, ClientBuilder, End, ErrorCode, Event, Events, Message, QuotaLimit, Start};
 use quorate_broker::{Broker, Environment, InitMode};
 use quorate_certs::Role;
+use quorate_tests::eventually;
 
 use crate::brokers::Brokers;
 use crate::renewal::issue;
@@ -345,7 +346,11 @@ async fn connection_beyond_a_quota_is_refused_with_its_name() {
     );
     connect(&limited.site, limited.broker.client_address()).await;
     second.close(DAY).await.unwrap();
-    while admin.quotas().await.unwrap().quotas[1].used[0].connections > 1 {}
+    eventually("a closed connection", async || {
+        let report = admin.quotas().await.unwrap();
+        (report.quotas[1].used[0].connections <= 1).then_some(())
+    })
+    .await;
     third.await.unwrap();
 }
 
@@ -436,12 +441,11 @@ async fn producers_that_wait_for_a_quota_stall_no_request() {
         let message = Message::new(vec![7; 256 << 10]).partition(number % 4);
         deliveries.push(producer.send(message).await.unwrap());
     }
-    let sent = async {
-        while client.stats().batches_sent < 60 {
-            client.ping().await.unwrap();
-        }
-    };
-    sent.await;
+    eventually("all batches are sent", async || {
+        client.ping().await.unwrap();
+        (client.stats().batches_sent >= 60).then_some(())
+    })
+    .await;
     client.ping().await.unwrap();
     assert!(client.stats().messages_acked < 8);
 }

@@ -5,17 +5,12 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use quorate::{Client, Group, Message, Start};
-use quorate_tests::eventually_every;
+use quorate_tests::eventually;
 
 use crate::brokers::Brokers;
 
 /// Enough finished records for an alarm.
 const JOBS: usize = 1_000;
-
-/// Waits for something that takes several rounds of a periodic task.
-pub(crate) async fn eventually<T>(what: &str, check: impl AsyncFnMut() -> Option<T>) -> T {
-    eventually_every(Duration::from_millis(200), what, check).await
-}
 
 async fn publish(client: &Client, count: usize, message: &Message) {
     let producer = client.producer("jobs").await.unwrap();

@@ -117,17 +117,15 @@ async fn certificate_of_another_authority_is_not_renewed() {
     fs::write(&files.client_ca_file, both).unwrap();
     broker.reload_certificates();
     let (_, certificate, key) = other.admin_files();
-    let client = loop {
+    let client = eventually("the broker has read its files", async || {
         let builder = Client::builder()
             .servers(&format!("quorate://{}", broker.client_address()))
             .ca_file(&files.peer_ca_file)
             .cert_file(&certificate)
             .key_file(&key);
-        // The broker may not have read its files yet.
-        if let Ok(client) = builder.await {
-            break client;
-        }
-    };
+        builder.await.ok()
+    })
+    .await;
     let refused = client.renew_certificate().await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::IDENTITY_REJECTED);
     assert!(

@@ -6,6 +6,7 @@ use quorate_protocol::{
     Op, Progress, SlowPolicy, Start, StreamType, SubscribeParams, Text, TopicDeleted,
     TopicDescription,
 };
+use quorate_tests::eventually;
 
 use crate::client::Client;
 use crate::world::{Site, broker_and_client};
@@ -194,14 +195,12 @@ async fn subscriber_overtaken_by_retention_gets_a_gap() {
     let wanted = DescribeTopic {
         name: Text::clipped("orders"),
     };
-    let log_start = loop {
+    let log_start = eventually("removed records", async || {
         let description: TopicDescription = client.ask(Op::DESCRIBE_TOPIC, &wanted).await;
         let log_start = description.partitions[0].log_start;
-        if log_start > Offset::ZERO {
-            break log_start;
-        }
-        tokio::task::yield_now().await;
-    };
+        (log_start > Offset::ZERO).then_some(log_start)
+    })
+    .await;
     let grant = CreditGrant {
         bytes: Credit::new(64 * MIB),
         records: Credit::new(u64::MAX),

@@ -4,10 +4,10 @@
 use quorate::{Client, ErrorCode, Event, Group, Start};
 use quorate_broker::InitMode;
 use quorate_certs::Role;
+use quorate_tests::eventually;
 
 use crate::access::assert_denied;
 use crate::brokers::{BrokerRun, Brokers, connect};
-use crate::release::eventually;
 
 /// Team A has the topics `a.*`, team B has `b.*`, and `report` may consume those of A.
 struct Teams {

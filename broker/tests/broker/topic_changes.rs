@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate::{BrokerId, Message, Position, Start};
 use quorate_protocol::{BrokerState, ClusterStatus};
+use quorate_tests::eventually;
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
 
@@ -74,17 +75,10 @@ async fn topic_keeps_its_records_with_fewer_and_more_replicas() {
     let mut sent = 0;
     for replicas in [3, 1, 2, 3] {
         // A broker takes a replica again once it has removed the earlier one.
-        let altering = async {
-            while admin
-                .alter_topic("orders")
-                .replicas(replicas)
-                .await
-                .is_err()
-            {
-                tokio::task::yield_now().await;
-            }
-        };
-        altering.await;
+        eventually("an accepted change", async || {
+            admin.alter_topic("orders").replicas(replicas).await.ok()
+        })
+        .await;
         let count = usize::try_from(replicas).unwrap();
         status_when(&mut watcher, |status| has_replicas(status, count)).await;
         let message = Message::new(sent.to_string()).partition(0);

@@ -14,9 +14,9 @@ use quorate_protocol::{
     BatchBuilder, BatchIdentity, GroupId, HybridTime, ProducerEpoch, ProducerId, RecordDraft,
     Sequence, Stamp, StorageMode, Term, TopicId, TopicSettings,
 };
+use quorate_tests::eventually;
 
 use crate::brokers::{BrokerRun, Brokers};
-use crate::release::eventually;
 
 struct CopySite {
     brokers: Brokers,

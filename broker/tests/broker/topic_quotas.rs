@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate::{Client, ErrorCode, Message, MessageId, Outcome, Start};
 use quorate_certs::Role;
+use quorate_tests::eventually;
 
 use crate::brokers::{BrokerRun, Brokers};
 
@@ -33,9 +34,10 @@ async fn until_known(runs: &[BrokerRun], is_full: bool) {
         Some(value.parse::<f64>().unwrap())
     };
     for run in runs {
-        while ratio(run).is_none_or(|ratio| (ratio >= 1.0) != is_full) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        eventually("the use of the quota", async || {
+            ratio(run).filter(|ratio| (*ratio >= 1.0) == is_full)
+        })
+        .await;
     }
 }
 

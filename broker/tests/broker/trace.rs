@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use quorate::{Message, Start};
 use quorate_broker::metrics::{Span, SpanSink};
 use quorate_broker::{Broker, Environment, InitMode};
+use quorate_tests::eventually;
 
 use crate::sdk::connect;
 use crate::world::Site;
@@ -28,12 +29,7 @@ impl SpanCollector {
     /// The span of this name in the sender's trace.
     async fn find(&self, name: &str) -> Span {
         let found = |span: &&Span| span.trace == TRACE && span.name == name;
-        loop {
-            if let Some(span) = self.0.lock().iter().find(found) {
-                break span.clone();
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        eventually(name, async || self.0.lock().iter().find(found).cloned()).await
     }
 }
 

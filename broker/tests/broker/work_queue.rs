@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate::{Client, Group, GroupRecord, Message};
 use quorate_broker::Broker;
+use quorate_tests::eventually;
 
 use crate::sdk::connect;
 use crate::world::Site;
@@ -101,7 +102,10 @@ async fn redrive_leaves_running_jobs_alone() {
     let refused_at = refused.offset;
     refused.reject("it cannot be done");
     let admin = client.admin();
-    while admin.count_aside("workers", None).await.unwrap() == 0 {}
+    eventually("a job that is set aside", async || {
+        (admin.count_aside("workers", None).await.unwrap() > 0).then_some(())
+    })
+    .await;
     let running = next(&mut group).await;
     let redriven = admin.redrive_group("workers", None);
     assert_eq!(redriven.await.unwrap(), 1);
@@ -292,7 +296,7 @@ async fn job_that_kills_its_members_is_parked_alone() {
         let mut group = join(&killed).await;
         tokio::select! {
             job = group.next() => assert_eq!(job.unwrap().unwrap().offset.get(), deadly),
-            () = async { while aside().await == 0 {} } => break,
+            () = eventually("a parked job", async || (aside().await > 0).then_some(())) => break,
         }
         killed.close(Duration::ZERO).await.unwrap();
     }

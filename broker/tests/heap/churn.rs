@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use quorate::{Client, GatewayTokenKind, Group, Producer, Storage, Subscription};
 use quorate_broker::Broker;
 use quorate_certs::SigningRequest;
-use quorate_tests::{SingleBroker, eventually_every};
+use quorate_tests::{SingleBroker, eventually};
 
 use crate::{HEAP, TURN, connect, join};
 
@@ -213,7 +213,7 @@ impl Churn {
     )]
     async fn until(&self, most: Resources, is_reached: impl Fn(Resources) -> bool) {
         let mut samples = 0;
-        eventually_every(SAMPLE_INTERVAL, &format!("at most {most:?}"), async || {
+        eventually(&format!("at most {most:?}"), async || {
             let now = self.resources();
             samples += 1;
             if is_reached(now) || samples % FIRST_SAMPLES == 0 {

@@ -1,12 +1,16 @@
 //! A restore gives back the records, and what belongs to them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate::{Message, MessageId, Start};
 use quorate_copy::AccessPoint;
-use quorate_tests::{ClusterPlan, eventually};
+use quorate_tests::{ClusterPlan, eventually, eventually_every};
 
 use crate::site::{Ran, Site, assert_same, files, size};
+
+/// How late a test may notice progress, so that it kills a command that is still at work.
+const KILL_DELAY: Duration = Duration::from_millis(10);
 
 /// Kills the leader of partition 0, and starts it again.
 async fn kill_leader(site: &mut Site, topic: &str) {
@@ -44,7 +48,10 @@ async fn records_are_equal_after_kills_of_copies_and_leaders() {
     for _ in 0..kills {
         let (before, line) = (data_files(), format!("backup create {dest} --rate 4MiB/s"));
         let mut backup = site.command(&line).spawn().unwrap();
-        eventually("a new file", async || (data_files() > before).then_some(())).await;
+        eventually_every(KILL_DELAY, "a new file", async || {
+            (data_files() > before).then_some(())
+        })
+        .await;
         backup.kill().await.unwrap();
     }
     let backup = site
@@ -73,7 +80,7 @@ async fn records_are_equal_after_kills_of_copies_and_leaders() {
             .command(&format!("{line} --read-only"))
             .spawn()
             .unwrap();
-        eventually("more records", async || {
+        eventually_every(KILL_DELAY, "more records", async || {
             let grown = restored(&site).await? > before;
             (grown || restore.try_wait().unwrap().is_some()).then_some(())
         })
@@ -310,7 +317,7 @@ async fn compacted_topic_is_copied_anew_after_missed_deletions() {
     let first = site.json(0, &format!("backup create {dest}")).await;
     rewrite(&site, 1..40, &mut changes).await;
     compacted(&site, 0).await;
-    let retention = std::time::Duration::from_secs(size(5, 20));
+    let retention = Duration::from_secs(size(5, 20));
     site.client
         .admin()
         .alter_topic("users")

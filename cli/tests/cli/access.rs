@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use quorate_tests::eventually_blocking;
 use rustix::process::Signal;
 
 use crate::process::{Home, JsonProcess};
@@ -226,7 +227,9 @@ fn token_file_with_a_wrong_mode_raises_an_alarm() {
     };
     for (mode, alarm) in [(0o644, true), (0o600, false)] {
         std::fs::set_permissions(file.unwrap(), PermissionsExt::from_mode(mode)).unwrap();
-        while has_alarm() != alarm {}
+        eventually_blocking("the alarm follows the file", || {
+            (has_alarm() == alarm).then_some(())
+        });
     }
 }
 

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use quorate::{Client, Storage};
 use quorate_protocol::*;
+use quorate_tests::eventually;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -645,7 +646,10 @@ async fn revoked_caller_learns_why_and_is_audited() {
         r#"{"topics":["walk"],"wait_ms":60000}"#,
     );
     let revoking = async {
-        while admin.group("crew").await.unwrap().members.len() < 2 {}
+        eventually("two members", async || {
+            (admin.group("crew").await.unwrap().members.len() >= 2).then_some(())
+        })
+        .await;
         admin.revoke(principal).await.unwrap();
     };
     let ((status, problem), ()) = tokio::join!(taking, revoking);

@@ -1,5 +1,6 @@
 //! `cluster` and `demo` with three brokers.
 
+use quorate_tests::eventually_blocking;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -10,12 +11,11 @@ const DEV: [&str; 6] = ["dev", "--nodes", "3", "--base-port", "0", "--json"];
 
 /// Repeats a command until its JSON output is as `wanted`.
 fn until(home: &Home, arguments: &[&str], wanted: impl Fn(&Value) -> bool) -> Value {
-    let look = |_| {
+    eventually_blocking(&arguments.join(" "), || {
         let ran = home.run(&[arguments, &["--json"]].concat());
         let answer = ran.objects().into_iter().next();
         answer.filter(|answer| wanted(answer))
-    };
-    (0_u64..).find_map(look).unwrap()
+    })
 }
 
 fn pid(broker: &Value) -> i32 {

@@ -1,8 +1,6 @@
 //! The dashboard's data about clients and the last hour, without a browser.
 
-use std::time::Duration;
-
-use quorate_tests::eventually_every;
+use quorate_tests::eventually;
 use serde_json::{Value, json};
 
 use crate::https::HttpsCaller;
@@ -10,7 +8,7 @@ use crate::machines::BrokerMachine;
 
 /// The first response that has the property.
 async fn until(caller: &HttpsCaller, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    eventually_every(Duration::from_millis(500), path, async || {
+    eventually(path, async || {
         let (status, body) = caller.request(&format!("GET {path}"), "").await;
         assert_eq!(status, 200, "{body}");
         Some(serde_json::from_str(&body).unwrap()).filter(&holds)

@@ -1,7 +1,6 @@
 //! A change announces the records that it deletes, and their number is the one that is deleted.
 
-use std::time::Duration;
-
+use quorate_tests::eventually_blocking;
 use serde_json::Value;
 
 use crate::process::{CommandOutput, Home, JsonProcess};
@@ -35,14 +34,11 @@ fn records(home: &Home, topic: &str) -> u64 {
 }
 
 /// Waits for the first deletion in a topic that had 100 records. Returns how many are gone.
-#[expect(clippy::disallowed_methods, reason = "the pause between two checks")]
 fn deleted(home: &Home, topic: &str) -> u64 {
-    loop {
-        match records(home, topic) {
-            100 => std::thread::sleep(Duration::from_millis(200)),
-            left => return 100 - left,
-        }
-    }
+    eventually_blocking("a deletion", || {
+        let left = records(home, topic);
+        (left != 100).then(|| 100 - left)
+    })
 }
 
 #[track_caller]
@@ -96,19 +92,17 @@ fn lower_retention_counts_the_newest_segment() {
 }
 
 #[quorate_tests::test]
-#[expect(clippy::disallowed_methods, reason = "the pause between two checks")]
 fn lower_size_limit_frees_a_full_quota() {
     let home = Home::new();
     let _dev = cluster(&home);
     fill(&home, "large", 100, 20_000);
     let lower = "topic set large --retention-bytes 100KiB --yes";
     run(&home, "quota set topic:large --bytes 1MiB");
-    let publish_until = |code| loop {
-        let ran = home.run(&["pub", "large", "x"]);
-        if ran.code == code {
-            return ran;
-        }
-        std::thread::sleep(Duration::from_millis(500));
+    let publish_until = |code: i32| {
+        eventually_blocking("the exit status of `pub`", || {
+            let ran = home.run(&["pub", "large", "x"]);
+            (ran.code == code).then_some(ran)
+        })
     };
     assert_says(&publish_until(1).stderr, "lower their retention");
     run(&home, lower);

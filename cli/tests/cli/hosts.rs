@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
-use quorate_tests::ReservedPorts;
+use quorate_tests::{ReservedPorts, eventually_blocking};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -49,7 +49,7 @@ impl Host {
             let ran = self.home.run(&[arguments, &["--json"]].concat());
             ran.code == 0 && ran.objects().first().is_some_and(&wanted)
         };
-        while !done() {}
+        eventually_blocking(&arguments.join(" "), || done().then_some(()));
     }
 }
 

@@ -229,9 +229,8 @@ pub(crate) fn wait_until_gone(pid: i32) {
 }
 
 #[cfg(not(target_os = "linux"))]
-#[expect(clippy::disallowed_methods, reason = "there is no event to wait for")]
 pub(crate) fn wait_until_gone(pid: i32) {
-    while rustix::process::test_kill_process(Pid::from_raw(pid).unwrap()).is_ok() {
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
+    quorate_tests::eventually_blocking("the end of the process", || {
+        rustix::process::test_kill_process(Pid::from_raw(pid).unwrap()).err()
+    });
 }

@@ -1,14 +1,13 @@
 //! JSON Web Tokens at the gateway of a real broker.
 
 use std::path::Path;
-use std::time::Duration;
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, get_current_timestamp};
-use quorate_tests::eventually_every;
+use quorate_tests::eventually;
 use serde_json::{Value, json};
 
 use crate::https::HttpsCaller;
@@ -153,7 +152,7 @@ async fn only_a_valid_jwt_is_accepted_until_it_ends() {
     assert!(revoked.await.contains("was revoked"));
     assert_eq!(anna.request(RECORDS, "").await.0, 401);
     assert_eq!(of_fast_clock.request(RECORDS, "").await.0, 401);
-    quorate_tests::eventually("a token from after the revocation", async || {
+    eventually("a token from after the revocation", async || {
         let later = broker.holder_of(&json!({"iat": get_current_timestamp() + 60}));
         (later.request(RECORDS, "").await.0 == 200).then_some(())
     })
@@ -184,12 +183,7 @@ async fn keys_for_jwts_change_without_a_restart() {
                 .await;
             (status.contains("jwt_keys_reload") == raised).then_some(())
         };
-        eventually_every(
-            Duration::from_millis(250),
-            "the alarm follows the file",
-            check,
-        )
-        .await;
+        eventually("the alarm follows the file", check).await;
     };
     alarm_is(true).await;
     assert!(read(&broker.machine.home.path("log")).contains("it is not JSON"));

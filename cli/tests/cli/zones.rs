@@ -1,5 +1,6 @@
 //! Zones in `dev`, `cluster status`, `cluster move` and `cluster drain`.
 
+use quorate_tests::eventually_blocking;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -95,7 +96,9 @@ fn assert_keeps_an_only_replica(home: &Home) {
         let leads = of_brokers(status, "leaders");
         leads[0] == 0 && leads[2] == 0
     };
-    while !leads_nothing(&run("cluster status --json").objects()[0]) {}
+    eventually_blocking("a zone without leaders", || {
+        leads_nothing(&run("cluster status --json").objects()[0]).then_some(())
+    });
     assert_eq!(run("cluster undrain --zone a").code, 0);
     // Two of them are in each zone.
     assert_eq!(
@@ -109,7 +112,9 @@ fn assert_keeps_an_only_replica(home: &Home) {
         );
     }
     let is_led = |status: &Value| status["partitions"]["leaderless"] == 0;
-    while !is_led(&run("cluster status --json").objects()[0]) {}
+    eventually_blocking("a leader for each partition", || {
+        is_led(&run("cluster status --json").objects()[0]).then_some(())
+    });
     for (line, subject) in [
         ("cluster drain --zone a", "zone a"),
         ("cluster drain 1", "broker 1"),
@@ -131,8 +136,12 @@ fn assert_shows_the_changes_of_operators(home: &Home) {
     assert_eq!(run("cluster balance pause").code, 0);
     let is_shown =
         |text: String| text.contains("up, cordoned") && text.contains("the balancer is paused");
-    while !is_shown(run("cluster status").stdout) {}
-    while run("cluster status --json").objects()[0]["balancer_paused"] != true {}
+    eventually_blocking("both changes in the status", || {
+        is_shown(run("cluster status").stdout).then_some(())
+    });
+    eventually_blocking("a paused balancer", || {
+        (run("cluster status --json").objects()[0]["balancer_paused"] == true).then_some(())
+    });
     let status = run("cluster status --json").objects().remove(0);
     assert_eq!(
         of_brokers(&status, "cordoned"),

@@ -3,6 +3,7 @@
 
 use axum::body::Body;
 use quorate_gateway::Limits;
+use quorate_tests::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -277,9 +278,10 @@ async fn connection_above_limit_is_closed_until_another_ends() {
     assert_eq!(first.get("/livez").await.status, 200);
     drop(second);
     // The slot is free once the gateway has noticed the end of the connection.
-    while dial(&server, address, None).await.is_err() {
-        tokio::task::yield_now().await;
-    }
+    eventually("an accepted connection", async || {
+        dial(&server, address, None).await.is_ok().then_some(())
+    })
+    .await;
 }
 
 #[quorate_tests::test]

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate_tests::now;
+use quorate_tests::{eventually, now};
 use serde_json::json;
 
 use crate::http_client::HttpClient;
@@ -45,6 +45,9 @@ async fn key_has_no_message_after_its_ttl() {
     assert_eq!(admin.put(long, hour).await.status, 200);
     let moment = r#"{"value":1,"ttl_ms":1}"#;
     assert_eq!(admin.put(short, moment).await.status, 200);
-    while admin.get(short).await.status != 404 {}
+    eventually("the expiry", async || {
+        (admin.get(short).await.status == 404).then_some(())
+    })
+    .await;
     assert_eq!(admin.get(long).await.status, 200);
 }

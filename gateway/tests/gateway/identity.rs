@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_certs::{Authority, IssueRequest, Issued, Role};
 use quorate_gateway::{GatewayCertificate, Limits};
-use quorate_tests::now;
+use quorate_tests::{eventually, now};
 use serde_json::json;
 
 use crate::http_client::{HttpClient, dial};
@@ -132,14 +132,12 @@ async fn token_is_valid_until_removed_from_file() {
     let shown = format!("Bearer {token}");
     let headers = [("authorization", shown.as_str())];
     // The gateway checks the file once a second.
-    loop {
+    eventually("the token is accepted", async || {
         let answer = anonymous.with_headers("GET", TOPICS, &headers, "").await;
-        if answer.status == 200 {
-            break;
-        }
-        assert_eq!(answer.status, 401);
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        assert!(matches!(answer.status.as_u16(), 200 | 401), "{answer:?}");
+        (answer.status == 200).then_some(())
+    })
+    .await;
     let expired = quorate_gateway::add_token(&file, "client/old", Some(Duration::from_secs(7)));
     let shown = format!("Bearer {}", expired.unwrap());
     let headers = [("authorization", shown.as_str())];
@@ -162,9 +160,10 @@ async fn websocket_is_renewed_only_for_its_own_principal() {
     let mut socket = Socket::open(&server, "/ws", None, &first).await.unwrap();
     let renew = |token: &str| json!({"type":"renew","token":token});
     // The gateway checks the file once a second.
-    while socket.answer(renew(&second)).await["type"] != "ack" {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually("an accepted renewal", async || {
+        (socket.answer(renew(&second)).await["type"] == "ack").then_some(())
+    })
+    .await;
     for (token, why) in [(other.as_str(), "another principal"), ("x", "unknown")] {
         let refused = socket.answer(renew(token)).await.to_string();
         assert!(refused.contains(why), "{refused}");
@@ -375,10 +374,16 @@ async fn file_with_a_wrong_mode_only_withdraws_tokens() {
     let kept = quorate_gateway::add_token(&file, "client/kept", None).unwrap();
     std::fs::copy(&file, &new).unwrap();
     let removed = quorate_gateway::add_token(&file, "client/removed", None).unwrap();
-    while !accepts(&removed).await {}
+    eventually("the new token is accepted", async || {
+        accepts(&removed).await.then_some(())
+    })
+    .await;
     let added = quorate_gateway::add_token(&new, "client/added", None).unwrap();
     std::fs::set_permissions(&new, PermissionsExt::from_mode(0o644)).unwrap();
     std::fs::rename(&new, &file).unwrap();
-    while accepts(&removed).await {}
+    eventually("the removed token is refused", async || {
+        (!accepts(&removed).await).then_some(())
+    })
+    .await;
     assert!(accepts(&kept).await && !accepts(&added).await);
 }

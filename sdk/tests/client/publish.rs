@@ -8,6 +8,7 @@ use quorate::{
     AckLevel, BatchReport, Compression, ErrorKind, Message, MessageId, MessageRef, Offset, Outcome,
     ReportSink, Start, TrySendError,
 };
+use quorate_tests::eventually;
 
 use crate::fake::FakeCluster;
 use crate::setup::{BrokerFiles, broker_and_client};
@@ -366,14 +367,10 @@ async fn raised_limit_applies_to_an_open_producer() {
         .await
         .unwrap();
     // The broker tells its clients about the change right after it.
-    let sent = async {
-        loop {
-            match producer.send(large.clone()).await {
-                Ok(delivery) => return delivery.await,
-                Err(_) => tokio::task::yield_now().await,
-            }
-        }
-    };
+    let sent = eventually("an accepted message", async || {
+        let delivery = producer.send(large.clone()).await.ok()?;
+        Some(delivery.await)
+    });
     sent.await.unwrap();
 }
 

@@ -10,12 +10,12 @@ use quorate::{
     Admin, BrokerId, BrokerState, Client, ClusterHealth, ClusterStatus, ErrorKind, PartitionHealth,
     PartitionId, Start,
 };
-use quorate_tests::{LogDir, eventually_every, flip, kept_offsets, read_all};
+use quorate_tests::{LogDir, eventually, flip, kept_offsets, read_all};
 use rustix::io::Errno;
 
 use crate::alarms::faulty_disk::{FaultyDisk, Hanging, SECTOR_AT};
 use crate::alarms::lab::Lab;
-use crate::alarms::{POLL_INTERVAL, Walk, find, status_when};
+use crate::alarms::{Walk, find, status_when};
 use crate::topic;
 
 /// Records that fill six segments.
@@ -53,16 +53,13 @@ impl View {
 }
 
 async fn view_when(admin: &Admin, what: &str, mut is_wanted: impl FnMut(&View) -> bool) -> View {
-    eventually_every(POLL_INTERVAL, what, async || {
-        View::of(admin).await.filter(&mut is_wanted)
-    })
-    .await
+    eventually(what, async || View::of(admin).await.filter(&mut is_wanted)).await
 }
 
 /// Makes the first of these brokers the leader, and the preferred one.
 async fn prefer(admin: &Admin, ids: &[u16]) {
     let brokers: Vec<_> = ids.iter().copied().map(BrokerId::new).collect();
-    eventually_every(POLL_INTERVAL, "the preferred leader", async || {
+    eventually("the preferred leader", async || {
         let view = View::of(admin).await?;
         if view.partition.replicas != brokers {
             let moving = admin.move_partition("orders", PartitionId::new(0), brokers.clone());
@@ -99,7 +96,7 @@ async fn fill(client: &Client) {
 async fn segment(lab: &Lab, id: u16, record: usize) -> PathBuf {
     let groups = lab.files.data_dir(id).join("g");
     let text = topic::text(record);
-    eventually_every(POLL_INTERVAL, "a closed segment", async || {
+    eventually("a closed segment", async || {
         let mut dirs = fs::read_dir(&groups).unwrap();
         let has_many = dirs.any(|dir| {
             let files = fs::read_dir(dir.unwrap().path()).unwrap();
@@ -218,7 +215,7 @@ async fn broker_with_a_hung_disk_answers_after_a_peer_restarts() {
     .await;
     // Broker 3 can reach it too.
     let at_third = async || admin.cluster_status_at(BrokerId::new(3)).await.ok();
-    eventually_every(POLL_INTERVAL, "the alarm at broker 3", async || {
+    eventually("the alarm at broker 3", async || {
         find(&at_third().await?, "disk_stalled").map(drop)
     })
     .await;
@@ -320,10 +317,7 @@ async fn only_replica_reports_a_bad_sector_but_no_lack_of_files() {
     // The client repeats its read for five seconds, which would suffice to find a bad sector.
     assert!(!is_damaged().await);
     disk(&lab, 1).fail_reads(&file, Errno::IO);
-    eventually_every(POLL_INTERVAL, "the alarm", async || {
-        is_damaged().await.then_some(())
-    })
-    .await;
+    eventually("the alarm", async || is_damaged().await.then_some(())).await;
     let last = client.read("orders").partition(0).last(3).await.unwrap();
     assert_eq!(last.records.len(), 3);
     assert!(!is_quarantined(&lab, 1));
@@ -335,7 +329,7 @@ async fn sender_of_a_snapshot_finds_its_own_damage() {
     let admin = &client.admin();
     lab.kill(3).await;
     fill(&client).await;
-    eventually_every(POLL_INTERVAL, "removed records", async || {
+    eventually("removed records", async || {
         (kept_offsets(&client, "orders").await.ok()?[&0].0 > 0).then_some(())
     })
     .await;

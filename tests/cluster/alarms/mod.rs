@@ -15,15 +15,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use quorate::{Admin, Alarm, BrokerId, BrokerState, ClusterHealth, ClusterStatus};
 use quorate_broker::alarms::CODES;
-use quorate_tests::eventually_every;
+use quorate_tests::eventually;
 
-/// Time between two status requests. Most alarms take seconds, and all scenarios ask at the same
-/// time.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The alarms with which a cluster is `ok`.
 const HARMLESS: [&str; 4] = ["ca_expiring", "fenced", "table_filling", "thread_busy"];
 
@@ -81,7 +77,7 @@ async fn status_when(
     what: &str,
     mut is_wanted: impl FnMut(&ClusterStatus) -> bool,
 ) -> ClusterStatus {
-    eventually_every(POLL_INTERVAL, what, async || {
+    eventually(what, async || {
         let status = admin.cluster_status_at(BrokerId::new(1)).await;
         status.ok().filter(&mut is_wanted)
     })

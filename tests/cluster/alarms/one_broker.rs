@@ -5,10 +5,10 @@ use std::time::{Duration, SystemTime};
 
 use quorate::{Client, Message, Start};
 use quorate_certs::Role;
-use quorate_tests::{LogDir, broker_name, eventually_every};
+use quorate_tests::{LogDir, broker_name, eventually};
 
 use crate::alarms::lab::Lab;
-use crate::alarms::{POLL_INTERVAL, Walk, find};
+use crate::alarms::{Walk, find};
 use crate::topic;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -71,7 +71,7 @@ async fn short_dedup_window(walk: &Walk, client: &Client) {
     let admin = &client.admin();
     topic::create_with(client, 1, &[("topic.dedup_ids_max", "20")]).await;
     let mut next = 0;
-    eventually_every(POLL_INTERVAL, "forgotten message ids", async || {
+    eventually("forgotten message ids", async || {
         next += 50;
         topic::publish(client, 0, next - 50..next, 0).await;
         find(&admin.cluster_status().await.ok()?, "dedup_window_short").map(drop)

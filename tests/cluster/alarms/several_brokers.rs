@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::{Admin, BrokerId, ClusterStatus, PartitionId};
-use quorate_tests::eventually_every;
+use quorate_tests::eventually;
 use tokio::net::UdpSocket;
 
 use crate::alarms::lab::{Lab, usual_names};
-use crate::alarms::{POLL_INTERVAL, Walk, find, status_when};
+use crate::alarms::{Walk, find, status_when};
 use crate::topic;
 
 /// More than a quarter of the election timeout.
@@ -23,7 +23,7 @@ const POLLS_BEYOND_RETURN: u32 = 14;
 
 /// Retried, because a broker may still be connecting or deleting its replica.
 async fn move_to(admin: &Admin, brokers: [u16; 2]) {
-    eventually_every(POLL_INTERVAL, "an accepted move", async || {
+    eventually("an accepted move", async || {
         let moving =
             admin.move_partition("orders", PartitionId::new(0), brokers.map(BrokerId::new));
         moving.force().await.ok()
@@ -159,7 +159,7 @@ pub(super) async fn new_broker(walk: &Walk) {
     lab.restart(2).await;
     different.ended(admin).await;
 
-    eventually_every(POLL_INTERVAL, "an accepted transfer", async || {
+    eventually("an accepted transfer", async || {
         admin
             .transfer("orders", PartitionId::new(0), second)
             .await

@@ -8,10 +8,10 @@ use std::time::{Duration, SystemTime};
 use quorate::{Client, ClientBuilder, ClusterHealth, Environment, Message};
 use quorate_certs::{CA_LIFETIME, InitRequest, Initialised, Issued, Role};
 use quorate_protocol::internal::micros_of;
-use quorate_tests::{PATIENCE, broker_name, client_builder, eventually_every, now};
+use quorate_tests::{PATIENCE, broker_name, client_builder, eventually, now};
 
 use crate::alarms::lab::Lab;
-use crate::alarms::{POLL_INTERVAL, Walk, find, status_when};
+use crate::alarms::{Walk, find, status_when};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// Of all certificates, so that six years take few renewals.
@@ -118,7 +118,7 @@ impl AgeingCluster {
         let own = serial(&self.admin.cert_file);
         self.lab.skip(days * DAY);
         SKIPPED_S.fetch_add((days * DAY).as_secs(), Ordering::Relaxed);
-        eventually_every(POLL_INTERVAL, "the renewal of the brokers", async || {
+        eventually("the renewal of the brokers", async || {
             let mut pairs = files.iter().zip(&before);
             pairs.all(|(file, old)| serial(file) != *old).then_some(())
         })
@@ -126,7 +126,7 @@ impl AgeingCluster {
         let admin = &running.admin();
         status_when(admin, "health", |status| status.health == ClusterHealth::Ok).await;
         // A renewal needs a leader of the metadata, and a busy machine can cause an election.
-        eventually_every(POLL_INTERVAL, "the renewal of the client", async || {
+        eventually("the renewal of the client", async || {
             self.client().await.unwrap().close(PATIENCE).await.unwrap();
             (serial(&self.admin.cert_file) != own).then_some(())
         })
@@ -189,7 +189,7 @@ async fn cluster_and_clients_last_six_years_without_a_token() {
         cluster.lab.restart(id).await;
     }
     status_when(admin, "health", |status| status.health == ClusterHealth::Ok).await;
-    eventually_every(POLL_INTERVAL, "every key in the table", async || {
+    eventually("every key in the table", async || {
         let mut keys = cluster.keys.iter();
         keys.all(|key| table.get(key).is_some()).then_some(())
     })
@@ -206,7 +206,7 @@ async fn broker_recovers_when_its_wrong_clock_is_corrected() {
     lab.machine(3).skipped = 60 * DAY;
     lab.begin(3);
     let file = &lab.files.certificates.brokers[2].cert_file;
-    eventually_every(POLL_INTERVAL, "a certificate from the future", async || {
+    eventually("a certificate from the future", async || {
         (quorate_certs::inspect(file).unwrap().not_before > now()).then_some(())
     })
     .await;

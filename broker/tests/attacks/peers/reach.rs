@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_broker::peers::{Channel, Lane, Reach, Timings};
 use quorate_protocol::{BrokerId, Message};
-use quorate_tests::PATIENCE;
+use quorate_tests::{PATIENCE, eventually};
 use tokio::sync::oneshot;
 
 use crate::peers::world::{Cluster, Setup, ack, number, numbered};
@@ -132,14 +132,12 @@ async fn restarted_peer_replaces_dead_connections_at_once() {
         one.peers
             .send(two.id, Channel::METADATA, Lane::Append, vec![message]);
     };
-    let arrived = async {
-        // Messages on the old connection may be lost until it is replaced.
-        while two.metadata.count() == 0 {
-            send(numbered(1));
-            tokio::task::yield_now().await;
-        }
-    };
-    arrived.await;
+    // Messages on the old connection may be lost until it is replaced.
+    eventually("a delivered message", async || {
+        send(numbered(1));
+        (two.metadata.count() > 0).then_some(())
+    })
+    .await;
 }
 
 #[quorate_tests::test]
@@ -183,16 +181,11 @@ async fn clock_offset_of_a_peer_is_measured_within_its_error() {
         },
     );
     one.wait_until_up(2).await;
-    let known = async {
-        loop {
-            let state = one.peers.states().borrow()[&BrokerId::new(2)].clone();
-            if state.clock_error_us < u64::MAX {
-                return state;
-            }
-            tokio::task::yield_now().await;
-        }
-    };
-    let state = known.await;
+    let state = eventually("the peer's clock", async || {
+        let state = one.peers.states().borrow()[&BrokerId::new(2)].clone();
+        (state.clock_error_us < u64::MAX).then_some(state)
+    })
+    .await;
     assert!(
         state.clock_offset_us.abs_diff(shift_us) <= state.clock_error_us + 1_000,
         "{state:?}"
@@ -217,12 +210,10 @@ async fn removed_peer_is_disconnected_and_leaves_no_task() {
         one.wait_until_up(2).await;
         one.peers.set_members(cluster.members(&[1]));
     }
-    let quiet = async {
-        while one.tracker.len() > alone {
-            tokio::task::yield_now().await;
-        }
-    };
-    quiet.await;
+    eventually("the end of the tasks", async || {
+        (one.tracker.len() <= alone).then_some(())
+    })
+    .await;
 }
 
 #[quorate_tests::test]

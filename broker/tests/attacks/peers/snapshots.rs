@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_broker::peers::{BoxFuture, Channel, SnapshotServer, Timings};
 use quorate_broker::transport::{FrameReceiver, FrameSender};
 use quorate_protocol::{BrokerId, ErrorCode, Flags, FrameHeader, Kind, Message, SnapshotDone};
+use quorate_tests::eventually;
 use tokio::sync::Notify;
 
 use crate::peers::world::{Cluster, Node, Setup, noise};
@@ -117,12 +118,10 @@ async fn idle_connection_is_closed_but_not_during_a_transfer() {
     receive(&mut receiver).await;
     let busy = two.tracker.len();
     drop((sender, receiver));
-    let closed = async {
-        while two.tracker.len() >= busy {
-            tokio::task::yield_now().await;
-        }
-    };
-    closed.await;
+    eventually("the end of the task", async || {
+        (two.tracker.len() < busy).then_some(())
+    })
+    .await;
     // The next transfer opens a new connection.
     let (_sender, mut receiver) = request(&one, two.id).await;
     receive(&mut receiver).await;

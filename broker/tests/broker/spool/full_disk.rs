@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate::{ErrorKind, Message, Spool, SpoolDirectory, WhenFull};
 use quorate_storage::Crash;
-use quorate_tests::PATIENCE;
+use quorate_tests::{PATIENCE, eventually};
 
 use crate::spool::simulated::SimulatedDirectory;
 use crate::spool::{Station, accept, all, exceptions, forward, message, records};
@@ -176,7 +176,8 @@ async fn spool_that_cannot_save_says_why_until_it_can() {
         "{error}"
     );
     disk.volume.limit_space(None);
-    while spool.status().await.unwrap().error.is_some() {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually("a status without an error", async || {
+        spool.status().await.unwrap().error.is_none().then_some(())
+    })
+    .await;
 }

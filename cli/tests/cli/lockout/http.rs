@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
-use quorate_tests::eventually_every;
+use quorate_tests::eventually;
 use rustls_pki_types::ServerName;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -19,7 +19,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 use crate::https::UPGRADE;
 use crate::lockout::cells::{Credential, Door};
 use crate::lockout::holder::{Holder, bearer};
-use crate::lockout::site::{GUARD, KEY, LOOK_INTERVAL, Port, Site, TOPIC};
+use crate::lockout::site::{GUARD, KEY, Port, Site, TOPIC};
 use crate::lockout::verdict::{DELIVERY_TIME_MAX, Obstacle, Verdict, closed, delivers};
 
 pub(super) fn broken(error: io::Error) -> Obstacle {
@@ -209,7 +209,7 @@ impl SocketVisit {
 impl Holder {
     /// Makes a request that the gateway must accept, once it can decide.
     async fn call(&self, site: &Site, request: &str, body: &str) -> String {
-        eventually_every(LOOK_INTERVAL, request, async || {
+        eventually(request, async || {
             let answer = async {
                 let mut visit = HttpVisit::connect(site, self).await?;
                 let credentials = self.header.borrow().clone();
@@ -229,7 +229,7 @@ impl Holder {
         let request = format!("POST /v1/groups/{}/take", self.name());
         let body =
             json!({"topics": [TOPIC], "max": 1, "hold_ms": hold.as_millis(), "order": "key"});
-        eventually_every(LOOK_INTERVAL, "the job", async || {
+        eventually("the job", async || {
             let taken = self.call(site, &request, &body.to_string()).await;
             let taken: Value = serde_json::from_str(&taken).unwrap();
             let job = taken["records"].get(0)?;
@@ -254,7 +254,7 @@ impl Holder {
 /// Waits until the guard has every change of the metadata, without making one: a gateway refuses an
 /// unknown token only then.
 pub(super) async fn wait_until_current(site: &Site) {
-    eventually_every(LOOK_INTERVAL, "the guard to catch up", async || {
+    eventually("the guard to catch up", async || {
         let mut visit = HttpVisit {
             stream: BufReader::new(connect(site.tls(None, b"http/1.1"), site).await.ok()?),
             follows: false,

@@ -10,12 +10,12 @@ use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ConnectionError, RecvStream, SendStream};
 use quorate_protocol::internal::FieldWriter;
 use quorate_protocol::*;
-use quorate_tests::eventually_every;
+use quorate_tests::eventually;
 use rustls::ClientConfig;
 
 use crate::lockout::cells::{Credential, Door};
 use crate::lockout::holder::Holder;
-use crate::lockout::site::{BROKERS, CLUSTER, GUARD, LOOK_INTERVAL, Port, Site};
+use crate::lockout::site::{BROKERS, CLUSTER, GUARD, Port, Site};
 use crate::lockout::verdict::{Obstacle, Verdict, closed, delivers};
 
 const LIMITS: Limits = Limits {
@@ -324,7 +324,7 @@ impl PlayedMember<'_> {
         command.u128(self.storage.get());
         let command = Blob::new(command.into_bytes()).unwrap();
         let forward = PeerForward { command };
-        eventually_every(LOOK_INTERVAL, "the registration", async || {
+        eventually("the registration", async || {
             let mut codes = Vec::new();
             for to in BROKERS {
                 let mut visit = QuicVisit::greet(site, self, PeerPurpose::RAFT, to)

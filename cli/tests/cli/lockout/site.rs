@@ -12,9 +12,7 @@ use std::time::Duration;
 use quorate::{Admin, BrokerId, Client, Message, PartitionId};
 use quorate_certs::{BrokerRequest, InitRequest, Initialised};
 use quorate_protocol::TopicId;
-use quorate_tests::{
-    PATIENCE, ReservedPorts, client_builder, eventually, eventually_every, now, program,
-};
+use quorate_tests::{PATIENCE, ReservedPorts, client_builder, eventually, now, program};
 use rcgen::{CertificateParams, date_time_ymd};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
@@ -35,8 +33,6 @@ const OFFICE: BrokerId = BrokerId::new(1);
 pub(super) const GUARD: BrokerId = BrokerId::new(2);
 /// A removal needs three brokers that are up, once the test plays many more.
 pub(super) const BROKERS: [BrokerId; 3] = [OFFICE, GUARD, BrokerId::new(3)];
-/// The time between two looks at something that costs a request.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// The year in which the next revocation lists are due.
 pub(super) const LISTS_DUE: i32 = 3000;
 
@@ -226,7 +222,7 @@ pub(super) async fn insist<T>(what: &str, mut change: impl AsyncFnMut() -> quora
             .inspect_err(|error| eprintln!("{what}: {error}"))
             .ok()
     };
-    eventually_every(LOOK_INTERVAL, what, attempt).await;
+    eventually(what, attempt).await;
 }
 
 /// The running cluster.

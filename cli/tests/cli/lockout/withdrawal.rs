@@ -2,14 +2,14 @@
 
 use std::fs;
 
-use quorate_tests::eventually_every;
+use quorate_tests::eventually;
 use rcgen::SerialNumber;
 
 use crate::company_ca::{CompanyCa, DAY};
 use crate::lockout::cells::{Credential, Source, Way};
 use crate::lockout::holder::Holder;
 use crate::lockout::http;
-use crate::lockout::site::{LISTS_DUE, LOOK_INTERVAL, Site, TOPIC, insist};
+use crate::lockout::site::{LISTS_DUE, Site, TOPIC, insist};
 use crate::process::read;
 
 /// Withdraws the credentials of these holders, and returns when the guard has the change or can
@@ -78,7 +78,7 @@ async fn withdraw_one(site: &Site, way: Way, holder: &Holder) {
                 admin.remove_broker(holder.broker()).await
             })
             .await;
-            eventually_every(LOOK_INTERVAL, "the removal", async || {
+            eventually("the removal", async || {
                 let members = admin.cluster_status().await.ok()?.brokers;
                 let is_gone = members.iter().all(|member| member.id != holder.broker());
                 is_gone.then_some(())

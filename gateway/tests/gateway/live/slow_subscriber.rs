@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_gateway::Limits;
+use quorate_tests::eventually;
 use serde_json::{Value, json};
 
 use crate::http_client::HttpClient;
@@ -55,8 +56,10 @@ async fn events(socket: &mut Socket, mut next: u64) -> (u64, Value) {
 async fn slow_subscriber_is_disconnected_and_can_resume() {
     let server = TestServer::with(small_queue()).await;
     let (mut socket, mut admin) = flooded(&server, "disconnect").await;
-    let cut_off =
-        async { while admin.get("/topics").await.json()["topics"][0]["subscribers"] != 0 {} };
+    let cut_off = eventually("no subscriber", async || {
+        let topics = admin.get("/topics").await.json();
+        (topics["topics"][0]["subscribers"] == 0).then_some(())
+    });
     cut_off.await;
     let (next, error) = events(&mut socket, 0).await;
     assert_eq!(error["error"]["code"], "SLOW_CONSUMER", "{error}");

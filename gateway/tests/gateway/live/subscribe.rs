@@ -1,6 +1,7 @@
 //! Subscribing and publishing on a WebSocket.
 
 use quorate::Message;
+use quorate_tests::eventually;
 use serde_json::{Value, json};
 
 use crate::http_client::HttpClient;
@@ -235,10 +236,11 @@ async fn cluster_counts_every_subscriber() {
     }
     for left in [5, 3, 0] {
         sockets.truncate(left);
-        let counted = async {
-            while admin.get("/topics").await.json()["topics"][0]["subscribers"] != left {}
-        };
-        counted.await;
+        eventually("the number of subscribers", async || {
+            let topics = admin.get("/topics").await.json();
+            (topics["topics"][0]["subscribers"] == left).then_some(())
+        })
+        .await;
     }
 }
 
