@@ -12,8 +12,6 @@ use quorate_tests::{
 
 use crate::topic;
 
-/// Enough for a move to another broker on a loaded machine.
-const PATIENT: [(&str, &str); 1] = [("client.request_timeout_ms", "60000")];
 const FIRST: BrokerId = BrokerId::new(1);
 
 fn is_behind(status: &ClusterStatus) -> bool {
@@ -65,14 +63,13 @@ async fn application(brokers: &Brokers) -> Client {
     });
     let [(_, servers), ..] = brokers.options();
     let (first, _) = servers.split_once(',').unwrap();
-    let [(key, value)] = PATIENT;
-    let builder = client_builder(&issued.unwrap(), first).set(key, value);
+    let builder = client_builder(&issued.unwrap(), first);
     builder.await.unwrap()
 }
 
 /// Each call is the first one of a client that knows only broker 1.
 async fn use_new_topic(brokers: &Brokers) {
-    let client = async || brokers.client_at(1, &PATIENT).await;
+    let client = async || brokers.client_at(1, &[]).await;
     let describe = async { client().await.admin().topic("new").await.unwrap() };
     let publish = async { client().await.publish("new", "text").await.unwrap() };
     let read = async { client().await.read("new").await.unwrap() };
@@ -116,7 +113,7 @@ async fn clients_leave_a_broker_whose_disk_hangs() {
     let brokers = fault.install_on(plan, 1).start().await;
     let (idle, witness) = (
         brokers.client_at(1, &[]).await,
-        brokers.client_at(2, &PATIENT).await,
+        brokers.client_at(2, &[]).await,
     );
     let mut events = idle.events();
     close(&witness).await;
@@ -132,7 +129,7 @@ async fn clients_leave_a_broker_whose_disk_hangs() {
 
     let reason = disconnected(&mut events).await;
     assert_eq!(reason.code(), ErrorCode::SESSION_EXPIRED, "{reason}");
-    let listed = brokers.client_at(1, &PATIENT).await.admin().topics().await;
+    let listed = brokers.client_at(1, &[]).await.admin().topics().await;
     assert!(listed.unwrap().iter().any(|topic| topic.name == "new"));
     for id in [1, 2] {
         status_when(&witness, id, |status| {
@@ -153,7 +150,7 @@ async fn broker_refuses_nothing_for_good_right_after_a_cut() {
         }
     };
     let brokers = ClusterPlan::in_network(network, 3).start().await;
-    let witness = brokers.client_at(2, &PATIENT).await;
+    let witness = brokers.client_at(2, &[]).await;
     close(&witness).await;
     topic::create(&witness, 1).await;
     brokers.wait_in_sync(&witness, "orders").await;
@@ -161,7 +158,7 @@ async fn broker_refuses_nothing_for_good_right_after_a_cut() {
     create_new_topic(&witness).await;
     use_new_topic(&brokers).await;
     // Broker 1 knows this topic, but not its leader.
-    let client = brokers.client_at(1, &PATIENT).await;
+    let client = brokers.client_at(1, &[]).await;
     client.read("orders").await.unwrap();
 }
 
@@ -176,7 +173,7 @@ async fn silence_limit_counts_from_the_applied_metadata() {
     let brokers = fault.install_on(plan, 1).start().await;
     let (idle, witness) = (
         brokers.client_at(1, &[]).await,
-        brokers.client_at(2, &PATIENT).await,
+        brokers.client_at(2, &[]).await,
     );
     let mut events = idle.events();
     fault.hold();

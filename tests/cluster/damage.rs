@@ -3,7 +3,9 @@
 use std::process::Stdio;
 
 use quorate::{Client, ErrorKind};
-use quorate_tests::{Brokers, ClusterPlan, LogDir, cut, end_of_frames, flip, overwrite, read_all};
+use quorate_tests::{
+    Brokers, ClusterPlan, LogDir, cut, end_of_frames, eventually, flip, overwrite, read_all,
+};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::operator::Operator;
@@ -82,9 +84,15 @@ async fn damage_in_a_sealed_segment_is_reported_to_readers() {
     assert_ne!(segment, dir.newest());
     flip(&segment, at + 20_000);
     broker.restart(1).await;
-    let error = read_all(&broker.client().await, "orders", 0)
-        .await
-        .expect_err("damaged records are not served");
+    let options = [("client.request_timeout_ms", "1000")];
+    let impatient = broker.client_with(&options).await;
+    // The client retries until its timeout, and reports the last refusal if it has got one.
+    let error = eventually("the damage is reported", async || {
+        let read = read_all(&impatient, "orders", 0).await;
+        let error = read.expect_err("damaged records are not served");
+        (error.kind() == ErrorKind::DataUnavailable || !error.is_retryable()).then_some(error)
+    })
+    .await;
     assert_eq!(error.kind(), ErrorKind::DataUnavailable, "{error:?}");
     let log = broker.stderr(1);
     println!("LOG {log}");
@@ -126,7 +134,11 @@ async fn damage_below_the_durable_mark_closes_only_its_partition() {
     flip(&segment, at);
     let damaged = std::fs::read(&segment).unwrap();
     broker.restart(1).await;
-    let error = read_all(&broker.client().await, "orders", 0)
+    // The read waits for the partition until it times out.
+    let reader = broker
+        .client_with(&[("client.request_timeout_ms", "5000")])
+        .await;
+    let error = read_all(&reader, "orders", 0)
         .await
         .expect_err("damaged records are not served");
     let log = broker.stderr(1);

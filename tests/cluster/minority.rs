@@ -189,7 +189,9 @@ async fn damage(damage: Damage) {
     // If it became leader, the broker would have to serve the damaged records.
     let partition = PartitionId::new(0);
     let target = BrokerId::new(victim);
-    let transfer = client.admin().transfer("orders", partition, target);
+    let options = [("client.request_timeout_ms", "5000")];
+    let impatient = brokers.client_with(&options).await;
+    let transfer = impatient.admin().transfer("orders", partition, target);
     let _ = transfer.await;
     let log = eventually("all records can be read", async || {
         let log = read_all(&client, "orders", 0).await.ok()?;

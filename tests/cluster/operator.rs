@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use quorate::{Client, Message, MessageId, Receipt, Record};
-use quorate_tests::{Brokers, FIXED_SPACE, eventually, program};
+use quorate_tests::{Brokers, FIXED_SPACE, eventually, long_timeout_variables, program};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
@@ -59,6 +59,7 @@ impl Operator {
         command.args(line.split_whitespace()).env_clear();
         command
             .envs([FIXED_SPACE])
+            .envs(long_timeout_variables())
             .env("HOME", self.0.path())
             .current_dir(self.0.path());
         command.stdin(Stdio::null()).kill_on_drop(true);

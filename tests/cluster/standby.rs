@@ -585,9 +585,9 @@ async fn positions_wait_for_a_partition_without_a_leader() {
     let lag = async || target.admin().group("billing").await.unwrap().partitions[0].lag;
     assert_eq!(lag().await, 9);
     let unconfirmed = format!("broker {holder} has not confirmed");
-    pair.operator
-        .expect("cluster fence", 3, &[&unconfirmed])
-        .await;
+    // The request about the lost partition must time out, and the others must not.
+    let fence = "cluster fence --set client.request_timeout_ms=5000";
+    pair.operator.expect(fence, 3, &[&unconfirmed]).await;
     pair.prod.restart(holder).await;
     pair.operator.ok(ONCE).await;
     assert_eq!(lag().await, 6);

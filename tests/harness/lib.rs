@@ -9,7 +9,8 @@
 //!
 //! **Timeouts.** A test awaits a result without a timeout of its own, unless the time is the
 //! promise that it checks. A call that demands a timeout gets `PATIENCE`, which is longer than the
-//! deadline. If a step must time out, only that step uses a client with a short timeout.
+//! deadline. Clients and commands get 120 s for a request and for a delivery. If a step must time
+//! out, only that step uses a client with a short timeout.
 //!
 //! **Disk.** Brokers in tests report 400 of 1,000 GiB as free, so the machine's disk raises no
 //! alarm and does not turn off the journal. The harness sets the environment variable
@@ -40,6 +41,7 @@ use std::io;
 use std::io::Write;
 
 mod brokers;
+mod clients;
 mod corpus;
 #[doc(hidden)]
 pub mod deadline;
@@ -62,6 +64,7 @@ mod sync_fault;
 mod waiting;
 
 pub use brokers::Brokers;
+pub use clients::{client_builder, client_variables, long_timeout_variables, with_long_timeouts};
 pub use corpus::replay_corpus;
 pub use files::{LogDir, copy_dir, cut, end_of_frames, flip, overwrite};
 pub use flush_gate::FlushGate;
@@ -84,8 +87,7 @@ pub use quorate_checker::{
     Answer, Attempt, Content, History, NAME_HEADER, ObservedRecord, RecordPosition, Verdict, check,
 };
 pub use quorate_test::parts::{
-    BrokerRun, BrokerSettings, BrokerSockets, ClusterFiles, broker_name, client_builder,
-    client_options, client_variables, now,
+    BrokerRun, BrokerSettings, BrokerSockets, ClusterFiles, broker_name, client_options, now,
 };
 pub use quorate_test_macros::test;
 

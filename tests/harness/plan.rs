@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 
 use quorate::Client;
 use quorate_certs::{BrokerRequest, Role};
-use quorate_test::parts::{
-    BrokerSettings, ClusterFiles, broker_name, client_builder, client_options,
-};
+use quorate_test::parts::{BrokerSettings, ClusterFiles, broker_name, client_options};
 
 use crate::brokers::Brokers;
+use crate::clients::client_builder;
 use crate::network::Network;
 use crate::ports::ReservedPorts;
 use crate::process::{FIXED_SPACE, FailedStart, Launch, Process};

@@ -7,8 +7,9 @@ use quorate::ClientBuilder;
 use quorate_broker::config::Config;
 use quorate_broker::{Broker, Environment, InitMode, StartError};
 use quorate_storage::DiskStorage;
-use quorate_test::parts::{BrokerSettings, ClusterFiles, client_builder};
+use quorate_test::parts::{BrokerSettings, ClusterFiles};
 
+use crate::clients::client_builder;
 use crate::ports::ReservedPorts;
 
 /// The files and settings of a broker. They outlive each run of it; clones share the files.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::{Client, Error, ErrorCode};
 use quorate_broker::{Broker, InitMode};
 use quorate_certs::Role;
-use quorate_tests::eventually;
+use quorate_tests::{eventually, with_long_timeouts};
 
 use crate::renewal::issue;
 use crate::sdk::connect;
@@ -29,7 +29,7 @@ async fn cluster(site: &Site) -> (Broker, Client) {
 pub(crate) async fn client(site: &Site, address: SocketAddr, name: &str) -> Client {
     let day = Duration::from_secs(24 * 3_600);
     let dir = issue(site, (Role::Client, name), (Duration::ZERO, day));
-    let builder = Client::builder()
+    let builder = with_long_timeouts(Client::builder())
         .servers(&format!("quorate://{address}"))
         .ca_file(dir.join("ca.pem"))
         .cert_file(dir.join("cert.pem"))

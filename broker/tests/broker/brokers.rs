@@ -173,6 +173,10 @@ impl Brokers {
         connect(runs, &issued.unwrap()).await
     }
 
+    pub(crate) fn administrator(&self) -> &Issued {
+        &self.files.certificates.admin
+    }
+
     /// The files with which a broker starts, and which its gateway would use.
     pub(crate) fn certificate_of(&self, id: u16) -> Issued {
         self.files.certificates.brokers[usize::from(id) - 1].clone()

@@ -5,6 +5,7 @@ use std::path::Path;
 use quorate::{Client, ErrorCode};
 use quorate_broker::Broker;
 use quorate_certs::{ClientFiles, SigningRequest};
+use quorate_tests::with_long_timeouts;
 
 use crate::sdk::connect;
 use crate::world::Site;
@@ -16,7 +17,7 @@ fn site() -> Site {
 }
 
 async fn connect_with(broker: &Broker, dir: &Path) -> Client {
-    let builder = Client::builder()
+    let builder = with_long_timeouts(Client::builder())
         .servers(&format!("quorate://{}", broker.client_address()))
         .ca_file(dir.join("ca.pem"))
         .cert_file(dir.join("cert.pem"))

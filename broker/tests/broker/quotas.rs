@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate::{Client, ClientBuilder, End, ErrorCode, Event, Events, Message, QuotaLimit, Start};
 use quorate_broker::{Broker, Environment, InitMode};
 use quorate_certs::Role;
-use quorate_tests::eventually;
+use quorate_tests::{eventually, with_long_timeouts};
 
 use crate::brokers::Brokers;
 use crate::renewal::issue;
@@ -43,7 +43,7 @@ impl Limited {
 
     fn builder(&self, name: &str) -> ClientBuilder {
         let dir = issue(&self.site, (Role::Client, name), (Duration::ZERO, DAY));
-        Client::builder()
+        with_long_timeouts(Client::builder())
             .servers(&format!("quorate://{}", self.broker.client_address()))
             .ca_file(dir.join("ca.pem"))
             .cert_file(dir.join("cert.pem"))

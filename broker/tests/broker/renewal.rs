@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use quorate::{Client, ClientBuilder, ErrorCode, Event};
 use quorate_broker::{Broker, InitMode};
 use quorate_certs::{Authority, IssueRequest, Role};
-use quorate_tests::{PATIENCE, eventually};
+use quorate_tests::{PATIENCE, eventually, with_long_timeouts};
 
 use crate::brokers::status_when;
 use crate::sdk::connect;
@@ -66,7 +66,7 @@ async fn client_renews_its_certificate_when_it_is_due() {
     let dir = issue(&site, (Role::Client, "till"), (DAY * 9, DAY * 10));
     let before = not_after(&dir.join("cert.pem"));
     let connect = || {
-        Client::builder()
+        with_long_timeouts(Client::builder())
             .servers(&format!("quorate://{}", broker.client_address()))
             .ca_file(dir.join("ca.pem"))
             .cert_file(dir.join("cert.pem"))
@@ -92,7 +92,7 @@ async fn certificate_given_as_text_is_renewed_in_memory() {
     let broker = site.start().await;
     let dir = issue(&site, (Role::Client, "till"), (Duration::ZERO, DAY * 10));
     let text = fs::read_to_string(dir.join("cert.pem")).unwrap();
-    let builder = Client::builder()
+    let builder = with_long_timeouts(Client::builder())
         .servers(&broker.client_address().to_string())
         .ca_file(dir.join("ca.pem"))
         .set("client.cert_pem", &text)
@@ -118,7 +118,7 @@ async fn certificate_of_another_authority_is_not_renewed() {
     broker.reload_certificates();
     let (_, certificate, key) = other.admin_files();
     let client = eventually("the broker has read its files", async || {
-        let builder = Client::builder()
+        let builder = with_long_timeouts(Client::builder())
             .servers(&format!("quorate://{}", broker.client_address()))
             .ca_file(&files.peer_ca_file)
             .cert_file(&certificate)
@@ -198,7 +198,7 @@ async fn authorities_of_another_cluster_are_refused_at_the_start() {
 }
 
 fn client_of(broker: &Broker, dir: &Path) -> ClientBuilder {
-    Client::builder()
+    with_long_timeouts(Client::builder())
         .servers(&broker.client_address().to_string())
         .ca_file(dir.join("ca.pem"))
         .cert_file(dir.join("cert.pem"))

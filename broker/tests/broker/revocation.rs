@@ -9,6 +9,7 @@ use quorate::{Client, ErrorCode};
 use quorate_broker::audit::{AuditEvent, AuditLog};
 use quorate_broker::{Broker, Environment, InitMode};
 use quorate_certs::{Role, SigningRequest};
+use quorate_tests::{client_builder, with_long_timeouts};
 
 use crate::brokers::Brokers;
 use crate::renewal::issue;
@@ -19,7 +20,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 fn builder(broker: &Broker, dir: &Path) -> quorate::ClientBuilder {
-    Client::builder()
+    with_long_timeouts(Client::builder())
         .servers(&format!("quorate://{}", broker.client_address()))
         .ca_file(dir.join("ca.pem"))
         .cert_file(dir.join("cert.pem"))
@@ -194,10 +195,14 @@ async fn broker_without_a_majority_renews_nothing() {
     let last = runs.pop().unwrap();
     let client = brokers.application(std::slice::from_ref(&last)).await;
     client.renew_certificate().await.unwrap();
+    let address = last.client.to_string();
+    let impatient = client_builder(brokers.administrator(), &address);
+    let impatient = impatient.request_timeout(Duration::from_secs(2));
+    let impatient = impatient.await.unwrap();
     // The last broker still believes in its leader.
     runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
-    client.renew_certificate().await.unwrap_err();
-    drop(client);
+    impatient.renew_certificate().await.unwrap_err();
+    drop((client, impatient));
     last.kill();
 }
 

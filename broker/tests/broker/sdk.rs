@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use quorate::{Client, End, ErrorKind, Message, MessageId, Outcome, Start};
 use quorate_broker::InitMode;
+use quorate_tests::with_long_timeouts;
 
 use crate::world::Site;
 
 pub(crate) async fn connect(site: &Site, address: SocketAddr) -> Client {
     let (ca, cert, key) = site.admin_files();
-    let builder = Client::builder()
+    let builder = with_long_timeouts(Client::builder())
         .servers(&format!("quorate://{}", address))
         .ca_file(ca)
         .cert_file(cert)

@@ -12,7 +12,9 @@ use quorate::{Client, End, ErrorCode, Message, Record, Start};
 use quorate_broker::clock::Clock;
 use quorate_broker::{Broker, InitMode};
 use quorate_certs::{Issued, Role};
-use quorate_tests::{FlushGate, PATIENCE, SingleBroker, client_builder, eventually_every};
+use quorate_tests::{
+    FlushGate, PATIENCE, SingleBroker, client_builder, eventually_every, long_timeout_variables,
+};
 use tokio::process::Command;
 
 use crate::site::Ran;
@@ -142,6 +144,7 @@ impl Estate {
         let mut command = Command::new(std::env::var_os("QUORATE_BIN").unwrap_or(built));
         let home = self.path("");
         command.env_clear().env("HOME", &home).current_dir(&home);
+        command.envs(long_timeout_variables());
         command.envs(variables.iter().cloned());
         command.args(line.split_whitespace()).kill_on_drop(true);
         Ran::of(command.stdin(Stdio::null())).await

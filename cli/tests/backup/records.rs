@@ -88,9 +88,7 @@ async fn records_are_equal_after_kills_of_copies_and_leaders() {
         restore.kill().await.unwrap();
     }
     site.run("pub again early").await.says(1, "QRT-0411");
-    // Kills that follow each other can leave a partition without a leader for as long as they last.
-    let patient = format!("{line} --set client.request_timeout_ms=60000");
-    let restore = site.command(&patient).spawn();
+    let restore = site.command(&line).spawn();
     for _ in 0..kills {
         kill_leader(&mut site, "again").await;
     }

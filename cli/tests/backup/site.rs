@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use quorate::{Client, End, Headers, HybridTime, Message, MessageId, Start};
-use quorate_tests::{Brokers, ClusterPlan};
+use quorate_tests::{Brokers, ClusterPlan, long_timeout_variables};
 use serde_json::Value;
 use tokio::io::{AsyncBufRead, Lines};
 use tokio::process::Command;
@@ -62,6 +62,7 @@ impl Site {
         let built = env!("CARGO_BIN_EXE_quorate").into();
         let mut command = Command::new(std::env::var_os("QUORATE_BIN").unwrap_or(built));
         command.env_clear().env("HOME", self.brokers.dir());
+        command.envs(long_timeout_variables());
         for (name, value) in self.brokers.options() {
             command.arg("--set").arg(format!("{name}={value}"));
         }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use quorate::{Client, Storage};
 use quorate_protocol::*;
-use quorate_tests::eventually;
+use quorate_tests::{eventually, with_long_timeouts};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -102,7 +102,7 @@ struct Walk {
 }
 
 async fn connect(servers: &str, identity: &std::path::Path) -> Client {
-    let builder = Client::builder()
+    let builder = with_long_timeouts(Client::builder())
         .servers(servers)
         .ca_file(identity.join("ca.pem"));
     let builder = builder
@@ -663,7 +663,7 @@ async fn revoked_caller_learns_why_and_is_audited() {
     let other = "client/all/native";
     let identity = walk.issue(other);
     admin.revoke(other).ban().await.unwrap();
-    let builder = Client::builder()
+    let builder = with_long_timeouts(Client::builder())
         .servers(&walk.servers)
         .ca_file(identity.join("ca.pem"));
     let connecting = builder

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::slice::Iter;
 
+use quorate_tests::long_timeout_variables;
 use serde_json::Value;
 
 use crate::broker;
@@ -53,6 +54,7 @@ fn run_examples(home: &Home, lines: &[&str]) -> Vec<String> {
     let path = format!("{}:{path}", program.parent().unwrap().display());
     let mut bash = Command::new("bash");
     bash.args(["-c", &format!("exec 2>&1\n{script}")])
+        .envs(long_timeout_variables())
         .env("PATH", path)
         .env("HOME", home.path(""))
         .env("XDG_CONFIG_HOME", home.path("config"));

@@ -431,7 +431,7 @@ fn silent_server_is_a_connection_error() {
     ];
     let ran = home.run(&[&["pub", "orders", "x", "--json"][..], &limit].concat());
     assert_eq!((ran.code, &ran.error()["code"]), (1, &"QRT-0801".into()));
-    let report = home.run(&["doctor", "--json", "--servers", &address]);
+    let report = home.run(&[&["doctor", "--json"][..], &limit].concat());
     assert_eq!(report.code, 1);
     let checks = report.objects()[0]["checks"].clone();
     assert_keys(&checks[0], &["name", "status", "detail", "help"]);

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use quorate_tests::FIXED_SPACE;
+use quorate_tests::{FIXED_SPACE, long_timeout_variables};
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -58,6 +58,7 @@ impl Home {
         }
         command
             .envs([FIXED_SPACE])
+            .envs(long_timeout_variables())
             .env("HOME", self.dir.path())
             .env("XDG_CONFIG_HOME", self.path("config"))
             .env("TMPDIR", self.path("tmp"))

@@ -26,7 +26,8 @@ const STATUS: [&str; 13] = [
 fn offline(home: &Home, line: &str, input: &str) -> CommandOutput {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let line = format!(
-        "{line} --servers {} --set client.connect_timeout_ms=100",
+        "{line} --servers {} --set client.connect_timeout_ms=100 \
+         --set client.request_timeout_ms=5000",
         silent.local_addr().unwrap()
     );
     home.run_with_input(&line.split(' ').collect::<Vec<_>>(), input)

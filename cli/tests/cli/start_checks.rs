@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
+use quorate_tests::long_timeout_variables;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType, date_time_ymd,
@@ -409,7 +410,12 @@ fn assert_same_verdicts(inputs: &[Input]) {
         let before = files(&home);
         let check = home.run(&[&SERVE[..], &["--check"], &set].concat());
         assert_eq!(files(&home), before, "row {row}");
-        let doctor = home.run(&[&["doctor", "--config", "quorate.toml"][..], &set].concat());
+        let mut doctor = home.command(&["doctor", "--config", "quorate.toml"]);
+        // With any setting of a client, `doctor` expects a cluster to connect to.
+        for (name, _) in long_timeout_variables() {
+            doctor.env_remove(name);
+        }
+        let doctor = CommandOutput::of(doctor.args(&set));
         // The checks of a client follow, which have no context.
         let (doctor, _) = doctor.stdout.split_once("  settings  ").unwrap();
         let (doctor, _) = doctor.rsplit_once('\n').unwrap();

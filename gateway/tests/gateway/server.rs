@@ -12,7 +12,7 @@ use quorate_gateway::{
     AccessChange, Caller, CountersFuture, Gateway, Health, Host, Limits, Operation, OverQuota,
     QuotaConnection, QuotaTurns,
 };
-use quorate_tests::{ClusterFiles, PATIENCE, SingleBroker};
+use quorate_tests::{ClusterFiles, PATIENCE, SingleBroker, with_long_timeouts};
 
 /// A token of `client/till`, and its SHA-256.
 pub(crate) const TOKEN: &str = "correct-horse";
@@ -39,7 +39,7 @@ impl TestServer {
         let single = SingleBroker::of_cluster("test").with_setting("node.name", "one");
         let (config, dir) = (single.config(), &single.files.dir);
         let broker = single.start().await;
-        let client = Client::builder()
+        let client = with_long_timeouts(Client::builder())
             .servers(&broker.client_address().to_string())
             .ca_file(&config.tls.peer_ca_file)
             .cert_file(&config.tls.cert_file)

@@ -5,10 +5,16 @@
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use quorate::{BrokerId, Client, ErrorKind, Event, Start, State};
+use quorate::{BrokerId, Client, ClientBuilder, ErrorKind, Event, Start, State};
 use quorate_tests::Nat;
 
 use crate::fake::FakeCluster;
+
+/// A client with the default timeouts, within which it must recover.
+fn with_defaults(fakes: &FakeCluster) -> ClientBuilder {
+    let admin = &fakes.files().certificates().admin;
+    quorate_test::parts::client_builder(admin, &fakes.address(1).to_string())
+}
 
 /// Lets time pass, in which the client does what it does by itself.
 async fn pass(time: Duration) {
@@ -30,7 +36,7 @@ fn silent() -> (UdpSocket, SocketAddr) {
 #[quorate_tests::test(start_paused = true)]
 async fn quiet_healthy_connection_stays_open() {
     let fakes = FakeCluster::start_here(1);
-    let client = fakes.client().await;
+    let client = with_defaults(&fakes).await.unwrap();
     let subscribe = client.subscribe("orders").from(Start::Earliest);
     let mut subscription = subscribe.await.unwrap();
     // Each message comes at another time between two checks, also just before one: then the check
@@ -51,7 +57,7 @@ async fn refusing_server_does_not_stop_a_client() {
     let servers = format!("{},{}", fakes.address(1), fakes.address(2));
     // The client begins with a random one of its servers.
     for _ in 0..8 {
-        let client = fakes.builder().servers(&servers).await.unwrap();
+        let client = with_defaults(&fakes).servers(&servers).await.unwrap();
         assert_eq!(client.state(), State::Connected);
         client.close(Duration::ZERO).await.unwrap();
     }
@@ -63,7 +69,7 @@ async fn broker_that_refused_is_used_again() {
     fakes.refuse(1, true);
     let servers = format!("{},{}", fakes.address(1), fakes.address(2));
     // The last refusal, at 12 s, counts for 10 s, and the wait before a retry takes up to 10 s.
-    let builder = fakes.builder().set("producer.delivery_timeout_ms", "35s");
+    let builder = with_defaults(&fakes).set("producer.delivery_timeout_ms", "35s");
     let client = builder.servers(&servers).await.unwrap();
     let subscribe = client.subscribe("orders").from(Start::Earliest);
     fakes.lead(2);
@@ -85,7 +91,7 @@ async fn broker_that_refused_is_used_again() {
 #[quorate_tests::test(start_paused = true)]
 async fn subscription_survives_a_refusal_by_all_brokers() {
     let fakes = FakeCluster::start_here(1);
-    let client = fakes.client().await;
+    let client = with_defaults(&fakes).await.unwrap();
     let subscribe = client.subscribe("orders").from(Start::Earliest);
     let mut subscription = subscribe.await.unwrap();
     fakes.refuse(1, true);
@@ -104,7 +110,7 @@ async fn subscription_survives_a_refusal_by_all_brokers() {
 #[quorate_tests::test(start_paused = true)]
 async fn request_after_a_long_outage_is_answered_in_time() {
     let fakes = FakeCluster::start_here(1);
-    let client = fakes.client().await;
+    let client = with_defaults(&fakes).await.unwrap();
     for _ in 0..8 {
         fakes.stop(1, true);
         pass(Duration::from_secs(300)).await;
@@ -117,7 +123,7 @@ async fn request_after_a_long_outage_is_answered_in_time() {
 #[quorate_tests::test(start_paused = true)]
 async fn subscription_ends_when_all_brokers_keep_refusing() {
     let fakes = FakeCluster::start_here(2);
-    let client = fakes.client().await;
+    let client = with_defaults(&fakes).await.unwrap();
     let mut subscription = client.subscribe("orders").await.unwrap();
     fakes.refuse(1, true);
     fakes.refuse(2, true);
@@ -137,8 +143,7 @@ async fn error_names_the_broker_that_cannot_be_reached() {
     fakes.advertise(2, address);
     fakes.lead(2);
     for connect_timeout in [1, 60] {
-        let builder = fakes
-            .builder()
+        let builder = with_defaults(&fakes)
             .connect_timeout(Duration::from_secs(connect_timeout))
             .set("producer.delivery_timeout_ms", "7s");
         let client = builder.await.unwrap();
@@ -163,7 +168,7 @@ async fn client_leaves_a_dead_flow_through_a_new_port() {
     let fakes = FakeCluster::start_here(1);
     let nat = Nat::start(fakes.address(1)).await;
     fakes.advertise(1, nat.address());
-    let client = fakes.client().await;
+    let client = with_defaults(&fakes).await.unwrap();
     for text in ["first port", "second port", "third port"] {
         publish(&client, text).await;
         nat.kill_flows();
@@ -176,7 +181,7 @@ async fn wrong_broker_is_named_and_its_connection_closed() {
     let right = fakes.address(2);
     fakes.advertise(2, fakes.address(1));
     fakes.lead(2);
-    let builder = fakes.builder().set("producer.delivery_timeout_ms", "7s");
+    let builder = with_defaults(&fakes).set("producer.delivery_timeout_ms", "7s");
     let client = builder.await.unwrap();
     let published = client.publish("orders", "a").await.map(drop);
     let subscribed = client.subscribe("orders").await.map(drop);
@@ -205,7 +210,9 @@ async fn identity_is_read_again_while_it_is_replaced() {
         fakes.files().issue("new", Duration::ZERO),
     );
     let key = old.key_file.unwrap();
-    let builder = fakes.builder().cert_file(&new.cert_file).key_file(&key);
+    let builder = with_defaults(&fakes)
+        .cert_file(&new.cert_file)
+        .key_file(&key);
     let error = builder.clone().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::IdentityFiles);
     assert!(error.to_string().contains("does not belong"), "{error}");

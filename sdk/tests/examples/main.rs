@@ -13,6 +13,7 @@ use std::process::{Child, Command, Stdio};
 
 use quorate::{Client, Message};
 use quorate_test::Cluster;
+use quorate_tests::long_timeout_variables;
 
 /// A running example. It is killed when this is dropped.
 struct Example {
@@ -25,6 +26,7 @@ impl Example {
         let mut process = Command::new(program(name))
             .args(arguments)
             .envs(cluster.options().into_iter().map(variable))
+            .envs(long_timeout_variables())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();

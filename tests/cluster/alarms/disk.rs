@@ -154,9 +154,10 @@ pub(super) async fn only_disk_hangs(walk: &Walk) {
     let (lab, client) = cluster(&[1], &[]).await;
     let admin = &client.admin();
     topic::publish(&client, 0, 0..3, 0).await;
+    let impatient = lab.impatient_client().await;
     let hang = disk(&lab, 1).hang(Hanging::All);
     let stalled = walk.raised(admin, "disk_stalled", "broker 1").await;
-    let error = read_all(&client, "orders", 0).await.unwrap_err();
+    let error = read_all(&impatient, "orders", 0).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::DataUnavailable, "{error}");
     drop(hang);
     stalled.ended(admin).await;
@@ -308,8 +309,9 @@ async fn only_replica_reports_a_bad_sector_but_no_lack_of_files() {
     let admin = &client.admin();
     fill(&client).await;
     let file = segment(&lab, 1, 7).await;
+    let impatient = lab.impatient_client().await;
     let is_damaged = async || {
-        let error = read_all(&client, "orders", 0).await.unwrap_err();
+        let error = read_all(&impatient, "orders", 0).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::DataUnavailable, "{error}");
         find(&admin.cluster_status().await.unwrap(), "replica_damaged").is_some()
     };
@@ -350,8 +352,9 @@ async fn two_damaged_replicas_fill_the_third_without_flapping() {
     view_when(admin, "broker 2 leads", |view| view.leader() == Some(2)).await;
     assert_no_election(admin).await;
 
+    let impatient = lab.impatient_client().await;
     flip(&segment(&lab, 2, 7).await, SECTOR_AT);
-    let error = read_all(&client, "orders", 0).await.unwrap_err();
+    let error = read_all(&impatient, "orders", 0).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::DataUnavailable, "{error}");
     lab.start(&[3]).await;
     assert_subscriber_gets(&client, RECORDS).await;

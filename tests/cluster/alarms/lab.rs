@@ -120,9 +120,19 @@ impl Lab {
 
     /// An administrator at broker 1.
     pub(super) async fn client(&self) -> Client {
-        let address = self.hosts[0].sockets.client.to_string();
-        let builder = client_builder(&self.files.certificates.admin, &address);
+        self.builder().await.unwrap()
+    }
+
+    /// An administrator for a read that is refused until it times out. Brokers need some of that
+    /// time to hand over the partition and to raise their alarms.
+    pub(super) async fn impatient_client(&self) -> Client {
+        let builder = self.builder().set("client.request_timeout_ms", "5000");
         builder.await.unwrap()
+    }
+
+    fn builder(&self) -> quorate::ClientBuilder {
+        let address = self.hosts[0].sockets.client.to_string();
+        client_builder(&self.files.certificates.admin, &address)
     }
 }
 

@@ -17,7 +17,7 @@ use quorate::{
     Client, ClientBuilder, End, ErrorKind, Message, OpenSpool, Record, Spool, SpoolStatus, Start,
 };
 use quorate_broker::Broker;
-use quorate_tests::PATIENCE;
+use quorate_tests::{PATIENCE, with_long_timeouts};
 
 use crate::sdk::connect;
 use crate::world::Site;
@@ -62,7 +62,7 @@ impl Station {
 
     /// A client with the certificate in a directory.
     fn client_of(&self, identity: &Path) -> ClientBuilder {
-        Client::builder()
+        with_long_timeouts(Client::builder())
             .servers(&self.broker.client_address().to_string())
             .ca_file(identity.join("ca.pem"))
             .cert_file(identity.join("cert.pem"))

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use quorate::{Client, ClientBuilder};
-use quorate_tests::eventually;
+use quorate_tests::{eventually, with_long_timeouts};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -61,7 +61,7 @@ impl TunnelCluster {
     /// The administrator's client, with a tunnel and no servers.
     pub(super) fn client(&self, tunnel: SocketAddr) -> ClientBuilder {
         let admin = self.admin();
-        Client::builder()
+        with_long_timeouts(Client::builder())
             .set("client.tunnel", &tunnel.to_string())
             .ca_file(admin.join("ca.pem"))
             .cert_file(admin.join("cert.pem"))

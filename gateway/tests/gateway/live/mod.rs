@@ -12,6 +12,7 @@ pub(crate) mod socket;
 mod subscribe;
 
 use quorate::{Client, ClientBuilder};
+use quorate_tests::with_long_timeouts;
 
 use crate::server::TestServer;
 
@@ -22,7 +23,7 @@ pub(crate) async fn client(server: &TestServer) -> Client {
 
 fn client_builder(server: &TestServer) -> ClientBuilder {
     let admin = &server.files.certificates.admin;
-    Client::builder()
+    with_long_timeouts(Client::builder())
         .servers(&server.broker.client_address().to_string())
         .ca_file(&admin.ca_file)
         .cert_file(&admin.cert_file)
