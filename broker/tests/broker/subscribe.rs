@@ -1,6 +1,5 @@
 //! SUBSCRIBE streams: start positions, credit, slow subscribers, gaps and the end.
 
-use quorate_broker::Environment;
 use quorate_protocol::{
     Credit, CreditGrant, DeleteTopic, DescribeTopic, End, ErrorCode, Gap, GapReason, Kind, Offset,
     Op, Progress, SlowPolicy, Start, StreamType, SubscribeParams, Text, TopicDeleted,
@@ -108,7 +107,7 @@ async fn records_are_sent_only_within_credit() {
 }
 
 #[quorate_tests::test]
-async fn subscriber_without_credit_does_not_slow_others() {
+async fn subscriber_without_credit_does_not_block_others() {
     let site = Site::new();
     let (_broker, mut client) = broker_and_client(&site).await;
     let topic = client.create_topic("orders").await;
@@ -123,11 +122,9 @@ async fn subscriber_without_credit_does_not_slow_others() {
         producer.publish(&[&value]).await;
     }
     assert_eq!(live.take(40).await.len(), 40);
-    let clock = Environment::machine().clock;
-    let began = clock.monotonic();
-    producer.publish(&["quick"]).await;
-    let took = clock.monotonic().saturating_sub(began);
-    assert!(took.as_millis() < 500, "{took:?}");
+    // The others never get credit, so a broker that waits for them hangs here.
+    producer.publish(&["last"]).await;
+    assert_eq!(live.take(1).await, [(40, "last".to_owned())]);
 }
 
 #[quorate_tests::test]

@@ -205,13 +205,14 @@ async fn copy_equals_its_source_and_knows_its_message_ids() {
         (3_017..6_000).collect::<Vec<_>>()
     );
     assert_eq!(target.promote("orders").await, 6_000);
+    let recently = quorate_tests::now() - Duration::from_secs(60);
     // The first producers of both clusters have the same id.
     let fresh = target.client.publish("orders", "new").await.unwrap();
     assert_eq!(
         (fresh.offset, fresh.duplicate),
         (Some(Offset::new(6_000)), false)
     );
-    assert!(fresh.timestamp.unwrap().elapsed().unwrap_or_default() < Duration::from_secs(60));
+    assert!(fresh.timestamp.unwrap() > recently);
     target.restart().await;
     for number in [17, 3_017, 5_999] {
         let again = target

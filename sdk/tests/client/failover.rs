@@ -6,11 +6,14 @@ use std::time::Duration;
 use quorate::{
     BrokerId, Client, Delivery, ErrorCode, Event, Outcome, Producer, Start, Subscription,
 };
+use quorate_tests::PATIENCE;
 
 use crate::fake::{FakeCluster, LeaderBehavior, timed};
 
-/// Shorter than any timeout of a connection.
-const SOON: Duration = Duration::from_millis(2500);
+/// A client that no timeout helps to leave a broker that hangs.
+async fn patient_client(fakes: &FakeCluster) -> Client {
+    fakes.builder().request_timeout(PATIENCE).await.unwrap()
+}
 
 async fn producer(client: &Client) -> Producer {
     let producer = client.producer("orders").batch_bytes_max(4096);
@@ -159,38 +162,30 @@ async fn forgotten_producer_does_not_take_its_name_back() {
 
 #[quorate_tests::test]
 async fn producer_learns_of_a_new_leader_from_another_broker() {
-    let mut fakes = FakeCluster::start(3).await;
-    let client = fakes.client().await;
+    let fakes = FakeCluster::start(3).await;
+    let client = patient_client(&fakes).await;
     let producer = producer(&client).await;
     receipts(send(&producer, 0..10).await, 0).await;
     two_brokers_connected(&fakes, &client).await;
-    fakes.kill(1);
+    fakes.hang(1);
     let deliveries = send(&producer, 10..500).await;
     fakes.lead(3);
-    let ((), took) = timed(async {
-        receipts(deliveries, 10).await;
-    })
-    .await;
-    assert!(took < SOON, "{took:?}");
+    receipts(deliveries, 10).await;
     assert_eq!(fakes.end(), 500);
 }
 
 #[quorate_tests::test]
 async fn producer_asks_another_broker_when_the_leader_is_late() {
-    let mut fakes = FakeCluster::start(3).await;
+    let fakes = FakeCluster::start(3).await;
     fakes.set_updates(false);
-    let client = fakes.client().await;
+    let client = patient_client(&fakes).await;
     let producer = producer(&client).await;
     receipts(send(&producer, 0..10).await, 0).await;
     two_brokers_connected(&fakes, &client).await;
-    fakes.kill(1);
+    fakes.hang(1);
     fakes.lead(2);
     let deliveries = send(&producer, 10..500).await;
-    let ((), took) = timed(async {
-        receipts(deliveries, 10).await;
-    })
-    .await;
-    assert!(took < SOON, "{took:?}");
+    receipts(deliveries, 10).await;
     assert_eq!(fakes.end(), 500);
 }
 
@@ -207,13 +202,16 @@ async fn circular_redirects_slow_down_and_recover() {
     // Five redirects are followed without a wait. After that each attempt waits longer.
     let (_, took) = timed(fakes.until(|fakes| fakes.asked().len() >= 11)).await;
     assert!(took > Duration::from_millis(20), "{took:?}");
+    // Counted first, because no attempt may follow the one that gets this answer.
+    let asked = fakes.asked().len();
+    fakes.set_retry_after(PATIENCE);
+    fakes.until(|fakes| fakes.asked().len() > asked).await;
     for from in [1, 2, 3] {
         fakes.redirect(from, None);
     }
     fakes.lead(2);
     // A leader of a new term is tried at once.
-    let (duplicates, took) = timed(receipts(deliveries, 0)).await;
-    assert!(took < SOON, "{took:?}");
+    let duplicates = receipts(deliveries, 0).await;
     assert_eq!((duplicates, fakes.end()), (0, 10));
 }
 
@@ -267,16 +265,14 @@ async fn client_moves_to_the_broker_that_a_leaving_one_names() {
 
 #[quorate_tests::test]
 async fn page_is_read_from_the_new_leader() {
-    let mut fakes = FakeCluster::start(3).await;
-    let client = fakes.client().await;
+    let fakes = FakeCluster::start(3).await;
+    let client = patient_client(&fakes).await;
     let producer = producer(&client).await;
     receipts(send(&producer, 0..100).await, 0).await;
     two_brokers_connected(&fakes, &client).await;
-    fakes.kill(1);
+    fakes.hang(1);
     fakes.lead(2);
-    let (page, took) = timed(client.read("orders").into_future()).await;
-    let page = page.unwrap();
-    assert!(took < SOON, "{took:?}");
+    let page = client.read("orders").await.unwrap();
     assert_eq!(page.records.len(), 100);
     assert!(
         page.records
@@ -286,13 +282,13 @@ async fn page_is_read_from_the_new_leader() {
 }
 
 #[quorate_tests::test]
-async fn request_goes_to_another_broker_when_one_is_gone() {
-    let mut fakes = FakeCluster::start(3).await;
-    let client = fakes.client().await;
+async fn request_goes_to_another_broker_when_one_hangs() {
+    let fakes = FakeCluster::start(3).await;
+    let client = patient_client(&fakes).await;
     let producer = producer(&client).await;
     receipts(send(&producer, 0..1).await, 0).await;
     two_brokers_connected(&fakes, &client).await;
-    fakes.kill(1);
+    fakes.hang(1);
     let topics = client.admin().topics().await.unwrap();
     assert!(topics.is_empty());
     assert_ne!(fakes.asked().last(), Some(&1));

@@ -69,6 +69,10 @@ struct State {
     refusing: BTreeSet<u16>,
     /// The brokers that are stopping: they accept no connection.
     stopping: BTreeSet<u16>,
+    /// The brokers that keep their connections alive and do nothing else.
+    hanging: BTreeSet<u16>,
+    /// The wait that a broker asks for when it does not lead.
+    retry_after_ms: u32,
     log: Vec<Stored>,
     producers: u64,
     /// The log has forgotten the producers up to this id.
@@ -337,6 +341,18 @@ impl FakeCluster {
             .change(|state| state.leaving.insert(broker, prefer));
     }
 
+    /// Makes a broker ignore requests, new streams and batches. It still answers pings, so its
+    /// connections never time out.
+    pub(crate) fn hang(&self, broker: u16) {
+        self.shared.change(|state| state.hanging.insert(broker));
+    }
+
+    /// Makes brokers that refuse a stream ask for this wait before the next attempt.
+    pub(crate) fn set_retry_after(&self, wait: Duration) {
+        let millis = u32::try_from(wait.as_millis()).unwrap();
+        self.shared.change(|state| state.retry_after_ms = millis);
+    }
+
     /// Stops a broker without closing its connections.
     pub(crate) fn kill(&mut self, broker: u16) {
         let (kill, thread) = self.threads.remove(&broker).unwrap();
@@ -514,6 +530,9 @@ impl FakeStream {
                 }
                 changed = version.changed() => {
                     changed.ok()?;
+                    if self.hangs() {
+                        continue;
+                    }
                     let (update, leaving) = {
                         let state = self.shared.state.lock();
                         let update = TopologyUpdate {
@@ -541,7 +560,11 @@ impl FakeStream {
     }
 
     fn ignores(&self, op: Op) -> bool {
-        self.shared.state.lock().unanswered.contains(&op)
+        self.hangs() || self.shared.state.lock().unanswered.contains(&op)
+    }
+
+    fn hangs(&self) -> bool {
+        self.shared.state.lock().hanging.contains(&self.id)
     }
 
     fn hello_ack(&self) -> HelloAck {
@@ -623,18 +646,26 @@ impl FakeStream {
         if open.stream == StreamType::ADMIN {
             return self.administer().await;
         }
-        let (leads, hint, end) = self.shared.change(|state| {
+        if self.hangs() {
+            return std::future::pending().await;
+        }
+        let (leads, hint, end, retry_after_ms) = self.shared.change(|state| {
             state.asked.push(self.id);
             let redirect = state.redirects.get(&self.id).copied();
             let leads = redirect.is_none() && state.leader == Some(self.id);
-            (leads, redirect.or(state.leader), state.end())
+            (
+                leads,
+                redirect.or(state.leader),
+                state.end(),
+                state.retry_after_ms,
+            )
         });
         if !leads {
             let reject = StreamReject {
                 code: ErrorCode::NOT_LEADER,
                 detail: Text::default(),
                 leader: hint.map(BrokerId::new),
-                retry_after_ms: 0,
+                retry_after_ms,
                 range: None,
             };
             self.send_message(&reject).await?;
@@ -708,6 +739,10 @@ impl FakeStream {
         loop {
             let (header, body) = next_frame(&mut self.receive).await?;
             assert_eq!(header.kind, Kind::PUBLISH);
+            if self.hangs() {
+                return std::future::pending().await;
+            }
+
             let batch = BytesMut::from(&body[PUBLISH_HEADER_LEN..]);
             let draft = DraftBatch::parse(batch).unwrap();
             let base = draft.base_sequence().get();

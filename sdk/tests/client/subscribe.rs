@@ -134,7 +134,6 @@ async fn caught_up_is_ready_when_every_record_was_read() {
                 taken += 1;
             }
             () = &mut caught_up => break,
-            () = tokio::time::sleep(Duration::from_secs(20)) => panic!("never caught up"),
         }
     }
     assert_eq!(taken, 100);
