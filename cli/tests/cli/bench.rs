@@ -297,7 +297,7 @@ fn datagrams_grow_on_a_loopback_with_a_small_mtu() {
     };
     let probe = isolated("true").output();
     if !probe.is_ok_and(|probe| probe.status.success()) {
-        let why = "this machine does not allow a network namespace";
+        let why = "needs unshare, ip and a user namespace";
         return could_not_run("datagrams_grow_on_a_loopback_with_a_small_mtu", why);
     }
     let bench = "exec \"$0\" bench pub --nodes 1 --skeleton --repeat 1 --in-flight 1 --warmup 1s \

@@ -1,7 +1,6 @@
 //! The dashboard in a real browser, with a cluster that loses a broker.
 
-use std::io::Write;
-
+use quorate_tests::could_not_run;
 use rustix::process::Signal;
 
 use crate::browser::Browser;
@@ -11,12 +10,7 @@ use crate::process::{Home, JsonProcess, kill};
 fn window(test: &str, home: &Home) -> Option<Browser> {
     let browser = Browser::start(home);
     if browser.is_none() {
-        // `writeln!` to standard error, because the test runner hides the output of passing tests.
-        let note = writeln!(
-            std::io::stderr(),
-            "NOT RUN: {test}: there is no chromedriver"
-        );
-        note.expect("standard error takes a line");
+        could_not_run(test, "there is no chromedriver");
     }
     browser
 }

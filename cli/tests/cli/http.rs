@@ -2,13 +2,13 @@
 //! commands.
 
 use std::fmt::Write as _;
-use std::io::{BufRead, BufReader, Write as _};
+use std::io::{BufRead, BufReader};
 use std::iter::Peekable;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::slice::Iter;
 
-use quorate_tests::long_timeout_variables;
+use quorate_tests::{could_not_run, long_timeout_variables};
 use serde_json::Value;
 
 use crate::broker;
@@ -93,11 +93,7 @@ fn has(tools: &[&str]) -> bool {
     let Some(tool) = tools.iter().find(lacks) else {
         return true;
     };
-    let told = writeln!(
-        std::io::stderr(),
-        "NOT RUN: what HTTP callers get: there is no {tool}"
-    );
-    told.unwrap();
+    could_not_run("what HTTP callers get", &format!("there is no {tool}"));
     false
 }
 
@@ -296,7 +292,7 @@ fn compatibility_variables_configure_the_gateway() {
 
 #[quorate_tests::test]
 fn http_page_is_fresh() {
-    if !has(&["curl", "websocat"]) {
+    if !has(&["bash", "curl", "websocat"]) {
         return;
     }
     let texts = PAGES.map(|page| std::fs::read_to_string(document(page)).unwrap());

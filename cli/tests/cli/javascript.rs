@@ -1,7 +1,9 @@
 //! Runs the example of docs/reference/javascript.md with Node against a real gateway.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::process::Stdio;
+
+use quorate_tests::could_not_run;
 
 use crate::process::{Home, JsonProcess};
 
@@ -23,9 +25,8 @@ fn node_options(home: &Home) -> Option<&'static [&'static str]> {
 fn example_publishes_follows_and_handles_its_jobs() {
     let home = Home::new();
     let Some(options) = node_options(&home) else {
-        let note = "NOT RUN: the example in JavaScript: there is no node of version 20.10 or newer";
-        writeln!(std::io::stderr(), "{note}").unwrap();
-        return;
+        let why = "there is no node of version 20.10 or newer";
+        return could_not_run("the example in JavaScript", why);
     };
     let dev = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
     let mut dev = JsonProcess::start(&mut home.command(&dev));

@@ -52,7 +52,7 @@ fn develop(test: &str, brokers: u8, script: &str) -> Option<CommandOutput> {
     let (tool, options) = isolated.split_first().unwrap();
     let probe = home.program(tool).args(options).arg(begin).output();
     if !probe.is_ok_and(|probe| probe.status.success()) {
-        could_not_run(test, "this machine does not allow a network namespace");
+        could_not_run(test, "needs unshare, ip and a user namespace");
         return None;
     }
     let quorate = Path::new(env!("CARGO_BIN_EXE_quorate"));
@@ -108,6 +108,10 @@ fn tutorial_commands_print_what_the_page_shows() {
     let page = read(&workspace().join("docs/start.md"));
     let steps = steps::parse(&page);
     let name = "readme::tutorial_commands_print_what_the_page_shows";
+    // The script finds the process of the leader with it.
+    if Home::new().program("pgrep").arg("-V").output().is_err() {
+        return could_not_run(name, "there is no pgrep");
+    }
     let Some(ran) = develop(name, 3, &steps::script(&steps)) else {
         return;
     };
