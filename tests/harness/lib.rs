@@ -12,6 +12,10 @@
 //! deadline. Clients and commands get 120 s for a request and for a delivery. If a step must time
 //! out, only that step uses a client with a short timeout.
 //!
+//! **Intervals.** A broker in the process of the test can get the clock `ShortIntervals`, so that
+//! the test does not wait for retention or a changed file. Processes and the simulator keep the
+//! real intervals.
+//!
 //! **Disk.** Brokers in tests report 400 of 1,000 GiB as free, so the machine's disk raises no
 //! alarm and does not turn off the journal. The harness sets the environment variable
 //! `QRT_FIXED_SPACE` for processes (only builds with debug assertions read it), and uses
@@ -59,6 +63,7 @@ mod process;
 mod reading;
 mod replicas;
 mod secrets;
+mod short_intervals;
 mod single;
 mod sync_fault;
 mod waiting;
@@ -79,6 +84,7 @@ pub use process::{FIXED_SPACE, FailedStart, program};
 pub use reading::{kept_offsets, read_all, read_topic};
 pub use replicas::{Comparison, compare_replicas, compare_volumes};
 pub use secrets::revealed;
+pub use short_intervals::ShortIntervals;
 pub use single::SingleBroker;
 pub use sync_fault::SyncFault;
 pub use waiting::{PATIENCE, eventually, eventually_blocking, eventually_every};

@@ -11,6 +11,7 @@ use quorate_test::parts::{BrokerSettings, ClusterFiles};
 
 use crate::clients::client_builder;
 use crate::ports::ReservedPorts;
+use crate::short_intervals::ShortIntervals;
 
 /// The files and settings of a broker. They outlive each run of it; clones share the files.
 #[derive(Clone, Debug)]
@@ -63,11 +64,12 @@ impl SingleBroker {
         self.files.config(1, &[], &self.settings).unwrap()
     }
 
-    /// The environment of the machine, with a disk whose free space is fixed.
+    /// The environment of the machine, with a disk whose free space is fixed, and short intervals.
     #[must_use]
     pub fn environment(&self) -> Environment {
         Environment {
             storage: Arc::clone(&self.disk) as _,
+            clock: Arc::new(ShortIntervals::default()),
             ..Environment::machine()
         }
     }

@@ -73,7 +73,8 @@ impl CertificateFiles {
     ) {
         let mut in_use = self.in_use;
         let mut changed = ChangedFiles::new(in_use.clone());
-        let mut pause = FileChange::None.next_look();
+        let interval = clock.interval(FileChange::None.next_look());
+        let mut pause = interval;
         let mut crl = CrlWatch::new(self.crl, Arc::clone(&own_state), clock);
         // A program that embeds the broker may have started it with files that `quorate serve`
         // refuses.
@@ -116,7 +117,7 @@ impl CertificateFiles {
             let of_lists = crl.poll(&in_use).await;
             let revoked = self.tls.is_revoked().then(|| REVOKED.to_owned());
             own_state.set_alarm(AlarmKind::CertificateRevoked, revoked);
-            pause = change.next_look().min(of_lists.next_look());
+            pause = change.next_look().min(of_lists.next_look()).min(interval);
             if let Some(refused) = report(change) {
                 local_status.send_modify(|status| status.certificate_files_refused = refused);
             }

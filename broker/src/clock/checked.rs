@@ -77,6 +77,10 @@ impl Clock for CheckedClock {
     fn is_settled(&self) -> bool {
         self.settled.load(Ordering::Relaxed)
     }
+
+    fn interval(&self, usual: Duration) -> Duration {
+        self.machine.interval(usual)
+    }
 }
 
 /// Waits until the clock may timestamp records.

@@ -72,6 +72,13 @@ pub trait Clock: Debug + Send + Sync {
     fn is_settled(&self) -> bool {
         true
     }
+
+    /// The time between two rounds of periodic work, such as retention. It is `usual`, except in
+    /// tests that wait for such work. Timeouts and failure detection must not use it.
+    #[doc(hidden)]
+    fn interval(&self, usual: Duration) -> Duration {
+        usual
+    }
 }
 
 #[cfg(test)]

@@ -512,7 +512,7 @@ impl Startup {
             data_dir: self.data.root().to_owned(),
             segment_bytes: self.config.storage.segment_bytes,
             batch_bytes_max: self.config.limits.batch_bytes_max,
-            retention_interval: RETENTION_INTERVAL,
+            retention_interval: self.clock.interval(RETENTION_INTERVAL),
             memory_records_max: self.config.limits.memory_topic_records_max,
         };
         let environment = partition::Environment {

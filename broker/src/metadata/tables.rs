@@ -178,7 +178,7 @@ impl Metadata {
                 alarms.extend(text.map(|text| kind.of_broker(shared.config.id, &text)));
             }
             own_state.set_unreported_alarms(alarms);
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(shared.clock.interval(INTERVAL)).await;
         }
     }
 

@@ -13,7 +13,8 @@ use quorate_broker::{Environment, InitMode, Monitor};
 use quorate_certs::{Issued, Role};
 use quorate_protocol::{ClusterStatus, ClusterStatusRequest, Op};
 use quorate_tests::{
-    BrokerSettings, BrokerSockets, ClusterFiles, broker_name, client_builder, eventually,
+    BrokerSettings, BrokerSockets, ClusterFiles, ShortIntervals, broker_name, client_builder,
+    eventually,
 };
 use tempfile::TempDir;
 
@@ -130,8 +131,9 @@ impl Brokers {
 
     /// Starts a broker with these `[[peers]]`, without waiting until it is ready.
     pub(crate) fn begin(&self, id: u16, mode: InitMode, seeds: &[u16]) -> BrokerRun {
+        let usual_clock: Arc<dyn Clock> = Arc::new(ShortIntervals::default());
         let environment = |machine: Environment| Environment {
-            clock: self.clocks.get(&id).unwrap_or(&machine.clock).clone(),
+            clock: self.clocks.get(&id).unwrap_or(&usual_clock).clone(),
             newest_level: *self.levels.get(&id).unwrap_or(&machine.newest_level),
             ..self.sockets(id).install(machine)
         };

@@ -152,13 +152,14 @@ impl LagMeter {
 impl ConsumerGroups {
     /// Measures the lag of all groups periodically. Never returns.
     pub(in crate::consumer_groups) async fn measure_lag(self) {
+        let interval = self.shared.parts.clock.interval(INTERVAL);
         let mut meter = LagMeter {
             groups: self,
             oldest: BTreeMap::new(),
             first: 0,
         };
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(interval).await;
             meter.measure().await;
         }
     }

@@ -38,7 +38,7 @@ pub(super) async fn run(
     let registry = metadata.registry();
     let mut alarms = BlockageAlarms::default();
     loop {
-        tokio::time::sleep(registry.space().pause(INTERVAL)).await;
+        tokio::time::sleep(registry.space().pause(clock.interval(INTERVAL))).await;
         let topology = metadata.topology();
         member_history
             .lock()

@@ -38,7 +38,7 @@ impl ConsumerGroups {
     pub(in crate::consumer_groups) async fn store_uses(self) {
         let parts = &self.shared.parts;
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(parts.clock.interval(INTERVAL)).await;
             let (topology, now_us) = (parts.metadata.topology(), parts.clock.now_micros());
             let mut uses = {
                 let mut seen = self.shared.last_uses.lock();

@@ -321,9 +321,9 @@ impl ConsumerGroups {
 
     /// Removes positions of groups that were deleted, and frees what else is no longer needed.
     pub(in crate::consumer_groups) async fn sweep(self) {
+        let parts = &self.shared.parts;
         loop {
-            tokio::time::sleep(SWEEP_INTERVAL).await;
-            let parts = &self.shared.parts;
+            tokio::time::sleep(parts.clock.interval(SWEEP_INTERVAL)).await;
             let topology = parts.metadata.topology();
             let dispatchers = parts.metadata.dispatcher_watchers();
             self.update_used_topics()
