@@ -1,9 +1,7 @@
 //! A second process with a broker's identity, topics deleted while in use, and followers that
 //! retention has overtaken.
 
-use quorate_tests::{ClusterPlan, eventually};
-
-use crate::topic;
+use quorate_tests::{ClusterPlan, eventually, topic};
 
 #[quorate_tests::test]
 async fn second_process_of_a_member_is_rejected_with_another_disk() {

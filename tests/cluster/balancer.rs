@@ -4,9 +4,7 @@
 use std::time::Duration;
 
 use quorate::{BalanceReport, BrokerId, Client, MoveReason, PartitionId};
-use quorate_tests::{Brokers, ClusterPlan, eventually};
-
-use crate::failover::Traffic;
+use quorate_tests::{Brokers, ClusterPlan, Traffic, eventually};
 
 const SETTLE: Duration = Duration::from_secs(1);
 const MIB: u64 = 1 << 20;

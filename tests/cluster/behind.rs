@@ -7,10 +7,8 @@ use quorate::{
 };
 use quorate_certs::{Authority, IssueRequest, Role};
 use quorate_tests::{
-    Brokers, ClusterPlan, Network, SyncFault, client_builder, could_not_run, eventually,
+    Brokers, ClusterPlan, Network, SyncFault, client_builder, could_not_run, eventually, topic,
 };
-
-use crate::topic;
 
 const FIRST: BrokerId = BrokerId::new(1);
 

@@ -2,9 +2,7 @@
 
 use futures_util::future::try_join_all;
 use quorate::copy::{CopyMark, GroupDefinition};
-use quorate_tests::ClusterPlan;
-
-use crate::topic;
+use quorate_tests::{ClusterPlan, topic};
 
 /// `count` names in ascending order.
 fn names(count: usize) -> Vec<String> {
@@ -42,4 +40,37 @@ async fn copies_and_groups_are_listed_beyond_one_page() {
     let listed = copies.groups().await.unwrap().into_iter();
     let listed: Vec<_> = listed.map(|group| group.name).collect();
     assert_eq!(listed, names(201));
+}
+
+#[quorate_tests::test]
+async fn topics_beyond_one_frame_are_listed() {
+    // With the longest names, so many are more than a megabyte.
+    const TOPICS: usize = 5_600;
+    let brokers = ClusterPlan::single().start().await;
+    let client = brokers.client().await;
+    let admin = client.admin();
+    let names: Vec<_> = (0..TOPICS).map(|at| format!("{at:0128}")).collect();
+    for some in names.chunks(32) {
+        let mut creating = tokio::task::JoinSet::new();
+        for name in some {
+            creating.spawn(
+                admin
+                    .create_topic(name)
+                    .set("topic.storage", "memory")
+                    .set("topic.retention_bytes", "1MiB")
+                    .into_future(),
+            );
+        }
+        for created in creating.join_all().await {
+            created.unwrap();
+        }
+    }
+    let listed = admin.topics().await.unwrap();
+    assert!(listed.iter().map(|topic| &topic.name).eq(&names));
+    let inventory = admin.inventory().await.unwrap();
+    assert!(inventory.topics.iter().map(|topic| &topic.name).eq(&names));
+    assert_eq!(
+        (inventory.hidden.len(), inventory.unnamed_partitions),
+        (0, 0)
+    );
 }

@@ -1,8 +1,6 @@
 //! Record counts and offsets are current immediately after a publish.
 
-use quorate_tests::ClusterPlan;
-
-use crate::topic;
+use quorate_tests::{ClusterPlan, topic};
 
 #[quorate_tests::test]
 async fn every_broker_counts_acknowledged_records_at_once() {

@@ -4,12 +4,11 @@ use std::process::Stdio;
 
 use quorate::{Client, ErrorKind};
 use quorate_tests::{
-    Brokers, ClusterPlan, LogDir, cut, end_of_frames, eventually, flip, overwrite, read_all,
+    Brokers, ClusterPlan, LogDir, cut, end_of_frames, eventually, flip, overwrite, read_all, topic,
 };
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::operator::Operator;
-use crate::topic;
 
 /// Checks that a partition has all its records.
 async fn assert_whole(client: &Client, partition: u32, records: usize) {

@@ -5,9 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate::{BrokerId, Client, PartitionId, Receipt, TopicSettings};
-use quorate_tests::{ClusterPlan, LogDir, eventually, read_all};
-
-use crate::topic;
+use quorate_tests::{ClusterPlan, LogDir, eventually, read_all, topic};
 
 const MESSAGES: usize = 500;
 

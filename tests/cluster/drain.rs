@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_tests::{ClusterPlan, History, Load, Plan, eventually};
-
-use crate::topic;
+use quorate_tests::{ClusterPlan, History, Load, Plan, eventually, topic};
 
 /// The broker's own limit, which it reaches only if clients do not disconnect.
 const DRAIN_LIMIT: Duration = Duration::from_secs(25);

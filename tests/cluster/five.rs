@@ -1,8 +1,6 @@
 //! Five brokers with five replicas tolerate two failures.
 
-use quorate_tests::ClusterPlan;
-
-use crate::failover::Traffic;
+use quorate_tests::{ClusterPlan, Traffic};
 
 const RECEIPTS: usize = 100;
 

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_tests::{ClusterPlan, History, Load, Plan, SyncFault, could_not_run};
-
-use crate::topic;
+use quorate_tests::{ClusterPlan, History, Load, Plan, SyncFault, could_not_run, topic};
 
 /// `EX_IOERR`: the storage has failed.
 const STORAGE_FAILED: Option<i32> = Some(74);

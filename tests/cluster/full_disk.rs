@@ -5,10 +5,8 @@ use std::fs;
 
 use quorate::{Client, ErrorKind, Message, Outcome, Receipt};
 use quorate_tests::{
-    ClusterPlan, History, PATIENCE, SmallDisk, could_not_run, eventually, read_topic,
+    ClusterPlan, History, PATIENCE, SmallDisk, could_not_run, eventually, read_topic, topic,
 };
-
-use crate::topic;
 
 const NAME: &str = "full_disk_refuses_publishing_until_there_is_space";
 /// The length of the file with the disk's reserve.

@@ -1,9 +1,8 @@
 //! A work queue that has filled the disk with its open segments frees it once its jobs are done.
 
-use quorate_tests::{ClusterPlan, SmallDisk, could_not_run, eventually, kept_offsets};
+use quorate_tests::{ClusterPlan, SmallDisk, could_not_run, eventually, kept_offsets, topic};
 
 use crate::full_disk::is_refused_for_space;
-use crate::topic;
 
 #[quorate_tests::test]
 async fn publishing_continues_when_a_full_queue_is_done() {

@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use quorate::{Client, Group, GroupRecord, Message};
 use quorate_tests::{
-    Brokers, ClusterPlan, Network, PATIENCE, SmallDisk, could_not_run, eventually,
+    Brokers, ClusterPlan, Network, PATIENCE, SmallDisk, could_not_run, eventually, topic,
 };
-
-use crate::topic;
 
 const JOBS: usize = 20;
 /// A session that outlasts every restart of a test.

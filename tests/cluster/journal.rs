@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use quorate::Client;
 use quorate_tests::{
-    Brokers, ClusterPlan, History, Load, LogDir, Plan, eventually, flip, read_all,
+    Brokers, ClusterPlan, History, Load, LogDir, Plan, eventually, flip, read_all, topic,
 };
 
 use crate::operator::{Operator, stored};
-use crate::topic;
 
 const PARTITIONS: u32 = 12;
 /// The length of an empty segment.

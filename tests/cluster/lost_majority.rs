@@ -6,11 +6,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate::Client;
-use quorate_tests::{Brokers, ClusterPlan, LogDir, eventually, flip, overwrite, program};
+use quorate_tests::{Brokers, ClusterPlan, LogDir, eventually, flip, overwrite, program, topic};
 use serde_json::Value;
 
 use crate::operator::{Operator, Publishers, assert_stored_once, contents, rounds, stored};
-use crate::topic;
 
 const PARTITIONS: u32 = 6;
 

@@ -1,9 +1,7 @@
 //! Adding, removing and replacing brokers, and moving partitions, under load.
 
 use quorate::{BrokerId, BrokerState, Client, PartitionId};
-use quorate_tests::{ClusterPlan, eventually};
-
-use crate::failover::Traffic;
+use quorate_tests::{ClusterPlan, Traffic, eventually};
 
 const RECEIPTS: usize = 100;
 
@@ -149,7 +147,7 @@ async fn leadership_is_transferred_and_leaves_a_drained_broker() {
 async fn unsafe_changes_are_refused_with_the_reason() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client().await;
-    crate::topic::create(&client, 1).await;
+    quorate_tests::topic::create(&client, 1).await;
     brokers.wait_in_sync(&client, "orders").await;
     let admin = client.admin();
     let partition = PartitionId::new(0);

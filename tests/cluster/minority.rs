@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use quorate::{BrokerId, PartitionId, Start};
 use quorate_tests::{
-    ClusterPlan, LogDir, SmallDisk, SyncFault, could_not_run, eventually, flip, read_all,
+    ClusterPlan, LogDir, SmallDisk, SyncFault, Traffic, could_not_run, eventually, flip, read_all,
+    topic,
 };
-
-use crate::failover::Traffic;
-use crate::topic;
 
 const RECEIPTS: usize = 200;
 /// `EX_IOERR`: the storage has failed.

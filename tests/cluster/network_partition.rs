@@ -1,9 +1,8 @@
 //! Network partitions between brokers, in both directions or in one.
 
 use quorate::BrokerId;
-use quorate_tests::{Brokers, ClusterPlan, Network, could_not_run, eventually};
+use quorate_tests::{Brokers, ClusterPlan, Network, Traffic, could_not_run, eventually};
 
-use crate::failover::Traffic;
 use crate::operator::Operator;
 
 const RECEIPTS: usize = 200;

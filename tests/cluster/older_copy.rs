@@ -3,9 +3,7 @@
 
 use std::fs;
 
-use quorate_tests::{ClusterPlan, copy_dir, read_all};
-
-use crate::topic;
+use quorate_tests::{ClusterPlan, copy_dir, read_all, topic};
 
 const REFUSED: &str = "was started on an older copy of its data directory";
 

@@ -1,9 +1,7 @@
 //! A broker that is paused for longer than the delivery timeout of its clients.
 
 use quorate::{Delivery, ErrorKind, Message, MessageId, Outcome, Producer};
-use quorate_tests::{ClusterPlan, History};
-
-use crate::topic;
+use quorate_tests::{ClusterPlan, History, topic};
 
 const MESSAGES: u64 = 50;
 

@@ -1,9 +1,10 @@
 //! Retention as clients see it: the log start moves, and readers get an error or a gap.
 
-use quorate::{Client, ErrorKind, GapReason, OnTruncated, Start};
-use quorate_tests::{ClusterPlan, eventually, kept_offsets, read_all};
+use std::fs;
+use std::path::Path;
 
-use crate::topic;
+use quorate::{Client, ErrorKind, GapReason, OnTruncated, Start};
+use quorate_tests::{ClusterPlan, eventually, kept_offsets, read_all, topic};
 
 async fn create(client: &Client, key: &str, value: &str) {
     let create = client.admin().create_topic("orders").set(key, value);
@@ -204,4 +205,38 @@ async fn reader_gets_a_gap_when_all_records_are_deleted() {
     let gap = error.gap().unwrap();
     assert_eq!((gap.from, gap.to.get()), (last.next(), 60));
     assert_eq!(reader.next().await.unwrap().unwrap().offset, gap.to);
+}
+
+/// Whether a file of any log has these bytes.
+fn is_on_disk(data: &Path, bytes: &[u8]) -> bool {
+    let logs = fs::read_dir(data.join("g")).unwrap();
+    let files = logs.flat_map(|log| fs::read_dir(log.unwrap().path()).unwrap());
+    // A file may be removed meanwhile.
+    let mut contents = files.filter_map(|file| fs::read(file.unwrap().path()).ok());
+    contents.any(|content| content.windows(bytes.len()).any(|part| part == bytes))
+}
+
+#[quorate_tests::test]
+async fn deleted_records_leave_the_disk_of_every_replica() {
+    let plan = ClusterPlan::of(3).with("storage.segment_bytes", "1MiB");
+    let brokers = plan.start().await;
+    let client = brokers.client().await;
+    let create = client.admin().create_topic("jobs").replicas(3);
+    create.await.unwrap();
+    for _ in 0..35 {
+        client
+            .publish("jobs", "private-".repeat(10_000))
+            .await
+            .unwrap();
+    }
+    let holders = || {
+        let holds = |id: &u16| is_on_disk(&brokers.data_dir(*id), b"private-private-");
+        (1..=3).filter(holds).count()
+    };
+    eventually("copies", async || (holders() == 3).then_some(())).await;
+    let delete = client.admin().delete_records("jobs", Start::Latest);
+    delete.await.unwrap();
+    eventually("no copy", async || (holders() == 0).then_some(())).await;
+    let receipt = client.publish("jobs", "next").await.unwrap();
+    assert_eq!(receipt.offset.unwrap().get(), 35);
 }

@@ -1,8 +1,6 @@
 //! Rolling restarts cause no error in applications.
 
-use quorate_tests::ClusterPlan;
-
-use crate::failover::Traffic;
+use quorate_tests::{ClusterPlan, Traffic};
 
 const RECEIPTS: usize = 200;
 

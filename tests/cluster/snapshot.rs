@@ -1,9 +1,7 @@
 //! Snapshot transfer to a follower that lacks removed records.
 
 use quorate::Client;
-use quorate_tests::{Brokers, ClusterPlan, compare_replicas, eventually, kept_offsets};
-
-use crate::topic;
+use quorate_tests::{Brokers, ClusterPlan, compare_replicas, eventually, kept_offsets, topic};
 
 /// The first stored offset.
 async fn log_start(client: &Client) -> u64 {

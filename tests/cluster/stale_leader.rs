@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use quorate::{Message, MessageId};
-use quorate_tests::ClusterPlan;
-
-use crate::failover::Traffic;
+use quorate_tests::{ClusterPlan, Traffic};
 
 /// Longer than an election takes.
 const PAUSE: Duration = Duration::from_secs(3);

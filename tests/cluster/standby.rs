@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use quorate::{Client, ErrorCode, Message};
-use quorate_tests::{Brokers, ClusterPlan, ReservedPorts, copy_dir, eventually};
+use quorate_tests::{Brokers, ClusterPlan, ReservedPorts, copy_dir, eventually, topic};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
@@ -17,7 +17,6 @@ use tokio::task::JoinSet;
 
 use crate::cluster_gone::{Site, type_sections};
 use crate::operator::{Operator, Publishers, assert_stored_once, contents, rounds, stored};
-use crate::topic;
 
 const MIRROR: &str = "mirror --from prod --to standby --replicas 1";
 const ONCE: &str = "mirror --from prod --to standby --replicas 1 --once";

@@ -1,9 +1,7 @@
 //! The status during a removal, and the exit status of a shutdown that does not finish.
 
 use quorate::{BrokerId, BrokerState};
-use quorate_tests::{ClusterPlan, SyncFault, could_not_run, eventually};
-
-use crate::topic;
+use quorate_tests::{ClusterPlan, SyncFault, could_not_run, eventually, topic};
 
 #[quorate_tests::test]
 async fn removed_broker_sends_its_client_to_another_one() {

@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use quorate::{Start, Subscription};
-use quorate_tests::{ClusterPlan, History, Load, Plan, eventually, read_topic};
+use quorate_tests::{ClusterPlan, History, Load, Plan, eventually, read_topic, topic};
 use tokio::task::JoinSet;
-
-use crate::topic;
 
 async fn follow(mut subscription: Subscription, history: Arc<History>) {
     while let Some(record) = subscription.next().await {

@@ -8,11 +8,9 @@ use quorate::{
 };
 use quorate_tests::{
     Brokers, ClusterPlan, Follower, History, Load, Plan, SyncFault, could_not_run, eventually,
-    read_all,
+    read_all, topic,
 };
 use tokio::task::JoinSet;
-
-use crate::topic;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 

@@ -66,6 +66,8 @@ mod secrets;
 mod short_intervals;
 mod single;
 mod sync_fault;
+pub mod topic;
+mod traffic;
 mod waiting;
 
 pub use brokers::Brokers;
@@ -87,6 +89,7 @@ pub use secrets::revealed;
 pub use short_intervals::ShortIntervals;
 pub use single::SingleBroker;
 pub use sync_fault::SyncFault;
+pub use traffic::Traffic;
 pub use waiting::{PATIENCE, eventually, eventually_blocking, eventually_every};
 
 pub use quorate_checker::{

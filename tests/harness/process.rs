@@ -121,11 +121,13 @@ fn spawn(launch: &Launch) -> Child {
         .unwrap()
 }
 
-/// The tested binary: `QUORATE_BIN`, or the one in the build directory of this test.
+/// The tested binary: `QUORATE_BIN`, or the one in the build directory of this test. Cargo
+/// keeps that one current only for the tests of `quorate-cli`; others must build it first.
 #[must_use]
 pub fn program() -> PathBuf {
     if let Some(named) = env::var_os("QUORATE_BIN") {
-        return named.into();
+        // Commands run in other directories.
+        return std::path::absolute(named).unwrap();
     }
     let test = env::current_exe().unwrap();
     // target/<profile>/deps/<test>

@@ -82,8 +82,10 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
         name: "clippy",
         about: "clippy, on all targets",
         action: || {
-            let arguments =
-                "clippy --workspace --all-targets --features rivals --locked -- -D warnings";
+            // `--all-targets` would leave out those with `test = false`. `--benches` includes the
+            // unit tests.
+            let arguments = "clippy --workspace --lib --bins --examples --benches --test * \
+                             --features rivals --locked -- -D warnings";
             task::run(&mut task::command("cargo", arguments))
         },
     },

@@ -11,6 +11,8 @@
 
 mod api;
 mod generate;
+#[cfg(test)]
+mod left_out;
 mod lint;
 mod package;
 mod platforms;

@@ -1,7 +1,5 @@
-//! Deleted and released records are removed from the disks, and an alarm names what blocks that.
+//! Records that all groups have finished are released, and an alarm names what blocks that.
 
-use std::fs;
-use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use quorate::{Client, Group, Message, Start};
@@ -59,36 +57,6 @@ async fn released(client: &Client, partition: u32) {
         (stored(client, partition).await == 0 && blockage(client).await.is_none()).then_some(())
     })
     .await;
-}
-
-/// Whether a file of any log has these bytes.
-fn is_on_disk(data: &Path, bytes: &[u8]) -> bool {
-    let logs = fs::read_dir(data.join("g")).unwrap();
-    let files = logs.flat_map(|log| fs::read_dir(log.unwrap().path()).unwrap());
-    // A file may be removed meanwhile.
-    let mut contents = files.filter_map(|file| fs::read(file.unwrap().path()).ok());
-    contents.any(|content| content.windows(bytes.len()).any(|part| part == bytes))
-}
-
-#[quorate_tests::test]
-async fn deleted_records_leave_the_disk_of_every_replica() {
-    let mut brokers = Brokers::new(3);
-    brokers.set("storage.segment_bytes", "1MiB");
-    let runs = brokers.start_cluster(3).await;
-    let client = brokers.application(&runs).await;
-    let create = client.admin().create_topic("jobs").replicas(3);
-    create.await.unwrap();
-    publish(&client, 35, &Message::new("private-".repeat(10_000))).await;
-    let holders = || {
-        let holds = |id: &u16| is_on_disk(&brokers.data_dir(*id), b"private-private-");
-        (1..=3).filter(holds).count()
-    };
-    eventually("copies", async || (holders() == 3).then_some(())).await;
-    let delete = client.admin().delete_records("jobs", Start::Latest);
-    delete.await.unwrap();
-    eventually("no copy", async || (holders() == 0).then_some(())).await;
-    let receipt = client.publish("jobs", "next").await.unwrap();
-    assert_eq!(receipt.offset.unwrap().get(), 35);
 }
 
 #[quorate_tests::test]

@@ -153,37 +153,3 @@ async fn later_topic_joins_while_the_subscription_has_a_backlog() {
         arrived.await;
     }
 }
-
-#[quorate_tests::test]
-async fn topics_beyond_one_frame_are_listed() {
-    // With the longest names, so many are more than a megabyte.
-    const TOPICS: usize = 5_600;
-    let site = Site::new();
-    let broker = site.start().await;
-    let client = connect(&site, broker.client_address()).await;
-    let admin = client.admin();
-    let names: Vec<_> = (0..TOPICS).map(|at| format!("{at:0128}")).collect();
-    for some in names.chunks(32) {
-        let mut creating = tokio::task::JoinSet::new();
-        for name in some {
-            creating.spawn(
-                admin
-                    .create_topic(name)
-                    .set("topic.storage", "memory")
-                    .set("topic.retention_bytes", "1MiB")
-                    .into_future(),
-            );
-        }
-        for created in creating.join_all().await {
-            created.unwrap();
-        }
-    }
-    let listed = admin.topics().await.unwrap();
-    assert!(listed.iter().map(|topic| &topic.name).eq(&names));
-    let inventory = admin.inventory().await.unwrap();
-    assert!(inventory.topics.iter().map(|topic| &topic.name).eq(&names));
-    assert_eq!(
-        (inventory.hidden.len(), inventory.unnamed_partitions),
-        (0, 0)
-    );
-}

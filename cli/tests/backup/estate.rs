@@ -140,8 +140,7 @@ impl Estate {
     }
 
     pub(crate) async fn run_with(&self, line: &str, variables: &[(&str, String)]) -> Ran {
-        let built = env!("CARGO_BIN_EXE_quorate").into();
-        let mut command = Command::new(std::env::var_os("QUORATE_BIN").unwrap_or(built));
+        let mut command = Command::new(quorate_tests::program());
         let home = self.path("");
         command.env_clear().env("HOME", &home).current_dir(&home);
         command.envs(long_timeout_variables());

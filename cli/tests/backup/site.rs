@@ -59,8 +59,7 @@ impl Site {
 
     /// `quorate` with the words of `line`, and with nothing from the environment of the test.
     pub(crate) fn command(&self, line: &str) -> Command {
-        let built = env!("CARGO_BIN_EXE_quorate").into();
-        let mut command = Command::new(std::env::var_os("QUORATE_BIN").unwrap_or(built));
+        let mut command = Command::new(quorate_tests::program());
         command.env_clear().env("HOME", self.brokers.dir());
         command.envs(long_timeout_variables());
         for (name, value) in self.brokers.options() {

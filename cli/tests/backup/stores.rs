@@ -67,7 +67,7 @@ async fn writer_copes_with_locks_conflicts_and_a_successor() {
 
 /// `backup list` in an environment that offers every source of keys, all of them at the mock.
 async fn list(home: &Path, mock: &Mock, options: &str, has_token: bool) -> Ran {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(quorate_tests::program());
     command
         .env_clear()
         .current_dir(home)

@@ -3,7 +3,7 @@
 use quorate_tests::could_not_run;
 use serde_json::Value;
 
-use crate::process::{CommandOutput, Home, JsonProcess};
+use crate::process::{CommandOutput, Home, JsonProcess, binary};
 
 const SHORT: [&str; 6] = ["--duration", "300ms", "--warmup", "10ms", "--size", "64B"];
 /// The shortest run that has rates.
@@ -292,7 +292,7 @@ fn datagrams_grow_on_a_loopback_with_a_small_mtu() {
         let mut command = home.program("unshare");
         let script = format!("ip link set lo up mtu 1500 && {then}");
         command.args(["--user", "--map-root-user", "--net", "sh", "-c", &script]);
-        command.arg(env!("CARGO_BIN_EXE_quorate"));
+        command.arg(binary());
         command
     };
     let probe = isolated("true").output();

@@ -6,7 +6,9 @@ use std::process::Stdio;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::process::{CommandOutput, Home, JsonProcess, assert_keys, kill, read, wait_until_gone};
+use crate::process::{
+    CommandOutput, Home, JsonProcess, assert_keys, binary, kill, read, wait_until_gone,
+};
 
 const DEV: [&str; 6] = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
 
@@ -268,7 +270,7 @@ fn kept_data_and_certificates_are_used_again() {
 #[quorate_tests::test]
 fn status_of_the_command_is_the_exit_status() {
     let home = Home::new();
-    let quorate = env!("CARGO_BIN_EXE_quorate");
+    let quorate = binary();
     let script = format!("{quorate} pub orders \"$QUORATE_CONTEXT\" --json; exit 7");
     let arguments = [
         "dev",
@@ -338,7 +340,7 @@ fn command_of_dev_gets_all_connection_settings() {
         rm \"$XDG_CONFIG_HOME/quorate/contexts.toml\"
         env -u QUORATE_CONTEXT \"$0\" topic list --json
         printf '%s\\n' \"$QUORATE_CLIENT__SERVERS\" \"$QUORATE_GATEWAY_URL\"";
-    let quorate = env!("CARGO_BIN_EXE_quorate");
+    let quorate = binary();
     let ran = home.run(&[&DEV[..5], &["--", "sh", "-c", script, quorate]].concat());
     assert_eq!(ran.code, 0, "{}", ran.stderr);
     let lines: Vec<_> = ran.stdout.lines().collect();
@@ -354,7 +356,7 @@ fn command_of_dev_can_choose_another_context() {
     let other = "[contexts.other.client]\nservers = '127.0.0.1:1'\n";
     std::fs::write(home.path("config/quorate/contexts.toml"), other).unwrap();
     let script = "\"$0\" doctor --context other --json; QUORATE_CONTEXT=other \"$0\" doctor --json";
-    let quorate = env!("CARGO_BIN_EXE_quorate");
+    let quorate = binary();
     let ran = home.run(&[&DEV[..5], &["--", "sh", "-c", script, quorate]].concat());
     let reports = ran.objects();
     assert_eq!(reports.len(), 2, "{}", ran.stderr);

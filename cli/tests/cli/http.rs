@@ -12,7 +12,7 @@ use quorate_tests::{could_not_run, long_timeout_variables};
 use serde_json::Value;
 
 use crate::broker;
-use crate::process::{CommandOutput, Home, JsonProcess};
+use crate::process::{CommandOutput, Home, JsonProcess, binary};
 
 /// Separates the outputs of the script's commands.
 const END: &str = "--- end of output ---";
@@ -49,7 +49,7 @@ fn run_examples(home: &Home, lines: &[&str]) -> Vec<String> {
     }
     // End a background command that still follows a topic, because it keeps the output open.
     script.push_str("kill $! 2>/dev/null\n");
-    let program = Path::new(env!("CARGO_BIN_EXE_quorate"));
+    let program = Path::new(binary());
     let path = std::env::var("PATH").unwrap();
     let path = format!("{}:{path}", program.parent().unwrap().display());
     let mut bash = Command::new("bash");

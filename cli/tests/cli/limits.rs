@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::broker::{administrator, home};
-use crate::process::{CommandOutput, Home, JsonProcess, kill, read};
+use crate::process::{CommandOutput, Home, JsonProcess, binary, kill, read};
 
 const SERVE: [&str; 4] = ["serve", "--config", "quorate.toml", "--json"];
 /// Less than the shortest default of what stops brokers.
@@ -57,7 +57,7 @@ fn serve_with_limits(home: &Home, limits: &str, arguments: &[&str]) -> Command {
         .append(true)
         .open(home.path("log"));
     shell
-        .args(["-c", &script, env!("CARGO_BIN_EXE_quorate")])
+        .args(["-c", &script, binary()])
         .args(SERVE)
         .args(arguments)
         .stderr(log.unwrap());

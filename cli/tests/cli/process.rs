@@ -3,11 +3,18 @@
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::LazyLock;
 
 use quorate_tests::{FIXED_SPACE, long_timeout_variables};
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
 use tempfile::TempDir;
+
+/// The path of the tested command.
+pub(crate) fn binary() -> &'static str {
+    static PATH: LazyLock<PathBuf> = LazyLock::new(quorate_tests::program);
+    PATH.to_str().unwrap()
+}
 
 /// A temporary home directory, with its own contexts and temporary files.
 pub(crate) struct Home {
@@ -43,7 +50,7 @@ impl Home {
     }
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = self.program(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = self.program(binary());
         command.args(arguments);
         command
     }

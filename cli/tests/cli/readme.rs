@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_tests::could_not_run;
 
-use crate::process::{CommandOutput, Home, read};
+use crate::process::{CommandOutput, Home, binary, read};
 
 /// The program of README.md, word for word.
 #[expect(clippy::print_stdout, reason = "it shows what it does")]
@@ -55,7 +55,7 @@ fn develop(test: &str, brokers: u8, script: &str) -> Option<CommandOutput> {
         could_not_run(test, "needs unshare, ip and a user namespace");
         return None;
     }
-    let quorate = Path::new(env!("CARGO_BIN_EXE_quorate"));
+    let quorate = Path::new(binary());
     let directories = [quorate.parent().unwrap().to_owned()];
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = directories.into_iter().chain(std::env::split_paths(&path));

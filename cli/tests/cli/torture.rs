@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::process::{CommandOutput, Home, assert_keys};
+use crate::process::{CommandOutput, Home, assert_keys, binary};
 
 fn torture(home: &Home, more: &[&str]) -> (CommandOutput, Value) {
     let common = ["torture", "--rate", "300", "--json"];
@@ -86,7 +86,7 @@ fn planted_loss_is_found_and_its_data_is_kept() {
 #[quorate_tests::test]
 fn brokers_and_clients_of_another_program_take_part() {
     let home = Home::new();
-    let program = env!("CARGO_BIN_EXE_quorate");
+    let program = binary();
     let arguments = ["--for", "8s", "--seed", "12", "--other-version", program];
     let (ran, result) = torture(&home, &arguments);
     assert_eq!((ran.code, &result["ok"]), (0, &true.into()), "{result}");

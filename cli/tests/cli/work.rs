@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::json;
 
-use crate::process::{Home, JsonProcess, kill, wait_until_gone};
+use crate::process::{Home, JsonProcess, binary, kill, wait_until_gone};
 
 /// Refuses one message for good, and fails once with another.
 const SCRIPT: &str = r#"
@@ -183,12 +183,7 @@ const PARENT: &str = "cat >/dev/null; sleep 3600 & echo $! >&3; wait";
 /// descriptor 3.
 fn worker(home: &Home, options: &[&str], script: &str) -> JsonProcess {
     let mut shell = home.program("sh");
-    shell.args([
-        "-c",
-        "exec \"$@\" 3>&1",
-        "sh",
-        env!("CARGO_BIN_EXE_quorate"),
-    ]);
+    shell.args(["-c", "exec \"$@\" 3>&1", "sh", binary()]);
     shell
         .args(["work", "jobs", "--group", "g", "--json"])
         .args(options);

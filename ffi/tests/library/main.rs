@@ -6,11 +6,11 @@
 )]
 
 mod broker;
+#[expect(dead_code, reason = "only the target `tools` links statically")]
 mod compilers;
 mod examples;
 mod failover;
 mod header;
 mod identity;
-mod packaging;
 mod programs;
 mod support;

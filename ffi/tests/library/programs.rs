@@ -1,4 +1,4 @@
-//! Runs C programs that use and misuse every function, under the sanitisers and Valgrind.
+//! Runs C programs that use and misuse every function, under the sanitisers.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -157,34 +157,6 @@ fn producer_memory_is_bounded_without_a_broker() {
     child.stdin.take().unwrap().write_all(b"\n").unwrap();
     let output = output.next();
     assert!(child.wait().unwrap().success(), "{output:?}");
-}
-
-fn run_under_valgrind(name: &str) {
-    if !support::require(&format!("`{name}` under Valgrind"), "valgrind") {
-        return;
-    }
-    let dir = support::scratch();
-    let broker = TestBroker::new();
-    let built = program(name, &[], &dir);
-    let mut command = broker.command("valgrind".as_ref());
-    command.args(["--quiet", "--error-exitcode=99", "--leak-check=full"]);
-    // Memory that lives until the process ends is reachable only through interior pointers.
-    command.args(["--show-leak-kinds=definite,indirect"]);
-    command.arg("--errors-for-leak-kinds=definite,indirect");
-    command.arg("--fair-sched=yes").arg(built);
-    run(command.env("UNDER_VALGRIND", "1"));
-}
-
-#[quorate_tests::test]
-fn all_functions_are_clean_under_valgrind() {
-    run_under_valgrind("everything");
-}
-
-#[quorate_tests::test]
-fn misuse_callbacks_and_groups_are_clean_under_valgrind() {
-    for name in ["misuse", "callback", "groups"] {
-        run_under_valgrind(name);
-    }
 }
 
 #[quorate_tests::test]

@@ -47,7 +47,13 @@ fn build() {
         }
     }
     cargo.args(["build", "--quiet", "--locked", "--workspace"]);
-    cargo.args(["--lib", "--bins", "--test", "library", "--target-dir"]);
+    cargo.args([
+        "--lib",
+        "--bins",
+        "--test",
+        env!("CARGO_CRATE_NAME"),
+        "--target-dir",
+    ]);
     cargo.arg(built.parent().unwrap()).current_dir(workspace());
     let profile = match built.file_name().unwrap().to_str().unwrap() {
         "debug" => "test",

@@ -10,13 +10,12 @@ use quorate::{
     Admin, BrokerId, BrokerState, Client, ClusterHealth, ClusterStatus, ErrorKind, PartitionHealth,
     PartitionId, Start,
 };
-use quorate_tests::{LogDir, eventually, flip, kept_offsets, read_all};
+use quorate_tests::{LogDir, eventually, flip, kept_offsets, read_all, topic};
 use rustix::io::Errno;
 
 use crate::alarms::faulty_disk::{FaultyDisk, Hanging, SECTOR_AT};
 use crate::alarms::lab::Lab;
 use crate::alarms::{Walk, find, status_when};
-use crate::topic;
 
 /// Records that fill six segments.
 const RECORDS: usize = 30;

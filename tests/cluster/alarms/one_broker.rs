@@ -5,11 +5,10 @@ use std::time::{Duration, SystemTime};
 
 use quorate::{Client, Message, Start};
 use quorate_certs::Role;
-use quorate_tests::{LogDir, broker_name, eventually};
+use quorate_tests::{LogDir, broker_name, eventually, topic};
 
 use crate::alarms::lab::Lab;
 use crate::alarms::{Walk, find};
-use crate::topic;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(24 * 3_600);

@@ -7,12 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::{Admin, BrokerId, ClusterStatus, PartitionId};
-use quorate_tests::eventually;
+use quorate_tests::{eventually, topic};
 use tokio::net::UdpSocket;
 
 use crate::alarms::lab::{Lab, usual_names};
 use crate::alarms::{Walk, find, status_when};
-use crate::topic;
 
 /// More than a quarter of the election timeout.
 const DELAY: Duration = Duration::from_millis(150);

@@ -10,7 +10,7 @@ use quorate_tests::{Nat, Network, could_not_run, eventually};
 use rustix::process::Signal;
 use tokio::sync::watch;
 
-use crate::process::{CommandOutput, Home, JsonProcess, read};
+use crate::process::{CommandOutput, Home, JsonProcess, binary, read};
 use crate::tunnel::cluster::TunnelCluster;
 use crate::tunnel::forwarder::{BEHIND_PROXY, Forwarder};
 
@@ -18,14 +18,7 @@ use crate::tunnel::forwarder::{BEHIND_PROXY, Forwarder};
 fn command(home: &Home, line: &str) -> Command {
     let script = r#"mount --bind /dev/null /etc/hosts && exec "$@""#;
     let mut command = home.program("unshare");
-    command.args([
-        "--mount",
-        "sh",
-        "-c",
-        script,
-        "sh",
-        env!("CARGO_BIN_EXE_quorate"),
-    ]);
+    command.args(["--mount", "sh", "-c", script, "sh", binary()]);
     command.args(line.split(' '));
     command
 }

@@ -9,7 +9,6 @@
     reason = "a failing test should stop where it fails"
 )]
 
-#[path = "heap/churn.rs"]
 mod churn;
 
 use std::alloc::System;

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_tests::{ClusterPlan, History, Load, Plan};
-
-use crate::topic;
+use quorate_tests::{ClusterPlan, History, Load, Plan, topic};
 
 /// Receipts between two kills.
 const RECEIPTS: usize = 300;

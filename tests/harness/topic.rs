@@ -4,16 +4,19 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate::{Client, Message, MessageId, Receipt, Record};
-use quorate_tests::{History, ObservedRecord, check, eventually_every, read_topic};
+use quorate_checker::{History, ObservedRecord, Verdict, check};
+
+use crate::reading::read_topic;
+use crate::waiting::eventually_every;
 
 /// Creates the topic `orders`.
-pub(crate) async fn create(client: &Client, partitions: u32) {
+pub async fn create(client: &Client, partitions: u32) {
     let create = client.admin().create_topic("orders");
     create.partitions(partitions).await.unwrap();
 }
 
 /// Creates the topic `orders` with these settings.
-pub(crate) async fn create_with(client: &Client, partitions: u32, settings: &[(&str, &str)]) {
+pub async fn create_with(client: &Client, partitions: u32, settings: &[(&str, &str)]) {
     let mut create = client.admin().create_topic("orders").partitions(partitions);
     for (key, value) in settings {
         create = create.set(key, value);
@@ -22,18 +25,18 @@ pub(crate) async fn create_with(client: &Client, partitions: u32, settings: &[(&
 }
 
 /// The number of stored records.
-pub(crate) async fn records(client: &Client) -> usize {
+pub async fn records(client: &Client) -> usize {
     read_topic(client, "orders").await.unwrap().0.len()
 }
 
 /// The unique text of a message.
-pub(crate) fn text(number: usize) -> String {
+pub fn text(number: usize) -> String {
     format!("message number {number:06}.")
 }
 
 /// Publishes messages to one partition and returns their receipts. Each message consists of its
 /// text and `filler` bytes.
-pub(crate) async fn publish(
+pub async fn publish(
     client: &Client,
     partition: u32,
     numbers: std::ops::Range<usize>,
@@ -56,13 +59,14 @@ pub(crate) async fn publish(
     receipts
 }
 
-pub(crate) fn offsets(receipts: &[Receipt]) -> Vec<u64> {
+/// The offset of each receipt.
+pub fn offsets(receipts: &[Receipt]) -> Vec<u64> {
     let offsets = receipts.iter().map(|receipt| receipt.offset);
     offsets.map(|offset| offset.unwrap().get()).collect()
 }
 
 /// Waits for this many more receipts.
-pub(crate) async fn progress(history: &Arc<History>, receipts: usize) {
+pub async fn progress(history: &Arc<History>, receipts: usize) {
     let goal = history.applied() + receipts;
     // The load goes on meanwhile, and each further record has to be checked later.
     eventually_every(Duration::from_millis(10), "receipts", async || {
@@ -72,11 +76,7 @@ pub(crate) async fn progress(history: &Arc<History>, receipts: usize) {
 }
 
 /// Checks the history against the content of the topic.
-pub(crate) async fn check_history(
-    client: &Client,
-    history: &History,
-    what: &str,
-) -> quorate_tests::Verdict {
+pub async fn check_history(client: &Client, history: &History, what: &str) -> Verdict {
     let (log, kept) = read_topic(client, "orders").await.unwrap();
     let verdict = check(history, &log, &kept);
     println!("{what}: {verdict}");
@@ -88,6 +88,7 @@ pub(crate) async fn check_history(
 }
 
 /// Checks that reading a range of offsets, or of times, returns exactly that part of the log.
+#[expect(clippy::indexing_slicing, reason = "both indices are below the length")]
 async fn assert_ranges_are_exact(client: &Client, partition: u32, log: &[ObservedRecord]) {
     let mine = log
         .iter()
