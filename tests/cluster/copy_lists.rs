@@ -42,7 +42,7 @@ async fn copies_and_groups_are_listed_beyond_one_page() {
     assert_eq!(listed, names(201));
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn topics_beyond_one_frame_are_listed() {
     // With the longest names, so many are more than a megabyte.
     const TOPICS: usize = 5_600;

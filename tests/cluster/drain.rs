@@ -8,7 +8,7 @@ use quorate_tests::{ClusterPlan, History, Load, Plan, eventually, topic};
 /// The broker's own limit, which it reaches only if clients do not disconnect.
 const DRAIN_LIMIT: Duration = Duration::from_secs(25);
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn sigterm_under_load_loses_nothing_and_exits_with_0() {
     let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;
@@ -33,7 +33,7 @@ async fn sigterm_under_load_loses_nothing_and_exits_with_0() {
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn batches_in_flight_at_shutdown_get_an_outcome() {
     let mut broker = ClusterPlan::single().start().await;
     let options = [("producer.delivery_timeout_ms", "1500")];

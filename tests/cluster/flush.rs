@@ -43,7 +43,7 @@ async fn no_batch_is_acked_after_a_failed_flush() {
     delivery.await.unwrap();
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn acked_records_survive_failed_flushes_under_load() {
     let cluster = ClusterPlan::single();
     let Some(fault) = fault(&cluster, "acked_records_survive_failed_flushes_under_load") else {

@@ -44,7 +44,7 @@ async fn loaded(cluster: ClusterPlan) -> (Brokers, Client, Arc<History>) {
     (broker, client, history)
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn broker_does_not_start_without_the_journal_of_a_crash() {
     let (mut broker, client, history) = loaded(ClusterPlan::single()).await;
     broker.kill(1).await;
@@ -59,7 +59,7 @@ async fn broker_does_not_start_without_the_journal_of_a_crash() {
 }
 
 /// With several threads, so that a clean stop is checked for those too.
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn clean_stop_leaves_complete_logs_and_no_journal() {
     let cluster = ClusterPlan::single().with("node.threads", "3");
     let (mut broker, client, history) = loaded(cluster).await;
@@ -70,7 +70,7 @@ async fn clean_stop_leaves_complete_logs_and_no_journal() {
     topic::check_history(&client, &history, "clean stop").await;
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn records_of_a_deleted_topic_leave_the_journal() {
     let (mut broker, client, _) = loaded(ClusterPlan::single()).await;
     client.admin().delete_topic("orders").await.unwrap();

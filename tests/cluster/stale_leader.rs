@@ -8,7 +8,7 @@ use quorate_tests::{ClusterPlan, Traffic};
 /// Longer than an election takes.
 const PAUSE: Duration = Duration::from_secs(3);
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn resumed_leader_acks_nothing_that_its_successor_lacks() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;

@@ -15,7 +15,7 @@ async fn follow(mut subscription: Subscription, history: Arc<History>) {
     }
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn subscriber_gets_each_record_once_despite_restarts() {
     let mut broker = ClusterPlan::single().start().await;
     let client = broker.client().await;

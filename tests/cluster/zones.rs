@@ -126,7 +126,7 @@ async fn client_in_zone_of(brokers: &Brokers, id: u16) -> Client {
         .await
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn follower_serves_its_zone_and_its_loss_costs_no_record() {
     let mut brokers = start(1).await;
     let client = brokers.client().await;

@@ -12,7 +12,7 @@ fn kills() -> usize {
     asked.map_or(4, |asked| asked.parse().expect("KILLS is a number"))
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn acked_records_survive_kills_of_a_single_broker() {
     let cluster = ClusterPlan::single().with("storage.segment_bytes", "4MiB");
     let mut broker = cluster.start().await;

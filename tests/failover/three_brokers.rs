@@ -11,7 +11,7 @@ fn kills() -> usize {
     asked.map_or(6, |asked| asked.parse().expect("KILLS is a number"))
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn acked_records_survive_kills_of_leaders_and_followers() {
     let plan = ClusterPlan::of(3).with("storage.segment_bytes", "4MiB");
     let mut brokers = plan.start().await;
@@ -35,7 +35,7 @@ async fn acked_records_survive_kills_of_leaders_and_followers() {
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn acked_records_survive_the_kill_of_all_brokers_at_once() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;

@@ -1,13 +1,17 @@
-//! The deadline of a test with the attribute [`test`](crate::test).
+//! The deadline and the measured time of a test with the attribute [`test`](crate::test).
 //!
 //! The test runs in a thread of its own, and the thread of the test runner measures real time. So
 //! the deadline also holds for a test that blocks or pauses tokio's clock, and fails that test
 //! only.
 
+use std::fs::OpenOptions;
+use std::io::Write;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use std::{env, panic, thread};
 
+use parking_lot::Mutex;
+use quorate_broker::clock::{Clock, SystemClock};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
@@ -18,6 +22,12 @@ const DEADLINE: Duration = Duration::from_secs(600);
 const DEADLINE_VARIABLE: &str = "TEST_DEADLINE_SECONDS";
 /// The time that a cancelled test gets to kill its brokers and print their logs.
 const CLEANUP_TIME: Duration = Duration::from_secs(20);
+/// Names a file to which each test appends its seconds and its name.
+const TIMES_VARIABLE: &str = "TEST_TIMES_FILE";
+
+/// Held by a test that takes all the CPU time it can get. Several of them at once would starve the
+/// brokers of the other tests. The wait does not count towards the deadline.
+pub static FULL_LOAD: Mutex<()> = Mutex::new(());
 
 /// Runs a test that is no future. If it hangs, its thread stays until the process ends.
 pub fn run_blocking(test: fn()) {
@@ -61,6 +71,7 @@ fn supervise(
 ) {
     // The test runner names each thread after its test.
     let name = thread::current().name().unwrap_or("a test").to_owned();
+    let clock = SystemClock::new();
     let (in_time, expired) = oneshot::channel();
     let (running, ended) = mpsc::sync_channel::<()>(0);
     let worker = thread::Builder::new().name(name.clone()).spawn(move || {
@@ -76,9 +87,25 @@ fn supervise(
         };
         panic!("{name} did not end within {deadline:?}; {state}");
     }
+    record_time(&name, clock.monotonic());
     if let Err(failure) = worker.join() {
         panic::resume_unwind(failure);
     }
+}
+
+/// Appends the time of a test to the file that `TEST_TIMES_FILE` names, if it is set.
+pub fn record_time(name: &str, time: Duration) {
+    let Some(path) = env::var_os(TIMES_VARIABLE) else {
+        return;
+    };
+    // One write, so that the lines of parallel tests do not mix.
+    let line = format!("{:.1}\t{name}\n", time.as_secs_f64());
+    OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(path)
+        .and_then(|mut file| file.write_all(line.as_bytes()))
+        .expect(TIMES_VARIABLE);
 }
 
 #[cfg(test)]

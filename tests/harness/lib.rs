@@ -5,7 +5,10 @@
 //! not. After 10 minutes of real time it fails with its name, and the other tests go on. An `async`
 //! test also prints the condition that `eventually` was waiting for, and the end of its processes'
 //! logs. `TEST_DEADLINE_SECONDS` changes the limit: raise it for the long versions of tests, and
-//! lower it to find a hang sooner.
+//! lower it to find a hang sooner. With `TEST_TIMES_FILE`, each test appends its time to that file.
+//!
+//! **Load.** A test that publishes as fast as it can has `#[quorate_tests::test(full_load)]`. Such
+//! tests run one at a time, beside the others.
 //!
 //! **Timeouts.** A test awaits a result without a timeout of its own, unless the time is the
 //! promise that it checks. A call that demands a timeout gets `PATIENCE`, which is longer than the

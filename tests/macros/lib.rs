@@ -9,7 +9,8 @@
 use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 
 /// Makes a function a test that fails if it does not end before its deadline. An `async` function
-/// gets a runtime as from `#[tokio::test]`, and may have the argument `start_paused = true`.
+/// gets a runtime as from `#[tokio::test]`, and may have the argument `start_paused = true`. Tests
+/// with the argument `full_load` run one at a time.
 ///
 /// # Panics
 /// The item is no function, or the attribute has another argument.
@@ -22,16 +23,21 @@ pub fn test(arguments: TokenStream, function: TokenStream) -> TokenStream {
     let is_async = qualifiers.iter().any(|word| word == "async");
     let arguments: String = arguments.into_iter().map(text).collect();
     let call = match (is_async, arguments.as_str()) {
-        (false, "") => format!("run_blocking({name})"),
-        (true, "") => format!("run_async({name}, |runtime| runtime)"),
+        (false, "" | "full_load") => format!("run_blocking({name})"),
+        (true, "" | "full_load") => format!("run_async({name}, |runtime| runtime)"),
         (true, "start_paused=true") => {
             format!("run_async({name}, |runtime| runtime.start_paused(true))")
         }
-        _ => panic!("the only argument is `start_paused = true`, for an async function"),
+        _ => panic!("the argument is `full_load`, or `start_paused = true` for an async function"),
     };
     // The function stays as it is written, inside a test of the same name, so that lints and
     // messages point at its source.
     let mut body = function;
+    if arguments == "full_load" {
+        body.extend(tokens(
+            "let _turn = ::quorate_tests::deadline::FULL_LOAD.lock();",
+        ));
+    }
     body.extend(tokens(&format!("::quorate_tests::deadline::{call};")));
     let mut test = tokens(&format!("#[::core::prelude::v1::test] fn {name}()"));
     test.extend([TokenTree::from(Group::new(Delimiter::Brace, body))]);

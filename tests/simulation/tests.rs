@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::{fs, io, thread};
 
 use parking_lot::Mutex;
+use quorate_broker::clock::{Clock, SystemClock};
+use quorate_tests::deadline::record_time;
 
 use crate::batch::run_in_child;
 use crate::command::{Batch, Command, SCENARIO_SEED};
@@ -54,7 +56,10 @@ pub(crate) fn run(words: &[String], jobs: usize) -> bool {
     let next = || waiting.lock().next();
     let work = || {
         while let Some((name, test)) = next() {
-            match test() {
+            let clock = SystemClock::new();
+            let result = test();
+            record_time(&name, clock.monotonic());
+            match result {
                 Ok(()) => {
                     println!("test {name} ... ok");
                     passed.fetch_add(1, Relaxed);

@@ -102,7 +102,7 @@ fn stored_at(home: &Home, topic: &str, offset: u64) -> f64 {
     parts.fold(0.0, |sum, part| sum * 60.0 + part)
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 fn rates_agree_with_the_count_and_clock_of_the_broker() {
     let home = Home::new();
     let dev = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
@@ -183,7 +183,7 @@ fn two_processes_count_every_message_once() {
     assert_eq!(found["params"]["producers"], 2);
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 fn repeated_runs_report_ranges_and_write_files() {
     let home = Home::new();
     let files = ["--hdr", "run.hlog", "--html", "run.html"];
@@ -224,7 +224,7 @@ fn fanout_delivers_every_message_to_every_consumer() {
     assert!(found["received"].as_u64() > Some(0), "{found}");
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 fn sub_reads_a_topic_while_more_is_published() {
     let home = Home::new();
     let found = &results(&home, &["sub", "--nodes", "1", "--rate", "1000"])["results"];
@@ -266,7 +266,7 @@ fn connections_reports_memory_per_client() {
     assert!(found["broker_bytes_per_idle"].is_f64(), "{found}");
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 fn skeleton_uses_the_datagram_size_of_mtu() {
     let home = Home::new();
     let skeleton = ["pub", "--nodes", "3", "--skeleton", "--mtu", "1452"];
@@ -285,7 +285,7 @@ fn skeleton_uses_the_datagram_size_of_mtu() {
     assert_eq!(refused.code, 2, "{}", refused.stderr);
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 fn datagrams_grow_on_a_loopback_with_a_small_mtu() {
     let home = Home::new();
     let isolated = |then: &str| {

@@ -187,7 +187,7 @@ fn drained_broker_leads_no_partition() {
 }
 
 #[cfg(feature = "tools")]
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 fn demo_loses_no_message() {
     let home = Home::new();
     let rate = ["demo", "--json", "--rate", "2000"];

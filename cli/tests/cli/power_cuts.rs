@@ -47,7 +47,7 @@ fn result(ran: &CommandOutput) -> Value {
     result
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 async fn acknowledged_messages_survive_power_cuts() {
     if !can_run("acknowledged_messages_survive_power_cuts") {
         return;

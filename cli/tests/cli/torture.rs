@@ -14,7 +14,7 @@ fn torture(home: &Home, more: &[&str]) -> (CommandOutput, Value) {
     (ran, result)
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 fn faults_cause_no_loss() {
     let home = Home::new();
     let (ran, result) = torture(&home, &["--for", "6s", "--seed", "11"]);
@@ -53,7 +53,7 @@ fn faults_cause_no_loss() {
 }
 
 /// The only step of this seed isolates a broker for about 3 s, behind a slow link.
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 fn broker_catches_up_over_a_slow_link() {
     let (ran, result) = torture(&Home::new(), &["--for", "1s", "--seed", "6108"]);
     assert_eq!((ran.code, &result["ok"]), (0, &true.into()), "{result}");
@@ -71,7 +71,7 @@ fn broker_catches_up_over_a_slow_link() {
     assert!(slow["carried_bytes"].as_u64().unwrap() > 0, "{result}");
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 fn planted_loss_is_found_and_its_data_is_kept() {
     let home = Home::new();
     let (ran, result) = torture(&home, &["--for", "1s", "--seed", "11", "--plant-loss"]);
@@ -83,7 +83,7 @@ fn planted_loss_is_found_and_its_data_is_kept() {
     assert!(data.join("broker-1/broker.log").exists());
 }
 
-#[quorate_tests::test]
+#[quorate_tests::test(full_load)]
 fn brokers_and_clients_of_another_program_take_part() {
     let home = Home::new();
     let program = binary();
