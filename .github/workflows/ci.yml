@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [lints, tests, clients, packages, simulator]
+        job: [lints, tests, clients, simulator]
     uses: ./.github/workflows/job.yml
     with:
       job: ${{ matrix.job }}

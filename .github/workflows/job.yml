@@ -31,6 +31,9 @@ jobs:
       - run: |
           rustup component add clippy rustfmt
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ inputs.job }}-${{ inputs.part }}
       - run: bash .ci/run "$JOB" "$PART"
         env:
           JOB: ${{ inputs.job }}

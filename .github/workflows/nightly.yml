@@ -8,11 +8,21 @@ permissions:
   contents: read
 
 jobs:
+  full:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [simulator, packages, platforms, tools]
+    uses: ./.github/workflows/job.yml
+    with:
+      job: full
+      part: ${{ matrix.part }}
+
   nightly:
     strategy:
       fail-fast: false
       matrix:
-        part: [seeds, long, power-cuts, fuzzing, hunt]
+        part: [advisories, properties, seeds, long, power-cuts, fuzzing, hunt]
     uses: ./.github/workflows/job.yml
     with:
       job: nightly

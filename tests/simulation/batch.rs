@@ -97,7 +97,7 @@ fn replay(options: &Options) -> String {
         None => format!("--seconds {}", options.time.as_secs()),
     };
     format!(
-        "cargo test --config tests/simulation/optimised.toml -p quorate-tests --test simulation -- \
+        "cargo test --config tests/simulation/optimised.toml --workspace --test simulation -- \
          --seed {} {what} --brokers {} --aloud",
         options.seed, options.brokers
     )

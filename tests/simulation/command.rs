@@ -10,10 +10,11 @@ use crate::scenario::Scenario;
 use crate::{disasters, planted};
 
 const USAGE: &str = "\
-usage: cargo test --config tests/simulation/optimised.toml -p quorate-tests --test simulation -- [OPTIONS]
+usage: cargo test --config tests/simulation/optimised.toml --workspace --test simulation -- [OPTIONS]
   --seed N        simulate one seed in this process
   --seeds N[..M]  simulate many seeds, each in its own process: from 0 up to N, or from N up to M
   --lasting       faults that stay while the checks run; without it, --seeds has them in every fourth history
+  --ordinary      with --seeds: no history has lasting faults
   --seconds N     simulated time during which random faults are injected (60)
   --brokers N     number of brokers (3)
   --jobs N        seeds or tests that run in parallel (one for each core)
@@ -56,15 +57,15 @@ pub(crate) struct Batch {
     pub(crate) seconds: u64,
     pub(crate) brokers: u16,
     pub(crate) jobs: usize,
-    /// Whether all histories have lasting faults.
-    pub(crate) lasting: bool,
+    /// Whether all histories have lasting faults, or none. `None`: some have.
+    pub(crate) lasting: Option<bool>,
 }
 
 impl Batch {
     /// The options that choose the kind of a seed's history. The short tests use the first seeds,
     /// so those keep their random faults.
-    pub(crate) const fn options_of(&self, seed: u64) -> &'static [&'static str] {
-        if self.lasting || (seed % 4 == 3 && seed > 7) {
+    pub(crate) fn options_of(&self, seed: u64) -> &'static [&'static str] {
+        if self.lasting.unwrap_or(seed % 4 == 3 && seed > 7) {
             &["--lasting"]
         } else {
             &[]
@@ -82,7 +83,7 @@ impl Command {
             seconds: SECONDS,
             brokers: BROKERS,
             jobs: thread::available_parallelism().map_or(1, usize::from),
-            lasting: false,
+            lasting: None,
         };
         let mut trace = None;
         let mut aloud = false;
@@ -101,7 +102,8 @@ impl Command {
                 "--scenario" => scenario = Some(disaster(value()?)?),
                 "--plant" => return Ok(Self::Plant(PathBuf::from(value()?))),
                 "--traffic" => return Ok(Self::Traffic(number(value()?)?)),
-                "--lasting" => batch.lasting = true,
+                "--lasting" => batch.lasting = Some(true),
+                "--ordinary" => batch.lasting = Some(false),
                 "--hunt" => hunts = true,
                 "--disasters" => words.extend(disasters::all().map(|one| one.name.to_owned())),
                 "--aloud" => aloud = true,
@@ -112,9 +114,9 @@ impl Command {
                 word => words.push(word.to_owned()),
             }
         }
-        if scenario.is_some() && (seeds.is_some() || hunts || batch.lasting) {
+        if scenario.is_some() && (seeds.is_some() || hunts || batch.lasting.is_some()) {
             return Err(format!(
-                "--scenario runs one seed, so leave out --seeds, --lasting and --hunt\n{USAGE}"
+                "--scenario runs one seed, so leave out --seeds, --lasting, --ordinary and --hunt\n{USAGE}"
             ));
         }
         if let Some(seed) = seed.or_else(|| scenario.map(|_| SCENARIO_SEED)) {
@@ -123,7 +125,7 @@ impl Command {
                 time: Duration::from_secs(batch.seconds),
                 brokers: batch.brokers,
                 scenario,
-                lasting: batch.lasting,
+                lasting: batch.lasting == Some(true),
                 trace,
                 aloud,
             }));
@@ -134,7 +136,9 @@ impl Command {
         }
         Ok(match seeds {
             Some(seeds) => Self::Batch(Batch { seeds, ..batch }),
-            None if batch.lasting => return Err(format!("--lasting needs seeds\n{USAGE}")),
+            None if batch.lasting.is_some() => {
+                return Err(format!("--lasting and --ordinary need seeds\n{USAGE}"));
+            }
             None => Self::Tests(words, batch.jobs),
         })
     }

@@ -89,7 +89,7 @@ fn batch(seconds: u64) -> Batch {
         seconds,
         brokers: 3,
         jobs: 1,
-        lasting: false,
+        lasting: None,
     }
 }
 
@@ -103,6 +103,7 @@ fn options_are_not_ignored() -> Result<(), String> {
         "--hunt no-such-bug",
         "--scenario kip-966 --seeds 5",
         "--lasting",
+        "--ordinary",
         "--lasting --seed 1",
     ]
     .map(parse);
@@ -110,6 +111,7 @@ fn options_are_not_ignored() -> Result<(), String> {
         [
             Ok(Command::Seed(options)),
             Ok(Command::Hunt(..)),
+            Err(_),
             Err(_),
             Err(_),
             Err(_),

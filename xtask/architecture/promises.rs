@@ -55,6 +55,22 @@ fn every_test_that_a_promise_names_exists() {
 }
 
 #[test]
+fn tests_of_promises_are_not_left_to_the_full_run() {
+    let script = page(".ci/run");
+    let (_, list) = script.split_once("\ntool_tests=(").expect("a list");
+    let (list, _) = list.split_once(')').expect("its end");
+    let named = named(&page(TESTS));
+    for filter in list.split_whitespace() {
+        let (module, prefix) = filter.split_once("::").expect("a module");
+        let code = page(&format!("cli/tests/cli/{module}.rs"));
+        assert!(code.contains(&format!("fn {prefix}")), "no test {filter}");
+        for name in named.iter().filter(|name| name.starts_with(prefix)) {
+            assert!(!code.contains(&format!("fn {name}(")), "CI skips {name}");
+        }
+    }
+}
+
+#[test]
 fn a_name_is_the_last_part_of_a_path_and_a_setting_is_none() {
     let found = named(
         "| `retention_bytes` | `broker a::b::x_is_so`, `no_y_is_lost`, `storage log::tear` |",
