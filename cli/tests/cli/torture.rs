@@ -17,7 +17,8 @@ fn torture(home: &Home, more: &[&str]) -> (CommandOutput, Value) {
 #[quorate_tests::test(full_load)]
 fn faults_cause_no_loss() {
     let home = Home::new();
-    let (ran, result) = torture(&home, &["--for", "6s", "--seed", "11"]);
+    // This seed kills its first member after 7.2 s.
+    let (ran, result) = torture(&home, &["--for", "10s", "--seed", "11"]);
     assert_eq!((ran.code, &result["ok"]), (0, &true.into()), "{result}");
     let keys = [
         "event",
