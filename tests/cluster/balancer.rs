@@ -103,7 +103,7 @@ async fn new_broker_is_filled_and_restarts_then_move_nothing() {
     brokers.compare().await.assert_same();
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn lost_brokers_replicas_are_replaced_and_it_is_filled_again() {
     let mut brokers = start().await;
     let client = brokers.client().await;

@@ -4,7 +4,7 @@ use quorate_tests::{ClusterPlan, Traffic};
 
 const RECEIPTS: usize = 100;
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn nothing_is_lost_when_two_of_five_brokers_fail() {
     let mut brokers = ClusterPlan::of(5).start().await;
     let traffic = Traffic::start_replicated(&brokers, 5).await;

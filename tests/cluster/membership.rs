@@ -45,7 +45,7 @@ async fn wait_for_preferred_leaders(client: &Client) {
     .await;
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn added_broker_takes_over_partitions_of_a_removed_one() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;
@@ -82,7 +82,7 @@ async fn added_broker_takes_over_partitions_of_a_removed_one() {
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn broker_without_its_disk_is_refused_until_replaced() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;
@@ -113,7 +113,7 @@ async fn broker_without_its_disk_is_refused_until_replaced() {
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn leadership_is_transferred_and_leaves_a_drained_broker() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;

@@ -44,12 +44,12 @@ async fn fail_flush(name: &str, leads: bool) {
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn leader_exits_and_is_replaced_when_a_flush_fails() {
     fail_flush("leader_exits_and_is_replaced_when_a_flush_fails", true).await;
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn follower_exits_without_delaying_others_when_a_flush_fails() {
     fail_flush(
         "follower_exits_without_delaying_others_when_a_flush_fails",
@@ -112,7 +112,7 @@ async fn new_subscription_waits_for_what_the_leader_has_not_flushed() {
     assert_eq!(texts, ["first", "second"]);
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn publishing_continues_when_the_disk_of_one_broker_is_full() {
     let name = "publishing_continues_when_the_disk_of_one_broker_is_full";
     let disk = match SmallDisk::mount(256) {

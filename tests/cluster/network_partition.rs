@@ -33,7 +33,7 @@ async fn heal_and_check(mut brokers: Brokers, traffic: Traffic, what: &str) {
     assert_eq!(verdict.not_applied + verdict.unknown, 0, "{verdict}");
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn isolated_leader_is_replaced_and_acknowledges_nothing() {
     let name = "isolated_leader_is_replaced_and_acknowledges_nothing";
     let Some((brokers, traffic)) = start(name).await else {
@@ -50,7 +50,7 @@ async fn isolated_leader_is_replaced_and_acknowledges_nothing() {
     heal_and_check(brokers, traffic, "isolated leader").await;
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn leader_is_replaced_when_it_receives_nothing() {
     let name = "leader_is_replaced_when_it_receives_nothing";
     let Some((brokers, traffic)) = start(name).await else {
@@ -65,7 +65,7 @@ async fn leader_is_replaced_when_it_receives_nothing() {
     heal_and_check(brokers, traffic, "leader that receives nothing").await;
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn leader_is_replaced_when_its_messages_are_lost() {
     let name = "leader_is_replaced_when_its_messages_are_lost";
     let Some((brokers, traffic)) = start(name).await else {
@@ -80,7 +80,7 @@ async fn leader_is_replaced_when_its_messages_are_lost() {
     heal_and_check(brokers, traffic, "leader whose messages are lost").await;
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn publishing_continues_when_one_link_is_cut() {
     let name = "publishing_continues_when_one_link_is_cut";
     let Some((brokers, traffic)) = start(name).await else {
@@ -94,7 +94,7 @@ async fn publishing_continues_when_one_link_is_cut() {
     heal_and_check(brokers, traffic, "one link cut").await;
 }
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn doctor_finds_leaders_that_a_broker_cannot_see() {
     let network = match Network::build(3) {
         Ok(network) => network,

@@ -4,7 +4,7 @@ use quorate_tests::{ClusterPlan, Traffic};
 
 const RECEIPTS: usize = 200;
 
-#[quorate_tests::test(full_load)]
+#[quorate_tests::test]
 async fn rolling_restart_causes_no_client_errors() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let traffic = Traffic::start(&brokers).await;

@@ -11,7 +11,7 @@ const PAUSE: Duration = Duration::from_secs(3);
 #[quorate_tests::test(full_load)]
 async fn resumed_leader_acks_nothing_that_its_successor_lacks() {
     let mut brokers = ClusterPlan::of(3).start().await;
-    let traffic = Traffic::start(&brokers).await;
+    let traffic = Traffic::start_at_full_speed(&brokers).await;
     traffic.progress(200).await;
     let stale = brokers.leader(&traffic.client, "orders", 0).await;
     // A client that knows no other broker can learn only from the stale leader.

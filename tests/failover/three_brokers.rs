@@ -15,7 +15,7 @@ fn kills() -> usize {
 async fn acked_records_survive_kills_of_leaders_and_followers() {
     let plan = ClusterPlan::of(3).with("storage.segment_bytes", "4MiB");
     let mut brokers = plan.start().await;
-    let traffic = Traffic::start(&brokers).await;
+    let traffic = Traffic::start_at_full_speed(&brokers).await;
     for number in 0..kills() {
         traffic.progress(RECEIPTS).await;
         let leader = brokers.leader(&traffic.client, "orders", number % 3).await;
@@ -38,7 +38,7 @@ async fn acked_records_survive_kills_of_leaders_and_followers() {
 #[quorate_tests::test(full_load)]
 async fn acked_records_survive_the_kill_of_all_brokers_at_once() {
     let mut brokers = ClusterPlan::of(3).start().await;
-    let traffic = Traffic::start(&brokers).await;
+    let traffic = Traffic::start_at_full_speed(&brokers).await;
     for _ in 0..2 {
         traffic.progress(RECEIPTS).await;
         brokers.kill_all().await;

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate::{Client, Delivery, Message, MessageId, Producer};
 use quorate_checker::{Attempt, Content, History};
@@ -13,6 +14,19 @@ const IN_FLIGHT_MAX: usize = 64;
 /// One in this many messages has the largest allowed size.
 const LARGE_ONE_IN: u64 = 97;
 const LARGE_BYTES: usize = 1 << 20;
+/// A paced producer sends this many messages between two pauses: at most 320 a second.
+const BURST: u64 = 8;
+const BURST_PAUSE: Duration = Duration::from_millis(25);
+
+/// How fast the producers send.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Speed {
+    /// As fast as receipts come, so that a kill always interrupts writes.
+    Full,
+    /// For a test that waits for elections or moves, where a faster broker would only get more data
+    /// to copy and to check.
+    Paced,
+}
 
 /// The load.
 #[derive(Debug, Clone)]
@@ -35,8 +49,17 @@ pub struct Load {
 }
 
 impl Load {
-    /// Opens the producers and starts them.
+    /// Opens the producers and starts them, at full speed.
     pub async fn start(client: &Client, plan: &Plan, history: &Arc<History>) -> Self {
+        Self::start_at(Speed::Full, client, plan, history).await
+    }
+
+    pub(crate) async fn start_at(
+        speed: Speed,
+        client: &Client,
+        plan: &Plan,
+        history: &Arc<History>,
+    ) -> Self {
         let stop = watch::Sender::new(false);
         let mut tasks = JoinSet::new();
         for number in 0..plan.producers {
@@ -46,7 +69,7 @@ impl Load {
                 plan: plan.clone(),
                 history: Arc::clone(history),
             };
-            tasks.spawn(source.run(stop.subscribe()));
+            tasks.spawn(source.run(speed, stop.subscribe()));
         }
         Self { stop, tasks }
     }
@@ -69,13 +92,16 @@ struct Source {
 }
 
 impl Source {
-    async fn run(self, stop: watch::Receiver<bool>) {
+    async fn run(self, speed: Speed, stop: watch::Receiver<bool>) {
         let mut waiting: VecDeque<(String, Delivery)> = VecDeque::new();
         let mut sent = 0;
         while !*stop.borrow() {
             let accepted = self.send(sent).await;
             waiting.push_back(accepted);
             sent += 1;
+            if speed == Speed::Paced && sent.is_multiple_of(BURST) {
+                tokio::time::sleep(BURST_PAUSE).await;
+            }
             if waiting.len() >= IN_FLIGHT_MAX {
                 self.answered(waiting.pop_front()).await;
             }

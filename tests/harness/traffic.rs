@@ -7,7 +7,7 @@ use quorate_checker::{History, Verdict};
 
 use crate::brokers::Brokers;
 use crate::follow::Follower;
-use crate::load::{Load, Plan};
+use crate::load::{Load, Plan, Speed};
 use crate::topic;
 
 /// Three producers and a subscriber on a topic of three partitions.
@@ -22,7 +22,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Creates the topic `orders`, and starts the load.
+    /// Creates the topic `orders`, and publishes up to about 1,000 messages a second.
     pub async fn start(brokers: &Brokers) -> Self {
         Self::start_with(brokers, &[]).await
     }
@@ -31,7 +31,7 @@ impl Traffic {
     pub async fn start_with(brokers: &Brokers, settings: &[(&str, &str)]) -> Self {
         let client = brokers.client().await;
         topic::create_with(&client, 3, settings).await;
-        Self::publish(client).await
+        Self::publish(client, Speed::Paced).await
     }
 
     /// Like [`Self::start`], with this number of replicas.
@@ -39,10 +39,17 @@ impl Traffic {
         let client = brokers.client().await;
         let create = client.admin().create_topic("orders").partitions(3);
         create.replicas(replicas).await.unwrap();
-        Self::publish(client).await
+        Self::publish(client, Speed::Paced).await
     }
 
-    async fn publish(client: Client) -> Self {
+    /// Like [`Self::start`], without a limit on the rate.
+    pub async fn start_at_full_speed(brokers: &Brokers) -> Self {
+        let client = brokers.client().await;
+        topic::create(&client, 3).await;
+        Self::publish(client, Speed::Full).await
+    }
+
+    async fn publish(client: Client, speed: Speed) -> Self {
         let history = Arc::new(History::new());
         let follower = Follower::start(&client, "orders", "subscriber", &history).await;
         let plan = Plan {
@@ -51,7 +58,7 @@ impl Traffic {
             producers: 3,
             large: true,
         };
-        let load = Load::start(&client, &plan, &history).await;
+        let load = Load::start_at(speed, &client, &plan, &history).await;
         Self {
             client,
             history,
