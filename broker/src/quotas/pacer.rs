@@ -246,6 +246,44 @@ mod tests {
         assert_eq!(pacer.wait(ms(1_000), number), Some(ms(2_500)));
     }
 
+    /// Each stream asks for its size again and again. One after the other is away for a step.
+    fn check_reconnecting_streams(sizes: &[u64], reconnect_every: u64) {
+        let rate = 100_000;
+        let steps = 10_000;
+        let mut pacer = pacer(rate);
+        let mut streams: Vec<_> = sizes.iter().map(|size| (*size, None)).collect();
+        let mut passed = 0;
+        let mut busy_steps = 0;
+        for step in 0..steps {
+            let now = ms(step * 10);
+            for (size, number) in &mut streams {
+                if number
+                    .take_if(|number| pacer.wait(now, *number).is_none())
+                    .is_some()
+                {
+                    passed += *size;
+                }
+                while number.is_none() {
+                    *number = pacer.ask(now, *size);
+                    passed += if number.is_none() { *size } else { 0 };
+                }
+            }
+            let index = usize::try_from(step / reconnect_every).unwrap() % streams.len();
+            if let Some(number) = streams[index].1.take_if(|_| step % reconnect_every == 0) {
+                pacer.cancel(number);
+            }
+            // While no stream waits, the pacer rightly saves no more than one burst.
+            busy_steps += u64::from(streams.iter().any(|(_, number)| number.is_some()));
+            assert!(passed <= rate * (step + 25) / 100);
+        }
+        assert!(passed >= rate * busy_steps / 100 * 9 / 10, "{passed}");
+    }
+
+    #[test]
+    fn only_stream_gets_the_rate_while_it_is_connected() {
+        check_reconnecting_streams(&[37_001], 2);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
 
@@ -254,29 +292,7 @@ mod tests {
             sizes in proptest::collection::vec(100_u64..200_000, 1..40),
             reconnect_every in 2_u64..500,
         ) {
-            let rate = 100_000;
-            let steps = 10_000;
-            let mut pacer = pacer(rate);
-            let mut streams: Vec<_> = sizes.iter().map(|size| (*size, None)).collect();
-            let mut passed = 0;
-            for step in 0..steps {
-                let now = ms(step * 10);
-                for (size, number) in &mut streams {
-                    if number.take_if(|number| pacer.wait(now, *number).is_none()).is_some() {
-                        passed += *size;
-                    }
-                    while number.is_none() {
-                        *number = pacer.ask(now, *size);
-                        passed += if number.is_none() { *size } else { 0 };
-                    }
-                }
-                let index = usize::try_from(step / reconnect_every).unwrap() % streams.len();
-                if let Some(number) = streams[index].1.take_if(|_| step % reconnect_every == 0) {
-                    pacer.cancel(number);
-                }
-                prop_assert!(passed <= rate * (step + 25) / 100);
-            }
-            prop_assert!(passed >= rate * steps / 100 * 9 / 10, "{passed}");
+            check_reconnecting_streams(&sizes, reconnect_every);
         }
     }
 }
