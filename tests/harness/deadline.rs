@@ -69,6 +69,8 @@ fn supervise(
     cleanup_time: Duration,
     test: impl FnOnce(oneshot::Receiver<()>) + Send + 'static,
 ) {
+    // The 1,024 of a login shell are too few for all brokers in the process of a test target.
+    quorate_net::platform::raise_open_files().expect("the limit of open files");
     // The test runner names each thread after its test.
     let name = thread::current().name().unwrap_or("a test").to_owned();
     let clock = SystemClock::new();
