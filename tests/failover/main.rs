@@ -6,3 +6,9 @@
 
 mod single_broker;
 mod three_brokers;
+
+/// How many brokers a test kills: `KILLS`, which CI sets, or enough for a leader and a follower.
+fn kills() -> usize {
+    let asked = std::env::var("KILLS").ok();
+    asked.map_or(2, |asked| asked.parse().expect("KILLS is a number"))
+}

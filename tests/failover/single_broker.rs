@@ -4,13 +4,10 @@ use std::sync::Arc;
 
 use quorate_tests::{ClusterPlan, History, Load, Plan, topic};
 
+use crate::kills;
+
 /// Receipts between two kills.
 const RECEIPTS: usize = 300;
-
-fn kills() -> usize {
-    let asked = std::env::var("KILLS").ok();
-    asked.map_or(4, |asked| asked.parse().expect("KILLS is a number"))
-}
 
 #[quorate_tests::test(full_load)]
 async fn acked_records_survive_kills_of_a_single_broker() {

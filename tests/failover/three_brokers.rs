@@ -2,14 +2,10 @@
 
 use quorate_tests::{ClusterPlan, Traffic};
 
+use crate::kills;
+
 /// Receipts between two kills.
 const RECEIPTS: usize = 200;
-
-/// How many brokers are killed: `KILLS`, or 6.
-fn kills() -> usize {
-    let asked = std::env::var("KILLS").ok();
-    asked.map_or(6, |asked| asked.parse().expect("KILLS is a number"))
-}
 
 #[quorate_tests::test(full_load)]
 async fn acked_records_survive_kills_of_leaders_and_followers() {
