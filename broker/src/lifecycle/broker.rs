@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::memory::MemoryAccount;
 use quorate_protocol::ErrorCode;
 use quorate_storage::{DataDir, IoPool, Storage};
 use tokio::sync::watch::{Receiver, Sender};
@@ -167,6 +168,13 @@ impl Broker {
     #[must_use]
     pub fn revocation_lists(&self) -> RevocationLists {
         self.revocation_lists.clone()
+    }
+
+    /// The account of memory, for the gateway in the same process.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn memory(&self) -> MemoryAccount {
+        self.metadata.registry().memory().clone()
     }
 
     /// Reloads the certificate files now instead of at the next ten-second check. The log and the

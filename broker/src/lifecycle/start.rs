@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_net::memory::MemoryAccount;
 use quorate_protocol::internal::levels::{BROKER_HEARTBEAT_LEVEL, JOURNAL_LEVEL};
 use quorate_protocol::{ByteSize, HybridTime, StorageId};
 use quorate_storage::{DataDir, KnownStarts, StateLogLocation, Storage};
@@ -56,6 +57,9 @@ use crate::{config, metadata, partition, peers, replication, session, transport}
 
 /// Time between two runs of retention.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(5);
+/// The part of the memory that the account has. The rest is for the program, stacks, sockets, the
+/// metadata, and what the allocator has not returned.
+const ACCOUNTED_THIRDS: u64 = 2;
 
 impl Broker {
     /// Opens the data directory, recovers every partition, then accepts clients.
@@ -97,6 +101,7 @@ async fn start(
     let quic = quic_threads::start(config.node.threads, &transport, &stop);
     let startup = Startup {
         quic: quic.map_err(StartError::Threads)?,
+        memory: MemoryAccount::new(environment.memory.get() / 3 * ACCOUNTED_THIRDS),
         config,
         tls: Arc::clone(&certificates.tls),
         authority: certificates.authority.clone(),
@@ -196,6 +201,7 @@ struct Startup {
     /// The disk without the layers that measure it and keep its reserve.
     device: Arc<dyn Storage>,
     disk: Disk,
+    memory: MemoryAccount,
     /// The cluster time, which timestamps records and everything that is compared with them.
     clock: Arc<CheckedClock>,
     data: Arc<DataDir>,
@@ -471,9 +477,9 @@ impl Startup {
         );
         let [metadata, partitions] = STATE_LOGS.map(|name| self.data.state_log(name, used));
         let metadata = self.replication(metadata, peers, Channel::METADATA);
-        let metadata = Replication::start(metadata, config.clone())?;
+        let metadata = Replication::start_within(metadata, config.clone(), &self.memory)?;
         let partitions = self.replication(partitions, peers, Channel::PARTITIONS);
-        let partitions = Replication::start(partitions, config)?;
+        let partitions = Replication::start_within(partitions, config, &self.memory)?;
         self.data.confirm(&self.environment.storage)?;
         Ok(RaftGroups {
             metadata,
@@ -578,7 +584,6 @@ impl Startup {
 
     fn session_parts(&self, metadata: Metadata, partitions: Registry) -> session::ServiceParts {
         let percent = u64::from(self.config.limits.memory_percent);
-        let memory = self.environment.memory.get() / 100 * percent;
         let consumer_groups = ConsumerGroups::start(GroupParts {
             metadata: metadata.clone(),
             partitions: partitions.clone(),
@@ -592,7 +597,7 @@ impl Startup {
             cluster: self.config.node.cluster.clone(),
             broker: self.config.node.id,
             limits: self.config.limits.clone(),
-            memory: ByteSize::new(memory),
+            memory: ByteSize::new(self.environment.memory.get() / 100 * percent),
             incarnation: self.environment.random_u64(),
             metadata,
             partitions,

@@ -33,6 +33,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{
     ByteSize, GroupId, GroupTag, PartitionId, ReplicaId, StorageMode, TopicId, TopicSettings,
 };
@@ -190,6 +191,11 @@ struct OpenPartitions {
 }
 
 impl Registry {
+    /// The broker's account of memory.
+    pub(crate) fn memory(&self) -> &MemoryAccount {
+        self.shared.replication.account()
+    }
+
     /// An empty registry without its periodic tasks.
     pub(crate) fn without_tasks(config: Config, environment: Environment) -> Self {
         let Environment {

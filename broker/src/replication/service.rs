@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{BrokerId, GroupId, HybridTime, LogIndex, ReplicaId};
 use quorate_storage::{HardState, IoPool, RamStorage, StateLogLocation, Storage};
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -72,6 +73,7 @@ pub struct Replication<M: StateMachine>(pub(super) Arc<ReplicationCore<M>>);
 
 pub(super) struct ReplicationCore<M: StateMachine> {
     config: ReplicationConfig,
+    account: MemoryAccount,
     inbox: Arc<Inbox<Input<M>>>,
     pub(super) peer_inbox: Arc<PeerInbox<M>>,
     pub(super) transfers: Arc<SnapshotTransfers<M>>,
@@ -120,15 +122,24 @@ impl<M: StateMachine> Replication<M> {
         environment: Environment,
         config: ReplicationConfig,
     ) -> Result<Self, StateLogOpenError> {
+        Self::start_within(environment, config, &MemoryAccount::default())
+    }
+
+    /// As [`start`](Self::start), within the broker's account of memory.
+    pub(crate) fn start_within(
+        environment: Environment,
+        config: ReplicationConfig,
+        account: &MemoryAccount,
+    ) -> Result<Self, StateLogOpenError> {
         let Some((peers, channel)) = environment.peers.clone() else {
-            return Self::start_with(environment, config, PeerLinks::default());
+            return Self::start_with(environment, config, PeerLinks::default(), account);
         };
         let link = Arc::new((peers.clone(), channel));
         let links = PeerLinks {
             sender: Some(Arc::clone(&link) as Arc<dyn PeerSender>),
             dialer: Some(link),
         };
-        let started = Self::start_with(environment, config, links)?;
+        let started = Self::start_with(environment, config, links, account)?;
         peers.attach(
             channel,
             Arc::clone(&started.0.peer_inbox) as Arc<dyn MessageReceiver>,
@@ -152,9 +163,14 @@ impl<M: StateMachine> Replication<M> {
             sender: Some(sender),
             dialer: None,
         };
-        let started = Self::start_with(environment, config, links)?;
+        let started = Self::start_with(environment, config, links, &MemoryAccount::default())?;
         let inbound = Arc::clone(&started.0.peer_inbox) as Arc<dyn MessageReceiver>;
         Ok((started, inbound))
+    }
+
+    /// The broker's account of memory.
+    pub(crate) fn account(&self) -> &MemoryAccount {
+        &self.0.account
     }
 
     /// As [`start`](Self::start), with these ways to reach other brokers.
@@ -162,6 +178,7 @@ impl<M: StateMachine> Replication<M> {
         environment: Environment,
         config: ReplicationConfig,
         links: PeerLinks,
+        account: &MemoryAccount,
     ) -> Result<Self, StateLogOpenError> {
         let now = (environment.now)().get();
         let files = ShardFiles::open(&environment.storage, &environment.state_log, now)?;
@@ -205,6 +222,7 @@ impl<M: StateMachine> Replication<M> {
             stop: CancellationToken::new(),
             stopped,
             config: config.clone(),
+            account: account.clone(),
         });
         let mut shard = Shard::new(config.clone()).throttled_by(Arc::clone(transfers.throttle()));
         shard.set_routes(Arc::clone(&core.routes));

@@ -2,7 +2,7 @@
 //!
 //! Network code shared by brokers, clients and gateways: the verification of certificate chains,
 //! UDP sends that the kernel accepts, how often packets are acknowledged, congestion control,
-//! addresses without their secrets, and trace contexts.
+//! addresses without their secrets, trace contexts, and the account of memory.
 //!
 //! It also has the rules of dialling. Sockets and the time are arguments; it opens a socket only to
 //! explain a silent address, or to read the MTU of loopback.
@@ -16,6 +16,8 @@ mod chain_causes;
 mod congestion;
 mod joining_socket;
 mod machine_socket;
+#[doc(hidden)]
+pub mod memory;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod packet_keys;
 mod path_mtu;

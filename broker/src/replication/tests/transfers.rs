@@ -233,7 +233,8 @@ impl Cluster {
             sender: Some(Arc::clone(&cable) as Arc<dyn PeerSender>),
             dialer: Some(cable),
         };
-        let replication = Replication::start_with(environment, config, links).unwrap();
+        let replication =
+            Replication::start_with(environment, config, links, &Default::default()).unwrap();
         let peer_inbox = Arc::clone(&replication.0.peer_inbox);
         let transfers = Arc::clone(&replication.0.transfers);
         self.net.peer_inboxes.lock().insert(broker(id), peer_inbox);
