@@ -27,9 +27,8 @@ use crate::record::{Cursor, Page, Record};
 use crate::throttling::{ThrottledTime, within_unthrottled};
 use crate::topology::{PartitionRef, partition};
 
-/// The maximum number of bytes of batches that one page asks for.
+/// A page ends with the batch that makes it reach this size after decompression.
 const PAGE_BYTES_MAX: u32 = 16 << 20;
-const PAGE_BYTES_MAX_USIZE: usize = 16 << 20;
 
 /// Reads one page of a partition when awaited. The methods are named like the `read.*` options.
 ///
@@ -61,6 +60,7 @@ pub struct Read {
     key: Option<Bytes>,
     /// The part of the timeout that the lookup of the key has used before this read.
     spent: Duration,
+    bytes_max: u32,
     error: Option<Error>,
 }
 
@@ -73,6 +73,7 @@ impl Read {
             topic_id: None,
             key: None,
             spent: Duration::ZERO,
+            bytes_max: PAGE_BYTES_MAX,
             error: None,
         };
         read.at_cursor()
@@ -175,6 +176,13 @@ impl Read {
     /// The maximum number of records that the page may have. Default: 1000.
     pub fn limit(mut self, records: u32) -> Self {
         self.options.limit = records;
+        self
+    }
+
+    /// Lowers the decompressed size at which the page ends, for the HTTP gateway.
+    #[doc(hidden)]
+    pub fn bytes_max(mut self, bytes: u32) -> Self {
+        self.bytes_max = bytes.clamp(1, PAGE_BYTES_MAX);
         self
     }
 
@@ -344,7 +352,7 @@ impl Read {
             from: self.options.from.to_wire(wall_micros),
             until: self.options.until.to_wire(wall_micros),
             records_max: self.options.limit,
-            bytes_max: PAGE_BYTES_MAX,
+            bytes_max: self.bytes_max,
         };
         Ok((StreamType::READ, params.to_blob().unwrap_or_default()))
     }
@@ -366,7 +374,12 @@ struct PageCollector {
     from: Offset,
     until: Offset,
     until_us: u64,
-    received: usize,
+    /// The high watermark when the stream was accepted.
+    tail: Offset,
+    /// The bytes of batches as the broker counts them, and after decompression.
+    received: u64,
+    decoded: u64,
+    bytes_max: u64,
     limit: usize,
     records: Vec<Record>,
 }
@@ -388,6 +401,9 @@ impl PageCollector {
             until: Offset::new(until),
             until_us: until_us(read),
             received: 0,
+            decoded: 0,
+            bytes_max: read.bytes_max.into(),
+            tail: Offset::ZERO,
             limit: usize::try_from(read.options.limit).unwrap_or(usize::MAX),
             records: Vec::new(),
         }
@@ -396,14 +412,12 @@ impl PageCollector {
     fn take(&mut self, frame: Frame, link: &Link) -> Result<Option<Page>, Rejected> {
         match frame.header.kind {
             Kind::STREAM_ACCEPT => {
-                self.from = frame.decode::<StreamAccept>()?.start;
+                let accept: StreamAccept = frame.decode()?;
+                (self.from, self.tail) = (accept.start, accept.high_watermark);
                 Ok(None)
             }
             Kind::STREAM_REJECT => Err(link.rejection(&frame)),
-            Kind::RECORDS => {
-                self.take_records(frame.body)?;
-                Ok(None)
-            }
+            Kind::RECORDS => Ok(self.take_records(frame.body)?),
             Kind::READ_END => {
                 let end: ReadEnd = frame.decode()?;
                 if self.is_overtaken(&end) && self.records.is_empty() {
@@ -418,8 +432,9 @@ impl PageCollector {
         }
     }
 
-    fn take_records(&mut self, mut body: Bytes) -> Result<()> {
-        self.received = self.received.saturating_add(body.len());
+    /// Returns the page if it is full before the broker, which counts compressed bytes, ends it.
+    fn take_records(&mut self, mut body: Bytes) -> Result<Option<Page>> {
+        self.received = self.received.saturating_add(body.len() as u64);
         while !body.is_empty() && self.records.len() < self.limit {
             let batch = RecordBatch::split_first(&mut body).map_err(|error| {
                 Error::new(ErrorCode::CORRUPT_BATCH, format!("damaged batch: {error}"))
@@ -428,6 +443,18 @@ impl PageCollector {
             if batch.attributes().control || late {
                 continue;
             }
+            if let Some(last) = self
+                .records
+                .last()
+                .filter(|_| self.decoded >= self.bytes_max)
+            {
+                return Ok(Some(Page {
+                    next: Some(self.cursor(last.offset.next())),
+                    tail: self.tail,
+                    records: std::mem::take(&mut self.records),
+                }));
+            }
+            self.decoded += u64::from(batch.uncompressed_len());
             let mut reader = BatchReader::new(self.origin.clone(), batch, self.from, self.until)?;
             while self.records.len() < self.limit
                 && let Some(record) = reader.next()
@@ -435,7 +462,15 @@ impl PageCollector {
                 self.records.push(record?);
             }
         }
-        Ok(())
+        Ok(None)
+    }
+
+    fn cursor(&self, offset: Offset) -> Cursor {
+        Cursor {
+            partition: self.origin.partition,
+            offset,
+            topic: Some(self.topic),
+        }
     }
 
     /// Whether retention removed the next record to read.
@@ -446,7 +481,7 @@ impl PageCollector {
     fn finish(&mut self, end: &ReadEnd) -> Page {
         let records = std::mem::take(&mut self.records);
         let full = records.len() >= self.limit;
-        let cut = full || self.received >= PAGE_BYTES_MAX_USIZE || self.is_overtaken(end);
+        let cut = full || self.received >= self.bytes_max || self.is_overtaken(end);
         let after = records.last().map(|record| record.offset.next());
         let next = match after {
             Some(after) if full => after,
@@ -454,11 +489,7 @@ impl PageCollector {
         };
         let stop = end.high_watermark.min(self.until);
         Page {
-            next: (cut && next < stop).then_some(Cursor {
-                partition: self.origin.partition,
-                offset: next,
-                topic: Some(self.topic),
-            }),
+            next: (cut && next < stop).then_some(self.cursor(next)),
             tail: end.high_watermark,
             records,
         }

@@ -30,6 +30,19 @@ pub(crate) fn is_too_large(error: &io::Error) -> bool {
     error.raw_os_error() == Some(code)
 }
 
+/// Whether an error's text has `EMFILE` or `ENFILE` as its cause. Such an error says nothing about
+/// the file that was to be read.
+#[cfg(unix)]
+#[must_use]
+pub fn is_lack_of_descriptors(error: &str) -> bool {
+    use rustix::io::Errno;
+
+    let causes = [Errno::MFILE, Errno::NFILE].map(io::Error::from);
+    causes
+        .iter()
+        .any(|cause| error.contains(&cause.to_string()))
+}
+
 /// Halves `wanted` until `set` accepts it, and returns that value. Fails with the last refusal if
 /// the next value would be less than `least`.
 fn largest_accepted(

@@ -309,7 +309,7 @@ impl Dialer {
 
     async fn handshake(
         &self,
-        endpoint: quinn::Endpoint,
+        endpoint: Arc<quinn::Endpoint>,
         address: SocketAddr,
         server: &str,
         expected: Option<BrokerId>,

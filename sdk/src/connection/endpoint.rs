@@ -2,6 +2,7 @@
 //!
 //! `initial_mtu` and `min_mtu` stay at 1200. Only the upper bound of discovery is raised.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -81,13 +82,47 @@ impl Reach {
     }
 }
 
-/// The UDP sockets of one client. Connections share one per kind of address, opened at first use. A
-/// connection from a new port has its own.
+/// The UDP sockets of one client. Connections share one per kind of address, opened at first use.
+///
+/// Attempts from a new port get others. Each endpoint has a receive buffer of 2 MiB, which costs
+/// no memory while it is untouched. The allocator clears one that takes the place of a freed one,
+/// so endpoints are kept and get another socket.
 #[derive(Debug)]
 pub(super) struct Endpoints {
     environment: Environment,
-    /// With the kind of address, if it is shared.
-    open: Mutex<Vec<(Option<Reach>, Endpoint)>>,
+    open: Mutex<Vec<OpenEndpoint>>,
+}
+
+#[derive(Debug)]
+struct OpenEndpoint {
+    /// Each attempt in progress has a reference.
+    endpoint: Arc<Endpoint>,
+    kind: (Reach, SourcePort),
+    /// The addresses for which its port is not new.
+    dialled: BTreeSet<SocketAddr>,
+}
+
+impl OpenEndpoint {
+    fn has_attempts(&self) -> bool {
+        Arc::strong_count(&self.endpoint) > 1
+    }
+
+    /// Attempts at the same time share a new port if their addresses differ.
+    fn fits(&self, address: SocketAddr) -> bool {
+        self.kind.1 == SourcePort::Usual
+            || (self.has_attempts() && !self.dialled.contains(&address))
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.has_attempts() && self.endpoint.open_connections() == 0
+    }
+
+    fn begin_attempt(&mut self, address: SocketAddr) -> Arc<Endpoint> {
+        if self.kind.1 == SourcePort::New {
+            self.dialled.insert(address);
+        }
+        Arc::clone(&self.endpoint)
+    }
 }
 
 impl Endpoints {
@@ -101,7 +136,7 @@ impl Endpoints {
     /// Starts a handshake with an address. The broker's certificate must name `host`.
     pub(super) fn connect(
         &self,
-        endpoint: &Endpoint,
+        endpoint: &Arc<Endpoint>,
         address: SocketAddr,
         host: &str,
         identity: &Identity,
@@ -114,7 +149,9 @@ impl Endpoints {
         connecting.map_err(|error| {
             if error == quinn::ConnectError::EndpointStopping {
                 // The socket has failed. The next attempt opens another one.
-                self.open.lock().retain(|(kind, _)| *kind != Some(reach));
+                self.open
+                    .lock()
+                    .retain(|open| !Arc::ptr_eq(&open.endpoint, endpoint));
             }
             let message = format!("cannot start connecting: {error}");
             Error::new(ErrorCode::CONNECT, message)
@@ -122,32 +159,53 @@ impl Endpoints {
     }
 
     /// The socket for a connection to `address`.
-    pub(super) fn endpoint(&self, address: SocketAddr, port: SourcePort) -> io::Result<Endpoint> {
+    pub(super) fn endpoint(
+        &self,
+        address: SocketAddr,
+        port: SourcePort,
+    ) -> io::Result<Arc<Endpoint>> {
         let reach = Reach::of(address.ip());
-        let shared = (port == SourcePort::Usual).then_some(reach);
+        let kind = (reach, port);
         let mut open = self.open.lock();
-        open.retain(|(kind, endpoint)| kind.is_some() || endpoint.open_connections() > 0);
-        let fits = |(kind, _): &&(Option<Reach>, Endpoint)| kind.is_some() && *kind == shared;
-        if let Some((_, endpoint)) = open.iter().find(fits) {
-            return Ok(endpoint.clone());
+        if let Some(shared) = open
+            .iter_mut()
+            .find(|open| open.kind == kind && open.fits(address))
+        {
+            return Ok(shared.begin_attempt(address));
         }
-        let endpoint = bind(reach, &self.environment).map_err(|error| {
+        let failed = |error: io::Error| {
             tracing::debug!(%address, %error, "cannot open a UDP socket");
             let local = reach.local();
             io::Error::other(format!("cannot open a UDP socket on {local}: {error}"))
-        })?;
-        open.push((shared, endpoint.clone()));
+        };
+        let socket = (self.environment.sockets)(reach.local()).map_err(failed)?;
+        let socket = Arc::new(CappedSocket::new(socket, reach.mtu()));
+        if let Some(idle) = open
+            .iter_mut()
+            .find(|open| open.kind == kind && open.is_idle())
+        {
+            idle.endpoint.rebind_abstract(socket).map_err(failed)?;
+            idle.dialled.clear();
+            return Ok(idle.begin_attempt(address));
+        }
+        let mut new = OpenEndpoint {
+            endpoint: Arc::new(endpoint_on(socket, reach).map_err(failed)?),
+            kind,
+            dialled: BTreeSet::new(),
+        };
+        let endpoint = new.begin_attempt(address);
+        open.push(new);
         Ok(endpoint)
     }
 
     /// Closes every connection, and waits at most `LINGER` until the brokers know.
     pub(super) async fn close(&self, executor: &Handle) {
         let open = std::mem::take(&mut *self.open.lock());
-        for (_, endpoint) in &open {
+        for OpenEndpoint { endpoint, .. } in &open {
             endpoint.close(VarInt::from_u32(0), b"closed");
         }
         let quiet = async {
-            for (_, endpoint) in &open {
+            for OpenEndpoint { endpoint, .. } in &open {
                 endpoint.wait_idle().await;
             }
         };
@@ -161,14 +219,12 @@ pub(super) fn host_of(server: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-fn bind(reach: Reach, environment: &Environment) -> io::Result<Endpoint> {
+fn endpoint_on(socket: Arc<CappedSocket>, reach: Reach) -> io::Result<Endpoint> {
     let payload_max = payload_bytes_max(reach.mtu());
     let mut config = EndpointConfig::default();
     config
         .max_udp_payload_size(payload_max)
         .map_err(io::Error::other)?;
-    let socket = (environment.sockets)(reach.local())?;
-    let socket = Arc::new(CappedSocket::new(socket, reach.mtu()));
     Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
 }
 
@@ -250,6 +306,24 @@ fn transport(mtu: u16, congestion: Congestion) -> TransportConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn new_ports_reuse_endpoints() {
+        let endpoints = Endpoints::new(Environment::default());
+        let new = |broker| {
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, broker));
+            endpoints.endpoint(address, SourcePort::New).unwrap()
+        };
+        let mut last = None;
+        for _ in 0..5 {
+            let attempts = [1, 2, 1].map(new);
+            let [first, other, again] = attempts.map(|endpoint| endpoint.local_addr().unwrap());
+            assert_eq!(first, other);
+            assert_ne!(first, again);
+            assert_ne!(last.replace(first), Some(first));
+            assert_eq!(endpoints.open.lock().len(), 2);
+        }
+    }
 
     #[test]
     fn client_offers_only_tls_1_3_and_prefers_aes_128() {

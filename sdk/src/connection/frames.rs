@@ -84,6 +84,13 @@ impl FrameReceiver {
         }
     }
 
+    /// Waits for the header of the next frame, and leaves the frame to [`Self::next`]. Returns none
+    /// at the end of the stream. Cancel-safe.
+    pub(crate) async fn peek(&mut self) -> Result<Option<FrameHeader>> {
+        while self.header.is_none() && self.take_header()?.is_none() && self.fill().await? {}
+        Ok(self.header)
+    }
+
     fn end(&self) -> Result<Option<Frame>> {
         if self.header.is_none() && self.body.is_empty() {
             return Ok(None);

@@ -160,7 +160,8 @@ impl Subscribe {
     }
 
     /// How many bytes are received before `next` asks for them, at least 64 KiB. Shared by the
-    /// partitions.
+    /// partitions, which together may exceed it by about eight batches. With
+    /// [`Self::ordered_within`], each partition needs room for one batch.
     pub fn prefetch_bytes(mut self, bytes: usize) -> Self {
         self.options.prefetch_bytes = bytes.max(1 << 16);
         self

@@ -5,7 +5,8 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use quorate_protocol::{
-    ErrorCode, HybridTime, Offset, PartitionId, RecordBatch, RecordView, Term, decompress, records,
+    Codec, ErrorCode, HybridTime, Offset, PartitionId, RecordBatch, RecordView, Term, decompress,
+    records,
 };
 
 use crate::clock::time_of;
@@ -84,6 +85,18 @@ impl BatchReader {
     /// The size of the batch in bytes, as credit counts it.
     pub(crate) fn batch_len(&self) -> usize {
         self.batch.len()
+    }
+
+    /// The bytes that decompressing has allocated.
+    pub(super) fn decompressed_len(&self) -> usize {
+        match self.batch.attributes().codec {
+            Codec::NONE => 0,
+            _ => index(self.batch.uncompressed_len()),
+        }
+    }
+
+    pub(super) fn is_at_end(&self) -> bool {
+        self.left == 0 || self.offset >= self.until
     }
 
     /// The offset of the next record.
@@ -209,7 +222,7 @@ fn index(index: u32) -> usize {
 #[cfg(test)]
 mod tests {
     use quorate_protocol::{
-        BatchBuilder, BatchIdentity, Codec, GroupId, MessageId, RecordDraft, Stamp, compress,
+        BatchBuilder, BatchIdentity, GroupId, MessageId, RecordDraft, Stamp, compress,
     };
 
     use super::*;

@@ -12,11 +12,14 @@
 //!   that. So offsets in the queue strictly increase. Only `on_truncated` can move a feed back,
 //!   when the log ends before its position.
 //! * Missing records are queued as a gap in their place, unless the filter has left them out.
-//! * Credit is a total of one stream, and is granted as the queue has room.
+//! * Credit is a total of one stream, and is granted as the prefetch allows.
 //! * Unless the feed is cancelled, its last item is `Done` or `Failed`.
 
+mod backlog;
 mod source;
 mod stream_end;
+
+pub(super) use backlog::BacklogWatch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,15 +29,16 @@ use bytes::Bytes;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Audience, Body, BrokerId, Credit, CreditGrant, End as EndFrame, EndPosition, ErrorClass,
-    ErrorCode, Gap as GapFrame, GapReason as WireReason, Kind, MarkTimes, Offset, Progress,
-    RecordBatch, RecordFilter, SlowPolicy, Start as WireStart, StartPosition, StreamAccept,
-    StreamOpen, StreamType, SubscribeParams, TimeMark, TopicId, Until,
+    ErrorCode, FrameHeader, Gap as GapFrame, GapReason as WireReason, Kind, MarkTimes, Offset,
+    Progress, RecordBatch, RecordFilter, SlowPolicy, Start as WireStart, StartPosition,
+    StreamAccept, StreamOpen, StreamType, SubscribeParams, TimeMark, TopicId, Until,
 };
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{OnTruncated, WhenSlow};
-use crate::connection::{Frame, PRIORITY_SUBSCRIBE, Rejected, Stream};
+use crate::connection::{Frame, FrameReceiver, PRIORITY_SUBSCRIBE, Rejected, Stream};
+use crate::consumer::feed::backlog::{BacklogEvent, CHECK_INTERVAL};
 use crate::consumer::feed::source::{FeedSource, open_follower};
 use crate::consumer::feed::stream_end::StreamEnd;
 use crate::consumer::feed_progress::{FeedProgress, NEVER};
@@ -70,6 +74,7 @@ pub(super) struct Feed {
     /// not.
     pub(super) marks_within: Duration,
     pub(super) progress: FeedProgress,
+    pub(super) backlog: BacklogWatch,
 }
 
 impl Feed {
@@ -110,6 +115,7 @@ impl Feed {
                     let since = self.core.clock.monotonic();
                     let broker = stream.broker;
                     let ended = self.run_stream(stream, source).await;
+                    self.queue.share.close();
                     attempts.stream_ended(since, self.progress.received > 0);
                     match ended {
                         // A follower's error says nothing about the partition, so another replica
@@ -249,15 +255,12 @@ impl Feed {
             stream.sender.finish();
         }
         let start = match self.progress.next {
+            Some(_) if self.backlog.is_skipping => StartPosition::from(WireStart::Latest),
             Some(next) => StartPosition::from(WireStart::Offset(next)),
             None => self.start,
         };
-        let credit = match self.filter {
-            // The broker sends no record before it has the filter.
-            Some(_) => 0,
-            None => self.queue.free_bytes().max(1),
-        };
-        let credit = u64::try_from(credit).unwrap_or(u64::MAX);
+        let first_credit = self.first_credit(start);
+        let credit = first_credit as u64;
         // Only a leader sends the time marks that an ordered subscription needs.
         let near = if self.marks_within.is_zero() && !self.core.options.client.zone.is_empty() {
             Box::pin(open_follower(
@@ -275,7 +278,22 @@ impl Feed {
             Err(source) => (self.open_with(leader, start, credit).await?, source),
         };
         self.accepted(&stream.accept, credit);
+        self.queue
+            .share
+            .open(stream.broker, first_credit, self.backlog.is_behind);
         Ok((stream, source))
+    }
+
+    fn first_credit(&self, start: StartPosition) -> usize {
+        // The broker must send no record before it has the filter.
+        if self.filter.is_some() {
+            return 0;
+        }
+        let is_behind = match WireStart::try_from(start) {
+            Ok(WireStart::Latest) => Some(false),
+            _ => self.progress.accepted.then_some(self.backlog.is_behind),
+        };
+        self.queue.share.first_credit(is_behind)
     }
 
     /// Whether the end is the latest offset, and accepting the stream may not confirm it: brokers
@@ -327,7 +345,16 @@ impl Feed {
                 _ => {}
             }
         }
-        self.progress.next.get_or_insert(accept.start);
+        let from = *self.progress.next.get_or_insert(accept.start);
+        if std::mem::take(&mut self.backlog.is_skipping) {
+            self.take_gap(&GapFrame {
+                from,
+                to: accept.start,
+                reason: WireReason::SLOW,
+            });
+        }
+        self.backlog
+            .begin_stream(accept.start < accept.high_watermark);
         self.queue.accepted(accept.start, accept.high_watermark);
     }
 
@@ -342,7 +369,8 @@ impl Feed {
         let heard = AtomicBool::new(true);
         let moved = source.change(&core, partition_ref, stream.broker, &heard);
         let time_reached = core.clock.wall_reaches(self.progress.until_us);
-        tokio::pin!(moved, time_reached);
+        let check = tokio::time::sleep(CHECK_INTERVAL);
+        tokio::pin!(moved, time_reached, check);
         let mut audience = queue.signals.audience.subscribe();
         // The broker assumes one subscriber until it is told otherwise.
         if *audience.borrow() != 1 {
@@ -357,23 +385,31 @@ impl Feed {
                 stream.sender.finish();
                 return StreamEnd::Final(QueueItem::Done);
             }
+            let has_credit = self.progress.granted > self.progress.received;
+            let is_watched =
+                self.backlog.is_behind && (has_credit || self.when_slow != WhenSlow::Pause);
             tokio::select! {
-                frame = stream.receiver.next() => {
+                frame = self.receive(&mut stream.receiver) => {
                     heard.store(true, Ordering::Relaxed);
-                    let taken = match frame {
-                        Ok(Some(frame)) => self.take(frame, &stream.name),
-                        Ok(None) => {
-                            let message = "the broker ended the subscription";
-                            return Error::new(ErrorCode::LEADER_UNKNOWN, message).into();
-                        }
-                        Err(error) => return error.into(),
-                    };
+                    let taken = frame.and_then(|frame| self.take(frame, &stream.name));
                     if let Err(ended) = taken {
                         stream.receiver.stop();
                         return ended;
                     }
                 }
-                () = queue.freed.notified() => {
+                () = &mut check, if is_watched => {
+                    if let Err(ended) = self.check_backlog() {
+                        stream.receiver.stop();
+                        return ended;
+                    }
+                    check.set(tokio::time::sleep(CHECK_INTERVAL));
+                }
+                () = queue.share.raised.notified() => {
+                    // Like a broker, the feed skips only when the application reads again.
+                    if self.backlog.is_skipping {
+                        stream.receiver.stop();
+                        return StreamEnd::Reopen;
+                    }
                     if let Some(grant) = self.grant()
                         && let Err(error) = stream.sender.send(&grant).await
                     {
@@ -398,6 +434,63 @@ impl Feed {
         }
     }
 
+    /// The next frame. Cancel-safe.
+    async fn receive(&mut self, receiver: &mut FrameReceiver) -> Result<Frame, StreamEnd> {
+        // The pages of many streams arrive interleaved, so each counts from its header on. The
+        // second check is for a page that follows a skipped frame.
+        if let Some(header) = receiver.peek().await? {
+            self.admit(&header)?;
+        }
+        let Some(frame) = receiver.next().await? else {
+            let message = "the broker ended the subscription";
+            return Err(Error::new(ErrorCode::LEADER_UNKNOWN, message).into());
+        };
+        self.admit(&frame.header)?;
+        Ok(frame)
+    }
+
+    /// Ends the stream at a page for which the prefetch has no room. The next stream gets the page
+    /// in its turn.
+    fn admit(&mut self, header: &FrameHeader) -> Result<(), StreamEnd> {
+        if header.kind != Kind::RECORDS || self.queue.share.admit(header.body_len_usize()) {
+            return Ok(());
+        }
+        self.backlog.note_progress(true);
+        // An ordered subscription must wait for these records.
+        if let Some(next) = self.progress.next {
+            self.queue.committed(next.next());
+        }
+        Err(StreamEnd::Reopen)
+    }
+
+    fn note_progress(&mut self, is_behind: bool) {
+        if is_behind != self.backlog.is_behind {
+            self.queue.share.set_behind(is_behind);
+        }
+        self.backlog.note_progress(is_behind);
+    }
+
+    fn check_backlog(&mut self) -> Result<(), StreamEnd> {
+        let now = self.core.clock.monotonic();
+        let has_policy = self.when_slow != WhenSlow::Pause;
+        match self.backlog.check(now, &self.queue.share, has_policy) {
+            None => {}
+            Some(BacklogEvent::TurnUnused) => {
+                // Until the broker reports a lag again, the credit is like that of a partition that
+                // has caught up.
+                self.backlog.is_behind = false;
+                self.queue.share.set_behind(false);
+            }
+            Some(BacklogEvent::ReplaceStream) => return Err(StreamEnd::Reopen),
+            Some(BacklogEvent::Slow) if self.when_slow == WhenSlow::Disconnect => {
+                let message = "the program read too slowly: subscribe again from the last offset it processed";
+                return Err(Error::new(ErrorCode::SLOW_CONSUMER, message).into());
+            }
+            Some(BacklogEvent::Slow) => self.backlog.is_skipping = true,
+        }
+        Ok(())
+    }
+
     /// Asks for time marks, and sends the filter and the first credit after it, if the subscription
     /// needs them.
     async fn send_options(&mut self, stream: &mut Stream) -> Result<()> {
@@ -419,9 +512,9 @@ impl Feed {
 
     /// The credit to grant, if it has grown.
     fn grant(&mut self) -> Option<CreditGrant> {
-        let free = u64::try_from(self.queue.free_bytes()).unwrap_or(u64::MAX);
+        let free = self.queue.share.credit() as u64;
         let target = self.progress.received.saturating_add(free);
-        if target <= self.progress.granted {
+        if free == 0 || target <= self.progress.granted {
             return None;
         }
         self.progress.granted = target;
@@ -448,6 +541,7 @@ impl Feed {
             Kind::PROGRESS => {
                 let progress: Progress = frame.decode()?;
                 self.queue.committed(progress.high_watermark);
+                self.note_progress(progress.lag > 0);
                 Ok(())
             }
             Kind::THROTTLED => {
@@ -486,7 +580,8 @@ impl Feed {
     }
 
     fn take_records(&mut self, mut body: Bytes, broker: &Arc<str>) -> Result<(), StreamEnd> {
-        let len = body.len() as u64;
+        let page = body.len();
+        let len = page as u64;
         self.progress.received = self.progress.received.saturating_add(len);
         let counters = &self.core.counters;
         counters.bytes_received.add(len);
@@ -503,9 +598,10 @@ impl Feed {
                 .records_received
                 .add(u64::from(batch.record_count()));
             if self.take_batch(batch, broker) {
-                return Ok(());
+                break;
             }
         }
+        self.queue.share.spend(page);
         Ok(())
     }
 

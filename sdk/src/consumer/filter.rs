@@ -53,7 +53,6 @@ pub(super) fn push_matching(
         broker,
         arrived,
     } = received;
-    let len = batch.len();
     let end = batch.next_offset().min(until);
     let push = |batch: RecordBatch, from: Offset| {
         queue.push(QueueItem::Batch {
@@ -82,7 +81,6 @@ pub(super) fn push_matching(
         Some(damaged) if damaged < until => push(batch, damaged),
         _ => queue.skip_to(end),
     }
-    queue.free_unqueued(len);
 }
 
 #[cfg(test)]
@@ -94,6 +92,7 @@ mod tests {
 
     use super::*;
     use crate::consumer::partition_reader::{NextRecord, PartitionReader};
+    use crate::consumer::prefetch::Prefetch;
     use crate::consumer::queue::SubscriptionSignals;
 
     /// A batch from offset 10 on, with a record for each key.
@@ -124,7 +123,11 @@ mod tests {
     /// A queue with the records that have the key `a`.
     fn queue(batch: RecordBatch, from: u64, until: u64) -> Arc<PartitionQueue> {
         let signals = Arc::new(SubscriptionSignals::default());
-        let queue = Arc::new(PartitionQueue::new(PartitionId::new(0), &signals, 1000));
+        let queue = Arc::new(PartitionQueue::new(
+            PartitionId::new(0),
+            &signals,
+            &Prefetch::new(1000),
+        ));
         let filter = RecordFilter {
             key: Some(Blob::new("a").unwrap()),
             ..RecordFilter::default()
@@ -148,7 +151,7 @@ mod tests {
         while let NextRecord::Ready(record) = reader.take() {
             offsets.push(record.unwrap().offset.get());
         }
-        assert_eq!(queue.free_bytes(), 1000);
+        assert_eq!(queue.share.buffered(), 0);
         (offsets, reader.position().unwrap().get())
     }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_protocol::{ErrorCode, Offset, PartitionId, RecordBatch, TopicId};
 
 use crate::consumer::partition_reader::{NextRecord, PartitionReader};
+use crate::consumer::prefetch::Prefetch;
 use crate::consumer::queue::{PartitionQueue, QueueItem, SubscriptionSignals};
 use crate::error::{Error, Result};
 use crate::record::{Gap, GapReason};
@@ -23,8 +24,9 @@ impl LeasedRecords {
         topic: &Arc<str>,
         partition: PartitionId,
         signals: &Arc<SubscriptionSignals>,
+        prefetch: &Prefetch,
     ) -> Self {
-        let queue = Arc::new(PartitionQueue::new(partition, signals, 0));
+        let queue = Arc::new(PartitionQueue::new(partition, signals, prefetch));
         let reader = PartitionReader::new(Arc::clone(&queue), Arc::clone(topic), TopicId::new(0));
         Self { queue, reader }
     }
@@ -67,6 +69,11 @@ impl LeasedRecords {
             to,
             reason: GapReason::Retention,
         }));
+    }
+
+    /// See [`PartitionReader::is_oversized`].
+    pub(crate) const fn is_oversized(&self) -> bool {
+        self.reader.is_oversized()
     }
 
     /// The next record or error, if there is one.

@@ -12,19 +12,17 @@ use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::SubscribeOptions;
-use crate::consumer::feed::Feed;
+use crate::consumer::feed::{BacklogWatch, Feed};
 use crate::consumer::feed_progress::FeedProgress;
 use crate::consumer::order::{Choice, TimeOrder};
 use crate::consumer::partition_reader::{NextRecord, PartitionReader};
+use crate::consumer::prefetch::Prefetch;
 use crate::consumer::queue::{PartitionQueue, QueueItem, SubscriptionSignals};
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::position::Start;
 use crate::record::Record;
 use crate::timers::{Sleep, Timers};
-
-/// The minimum buffer size of a partition, whatever its share of the prefetch is.
-const SHARE_MIN: usize = 64 << 10;
 
 /// A topic of a subscription.
 #[derive(Debug, Clone)]
@@ -40,6 +38,7 @@ pub(super) struct MergedPartitions {
     pub(super) options: SubscribeOptions,
     pub(super) signals: Arc<SubscriptionSignals>,
     pub(super) readers: Vec<PartitionReader>,
+    prefetch: Prefetch,
     /// Index of the partition that is being read.
     turn: usize,
     /// Errors to return before the next record.
@@ -58,6 +57,7 @@ impl MergedPartitions {
             core: Arc::clone(core),
             signals: Arc::new(SubscriptionSignals::of(options.audience)),
             readers: Vec::new(),
+            prefetch: Prefetch::new(options.prefetch_bytes),
             turn: 0,
             errors: VecDeque::new(),
             starting: Vec::new(),
@@ -68,11 +68,6 @@ impl MergedPartitions {
         }
     }
 
-    /// The buffer of each partition, if there are `count` of them.
-    pub(super) fn share(&self, count: usize) -> usize {
-        (self.options.prefetch_bytes / count.max(1)).max(SHARE_MIN)
-    }
-
     /// Cancelled when the subscription ends. None after its end.
     pub(super) fn cancelled(&self) -> Option<CancellationToken> {
         let (cancel, _) = self.feeds.as_ref()?;
@@ -81,17 +76,15 @@ impl MergedPartitions {
 
     /// Adds a partition and starts its feed. [`Self::started`] tells whether a broker has accepted
     /// it.
-    pub(super) fn add(
-        &mut self,
-        topic: &FollowedTopic,
-        partition: PartitionId,
-        start: Start,
-        share: usize,
-    ) {
+    pub(super) fn add(&mut self, topic: &FollowedTopic, partition: PartitionId, start: Start) {
         let Some(cancel) = self.cancelled() else {
             return;
         };
-        let queue = Arc::new(PartitionQueue::new(partition, &self.signals, share));
+        let queue = Arc::new(PartitionQueue::new(
+            partition,
+            &self.signals,
+            &self.prefetch,
+        ));
         let wall_micros = self.core.clock.wall_micros();
         let filter = &self.options.filter;
         let feed = Feed {
@@ -106,6 +99,7 @@ impl MergedPartitions {
             when_slow: self.options.when_slow,
             marks_within: self.options.ordered_within,
             progress: FeedProgress::default(),
+            backlog: BacklogWatch::default(),
         };
         let (started, starting) = oneshot::channel();
         let fed = Arc::clone(&queue);
@@ -230,6 +224,10 @@ impl MergedPartitions {
 
     /// The next batch of the next partition that has one.
     fn try_in_turn(&mut self) -> Option<Result<Record>> {
+        // The batch has ended. Otherwise it would stay in memory until its partition's next turn.
+        if let Some(reader) = self.readers.get_mut(self.turn) {
+            reader.finish_batch();
+        }
         for _ in 0..self.readers.len() {
             self.turn = (self.turn + 1) % self.readers.len().max(1);
             if let NextRecord::Ready(item) = self.readers.get_mut(self.turn)?.take() {
@@ -257,7 +255,11 @@ impl MergedPartitions {
                     }
                 }
                 Choice::WaitUntil(time) => return Err(Some(time)),
-                Choice::Wait => return Err(None),
+                Choice::Wait => {
+                    // No batch can be read before each partition with a backlog has had a turn.
+                    self.readers.iter_mut().for_each(PartitionReader::block);
+                    return Err(None);
+                }
             }
         }
     }

@@ -14,6 +14,7 @@ mod order;
 mod partition_feed;
 mod partition_reader;
 mod position;
+mod prefetch;
 mod queue;
 mod topics;
 
@@ -21,6 +22,7 @@ pub(crate) use decode::{BatchReader, RecordOrigin};
 pub(crate) use leased_records::LeasedRecords;
 pub(crate) use partition_feed::{FollowedPartition, PartitionFeed};
 pub(crate) use partition_reader::NextRecord;
+pub(crate) use prefetch::Prefetch;
 pub(crate) use queue::SubscriptionSignals;
 
 pub use builder::Subscribe;
@@ -91,10 +93,9 @@ impl Subscription {
 
     /// Subscribes to these partitions.
     fn follow(&mut self, partitions: &[PartitionId]) {
-        let share = self.merged.share(partitions.len());
         for partition in partitions {
             let start = self.start(*partition);
-            self.merged.add(&self.topic, *partition, start, share);
+            self.merged.add(&self.topic, *partition, start);
         }
         if self.follows_all() {
             self.wake_at_growth(partitions.len());
@@ -130,17 +131,12 @@ impl Subscription {
         let Some(topic) = topic.filter(|topic| topic.id == self.topic.id) else {
             return;
         };
-        let readers = &self.merged.readers;
-        let share = readers
-            .first()
-            .map(|first| first.queue.share)
-            .unwrap_or_else(|| self.merged.share(topic.partitions.len()));
-        for info in topic.partitions.iter().skip(readers.len()) {
+        for info in topic.partitions.iter().skip(self.merged.readers.len()) {
             // An error of the start comes with the records.
             let positions = &mut self.merged.options.positions;
             positions.insert(info.partition, Offset::ZERO);
             let start = Start::Offset(0);
-            self.merged.add(&self.topic, info.partition, start, share);
+            self.merged.add(&self.topic, info.partition, start);
         }
     }
 

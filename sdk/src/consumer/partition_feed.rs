@@ -10,9 +10,10 @@ use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::{OnTruncated, WhenSlow};
-use crate::consumer::feed::Feed;
+use crate::consumer::feed::{BacklogWatch, Feed};
 use crate::consumer::feed_progress::FeedProgress;
 use crate::consumer::partition_reader::{NextRecord, PartitionReader};
+use crate::consumer::prefetch::Prefetch;
 use crate::consumer::queue::{PartitionQueue, SubscriptionSignals};
 use crate::core::Core;
 
@@ -33,21 +34,21 @@ pub(crate) struct PartitionFeed {
 }
 
 impl PartitionFeed {
-    /// Starts at `next`, and buffers at most `share` bytes. Wakes the task that is registered with
+    /// Starts at `next`, and buffers within `prefetch`. Wakes the task that is registered with
     /// `signals` when something arrives. Records that retention has removed are reported as a gap.
     pub(crate) fn start(
         core: &Arc<Core>,
         followed: FollowedPartition,
         next: Offset,
         signals: &Arc<SubscriptionSignals>,
-        share: usize,
+        prefetch: &Prefetch,
     ) -> Self {
         let FollowedPartition {
             topic,
             topic_id,
             partition,
         } = followed;
-        let queue = Arc::new(PartitionQueue::new(partition, signals, share));
+        let queue = Arc::new(PartitionQueue::new(partition, signals, prefetch));
         let feed = Feed {
             core: Arc::clone(core),
             topic: Arc::clone(&topic),
@@ -60,6 +61,7 @@ impl PartitionFeed {
             when_slow: WhenSlow::Pause,
             marks_within: Duration::ZERO,
             progress: FeedProgress::default(),
+            backlog: BacklogWatch::default(),
         };
         let cancel = CancellationToken::new();
         // A failure is the last item of the queue.
@@ -75,6 +77,16 @@ impl PartitionFeed {
     /// The next record or error, if there is one.
     pub(crate) fn take(&mut self) -> NextRecord {
         self.reader.take()
+    }
+
+    /// See [`PartitionReader::is_oversized`].
+    pub(crate) const fn is_oversized(&self) -> bool {
+        self.reader.is_oversized()
+    }
+
+    /// See [`PartitionReader::block`].
+    pub(crate) fn block(&mut self) {
+        self.reader.block();
     }
 
     /// The offset of the next record.

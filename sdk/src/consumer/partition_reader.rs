@@ -27,6 +27,10 @@ pub(super) struct PartitionReader {
     /// How expired records are handled; `None`: they are returned unchanged.
     pub(super) expiry: Option<Expiry>,
     done: bool,
+    /// Whether the prefetch knows the partition as blocked.
+    is_blocked: bool,
+    /// Whether the current batch, decompressed, exceeds the partition's part of the prefetch.
+    is_oversized: bool,
 }
 
 /// The next item of a partition.
@@ -52,6 +56,8 @@ impl PartitionReader {
             late: false,
             expiry: None,
             done: false,
+            is_blocked: false,
+            is_oversized: false,
         }
     }
 
@@ -81,6 +87,10 @@ impl PartitionReader {
     pub(super) fn take(&mut self) -> NextRecord {
         loop {
             if let Some(next) = self.take_one() {
+                // The next call may come much later, and other partitions may wait for the space.
+                if self.reader.as_ref().is_some_and(BatchReader::is_at_end) {
+                    self.finish_batch();
+                }
                 return next;
             }
         }
@@ -127,11 +137,14 @@ impl PartitionReader {
                     Ok(mut reader) => {
                         reader.late = self.late;
                         reader.expiry = self.expiry;
+                        let decompressed = reader.decompressed_len();
+                        self.is_oversized =
+                            decompressed > 0 && decompressed > self.queue.share.window();
                         self.reader = Some(reader);
                     }
                     Err(error) => {
                         self.position = Some(next);
-                        self.queue.release(len);
+                        self.release(len);
                         return Some(error_item(error));
                     }
                 }
@@ -143,11 +156,31 @@ impl PartitionReader {
     }
 
     /// Releases the buffer space of a batch that was read to its end.
-    fn finish_batch(&mut self) {
+    pub(super) fn finish_batch(&mut self) {
         if let Some(reader) = self.reader.take() {
             self.position = Some(reader.position());
-            self.queue.release(reader.batch_len());
+            self.release(reader.batch_len());
         }
+    }
+
+    fn release(&mut self, bytes: usize) {
+        self.is_blocked = false;
+        self.is_oversized = false;
+        self.queue.share.release(bytes);
+    }
+
+    /// Notes that the application cannot take this partition's records now, so that other
+    /// partitions do not wait for their space.
+    pub(super) fn block(&mut self) {
+        if !self.is_blocked && (self.reader.is_some() || self.queue.has_batch()) {
+            self.is_blocked = true;
+            self.queue.share.block();
+        }
+    }
+
+    /// Whether the current batch should be read to its end before another one is decompressed.
+    pub(super) const fn is_oversized(&self) -> bool {
+        self.is_oversized
     }
 
     /// Marks the records of the next batch as late, or not.
@@ -206,18 +239,61 @@ mod tests {
     use std::time::Duration;
 
     use quorate_protocol::{
-        BatchBuilder, BatchIdentity, GroupId, PartitionId, RecordDraft, Stamp, Term,
+        BatchBuilder, BatchIdentity, Codec, GroupId, PartitionId, RecordDraft, Stamp, Term,
+        compress,
     };
 
     use super::*;
+    use crate::consumer::prefetch::Prefetch;
     use crate::consumer::queue::SubscriptionSignals;
 
     const SHARE: usize = 1 << 20;
 
     #[test]
+    fn batch_is_oversized_while_it_is_decompressed() {
+        for (len, is_oversized) in [(SHARE / 4, false), (SHARE / 2, true)] {
+            let value = vec![0; len];
+            let record = RecordDraft {
+                key: None,
+                value: Some(&value),
+                headers: &[],
+                timestamp_us: 0,
+                id: None,
+            };
+            let mut builder = BatchBuilder::new(0);
+            builder.push(&record).unwrap();
+            builder.push(&record).unwrap();
+            let draft = builder.finish_with(BatchIdentity::default(), Codec::LZ4, compress);
+            let queue =
+                PartitionQueue::new(PartitionId::new(0), &Arc::default(), &Prefetch::new(SHARE));
+            queue.push(QueueItem::Batch {
+                batch: draft.stamp(Stamp {
+                    base_offset: Offset::ZERO,
+                    term: Term::new(1),
+                    append_time: HybridTime::default(),
+                    group: GroupId::new(1),
+                }),
+                from: Offset::ZERO,
+                until: Offset::new(2),
+                broker: Arc::from("broker-1"),
+                arrived: Duration::ZERO,
+            });
+            let mut reader = PartitionReader::new(Arc::new(queue), Arc::from("t"), TopicId::new(1));
+            reader.take();
+            assert_eq!(reader.is_oversized(), is_oversized);
+            reader.take();
+            assert!(!reader.is_oversized() && reader.queue.share.buffered() == 0);
+        }
+    }
+
+    #[test]
     fn batch_behind_an_item_without_records_is_taken_by_itself() {
         let signals = Arc::new(SubscriptionSignals::default());
-        let queue = Arc::new(PartitionQueue::new(PartitionId::new(0), &signals, SHARE));
+        let queue = Arc::new(PartitionQueue::new(
+            PartitionId::new(0),
+            &signals,
+            &Prefetch::new(SHARE),
+        ));
         let batch = |offset: u64| {
             let mut builder = BatchBuilder::new(0);
             let record = RecordDraft {
@@ -253,12 +329,12 @@ mod tests {
         );
         let taken = reader.take_one();
         assert!(matches!(taken, Some(NextRecord::Ready(item)) if item.is_ok()));
-        assert!(reader.queue.free_bytes() < SHARE);
+        assert!(reader.queue.share.buffered() > 0);
         let last = HybridTime::from_parts(6, 0);
         assert!(
             matches!(reader.upcoming(), Upcoming::Nothing(silent) if silent.mark < last),
             "the next batch may have the time of the last one"
         );
-        assert_eq!(reader.queue.free_bytes(), SHARE);
+        assert_eq!(reader.queue.share.buffered(), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! The queue between a partition's feed and its subscription. Credit bounds its size.
+//! The queue between a partition's feed and its subscription. The prefetch bounds its size.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{HybridTime, Offset, PartitionId, RecordBatch};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
+use crate::consumer::prefetch::{Prefetch, PrefetchShare};
 use crate::error::Error;
 use crate::record::Gap;
 
@@ -80,10 +81,7 @@ impl SubscriptionSignals {
 pub(super) struct PartitionQueue {
     pub(super) id: PartitionId,
     pub(super) signals: Arc<SubscriptionSignals>,
-    /// Notified when buffer space has become free.
-    pub(super) freed: Notify,
-    /// How many bytes the queue may hold.
-    pub(super) share: usize,
+    pub(super) share: PrefetchShare,
     /// Why the last stream to the leader failed or could not be opened. None while one is open.
     pub(super) last_failure: Mutex<Option<Error>>,
     inner: Mutex<QueueState>,
@@ -92,8 +90,6 @@ pub(super) struct PartitionQueue {
 #[derive(Debug, Default)]
 struct QueueState {
     items: VecDeque<QueueItem>,
-    buffered: usize,
-    freed: usize,
     /// None until a broker has accepted the subscription.
     high_watermark: Option<Offset>,
     start: Option<Offset>,
@@ -102,25 +98,27 @@ struct QueueState {
 }
 
 impl PartitionQueue {
-    pub(super) fn new(id: PartitionId, signals: &Arc<SubscriptionSignals>, share: usize) -> Self {
+    pub(super) fn new(
+        id: PartitionId,
+        signals: &Arc<SubscriptionSignals>,
+        prefetch: &Prefetch,
+    ) -> Self {
         Self {
             id,
             signals: Arc::clone(signals),
-            freed: Notify::new(),
-            share,
+            share: prefetch.share(),
             last_failure: Mutex::default(),
             inner: Mutex::default(),
         }
     }
 
     pub(super) fn push(&self, item: QueueItem) {
-        {
-            let mut inner = self.inner.lock();
-            if let QueueItem::Batch { batch, .. } = &item {
-                inner.buffered += batch.len();
-            }
-            inner.items.push_back(item);
+        match &item {
+            QueueItem::Batch { batch, .. } => self.share.hold(batch.len()),
+            QueueItem::Failed(_) | QueueItem::Done => self.share.close(),
+            QueueItem::Skipped(_) | QueueItem::Missing(_) => {}
         }
+        self.inner.lock().items.push_back(item);
         self.signals.wake();
     }
 
@@ -140,6 +138,11 @@ impl PartitionQueue {
 
     pub(super) fn pop(&self) -> Option<QueueItem> {
         self.inner.lock().items.pop_front()
+    }
+
+    pub(super) fn has_batch(&self) -> bool {
+        let is_batch = |item: &QueueItem| matches!(item, QueueItem::Batch { .. });
+        self.inner.lock().items.iter().any(is_batch)
     }
 
     /// Whether there is an item; for a batch, its time and when it arrived.
@@ -162,38 +165,6 @@ impl PartitionQueue {
 
     pub(super) fn mark(&self) -> HybridTime {
         self.inner.lock().mark
-    }
-
-    /// Frees the space of a batch that was read.
-    pub(super) fn release(&self, bytes: usize) {
-        self.free(bytes, bytes);
-    }
-
-    /// Notes that this many bytes were received and are not in the queue.
-    pub(super) fn free_unqueued(&self, bytes: usize) {
-        self.free(bytes, 0);
-    }
-
-    /// Notifies the feed only when the free space is worth a new grant of credit.
-    fn free(&self, bytes: usize, buffered: usize) {
-        let worth = {
-            let mut inner = self.inner.lock();
-            inner.buffered = inner.buffered.saturating_sub(buffered);
-            inner.freed += bytes;
-            let worth = inner.freed >= self.share / 4 || inner.buffered == 0;
-            if worth {
-                inner.freed = 0;
-            }
-            worth
-        };
-        if worth {
-            self.freed.notify_one();
-        }
-    }
-
-    /// How many bytes may still be granted.
-    pub(super) fn free_bytes(&self) -> usize {
-        self.share.saturating_sub(self.inner.lock().buffered)
     }
 
     pub(super) fn accepted(&self, start: Offset, high_watermark: Offset) {

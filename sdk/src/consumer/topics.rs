@@ -24,8 +24,6 @@ use crate::topology::FollowedPatterns;
 const PATTERNS_MAX: usize = 64;
 /// The maximum number of partitions of one subscription. Each has a stream and a buffer.
 const FOLLOWED_MAX: usize = 1024;
-/// The partitions among which the prefetch is divided, if there are fewer now.
-const PARTITIONS_EXPECTED: usize = 8;
 /// How long a topic that this client may not consume is left out before it is tried again.
 const REFUSED_FOR: Duration = Duration::from_secs(10);
 
@@ -303,7 +301,6 @@ impl TopicsSubscription {
             return;
         }
         self.is_full = false;
-        let share = self.merged.share(partitions.max(PARTITIONS_EXPECTED));
         let start = if is_first {
             self.merged.options.from
         } else {
@@ -314,16 +311,16 @@ impl TopicsSubscription {
                 Some(refused) if refused.until > now => {}
                 Some(refused) => {
                     self.refused.remove(&topic.id);
-                    self.follow(&topic, refused.start, share);
+                    self.follow(&topic, refused.start);
                 }
-                None => self.follow(&topic, start, share),
+                None => self.follow(&topic, start),
             }
         }
         self.merged.remove_done();
     }
 
     /// Follows the partitions of a topic that are not followed yet.
-    fn follow(&mut self, topic: &TopicInfo, start: Start, share: usize) {
+    fn follow(&mut self, topic: &TopicInfo, start: Start) {
         let followed = self.topics.entry(topic.id).or_insert(Followed {
             partitions: 0,
             start,
@@ -335,7 +332,7 @@ impl TopicsSubscription {
             id: topic.id,
         };
         for info in topic.partitions.iter().skip(known) {
-            self.merged.add(&topic_ref, info.partition, start, share);
+            self.merged.add(&topic_ref, info.partition, start);
         }
     }
 

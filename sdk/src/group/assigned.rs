@@ -18,7 +18,9 @@ use tokio::sync::watch;
 
 use crate::client_handle::ClientHandle;
 use crate::config::{Commit, GroupOptions};
-use crate::consumer::{FollowedPartition, LeasedRecords, PartitionFeed, SubscriptionSignals};
+use crate::consumer::{
+    FollowedPartition, LeasedRecords, PartitionFeed, Prefetch, SubscriptionSignals,
+};
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::event::Event;
@@ -29,9 +31,6 @@ use crate::group::progress::RetryRules;
 use crate::group::state::{AssignedState, Ending};
 use crate::inherited::InheritedSetting;
 
-/// The minimum buffer size of a partition.
-const SHARE_MIN: usize = 64 << 10;
-
 /// The partitions of one member.
 #[derive(Debug)]
 pub(super) struct Assigned {
@@ -41,6 +40,10 @@ pub(super) struct Assigned {
     pub(super) options: GroupOptions,
     /// Wakes the task that waits for records.
     pub(super) signals: Arc<SubscriptionSignals>,
+    prefetch: Prefetch,
+    /// With `group.priority`, each position in the list of topics has its own part of the prefetch.
+    /// Otherwise the records that are read last would fill it.
+    prefetch_by_position: Vec<Prefetch>,
     dead_letter: Mutex<Option<DeadLetter>>,
     pub(super) settings: Mutex<GroupSettings>,
     pub(super) inherited: Mutex<Inherited>,
@@ -57,7 +60,13 @@ impl Assigned {
         topics: TopicPatterns,
         options: GroupOptions,
     ) -> Arc<Self> {
+        let bytes = handle.core.options.subscribe.prefetch_bytes;
+        let positions = topics.as_slice().len();
         Arc::new(Self {
+            prefetch: Prefetch::new(bytes),
+            prefetch_by_position: (0..positions)
+                .map(|_| Prefetch::new(bytes / positions))
+                .collect(),
             core: Arc::clone(&handle.core),
             name,
             member,
@@ -82,7 +91,16 @@ impl Assigned {
             order: settings.order,
             has_dead_letter: !settings.dead_letter.is_empty(),
         };
-        state.has_priority = settings.priority;
+        if std::mem::replace(&mut state.has_priority, settings.priority) == settings.priority {
+            return;
+        }
+        // The partitions move to another prefetch.
+        for (key, owned) in &mut state.partitions {
+            if let PartitionSource::Followed(feed) = &mut owned.source {
+                let position = settings.priority.then_some(owned.position);
+                *feed = self.follow(*key, &owned.topic, feed.position(), position);
+            }
+        }
     }
 
     /// Reports the inherited settings to the application, once, although every broker sends them.
@@ -217,12 +235,14 @@ impl Assigned {
             let topic: Arc<str> = Arc::from(assign.name.as_str());
             let source = match state.rules.order {
                 GroupOrder::Partition => {
-                    PartitionSource::Followed(self.follow(assign, &topic, state.partitions.len()))
+                    let position = state.has_priority.then(|| state.priority.position(&topic));
+                    PartitionSource::Followed(self.follow(key, &topic, assign.next, position))
                 }
                 _ => PartitionSource::Leased(LeasedRecords::new(
                     &topic,
                     assign.partition,
                     &self.signals,
+                    &self.prefetch,
                 )),
             };
             state.add(broker, term, assign, topic, source);
@@ -250,16 +270,22 @@ impl Assigned {
         Ok(())
     }
 
-    /// Starts to read a partition. The member owns `others` already, which need buffers too.
-    fn follow(&self, assign: &Assign, topic: &Arc<str>, others: usize) -> PartitionFeed {
-        let prefetch = self.core.options.subscribe.prefetch_bytes;
-        let share = (prefetch / (others + 1)).max(SHARE_MIN);
+    /// Starts to read a partition. `position` is that of its topic, if the group has priorities.
+    fn follow(
+        &self,
+        (topic_id, partition): PartitionKey,
+        topic: &Arc<str>,
+        next: Offset,
+        position: Option<usize>,
+    ) -> PartitionFeed {
+        let own = position.and_then(|position| self.prefetch_by_position.get(position));
+        let prefetch = own.unwrap_or(&self.prefetch);
         let followed = FollowedPartition {
             topic: Arc::clone(topic),
-            topic_id: assign.topic,
-            partition: assign.partition,
+            topic_id,
+            partition,
         };
-        PartitionFeed::start(&self.core, followed, assign.next, &self.signals, share)
+        PartitionFeed::start(&self.core, followed, next, &self.signals, prefetch)
     }
 
     pub(super) fn key_of(

@@ -105,6 +105,8 @@ struct Schedule {
     broker_name: Arc<str>,
     /// The last demand that was sent.
     demand: Option<Demand>,
+    /// LoansAnswered frames with failed records that the member has not confirmed.
+    unconfirmed: usize,
     /// When to check for long-running and unused records.
     watch_at: Option<Duration>,
     /// When to check for expired handle timeouts.
@@ -243,6 +245,7 @@ impl MemberStream {
             details: Vec::new(),
             suspects: Vec::new(),
             demand: None,
+            unconfirmed: 0,
             watch_at: None,
             expire_at: self.assigned.expire_handlers(),
         };
@@ -324,6 +327,16 @@ impl MemberStream {
             })
         };
         send_demand(stream, demand.take_if(is_narrower)).await?;
+        // Each repetition of the last demand confirms one frame: the demand does not count its
+        // records, so the broker may use their capacity again.
+        let last = if demand.is_some() {
+            before
+        } else {
+            schedule.demand
+        };
+        for _ in 0..take(&mut schedule.unconfirmed) {
+            send_demand(stream, last).await?;
+        }
         // A claim comes after failures, and before other answers.
         loop {
             for request in self.assigned.requests(self.broker, release) {
@@ -400,6 +413,7 @@ impl MemberStream {
             Kind::LOANS_ANSWERED => {
                 let answered = frame.decode()?;
                 self.assigned.take_lease_answers(self.broker, &answered);
+                schedule.unconfirmed += usize::from(!answered.failed.is_empty());
             }
             Kind::MISSED => self.assigned.missed(self.broker, &frame.decode()?),
             Kind::THROTTLED => self

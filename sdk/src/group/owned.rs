@@ -84,6 +84,24 @@ pub(super) enum PartitionSource {
     Leased(LeasedRecords),
 }
 
+impl PartitionSource {
+    /// Notes that no record can be delivered now.
+    pub(super) fn block(&mut self) {
+        if let Self::Followed(feed) = self {
+            feed.block();
+        }
+    }
+
+    /// Whether the partition keeps its turn until the end of its batch. Otherwise the member would
+    /// hold a large decompressed batch of every partition.
+    pub(super) const fn keeps_turn(&self) -> bool {
+        match self {
+            Self::Followed(feed) => feed.is_oversized(),
+            Self::Leased(records) => records.is_oversized(),
+        }
+    }
+}
+
 /// A partition that the member owns, or of which it gets records.
 #[derive(Debug)]
 pub(super) struct OwnedPartition {

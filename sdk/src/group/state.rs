@@ -269,9 +269,13 @@ impl AssignedState {
         // The partition is only removed at the next heartbeat, and another member may have it
         // already.
         if owned.valid_until(session) <= now {
+            owned.source.block();
             return NextDelivery::Wait(None);
         }
         let step = owned.next(key, now, wanted);
+        if matches!(step, NextDelivery::Wait(_)) {
+            owned.source.block();
+        }
         let broker = owned.broker;
         let skipped = std::mem::take(&mut owned.skipped);
         if skipped {

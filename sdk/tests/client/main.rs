@@ -17,6 +17,7 @@ mod filter;
 mod hosting;
 mod identity;
 mod members;
+mod prefetch;
 mod publish;
 mod reading;
 mod recovery;

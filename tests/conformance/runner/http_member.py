@@ -41,9 +41,6 @@ def _settlement(delivery: Delivery, answer: Answer) -> dict[str, list[object]]:
 class TakeMember(Member):
     """Takes records at the gateway that the scenario names, and answers at the first one."""
 
-    # Storing the leases of a batch frees the demand of the gateway's member, until that lowers it.
-    returns_surplus = True
-
     def __init__(self, joining: Joining) -> None:
         self._joining = joining
         self._taking = Gateway(joining.cluster, joining.broker)

@@ -70,9 +70,6 @@ class Member(ABC):
     A client that lacks a capability in clients.json needs no method for it.
     """
 
-    # Whether it gets further records right after a batch, and then returns them to the broker.
-    returns_surplus: bool = False
-
     @abstractmethod
     def join(self) -> None:
         """Returns once the group has accepted the member."""

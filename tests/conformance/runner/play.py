@@ -197,8 +197,6 @@ class Play:
         self._held |= {
             label: (member, delivery) for label, delivery in zip(expected, batch, strict=True)
         }
-        if member.returns_surplus:
-            self.do_describe({"running": len(self._held)})
 
     def do_cancel(self, label: str, by: str = "") -> None:
         if not _is(delivery := self._checked(self._member(by).cancel()), label):

@@ -18,6 +18,9 @@ use crate::partition::cursors::RetryDelay;
 
 /// Maximum failed records in one `LoansAnswered` frame.
 const FAILED_MAX: usize = 128;
+/// How long capacity is withheld from a member that confirms no notice: more than a round trip on a
+/// long link. Its demand may not change, so the broker cannot wait for a new one.
+pub(super) const WITHHOLD_MAX: Duration = Duration::from_millis(500);
 
 /// Answers whose receipts are valid.
 #[derive(Default)]
@@ -50,11 +53,15 @@ impl WorkQueue {
             .members
             .get(&id)
             .and_then(|leases| leases.assigned);
-        if valid.done.is_empty() && valid.failed.is_empty() && valid.receipt_leases.is_empty() {
+        let withheld = if valid.done.is_empty()
+            && valid.failed.is_empty()
+            && valid.receipt_leases.is_empty()
+        {
             self.answer(0, request, ErrorCode::OK);
+            0
         } else {
-            self.settle_for(now, request, id, key, &valid);
-        }
+            self.settle_for(now, request, id, key, &valid)
+        };
         let Some(assigned) = assigned else {
             return Some(unused);
         };
@@ -71,6 +78,12 @@ impl WorkQueue {
             .chain(leased)
             .collect();
         let mut parts = gone.chunks(FAILED_MAX);
+        if let Some(load) = self.loads.get_mut(&assigned.stream)
+            && let Some(notice) = load.add_notices(parts.len() as u64, withheld)
+        {
+            self.withheld_until
+                .push_back((now + WITHHOLD_MAX, assigned.stream, notice));
+        }
         let first = (passed, parts.next().unwrap_or_default(), valid.extended);
         let others = parts.map(|part| (Vec::new(), part, Vec::new()));
         for (passed, failed, extended) in std::iter::once(first).chain(others) {
@@ -85,6 +98,20 @@ impl WorkQueue {
             });
         }
         Some(unused)
+    }
+
+    /// Frees the capacity that was withheld for too long. Returns when that is due next.
+    pub(super) fn free_withheld(&mut self, now: Duration) -> Option<Duration> {
+        loop {
+            let (until, stream, notice) = *self.withheld_until.front()?;
+            if now < until {
+                return Some(until);
+            }
+            self.withheld_until.pop_front();
+            if let Some(load) = self.loads.get_mut(&stream) {
+                load.stop_withholding(notice);
+            }
+        }
     }
 
     /// Splits answers by whether their receipts are valid. `None` if that is not known yet.
@@ -231,6 +258,7 @@ impl WorkQueue {
         })
     }
 
+    /// Returns how many records of the member have become receipt leases.
     fn settle_for(
         &mut self,
         now: Duration,
@@ -238,7 +266,7 @@ impl WorkQueue {
         id: MemberId,
         key: PartitionKey,
         valid: &ValidAnswers,
-    ) {
+    ) -> u64 {
         let settled: RangeSet = valid.done.iter().map(|at| (*at, at.next())).collect();
         let from = settled.first().unwrap_or(Offset::ZERO);
         let settle = Settle {
@@ -250,14 +278,15 @@ impl WorkQueue {
             returned: Bounded::empty(),
             release: false,
         };
-        let mut freed = self.take_answers(now, id, key, &settle, true);
+        let freed = self.take_answers(now, id, key, &settle, true);
         let wait = self.wait_from(now, 0);
         let Some(partition) = self.partitions.get_mut(&key) else {
-            return;
+            return 0;
         };
+        let mut moved = 0;
         for (record, time) in &valid.receipt_leases {
             let delay_ms = millis(*time);
-            freed += partition.lease_to_receipt(id, *record, now, RetryDelay { delay_ms, ..wait });
+            moved += partition.lease_to_receipt(id, *record, now, RetryDelay { delay_ms, ..wait });
         }
         partition.requests.push((0, request));
         let leases = partition
@@ -268,8 +297,9 @@ impl WorkQueue {
             .and_then(|leases| leases.assigned)
             .map(|assigned| assigned.stream);
         if let Some(load) = stream.and_then(|stream| self.loads.get_mut(&stream)) {
-            load.release(freed);
+            load.release(freed + moved);
         }
         self.changed.insert(key);
+        moved
     }
 }

@@ -14,12 +14,12 @@ impl WorkQueue {
         match event {
             QueueEvent::Demand { stream, demand } => {
                 if let Some(load) = self.loads.get_mut(&stream) {
-                    load.demand = demand;
+                    load.set_demand(demand, false);
                 }
             }
             QueueEvent::Fetch { stream, fetch } => {
                 if let Some(load) = self.loads.get_mut(&stream) {
-                    load.demand = fetch.demand;
+                    load.set_demand(fetch.demand, true);
                     self.fetches.insert(stream, fetch.request);
                 }
             }

@@ -1,5 +1,12 @@
 //! Flow control of a work queue: how many records each connected member holds, and how many more it
 //! can take.
+//!
+//! A demand includes the records that the member holds. When some become receipt leases, it is too
+//! high until the member has learnt that from a *notice*: a `LoansAnswered` frame with failed
+//! records. So their capacity is *withheld* until the member confirms the notice, by repeating its
+//! demand. Clients up to 0.5 never do; they get it back when they ask for more, or after a time.
+
+use std::collections::VecDeque;
 
 use quorate_protocol::Demand;
 
@@ -53,6 +60,11 @@ pub(super) struct MemberLoad {
     last_lease: u64,
     /// How many leases it has received.
     pub(super) lease_count: u64,
+    /// How many notices it was sent, and how many of them it has confirmed.
+    notices: u64,
+    confirmed: u64,
+    /// Numbers of notices in ascending order, each with the capacity that is withheld for it.
+    withheld: VecDeque<(u64, u64)>,
 }
 
 impl MemberLoad {
@@ -61,8 +73,36 @@ impl MemberLoad {
         if self.reading || self.alone || self.bytes >= LEASED_BYTES_MAX {
             0
         } else {
-            u64::from(self.demand.records).saturating_sub(self.leased)
+            let withheld: u64 = self.withheld.iter().map(|(_, records)| records).sum();
+            u64::from(self.demand.records).saturating_sub(self.leased + withheld)
         }
+    }
+
+    /// `is_fetch`: the demand has come with a request for a batch.
+    pub(super) fn set_demand(&mut self, demand: Demand, is_fetch: bool) {
+        if !is_fetch && demand == self.demand {
+            self.confirmed = self.notices.min(self.confirmed + 1);
+            self.stop_withholding(self.confirmed);
+        } else if self.confirmed == 0 && (is_fetch || demand.records > self.demand.records) {
+            self.withheld.clear();
+        }
+        self.demand = demand;
+    }
+
+    /// Counts notices, and withholds the capacity for `records` until the last one is confirmed.
+    /// Returns its number if anything is withheld.
+    pub(super) fn add_notices(&mut self, notices: u64, records: u64) -> Option<u64> {
+        self.notices += notices;
+        if records == 0 {
+            return None;
+        }
+        self.withheld.push_back((self.notices, records));
+        Some(self.notices)
+    }
+
+    /// Frees the capacity of the notices up to this one.
+    pub(super) fn stop_withholding(&mut self, last_notice: u64) {
+        self.withheld.retain(|(notice, _)| *notice > last_notice);
     }
 
     pub(super) const fn is_reading(&self) -> bool {

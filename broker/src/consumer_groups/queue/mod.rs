@@ -12,7 +12,7 @@ mod member_load;
 mod partition;
 mod sessions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quorate_protocol::{
@@ -40,6 +40,8 @@ pub(super) struct WorkQueue {
     loads: BTreeMap<StreamNumber, MemberLoad>,
     /// The number of each stream's unanswered request for a batch.
     fetches: BTreeMap<StreamNumber, u64>,
+    /// When the capacity that is withheld for a stream's notice is freed at the latest, in order.
+    withheld_until: VecDeque<(Duration, StreamNumber, u64)>,
     /// Sequence number of the last lease.
     last_lease: u64,
     partitions: BTreeMap<PartitionKey, QueuePartition>,
@@ -63,6 +65,7 @@ impl WorkQueue {
             members: Members::default(),
             loads: BTreeMap::new(),
             fetches: BTreeMap::new(),
+            withheld_until: VecDeque::new(),
             last_lease: 0,
             partitions: BTreeMap::new(),
             ready: BTreeSet::new(),
@@ -407,6 +410,7 @@ impl Strategy for WorkQueue {
         if now >= self.sessions_at {
             self.check_sessions(now);
         }
+        let withheld_until = self.free_withheld(now);
         // A lease may first need a write to the log. The second round issues it without waiting for
         // another poll.
         for _ in 0..2 {
@@ -420,6 +424,7 @@ impl Strategy for WorkQueue {
         wake = wake.min(self.members.next_deadline().unwrap_or(wake));
         wake = wake.min(self.timers.first().map_or(wake, |(due, _)| *due));
         wake = wake.min(self.sessions_at);
+        wake = wake.min(withheld_until.unwrap_or(wake));
         if !self.changed.is_empty() {
             wake = now;
         }

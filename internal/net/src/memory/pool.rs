@@ -56,12 +56,12 @@ struct WaitingRequest {
     waker: Option<Waker>,
 }
 
-/// Why a request has to wait.
+/// Who is short of memory, so that a request has to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shortage {
-    OfConnection,
-    OfIdentity,
-    OfAll,
+    Connection,
+    Identity,
+    All,
 }
 
 /// The use of one purpose, and the requests that wait.
@@ -108,12 +108,12 @@ impl PurposePool {
         let room = limit.saturating_sub(self.used);
         let share = room.saturating_sub(bytes).saturating_mul(IDENTITY_FACTOR);
         if self.held_by_connection(holder) > room {
-            Some(Shortage::OfConnection)
+            Some(Shortage::Connection)
         } else if self.of_identity.get(holder.identity) > share {
-            Some(Shortage::OfIdentity)
+            Some(Shortage::Identity)
         } else if room < bytes.min(limit / 2) {
             // Half of the limit is enough for any request, or a large one would never be served.
-            Some(Shortage::OfAll)
+            Some(Shortage::All)
         } else {
             None
         }
@@ -184,9 +184,9 @@ impl PurposePool {
             }
             match self.shortage(limit, request.holder, request.bytes) {
                 None => return Some(*place),
-                Some(Shortage::OfAll) => return None,
-                Some(Shortage::OfConnection) => {}
-                Some(Shortage::OfIdentity) => {
+                Some(Shortage::All) => return None,
+                Some(Shortage::Connection) => {}
+                Some(Shortage::Identity) => {
                     at_their_share.insert(request.holder.identity);
                     if at_their_share.len() == self.waiting.0.len() {
                         return None;

@@ -7,9 +7,10 @@ use quorate_protocol::{
 use super::*;
 use crate::config::Options;
 use crate::connection::Environment;
+use crate::consumer::prefetch::Prefetch;
 use crate::consumer::queue::SubscriptionSignals;
 
-const SHARE: usize = 1000;
+const SHARE: usize = 1 << 16;
 
 fn feed() -> Feed {
     let signals = Arc::new(SubscriptionSignals::default());
@@ -17,17 +18,20 @@ fn feed() -> Feed {
         .build()
         .unwrap();
     let _entered = executor.enter();
+    let queue = PartitionQueue::new(PartitionId::new(0), &signals, &Prefetch::new(SHARE));
+    queue.share.open(BrokerId::new(1), SHARE, false);
     Feed {
         core: Core::new(Options::default(), Environment::default()),
         topic: Arc::from("t"),
         topic_id: TopicId::new(1),
-        queue: Arc::new(PartitionQueue::new(PartitionId::new(0), &signals, SHARE)),
+        queue: Arc::new(queue),
         start: StartPosition::from(WireStart::Offset(Offset::ZERO)),
         until: EndPosition::from(Until::Never),
         filter: None,
         on_truncated: OnTruncated::Error,
         when_slow: WhenSlow::Pause,
         marks_within: Duration::ZERO,
+        backlog: BacklogWatch::default(),
         progress: FeedProgress {
             next: Some(Offset::ZERO),
             ..FeedProgress::default()
@@ -238,12 +242,12 @@ fn confirmed_end_outranks_an_older_high_watermark() {
 #[test]
 fn credit_grows_when_records_are_read() {
     let mut feed = feed();
-    feed.progress.granted = 1000;
+    feed.progress.granted = SHARE as u64;
     let batch = batch(0, 3, 1);
     let len = batch.len();
     take(&mut feed, std::slice::from_ref(&batch));
     assert!(feed.grant().is_none());
-    feed.queue.release(len);
+    feed.queue.share.release(len);
     let grant = feed.grant().unwrap();
     assert_eq!(grant.bytes.get(), u64::try_from(SHARE + len).unwrap());
     assert_eq!(grant.records.get(), u64::MAX);
@@ -274,4 +278,20 @@ fn final_refusal_ends_the_feed() {
     assert!(survives(ErrorCode::IDENTITY_FILES));
     assert!(!survives(ErrorCode::AUTHORIZATION_FAILED));
     assert!(!survives(ErrorCode::UNKNOWN_TOPIC));
+}
+
+#[test]
+fn feed_that_skips_to_the_latest_queues_a_gap() {
+    let mut feed = feed();
+    feed.backlog.is_skipping = true;
+    let accept = StreamAccept {
+        start: Offset::new(12),
+        log_start: Offset::ZERO,
+        high_watermark: Offset::new(12),
+        credit: Credit::new(0),
+    };
+    feed.accepted(&accept, 0);
+    take(&mut feed, &[batch(12, 1, 1)]);
+    assert_eq!(given(&feed), ["!0..12", "12..13"]);
+    assert!(!feed.backlog.is_skipping);
 }

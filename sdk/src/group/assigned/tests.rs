@@ -25,7 +25,7 @@ fn own(state: &mut AssignedState) -> u64 {
         settled: Bounded::empty(),
         failed: Bounded::empty(),
     };
-    let leases = LeasedRecords::new(&topic, assign.partition, &Arc::default());
+    let leases = LeasedRecords::new(&topic, assign.partition, &Arc::default(), &Prefetch::new(0));
     state.add(
         BROKER,
         Term::new(5),

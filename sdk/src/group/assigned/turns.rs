@@ -21,7 +21,11 @@ impl AssignedState {
     pub(super) fn next_in_turn(&mut self, now: Duration, wanted: Wanted) -> NextDelivery {
         let last = self.turn;
         if let Some((key, taken)) = last
-            && taken < TURN
+            && (taken < TURN
+                || self
+                    .partitions
+                    .get(&key)
+                    .is_some_and(|owned| owned.source.keeps_turn()))
             && let NextDelivery::Item(item) = self.next_of(key, now, wanted)
         {
             self.turn = Some((key, taken + 1));
@@ -81,7 +85,10 @@ impl AssignedState {
             match self.next_of(key, now, wanted) {
                 NextDelivery::Item(item) => {
                     if let Some(owned) = self.partitions.get_mut(&key) {
-                        owned.last_turn = self.priority.delivered(owned.position);
+                        let turn = self.priority.delivered(owned.position);
+                        if !owned.source.keeps_turn() {
+                            owned.last_turn = turn;
+                        }
                     }
                     return NextDelivery::Item(item);
                 }

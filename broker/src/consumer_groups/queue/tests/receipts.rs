@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use quorate_protocol::{Bounded, LentRecord, LoansAnswered, MemberId, SettleLoans, Text};
+use quorate_protocol::{
+    Bounded, Demand, Fetch, GroupOrder, LentRecord, LoansAnswered, MemberId, SettleLoans, Text,
+};
 
+use crate::consumer_groups::queue::answers::WITHHOLD_MAX;
 use crate::consumer_groups::queue::tests::World;
 use crate::consumer_groups::queue::tests::records::Place;
+use crate::consumer_groups::queue::tests::steps::ModelStep;
 use crate::consumer_groups::strategy::Strategy;
-use crate::consumer_groups::strategy::events::{DeadLetterWriter, ReceiptAnswers};
+use crate::consumer_groups::strategy::events::{DeadLetterWriter, QueueEvent, ReceiptAnswers};
 
 impl World {
     /// Programs with receipts answer for the records of a member, also if it has ended.
@@ -53,4 +57,95 @@ impl World {
             }
         }
     }
+}
+
+/// A member with a demand of 5, whose 5 records have become receipt leases one by one.
+fn world_after_take() -> World {
+    let mut world = World::new(GroupOrder::None);
+    for step in [
+        ModelStep::Start(0),
+        ModelStep::Wait(1),
+        ModelStep::Freeze(0),
+        ModelStep::Wait(3),
+    ] {
+        world.apply(step);
+    }
+    let client = world.clients[0].clone();
+    assert_eq!(client.held.len(), 5);
+    for place in &client.held {
+        let ((topic, partition), offset) = *place;
+        let attempt = client.failed.get(place).copied().unwrap_or_default() + 1;
+        let wanted = ReceiptAnswers {
+            answers: SettleLoans {
+                group: Text::default(),
+                member: MemberId::new(client.id),
+                topic,
+                partition,
+                done: Bounded::empty(),
+                failed: Bounded::empty(),
+                extended: Bounded::empty(),
+            },
+            held: vec![LentRecord { offset, attempt }],
+            hold: Duration::from_secs(30),
+            dead_letters: DeadLetterWriter::Caller,
+        };
+        let unused = world.leaders[0]
+            .state
+            .settle_receipts(world.now, 1, &wanted);
+        assert!(unused.unwrap().lost.is_empty());
+    }
+    world
+}
+
+fn demand(records: u32) -> Demand {
+    Demand {
+        records,
+        ..Demand::default()
+    }
+}
+
+#[test]
+fn receipt_leases_free_capacity_when_the_member_confirms() {
+    let mut world = world_after_take();
+    let (state, stream) = (
+        &mut world.leaders[0].state,
+        world.clients[0].stream.unwrap(),
+    );
+    assert_eq!(state.loads[&stream].capacity(), 0);
+    // A changed demand confirms nothing: it may be older than the notices.
+    for (records, capacity) in [(4, 0), (4, 0), (4, 1), (6, 3), (6, 4)] {
+        let demand = demand(records);
+        state.take_event(world.now, QueueEvent::Demand { stream, demand });
+        assert_eq!(state.loads[&stream].capacity(), capacity);
+    }
+}
+
+#[test]
+fn member_that_never_confirms_gets_its_next_batch_at_once() {
+    let mut world = world_after_take();
+    let (state, stream) = (
+        &mut world.leaders[0].state,
+        world.clients[0].stream.unwrap(),
+    );
+    let fetch = Fetch {
+        request: 1,
+        demand: demand(5),
+    };
+    state.take_event(world.now, QueueEvent::Fetch { stream, fetch });
+    assert_eq!(state.loads[&stream].capacity(), 5);
+}
+
+#[test]
+fn member_with_an_unchanged_demand_gets_records_again() {
+    let mut world = world_after_take();
+    let (state, stream) = (
+        &mut world.leaders[0].state,
+        world.clients[0].stream.unwrap(),
+    );
+    let due = world.now + WITHHOLD_MAX;
+    let (_, wake) = state.poll(due - Duration::from_millis(1));
+    assert!(wake <= due);
+    assert_eq!(state.loads[&stream].leased, 0);
+    state.poll(due);
+    assert!(state.loads[&stream].leased > 0);
 }
