@@ -79,6 +79,10 @@ pub(crate) struct SparseIndex {
 }
 
 impl SparseIndex {
+    pub(crate) const fn memory(&self) -> usize {
+        self.entries.capacity() * size_of::<IndexEntry>()
+    }
+
     /// Adds a frame that begins at `before` and was appended at `time`, if it is far enough from
     /// the last indexed one.
     pub(crate) fn note(&mut self, before: &LogCursor, time: HybridTime) {

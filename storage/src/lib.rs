@@ -45,7 +45,9 @@ pub use file::{
     Space, Storage, Work, read_file, write_file,
 };
 #[doc(hidden)]
-pub use file::{Crash, SimulatedStorage};
+pub use file::{
+    CountedDescriptor, Crash, DiskLoad, OpenFiles, SimulatedStorage, waiting_for_descriptors,
+};
 pub use identity::LogIdentity;
 pub use ids::{IdCheck, IdFiles, IdMergeLimits, IdPosition, IdTables, NewIds};
 pub use journal::{Journal, JournalWrite, SaveRecord};

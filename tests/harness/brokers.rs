@@ -96,6 +96,13 @@ impl Brokers {
         self.processes.contains_key(&id)
     }
 
+    /// The process id of a running broker.
+    #[must_use]
+    pub fn pid(&self, id: u16) -> u32 {
+        let process = self.processes.get(&id).expect("the broker is running");
+        process.pid()
+    }
+
     /// Sends SIGKILL and waits for the exit.
     pub async fn kill(&mut self, id: u16) {
         self.signal(id, Signal::KILL);

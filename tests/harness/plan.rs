@@ -154,6 +154,12 @@ impl ClusterPlan {
         self.files.dir.path()
     }
 
+    /// The files of the cluster, whose CA issues further identities.
+    #[must_use]
+    pub const fn files(&self) -> &ClusterFiles {
+        &self.files
+    }
+
     /// The data directory of a broker.
     #[must_use]
     pub fn data_dir(&self, id: u16) -> PathBuf {

@@ -12,6 +12,7 @@ use quinn::AsyncUdpSocket;
 use quorate_broker::config::Config;
 use quorate_broker::transport::Crypto;
 use quorate_broker::{Broker, Environment, Exit, InitMode};
+use quorate_net::memory::MemoryAccount;
 use quorate_protocol::ByteSize;
 use tokio::sync::Notify;
 
@@ -23,7 +24,7 @@ use crate::host::Host;
 use crate::network::Network;
 use crate::random::Random;
 use crate::socket::Socket;
-use crate::{clock, trace};
+use crate::{clock, memory, trace};
 
 pub(crate) const CLIENT_PORT: u16 = 4747;
 const PEER_PORT: u16 = 4748;
@@ -59,6 +60,7 @@ pub(crate) enum End {
 struct Control {
     phase: Mutex<Phase>,
     drain: Notify,
+    account: Mutex<Option<MemoryAccount>>,
 }
 
 /// A machine with a broker.
@@ -66,6 +68,8 @@ pub(crate) struct BrokerHost {
     pub(crate) host: Host,
     pub(crate) disk: Arc<Disk>,
     pub(crate) clock: HostClock,
+    /// The bytes of memory for the next start.
+    pub(crate) memory: u64,
     config: Config,
     /// The configuration for joining a cluster that was created without this broker.
     joining: Config,
@@ -98,6 +102,7 @@ impl BrokerHost {
         Self {
             disk: Disk::new(seed, id),
             clock: HostClock::default(),
+            memory: MEMORY,
             config: config(id, &host, identity, files, &initial, zone),
             joining: config(id, &host, identity, files, &others, zone),
             host,
@@ -171,6 +176,11 @@ impl BrokerHost {
             trace::log(&self.host.name, "power failed during a write");
             self.kill(true);
         }
+        if self.memory < MEMORY
+            && let Some(account) = &*self.control.account.lock()
+        {
+            memory::observe(account);
+        }
         match self.phase() {
             Phase::Ready => self.mode = InitMode::Open,
             Phase::Ended(_) if self.host.is_up() => self.kill(false),
@@ -195,7 +205,7 @@ impl BrokerHost {
                 let mut random = entropy.lock();
                 u128::from(random.next()) << 64 | u128::from(random.next())
             }),
-            memory: ByteSize::new(MEMORY),
+            memory: ByteSize::new(self.memory),
             newest_level: *quorate_protocol::FEATURE_LEVELS.end(),
             spans: None,
             audit: None,
@@ -214,6 +224,7 @@ async fn run_broker(
         Err(error) => End::Refused(error.to_string()),
         Ok(broker) => {
             broker.check_wake_ups();
+            *control.account.lock() = Some(broker.memory());
             *control.phase.lock() = Phase::Ready;
             tokio::select! {
                 exit = broker.failed() => End::Failed(exit),

@@ -65,6 +65,8 @@ mod machines;
 #[cfg(simulator)]
 mod members;
 #[cfg(simulator)]
+mod memory;
+#[cfg(simulator)]
 mod merged;
 #[cfg(simulator)]
 mod nemesis;

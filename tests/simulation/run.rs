@@ -28,8 +28,8 @@ use crate::trace::Summary;
 use crate::workload::{Plan, Shared, TOPIC};
 use crate::world::World;
 use crate::{
-    balancer, clock, copies, counters, coverage, large_topic, lasting, members, merged, spools,
-    tombstones, topic_copies, trace, workload, zones,
+    balancer, clock, copies, counters, coverage, large_topic, lasting, members, memory, merged,
+    spools, tombstones, topic_copies, trace, workload, zones,
 };
 
 /// Limit for the first start of a cluster, and for the creation of its first topic.
@@ -133,6 +133,7 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
         lasting::prepare(&mut plan);
     } else {
         plan = balancer::draw(plan);
+        plan.little_memory = memory::is_little(options.seed);
     }
     trace::log("plan", &format!("{plan:?}"));
     let mut run = Run {
@@ -212,6 +213,11 @@ impl Run {
         if let Some(setup) = &setup {
             setup.configure(&mut self.world);
         }
+        if self.plan.little_memory {
+            for broker in &mut self.world.brokers {
+                broker.memory = memory::LITTLE_MEMORY;
+            }
+        }
         let done = self.create_cluster().and_then(|()| {
             if let Some(setup) = setup {
                 let endured = self.endure(setup);
@@ -227,7 +233,12 @@ impl Run {
                 }
             }
             self.nemesis.end(&mut self.world);
-            self.recover().and_then(|probe| self.settle(probe))
+            let probe = self.recover()?;
+            if self.plan.little_memory {
+                let checked = memory::check_burst(&mut self.world, probe.clone(), &self.plan);
+                checked.map_err(|what| self.violated(&what)).ok()?;
+            }
+            self.settle(probe)
         });
         if done.is_some() {
             self.compare();
@@ -251,6 +262,7 @@ impl Run {
             self.comparison.checkpoints,
         ));
         reached.extend(coverage::seen().map(|(event, count)| (event.to_owned(), count)));
+        reached.extend(memory::reached());
         let datagrams = self.world.network.counts();
         let datagrams = [
             ("sent", datagrams.sent),
@@ -503,6 +515,12 @@ impl Run {
                 Step::HopelessElections => {
                     let client = self.serve()?;
                     let checked = lasting::check_elections(&mut self.world, &client);
+                    checked.map_err(|what| self.violated(&what)).ok()?;
+                }
+                Step::Burst => {
+                    let client = self.serve()?;
+                    let checked = memory::check_burst(&mut self.world, client, &self.plan);
+                    let checked = checked.and_then(|()| memory::check_shortage());
                     checked.map_err(|what| self.violated(&what)).ok()?;
                 }
                 Step::DamagedMoves => {

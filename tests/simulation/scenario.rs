@@ -74,6 +74,8 @@ pub(crate) enum Step {
     HopelessElections,
     /// Damage the new replica of each of several moves.
     DamagedMoves,
+    /// Check that more records than fit into memory are stored and read, and that they wait.
+    Burst,
     /// Check that the balancer comes to rest, with all replicas in sync.
     Balanced,
     /// Fence the cluster while its disks are slow and these faults occur, and lift the fence.
@@ -121,6 +123,7 @@ impl Step {
             | Self::IdleElections
             | Self::HopelessElections
             | Self::DamagedMoves
+            | Self::Burst
             | Self::ManyElections => {}
             _ => self.apply_to_disk(world),
         }

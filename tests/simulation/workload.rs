@@ -67,6 +67,8 @@ pub(crate) struct Plan {
     pub(crate) delivery_timeout: Duration,
     /// Whether the balancer acts within seconds. Otherwise it has its default settings.
     pub(crate) balancing: bool,
+    /// Whether the brokers have so little memory that work waits for it.
+    pub(crate) little_memory: bool,
 }
 
 impl Plan {
@@ -85,6 +87,7 @@ impl Plan {
             flushed: true,
             weak_ack: None,
             balancing: false,
+            little_memory: false,
             replicas: random.pick(&[brokers.into(), 3, 3, 1]),
             retention_bytes: random.pick(&[None, None, Some(2 << 20)]),
             delivery_timeout: Duration::from_secs(random.pick(&[1, 3, 30])),

@@ -46,6 +46,7 @@ kinds! {
     DedupWindowShort = "dedup_window_short",
     DiskFull = "disk_full",
     DiskLow = "disk_low",
+    DiskSlow = "disk_slow",
     DiskStalled = "disk_stalled",
     FeatureLevel = "feature_level",
     Fenced = "fenced",
@@ -53,8 +54,10 @@ kinds! {
     GatewayCannotReach = "gateway_cannot_reach",
     IdentityDiffers = "identity_differs",
     JwtKeysReload = "jwt_keys_reload",
+    MemoryFull = "memory_full",
     MetadataBehind = "metadata_behind",
     MoveStalled = "move_stalled",
+    OpenFiles = "open_files",
     PeerRefused = "peer_refused",
     ReleaseBlocked = "release_blocked",
     ReplicaDamaged = "replica_damaged",
@@ -95,11 +98,12 @@ impl AlarmKind {
 }
 
 /// Whether an alarm makes the cluster degraded. With the others it must be possible to tell that a
-/// restart has succeeded: one with more threads, or one before a failback. The end of a CA is
-/// announced for months, in which other faults must still show.
+/// restart has succeeded: one with more threads, one under load, or one before a failback. The end
+/// of a CA is announced for months, in which other faults must still show.
 pub(crate) fn degrades(alarm: &Alarm) -> bool {
     !AlarmKind::TableFilling.matches(alarm)
         && !AlarmKind::CaExpiring.matches(alarm)
+        && !AlarmKind::DiskSlow.matches(alarm)
         && !AlarmKind::ThreadBusy.matches(alarm)
         && !AlarmKind::Fenced.matches(alarm)
 }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use quorate_net::platform::is_lack_of_descriptors;
 use quorate_storage::Storage;
 
 use crate::alarms::{AlarmKind, OwnState};
@@ -48,7 +49,7 @@ fn poll(tls: &BrokerTls, own_state: &OwnState, last: &FileChange) -> FileChange 
         return FileChange::None;
     };
     match last {
-        FileChange::Incomplete => {
+        FileChange::Incomplete if !is_lack_of_descriptors(&error.to_string()) => {
             tracing::error!(%error, "cannot use the changed ca_file of an identity rule; keeping the loaded CAs");
             let text =
                 "the changed ca_file of an [[identity]] rule cannot be used: see this broker's log";

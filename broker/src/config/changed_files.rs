@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_net::platform::is_lack_of_descriptors;
+
 use crate::config::files::{FileError, TlsMaterial};
 
 /// Polling interval. Contents are compared, because file system events are unreliable in mounted
@@ -111,6 +113,10 @@ impl<T: PartialEq> ChangedFiles<T> {
             },
             Err(error) => (None, error.to_string()),
         };
+        // The alarm `open_files` reports this.
+        if is_lack_of_descriptors(&reason) {
+            return FileChange::Incomplete;
+        }
         match &mut self.refused {
             Some(known) if known.content == content => {
                 self.reported = true;
@@ -140,6 +146,20 @@ mod tests {
             certificate: certificate.into(),
             key: Vec::new(),
         })
+    }
+
+    #[test]
+    fn lack_of_descriptors_refuses_no_files() {
+        let mut files = ChangedFiles::new(material("ok").unwrap());
+        for _ in 0..3 {
+            let unread = FileError::Unreadable {
+                key: "tls.cert_file",
+                path: "cert.pem".into(),
+                source: rustix::io::Errno::MFILE.into(),
+            };
+            let change = files.check(Err(unread), |_| Ok::<(), String>(()));
+            assert_eq!(change, FileChange::Incomplete);
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use quorate_protocol::{ByteSize, FEATURE_LEVELS};
-use quorate_storage::{DiskStorage, Storage};
+use quorate_storage::{DiskStorage, OpenFiles, Storage};
 
 use crate::audit::AuditLog;
 use crate::clock::{Clock, SystemClock};
@@ -63,7 +63,7 @@ impl Environment {
         };
         Self {
             sockets: Arc::new(|address| UdpSocket::bind(address).map(Socket::from)),
-            storage: Arc::new(disk),
+            storage: Arc::new(disk.counted_in(OpenFiles::of_process())),
             crypto: Crypto::aws_lc(),
             clock: Arc::new(SystemClock::new()),
             entropy: Arc::new(random),

@@ -46,6 +46,8 @@ use crate::monitor::components::Components;
 use crate::monitor::disk::{Disk, DiskWatch};
 use crate::monitor::disk_faults::DiskFaults;
 use crate::monitor::failures::{FailureWatch, watch_audit_log};
+use crate::monitor::memory::watch_memory;
+use crate::monitor::open_files::watch_open_files;
 use crate::monitor::raft_groups::{RaftGroups, storage_failed};
 use crate::monitor::thread_load::watch_thread_load;
 use crate::partition::Registry;
@@ -90,7 +92,8 @@ async fn start(
     let device = Arc::clone(&environment.storage);
     let mut environment = environment.timed(&metrics);
     let membership = MembershipFile::new(&config, &environment.storage);
-    let disk = Disk::new(environment.storage, &config.node.data_dir);
+    let clock = Arc::clone(&environment.clock);
+    let disk = Disk::new(environment.storage, &config.node.data_dir, clock);
     environment.storage = disk.volume();
     let (data, fresh) = open_data(&config, mode, &environment)?;
     let client = bind(CLIENTS, config.listeners.client, &environment)?;
@@ -142,6 +145,7 @@ async fn start(
     startup.spawn_until_stopped(membership.update(metadata.watch(), used).await?);
     startup.record_running(crashes).await;
     startup.watch_tables(&metadata);
+    startup.watch_descriptors();
     let took = startup.since(began);
     log_recovery(&startup.config.node, &metadata, &registry, took);
     let service = Service::new(startup.session_parts(metadata.clone(), registry));
@@ -290,6 +294,7 @@ impl Startup {
         }
         self.spawn_until_stopped(Arc::clone(&service).follow_leaders());
         self.watch_own_thread();
+        self.spawn_until_stopped(watch_memory(service.clone(), self.own_state.clone()));
         let local_status = Arc::clone(&self.local_status);
         let metrics = Arc::clone(&self.metrics);
         let config = &self.config.storage;
@@ -341,6 +346,12 @@ impl Startup {
         self.spawn_until_stopped(metadata.clone().watch_tables(Arc::clone(&self.metrics)));
     }
 
+    fn watch_descriptors(&self) {
+        if let Some(account) = self.device.open_files() {
+            self.spawn_until_stopped(watch_open_files(account, Arc::clone(&self.own_state)));
+        }
+    }
+
     fn watch_own_thread(&self) {
         self.spawn_until_stopped(watch_thread_load(
             Arc::clone(&self.environment.clock),
@@ -384,7 +395,6 @@ impl Startup {
             metadata: lower.metadata.clone(),
             peers: lower.peers.clone(),
             service: Arc::clone(service),
-            groups: lower.groups.clone(),
             tls: Arc::clone(&self.tls),
             client: bound.client,
             peer: bound.peer,
@@ -477,7 +487,8 @@ impl Startup {
         );
         let [metadata, partitions] = STATE_LOGS.map(|name| self.data.state_log(name, used));
         let metadata = self.replication(metadata, peers, Channel::METADATA);
-        let metadata = Replication::start_within(metadata, config.clone(), &self.memory)?;
+        // The metadata is outside of the account, so that traffic never delays it.
+        let metadata = Replication::start(metadata, config.clone())?;
         let partitions = self.replication(partitions, peers, Channel::PARTITIONS);
         let partitions = Replication::start_within(partitions, config, &self.memory)?;
         self.data.confirm(&self.environment.storage)?;

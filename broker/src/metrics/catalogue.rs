@@ -138,8 +138,13 @@ catalogue! {
     /// Batches of heavy identities that waited, because the acks of an identity with little traffic
     /// were slow.
     fairness_paced: Counter = Counter::default(),
-    /// Memory in use or reserved, by `pool`: producers, memory_topics.
+    /// Memory in use, by `pool`: connections, requests, producers, readers, http_bodies,
+    /// http_pages, replication, partitions, memory_topics, message_ids, caches.
     memory_bytes: Labelled<Gauge> = Labelled::default(),
+    /// The size of the account of memory, which all pools share.
+    memory_limit_bytes: Gauge = Gauge::default(),
+    /// Connections, streams, batches and requests that were refused for lack of memory, by `pool`.
+    memory_refusals: Labelled<Counter> = Labelled::default(),
 
     /// Steps that the balancer has proposed on this broker, by `reason`: repair, zones, disk,
     /// replicas, leaders, cancelled.
@@ -236,7 +241,7 @@ catalogue! {
     /// Open tunnels at this broker's gateway.
     tunnels: Gauge = Gauge::default(),
     /// Tunnels that the gateway has refused, by `reason`: source_rate, tls, certificate,
-    /// unknown_broker, principal_limit, unreachable, broker_limit, broker_rate.
+    /// unknown_broker, principal_limit, unreachable, broker_limit, broker_rate, memory.
     tunnels_refused: Labelled<Counter> = Labelled::default(),
     /// Tunnels that have ended, by `reason`: ended, certificate, protocol, timeout, shutdown.
     tunnels_closed: Labelled<Counter> = Labelled::default(),

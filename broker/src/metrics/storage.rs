@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use quorate_storage::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
+use quorate_storage::{Access, BootId, DirEntry, File, IoPool, OpenFiles, Space, Storage, Work};
 
 use crate::metrics::histogram::Histogram;
 
@@ -115,6 +115,10 @@ impl Storage for TimedStorage {
 
     fn threshold(&self, name: &str, least: u64, usual: u64) -> u64 {
         self.inner.threshold(name, least, usual)
+    }
+
+    fn open_files(&self) -> Option<Arc<OpenFiles>> {
+        self.inner.open_files()
     }
 
     fn submit(&self, lane: IoPool, work: Work) {

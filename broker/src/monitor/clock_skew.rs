@@ -7,8 +7,8 @@ use quorate_protocol::BrokerId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::{AGREEMENT_MICROS, CheckedClock, Clock, difference};
-use crate::peers::{PeerStates, Peers, Reach};
+use crate::clock::{AGREEMENT_MICROS, CheckedClock, Clock, difference, offset_of};
+use crate::peers::{PeerState, PeerStates, Peers, Reach};
 
 /// Time between two comparisons.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -64,7 +64,7 @@ impl ClockWatch {
             let sure = known
                 .iter()
                 .filter(|peer| peer.clock_error_us <= error_micros_max);
-            sure.map(|peer| peer.clock_origin_us).collect::<Vec<_>>()
+            sure.map(|peer| self.origin_of(peer)).collect::<Vec<_>>()
         };
         let mut others = origins(ERROR_MICROS_MAX);
         if others.is_empty() {
@@ -87,6 +87,14 @@ impl ClockWatch {
         }
     }
 
+    fn origin_of(&self, peer: &PeerState) -> u64 {
+        let ahead = offset_of(peer.clock_origin_us, &*self.clock);
+        let ahead = ahead.saturating_sub(self.clock.machine_ahead_micros());
+        let delay = delay_micros(ahead, peer.clock_error_us);
+        peer.clock_origin_us
+            .wrapping_add_signed(delay.saturating_neg())
+    }
+
     fn log_changes(&mut self, before: i64, ahead: i64) {
         let broker = self.own_id;
         let step = before.saturating_sub(ahead);
@@ -104,5 +112,27 @@ impl ClockWatch {
         } else {
             tracing::info!(%broker, "the clock of this broker agrees with the time of records again");
         }
+    }
+}
+
+/// The part of a peer's lead over this machine's clock that counts as a delay of the probe. Under
+/// load a probe waits in one direction, which must not move the time of records.
+const fn delay_micros(ahead: i64, error: u64) -> i64 {
+    if error > ERROR_MICROS_MAX && ahead.unsigned_abs() <= error {
+        ahead
+    } else {
+        0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_probe_shows_no_skew_within_its_error() {
+        assert_eq!(delay_micros(-900_000, 900_000), -900_000);
+        assert_eq!(delay_micros(900_001, 900_000), 0);
+        assert_eq!(delay_micros(1_000, ERROR_MICROS_MAX), 0);
     }
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::memory::Purpose;
 use quorate_protocol::{Body, BrokerId, ClusterStatus, ClusterStatusRequest, Op};
 
 use crate::alarms::AlarmKind;
 use crate::clock::{Clock, offset_of};
 use crate::metadata::Metadata;
 use crate::metrics::{Metrics, float};
-use crate::monitor::raft_groups::RaftGroups;
 use crate::partition::Partition;
 use crate::peers::{PeerState, Peers, Reach};
 use crate::session::Service;
@@ -27,7 +27,6 @@ pub(crate) struct Components {
     pub(crate) metadata: Metadata,
     pub(crate) peers: Peers,
     pub(crate) service: Arc<Service>,
-    pub(crate) groups: RaftGroups,
     pub(crate) tls: Arc<BrokerTls>,
     pub(crate) client: SocketAddr,
     pub(crate) peer: SocketAddr,
@@ -71,9 +70,14 @@ impl Components {
         self.update_cluster_gauges(metrics, &self.metadata.cluster_status(&request));
         self.update_peer_gauges(metrics, clock);
         self.update_partition_gauges(metrics, clock.now_micros());
-        let memory = |pool, bytes| metrics.memory_bytes.of("pool", pool).set(float(bytes));
-        memory("producers", self.service.promised_bytes());
-        memory("memory_topics", self.groups.partitions.memory_bytes());
+        let account = self.service.memory();
+        metrics.memory_limit_bytes.set(float(account.total()));
+        for purpose in Purpose::ALL {
+            let used = metrics.memory_bytes.of("pool", purpose.name());
+            used.set(float(account.used(purpose)));
+            let refusals = metrics.memory_refusals.of("pool", purpose.name());
+            refusals.raise_to(account.refusals(purpose));
+        }
         for (plane, address) in [("client", self.client), ("peer", self.peer)] {
             if let Some(dropped) = dropped_packets(address) {
                 let errors = metrics.udp_rcvbuf_errors.of("plane", plane);

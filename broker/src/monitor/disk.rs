@@ -9,6 +9,7 @@ use quorate_storage::{IoPool, ReservedStorage, Space, Storage};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::Clock;
 use crate::config;
 use crate::metadata::LocalStatus;
 use crate::metrics::{Metrics, float};
@@ -36,13 +37,13 @@ pub(crate) struct Disk {
 
 impl Disk {
     /// Keeps a reserve in the data directory.
-    pub(crate) fn new(storage: Arc<dyn Storage>, dir: &Path) -> Self {
+    pub(crate) fn new(storage: Arc<dyn Storage>, dir: &Path, clock: Arc<dyn Clock>) -> Self {
         let check_due = Arc::new(Notify::new());
         let notify = Arc::clone(&check_due);
         let check = Box::new(move || notify.notify_one());
         Self {
             storage: ReservedStorage::new(storage, dir.join(RESERVE_FILE), check),
-            health: Arc::default(),
+            health: Arc::new(DiskHealth::new(clock)),
             check_due,
         }
     }

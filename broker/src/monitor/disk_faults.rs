@@ -1,5 +1,5 @@
-//! Finds out that the disk hangs, also on an idle broker, and passes damaged files on to the
-//! repair.
+//! Finds out that the disk is slow, or that it hangs, also on an idle broker. Passes damaged files
+//! on to the repair.
 //!
 //! The probes write nothing, so they work on a full disk: one reads a small file past the page
 //! cache, the other flushes it.
@@ -31,6 +31,8 @@ const RELEASED_BYTES: u64 = 64 << 10;
 const READ_BYTES: usize = 1 << 20;
 const STALLED_TEXT: &str = "its disk does not respond, so other brokers take over its leaderships if they can: check the \
                             disk and the kernel's log";
+const SLOW_TEXT: &str = "its disk is slow or saturated, so publishers wait: lower their rate, add brokers, or use a \
+                         faster disk";
 
 /// The outcome of a probe that is queued or runs.
 type Probe = oneshot::Receiver<Result<(), Poison>>;
@@ -54,6 +56,8 @@ impl DiskFaults {
             tokio::time::sleep(TICK).await;
             let stall = self.health.activity.lock().tick();
             self.publish(stall);
+            let is_slow = self.health.meter.lock().tick();
+            self.publish_slow(is_slow);
             let damaged = self.health.unreadable.lock().tick();
             for (path, why) in damaged {
                 self.pass_on(&path, why);
@@ -89,6 +93,20 @@ impl DiskFaults {
         self.own_state.set_alarm(AlarmKind::DiskStalled, text);
         let is_stalled = u8::from(stall.is_some());
         self.metrics.disk_stalled.set(f64::from(is_stalled));
+    }
+
+    fn publish_slow(&self, is_slow: bool) {
+        if self.own_state.has_alarm(AlarmKind::DiskSlow) == is_slow {
+            return;
+        }
+        let folder = self.data_dir.display();
+        if is_slow {
+            tracing::warn!(%folder, "the disk is slow or saturated; publishers wait");
+        } else {
+            tracing::info!(%folder, "the disk keeps up again");
+        }
+        let text = is_slow.then(|| SLOW_TEXT.to_owned());
+        self.own_state.set_alarm(AlarmKind::DiskSlow, text);
     }
 
     /// Marks the replica with this file as damaged. One that is not open learns it when it opens.

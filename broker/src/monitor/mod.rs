@@ -9,7 +9,10 @@ pub(crate) mod components;
 pub(crate) mod disk;
 mod disk_activity;
 pub(crate) mod disk_faults;
+mod disk_meter;
 pub(crate) mod failures;
+pub(crate) mod memory;
+pub(crate) mod open_files;
 pub(crate) mod raft_groups;
 pub(crate) mod thread_load;
 pub(crate) mod watched_storage;
@@ -26,6 +29,7 @@ use quorate_protocol::internal::micros;
 use quorate_protocol::{
     BrokerId, BrokerState, BrokerStatus, ClusterStatusRequest, Op, PeerClients, PeerFigures,
 };
+use quorate_storage::OpenFiles;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::{Authorizer, IdentityRules};
@@ -64,6 +68,7 @@ struct MonitorState {
     authorizer: Arc<Authorizer>,
     trust: Trust,
     quotas: Arc<Quotas>,
+    open_files: Option<Arc<OpenFiles>>,
     metrics: Arc<Metrics>,
     /// `metrics.enabled`.
     enabled: bool,
@@ -96,6 +101,7 @@ impl Monitor {
             authorizer: Arc::clone(authorizer),
             trust: Trust::new(Arc::clone(&components.tls), Arc::clone(authorizer)),
             quotas: Arc::clone(components.service.quotas()),
+            open_files: components.metadata.registry().open_files(),
             last_heartbeat: AtomicU64::new(micros(clock.monotonic())),
             was_in_sync: AtomicBool::new(false),
             metrics,
@@ -130,6 +136,17 @@ impl Monitor {
     #[must_use]
     pub fn catalogue(&self) -> &Metrics {
         &self.0.metrics
+    }
+
+    /// Counts a socket of the gateway among the open files until the result is dropped; `None` if
+    /// there is no room for it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn admit_socket(&self) -> Option<Box<dyn Send + Sync>> {
+        match &self.0.open_files {
+            Some(account) => Some(Box::new(account.admit_socket()?)),
+            None => Some(Box::new(())),
+        }
     }
 
     /// The quotas that apply to callers of the gateway.

@@ -8,20 +8,35 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_storage::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
+use quorate_storage::{
+    Access, BootId, DirEntry, DiskLoad, File, IoPool, OpenFiles, Space, Storage, Work,
+};
 
+use crate::clock::Clock;
 use crate::monitor::disk_activity::Direction::{Read, Write};
 use crate::monitor::disk_activity::{Direction, DiskActivity};
+use crate::monitor::disk_meter::DiskMeter;
 use crate::replication::unreadable::UnreadableFiles;
 
 /// What a [`WatchedStorage`] has seen. No lock is held during I/O.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct DiskHealth {
+    clock: Arc<dyn Clock>,
+    pub(super) meter: Mutex<DiskMeter>,
     pub(super) activity: Mutex<DiskActivity>,
     pub(super) unreadable: Mutex<UnreadableFiles>,
 }
 
 impl DiskHealth {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            meter: Mutex::default(),
+            activity: Mutex::default(),
+            unreadable: Mutex::default(),
+        }
+    }
+
     /// Runs an operation that may wait for the disk.
     pub(super) fn track<T>(&self, direction: Direction, operation: impl FnOnce() -> T) -> T {
         let pending = self.activity.lock().begin(direction, false);
@@ -34,6 +49,15 @@ impl DiskHealth {
     fn progress<T>(&self, direction: Direction, operation: impl FnOnce() -> T) -> T {
         let done = self.track(direction, operation);
         self.activity.lock().note_progress(direction);
+        done
+    }
+
+    /// The same for the flush of a file, which is also timed.
+    fn flush<T>(&self, operation: impl FnOnce() -> T) -> T {
+        let began = self.clock.monotonic();
+        let done = self.progress(Write, operation);
+        let took = self.clock.monotonic().saturating_sub(began);
+        self.meter.lock().note_flush(took);
         done
     }
 }
@@ -134,8 +158,25 @@ impl Storage for WatchedStorage {
         self.health.unreadable.lock().is_damaged(path)
     }
 
+    fn open_files(&self) -> Option<Arc<OpenFiles>> {
+        self.inner.open_files()
+    }
+
+    fn disk_load(&self) -> DiskLoad {
+        self.health.meter.lock().load()
+    }
+
     fn submit(&self, lane: IoPool, work: Work) {
-        self.inner.submit(lane, work);
+        if lane != IoPool::Flush {
+            return self.inner.submit(lane, work);
+        }
+        let (health, queued) = (Arc::clone(&self.health), self.health.clock.monotonic());
+        let timed = move || {
+            let waited = health.clock.monotonic().saturating_sub(queued);
+            health.meter.lock().note_queued(waited);
+            work();
+        };
+        self.inner.submit(lane, Box::new(timed));
     }
 }
 
@@ -156,16 +197,18 @@ impl File for WatchedFile {
     }
 
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
+        let bytes = slices.iter().map(|slice| slice.len() as u64).sum();
+        self.health.meter.lock().note_written(bytes);
         self.health
             .track(Write, || self.inner.write_vectored_at(slices, position))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.health.progress(Write, || self.inner.sync_data())
+        self.health.flush(|| self.inner.sync_data())
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.health.progress(Write, || self.inner.sync_all())
+        self.health.flush(|| self.inner.sync_all())
     }
 
     fn release_cache(&self, range: Range<u64>) {

@@ -3,42 +3,107 @@
 //!
 //! Bounded. A reader that does not find its offset here reads the log.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_protocol::{Offset, RecordBatch};
+use quorate_net::memory::{MemoryAccount, Purpose};
+use quorate_protocol::{GroupId, Offset, RecordBatch};
+
+use crate::partition::rounded_permit::RoundedPermit;
 
 /// Bytes per partition.
 const BYTES_MAX: usize = 2 << 20;
-/// Bytes for all partitions of a broker.
-const BYTES_TOTAL_MAX: usize = 64 << 20;
+/// The memory of a batch beside its bytes: its place in the queue, and the headers of its buffer.
+const BATCH_OVERHEAD: usize = 128;
 
-/// The bytes that the caches of all partitions hold.
-#[derive(Debug, Default)]
-pub(crate) struct CacheTotal(AtomicUsize);
+/// The caches of all partitions of a broker.
+#[derive(Debug)]
+pub(crate) struct BatchCaches {
+    account: MemoryAccount,
+    all: Mutex<BTreeMap<GroupId, Weak<BatchCache>>>,
+}
+
+impl BatchCaches {
+    pub(crate) fn new(account: &MemoryAccount) -> Self {
+        Self {
+            account: account.clone(),
+            all: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn open(&self, group: GroupId) -> Arc<BatchCache> {
+        let cache = Arc::new(BatchCache::new(&self.account));
+        self.all.lock().insert(group, Arc::downgrade(&cache));
+        cache
+    }
+
+    pub(crate) fn forget(&self, group: GroupId) {
+        self.all.lock().remove(&group);
+    }
+
+    /// Shrinks the largest caches until an eighth of the limit is free, so that idle partitions
+    /// leave room for busy ones.
+    pub(crate) fn shrink(&self) {
+        let used_max = self.account.limit(Purpose::Caches) / 8 * 7;
+        let mut bytes_max = BYTES_MAX;
+        while bytes_max > 0 && self.account.used(Purpose::Caches) > used_max {
+            bytes_max /= 2;
+            for cache in self.all.lock().values().filter_map(Weak::upgrade) {
+                cache.state.lock().shrink(bytes_max);
+            }
+        }
+    }
+}
 
 /// The newest batches of one partition.
 #[derive(Debug)]
 pub(crate) struct BatchCache {
-    total: Arc<CacheTotal>,
+    account: MemoryAccount,
     state: Mutex<CacheState>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct CacheState {
     subscribers: u64,
     /// In order and without gaps.
     batches: VecDeque<RecordBatch>,
     bytes: usize,
+    permit: RoundedPermit,
+}
+
+impl CacheState {
+    /// Returns whether the account has changed.
+    fn shrink(&mut self, bytes_max: usize) -> bool {
+        while self.bytes > bytes_max
+            && let Some(oldest) = self.batches.pop_front()
+        {
+            self.bytes -= oldest.len() + BATCH_OVERHEAD;
+        }
+        if self.batches.capacity() > 4 * self.batches.len() {
+            self.batches.shrink_to(2 * self.batches.len());
+        }
+        self.permit.set(self.bytes)
+    }
+}
+
+impl Default for BatchCache {
+    fn default() -> Self {
+        Self::new(&MemoryAccount::default())
+    }
 }
 
 impl BatchCache {
-    pub(crate) fn new(total: Arc<CacheTotal>) -> Self {
+    fn new(account: &MemoryAccount) -> Self {
         Self {
-            total,
-            state: Mutex::default(),
+            account: account.clone(),
+            state: Mutex::new(CacheState {
+                subscribers: 0,
+                batches: VecDeque::new(),
+                bytes: 0,
+                permit: RoundedPermit::new(account, Purpose::Caches),
+            }),
         }
     }
 
@@ -52,7 +117,7 @@ impl BatchCache {
         let mut state = self.state.lock();
         state.subscribers = state.subscribers.saturating_sub(1);
         if state.subscribers == 0 {
-            self.shrink(&mut state, 0);
+            state.shrink(0);
         }
     }
 
@@ -64,13 +129,23 @@ impl BatchCache {
         }
         let next = state.batches.back().map(RecordBatch::next_offset);
         if next.is_some_and(|next| next != batch.base_offset()) {
-            self.shrink(&mut state, 0);
+            state.shrink(0);
         }
-        state.bytes += batch.len();
+        state.bytes += batch.len() + BATCH_OVERHEAD;
         state.batches.push_back(batch.clone());
-        let total = self.total.0.fetch_add(batch.len(), Ordering::Relaxed);
-        let over_total = total.saturating_add(batch.len()) > BYTES_TOTAL_MAX;
-        self.shrink(&mut state, if over_total { 0 } else { BYTES_MAX });
+        if state.shrink(BYTES_MAX) && self.account.room(Purpose::Caches) == 0 {
+            let half = state.bytes / 2;
+            state.shrink(half);
+        }
+    }
+
+    /// As [`Self::push`], for a batch that would keep a larger buffer in memory.
+    pub(crate) fn push_copy(&self, batch: &RecordBatch) {
+        if self.state.lock().subscribers == 0 {
+            return;
+        }
+        let copy = RecordBatch::parse(Bytes::copy_from_slice(batch.bytes()));
+        self.push(&copy.expect("the copy of a batch is a batch"));
     }
 
     /// Batches from the one that holds `from` up to `until`: at least one, then as many as fit into
@@ -97,22 +172,6 @@ impl BatchCache {
         });
         let found: Vec<_> = fitting.cloned().collect();
         (!found.is_empty()).then_some(found)
-    }
-
-    fn shrink(&self, state: &mut CacheState, bytes_max: usize) {
-        while state.bytes > bytes_max
-            && let Some(oldest) = state.batches.pop_front()
-        {
-            state.bytes = state.bytes.saturating_sub(oldest.len());
-            self.total.0.fetch_sub(oldest.len(), Ordering::Relaxed);
-        }
-    }
-}
-
-impl Drop for BatchCache {
-    fn drop(&mut self) {
-        let state = std::mem::take(self.state.get_mut());
-        self.total.0.fetch_sub(state.bytes, Ordering::Relaxed);
     }
 }
 
@@ -163,7 +222,7 @@ mod tests {
 
     #[test]
     fn read_returns_whole_batches_from_the_one_with_the_offset() {
-        let cache = BatchCache::new(Arc::default());
+        let cache = BatchCache::default();
         cache.push(&batch(0, 5, 8));
         assert_eq!(bases(&cache, 0, 5, 9999), None, "no subscriber yet");
         cache.add_subscriber();
@@ -181,8 +240,8 @@ mod tests {
 
     #[test]
     fn cache_is_cleared_after_a_gap_and_bounded_in_bytes() {
-        let total = Arc::new(CacheTotal::default());
-        let cache = BatchCache::new(Arc::clone(&total));
+        let account = MemoryAccount::default();
+        let cache = BatchCache::new(&account);
         cache.add_subscriber();
         cache.push(&batch(0, 1, 8));
         cache.push(&batch(9, 1, 8));
@@ -191,11 +250,35 @@ mod tests {
         for base in 10..20 {
             cache.push(&batch(base, 1, BYTES_MAX / 3));
         }
-        let held = total.0.load(Ordering::Relaxed);
+        let held = cache.state.lock().bytes;
+        assert!(account.used(Purpose::Caches) >= held as u64);
         assert!(held <= BYTES_MAX && held > BYTES_MAX / 2);
         assert_eq!(bases(&cache, 17, 20, 1), None);
         assert_eq!(bases(&cache, 18, 20, 1), Some(vec![18]));
         drop(cache);
-        assert_eq!(total.0.load(Ordering::Relaxed), 0);
+        assert_eq!(account.used(Purpose::Caches), 0);
+    }
+
+    #[test]
+    fn idle_caches_shrink_when_other_work_needs_memory() {
+        let account = MemoryAccount::new(800_000);
+        let caches = BatchCaches::new(&account);
+        let [small, large] = [(1, 1), (2, 300)].map(|(group, batches)| {
+            let cache = caches.open(GroupId::new(group));
+            cache.add_subscriber();
+            for base in 0..batches {
+                cache.push_copy(&batch(base, 1, 1_000));
+                assert!(account.used(Purpose::Caches) <= 100_000);
+            }
+            cache
+        });
+        let mut work = account.charge(Purpose::Producers, 720_000);
+        caches.shrink();
+        assert!(account.used(Purpose::Caches) <= 10_000);
+        assert_eq!(bases(&small, 0, 1, 1), Some(vec![0]));
+        assert_eq!(bases(&large, 299, 300, 1), Some(vec![299]));
+        work.resize(800_000);
+        caches.shrink();
+        assert_eq!(account.used(Purpose::Caches), 0);
     }
 }

@@ -1,9 +1,11 @@
 //! The compactor: runs the compaction passes recorded in the logs of compacted topics, one at a
-//! time, and maintains their key indexes. It also retries failed work on tables of message ids.
+//! time, and maintains their key indexes. It also retries failed work on tables of message ids,
+//! and frees memory whose limit has fallen.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::memory::Purpose;
 use quorate_storage::{IoPool, PassError, Storage};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -20,6 +22,10 @@ const BYTES_PER_SECOND: u32 = 64 << 20;
 /// The same for an index. It must not fall behind the publishers: the next search for a key would
 /// wait for it.
 const INDEX_BYTES_PER_SECOND: u32 = 256 << 20;
+/// The memory of a pass: the offsets that it keeps, the records of a step, and its buffers.
+const PASS_BYTES: u64 = 12 << 20;
+/// The memory of the work on an index: the filter of a merged range, and the buffers of its inputs.
+const INDEX_BYTES: u64 = 6 << 20;
 
 /// The compactor task.
 pub(crate) struct Compactor {
@@ -38,6 +44,7 @@ impl Compactor {
     async fn maintain_ids(&self) {
         loop {
             tokio::time::sleep(IDS_INTERVAL).await;
+            self.registry.follow_memory_limits();
             let changed = self.registry.worklists().changed_ids.take();
             let changed = self.registry.of_groups(&changed);
             changed.iter().for_each(Partition::maintain_ids);
@@ -58,6 +65,7 @@ impl Compactor {
     async fn index(&self, partition: Partition) {
         let end = partition.describe().high_watermark;
         let mut maintenance = partition.log().keep_index();
+        let mut memory = self.registry.memory().charge(Purpose::Partitions, 0);
         loop {
             let step = move || {
                 let stepped = maintenance.step(end);
@@ -69,7 +77,10 @@ impl Compactor {
             };
             maintenance = returned;
             match stepped {
-                Ok(Some(bytes)) => pause(bytes, INDEX_BYTES_PER_SECOND).await,
+                Ok(Some(bytes)) => {
+                    memory.resize(INDEX_BYTES);
+                    pause(bytes, INDEX_BYTES_PER_SECOND).await;
+                }
                 Ok(None) => return,
                 Err(error) => {
                     report(&partition, &error);
@@ -91,6 +102,10 @@ impl Compactor {
         if order.pass == 0 || is_done || log.log_end() < order.until {
             return;
         }
+        let _memory = self
+            .registry
+            .memory()
+            .charge(Purpose::Partitions, PASS_BYTES);
         // Waits for a lock that is held while a snapshot replaces the files.
         let reader = log.clone();
         let begin = move || reader.compact(order);

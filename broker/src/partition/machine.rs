@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::{
     ControlRecord, DraftBatch, ErrorCode, LogIndex, Offset, RecordBatch, ReplicaId, Stamp, Term,
     control_batch,
@@ -48,16 +49,22 @@ use crate::partition::condition::{Condition, check_spool};
 use crate::partition::copy::{CopyEntry, CopyProposal, Fence};
 use crate::partition::cursors::SharedCursors;
 use crate::partition::dedup::{
-    BatchFingerprint, BatchPosition, Dedup, FiledIds, IdVerdict, SequenceVerdict,
+    BatchFingerprint, BatchPosition, Dedup, FiledIds, IdVerdict, SequenceVerdict, WindowSizes,
 };
 use crate::partition::progress::{Leadership, Progress};
 use crate::partition::receipt::{Receipt, Refusal};
 use crate::partition::recent_keys::RecentKeys;
+use crate::partition::rounded_permit::RoundedPermit;
 use crate::partition::rules::Rules;
 use crate::quotas::{StorageGate, counted_bytes_max};
 use crate::replication::{
     Admission, Applied, EntrySlot, Halt, RaftRole, RestoreError, StateMachine,
 };
+
+/// The memory of an empty replica: its engine, its channels and its metrics.
+const REPLICA_BYTES: usize = 24 << 10;
+/// The memory is measured after each batch with ids, and after so many other entries.
+const MEASURE_INTERVAL: u64 = 16;
 
 /// A request to the leader of a partition.
 #[derive(Debug)]
@@ -117,6 +124,9 @@ pub struct PartitionMachine {
     log: Option<LogReader>,
     /// The last entry that was applied since `restore`; zero if there is none.
     applied: LogIndex,
+    is_ready_leader: bool,
+    /// For the state that cannot be freed on request.
+    memory: RoundedPermit,
 }
 
 /// The log entry that a batch becomes if it is appended.
@@ -146,7 +156,22 @@ impl PartitionMachine {
             quota: None,
             log: None,
             applied: LogIndex::ZERO,
+            is_ready_leader: false,
+            memory: RoundedPermit::new(&MemoryAccount::default(), Purpose::Partitions),
         }
+    }
+
+    /// The same machine, whose memory counts in the account of these windows.
+    pub(crate) fn within(mut self, windows: &Arc<WindowSizes>) -> Self {
+        self.memory = RoundedPermit::new(windows.account(), Purpose::Partitions);
+        self.filed_ids.count_in(Arc::clone(windows));
+        self
+    }
+
+    fn measure(&mut self) {
+        self.filed_ids.measure(&mut self.dedup.window);
+        let state = self.dedup.fixed_memory() + self.recent_keys.memory();
+        self.memory.set(REPLICA_BYTES + state);
     }
 
     /// The same machine, which writes its message ids to a table once it has so many in memory.
@@ -263,7 +288,10 @@ impl PartitionMachine {
                 Ok(filed) => filed,
                 Err(error) => return self.unreadable_ids(&error),
             };
-            match window.reserve(index, position, draft.message_ids(), &filed) {
+            let verdict = window.reserve(index, position, draft.message_ids(), &filed);
+            // The first search builds the index of the window.
+            self.filed_ids.count(window);
+            match verdict {
                 IdVerdict::Fresh => {}
                 IdVerdict::Known(first) => {
                     return self.append_duplicates(fingerprint, first, entry);
@@ -523,7 +551,12 @@ impl StateMachine for PartitionMachine {
         let trim = match entry.kind {
             EntryKind::Data => {
                 self.apply_data(entry.index, &entry.batch);
-                self.cache.push(&entry.batch);
+                if self.is_ready_leader {
+                    self.cache.push(&entry.batch);
+                } else {
+                    // The batch is a slice of an envelope, with the entries of other groups.
+                    self.cache.push_copy(&entry.batch);
+                }
                 self.progress.count_written(entry.batch.len());
                 None
             }
@@ -532,6 +565,9 @@ impl StateMachine for PartitionMachine {
         };
         self.filed_ids
             .age(&self.dedup.window, entry.batch.append_time());
+        if entry.batch.attributes().has_ids || entry.index.get().is_multiple_of(MEASURE_INTERVAL) {
+            self.measure();
+        }
         self.report_window();
         Applied {
             reply: Some(Reply::Noted),
@@ -551,7 +587,9 @@ impl StateMachine for PartitionMachine {
             self.dedup.window.drop_index();
             self.filed_ids.unload();
             self.recent_keys.clear();
+            self.measure();
         }
+        self.is_ready_leader = role == RaftRole::Leader && ready;
         self.progress.set_leadership(Leadership {
             role,
             term,
@@ -595,6 +633,7 @@ impl StateMachine for PartitionMachine {
     fn attach(&mut self, log: &LogReader) -> Result<(), OpenError> {
         self.filed_ids.attach(log, &mut self.dedup.window)?;
         self.log = Some(log.clone());
+        self.measure();
         self.report_window();
         Ok(())
     }

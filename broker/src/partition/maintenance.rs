@@ -60,7 +60,10 @@ impl Registry {
     pub async fn retain(&self, now_micros: u64) {
         let level = self.feature_level();
         let hides = level >= HIDDEN_RECORDS_LEVEL;
-        for partition in self.all() {
+        let all = self.all();
+        // No other task visits the idle partitions.
+        self.count_logs(&all);
+        for partition in all {
             let spec = partition.spec();
             // A copy takes records also when its quota is full.
             let is_full = !partition.is_read_only() && self.quotas().is_full(&spec.name);

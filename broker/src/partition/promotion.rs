@@ -52,7 +52,7 @@ impl Registry {
 }
 
 async fn promote(partition: &Partition) -> bool {
-    let promoted = async { partition.copy(CopyEntry::Promote).await?.await };
+    let promoted = async { partition.copy(CopyEntry::Promote, None).await?.await };
     let promoted = promoted.await.inspect_err(|error| {
         let partition = partition.spec().label();
         tracing::debug!(partition, %error, "could not record the promotion of a copy; will retry");

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, PendingPermit, Purpose};
 use quorate_protocol::{EXPIRES_HEADER, ErrorCode, Offset, RecordBatch, Start, Until, records};
 use quorate_storage::{IoPool, LogReader, PassError, ReadError, ReadMode, ReadOutcome, Storage};
 use tokio::sync::oneshot;
@@ -78,6 +79,8 @@ pub(crate) struct CommittedReader {
     /// How many of the newest records a new reader gets; `None`: all. A reader that continues from
     /// an offset gets every record that is still stored.
     pub(crate) history: Option<u64>,
+    pub(crate) memory: MemoryAccount,
+    pub(crate) batch_bytes_max: u64,
 }
 
 impl CommittedReader {
@@ -100,6 +103,26 @@ impl CommittedReader {
             error => PartitionReadError::Unavailable(error.to_string()),
         })?;
         Ok((found.filter(|batch| !is_expired(batch, now_micros)), end))
+    }
+
+    /// The memory for a read, or a request that waits for it. Where memory is short, the index says
+    /// how much is needed, so that a reader of a few new records overtakes those of a backlog.
+    pub(crate) fn page_memory(
+        &self,
+        holder: Holder,
+        from: Offset,
+        until: Offset,
+        bytes_max: usize,
+    ) -> Result<MemoryPermit, PendingPermit> {
+        let most = self
+            .batch_bytes_max
+            .max(bytes_max as u64)
+            .min(u32::MAX.into());
+        if let Some(memory) = self.memory.try_take(Purpose::Readers, holder, most) {
+            return Ok(memory);
+        }
+        let bytes = self.log.read_len(from, until, bytes_max).unwrap_or(most);
+        self.memory.take(Purpose::Readers, holder, bytes).now()
     }
 
     pub(crate) async fn read(

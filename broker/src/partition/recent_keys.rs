@@ -50,6 +50,10 @@ impl RecentKeys {
         }
     }
 
+    pub(crate) fn memory(&self) -> usize {
+        self.keys.capacity() * size_of::<(Offset, u64)>()
+    }
+
     /// Another broker may append from now on.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();

@@ -37,14 +37,13 @@ use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{
     ByteSize, GroupId, GroupTag, PartitionId, ReplicaId, StorageMode, TopicId, TopicSettings,
 };
-use quorate_storage::{IoPool, Storage, log_exists, log_identity};
+use quorate_storage::{IoPool, OpenFiles, Storage, log_exists, log_identity};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::{Clock, settled};
 use crate::metrics::{Metrics, TracedBatches};
-use crate::partition::batch_cache::{BatchCache, CacheTotal};
 use crate::partition::change_log::ChangeCursor;
 use crate::partition::copy::{Fence, TopicCopies};
 use crate::partition::cursors::SharedCursors;
@@ -52,6 +51,7 @@ use crate::partition::dedup::TABLE_IDS_DEFAULT;
 use crate::partition::handle::{Partition, PartitionMetrics};
 use crate::partition::health::{DiskStall, ReplicaHealth};
 use crate::partition::machine::PartitionMachine;
+use crate::partition::memory::PartitionMemory;
 use crate::partition::open_error::{DeleteError, PartitionOpenError};
 use crate::partition::progress::{LeadershipChanges, Progress};
 use crate::partition::quarantine::quarantine;
@@ -160,7 +160,7 @@ struct RegistryInner {
     storage: Arc<dyn Storage>,
     clock: Arc<dyn Clock>,
     open: RwLock<OpenPartitions>,
-    cached_bytes: Arc<CacheTotal>,
+    memory: PartitionMemory,
     leadership_changes: Arc<LeadershipChanges>,
     worklists: Arc<Worklists>,
     metrics: Arc<Metrics>,
@@ -196,6 +196,24 @@ impl Registry {
         self.shared.replication.account()
     }
 
+    /// Frees the caches and message ids that the account has no room for.
+    pub(super) fn follow_memory_limits(&self) {
+        let memory_topics = self.shared.replication.memory_bytes();
+        self.shared.memory.follow_limits(memory_topics);
+    }
+
+    /// Counts the memory of the logs of all partitions.
+    pub(super) fn count_logs(&self, all: &[Partition]) {
+        self.shared
+            .memory
+            .count_logs(all.iter().map(Partition::log));
+    }
+
+    /// The account of open files; `None` if the disk observes no limit.
+    pub(crate) fn open_files(&self) -> Option<Arc<OpenFiles>> {
+        self.shared.storage.open_files()
+    }
+
     /// An empty registry without its periodic tasks.
     pub(crate) fn without_tasks(config: Config, environment: Environment) -> Self {
         let Environment {
@@ -208,6 +226,7 @@ impl Registry {
         Self {
             shared: Arc::new(RegistryInner {
                 config,
+                memory: PartitionMemory::new(replication.account()),
                 space: SpaceReports::new(replication.clone()),
                 disk_stall: watch::Sender::default(),
                 replication,
@@ -215,7 +234,6 @@ impl Registry {
                 clock,
                 open: RwLock::default(),
                 quotas: Arc::default(),
-                cached_bytes: Arc::default(),
                 worklists: Arc::default(),
                 leadership_changes: Arc::new(LeadershipChanges::new(&metrics)),
                 metrics,
@@ -455,7 +473,7 @@ impl Registry {
         let rules = Rules::new(spec.topic, &spec.settings, config.batch_bytes_max)
             .of_partition(spec.partition, spec.partitions);
         let settings = Arc::clone(rules.settings());
-        let cache = Arc::new(BatchCache::new(Arc::clone(&self.shared.cached_bytes)));
+        let cache = self.shared.memory.caches.open(spec.group);
         let cursors = Arc::<SharedCursors>::default();
         let machine = PartitionMachine::new(
             rules,
@@ -467,6 +485,7 @@ impl Registry {
             Arc::clone(self.quotas()),
             spec.name.clone(),
         ))
+        .within(&self.shared.memory.windows)
         .with_table_ids(self.shared.table_ids.load(Ordering::Relaxed));
         let group = self.group_spec(&spec, dir);
         let opened = self.shared.replication.open(group, machine).await;
@@ -500,6 +519,8 @@ impl Registry {
             progress,
             cache,
             history: config.history(&spec.settings),
+            memory: self.memory().clone(),
+            batch_bytes_max: config.batch_bytes_max.get(),
         };
         let metrics = PartitionMetrics {
             topic: metrics.topic(spec.name.as_str()),
@@ -697,7 +718,15 @@ impl Registry {
         let dir = group_dir(&self.shared.config.data_dir, group, tag);
         let found = self.on_disk(&dir, log_identity).await;
         let found = found.map_err(|source| DeleteError { group, source })?;
-        if found.is_ok_and(|found| found.is_some_and(|found| found.replica > replica)) {
+        let holder = match found {
+            // Without a free descriptor, only an open replica shows whose directory this is.
+            Err(quorate_storage::OpenError::Temporary { source, .. }) => {
+                let open = self.by_group(group).ok_or(DeleteError { group, source })?;
+                Some(open.spec().replica)
+            }
+            found => found.ok().flatten().map(|found| found.replica),
+        };
+        if holder.is_some_and(|holder| holder > replica) {
             return Ok(());
         }
         self.withdraw(group);
@@ -710,6 +739,7 @@ impl Registry {
         let mut open = self.shared.open.write();
         open.damaged_replicas.remove(&group);
         self.worklists().forget(group);
+        self.shared.memory.caches.forget(group);
         let Some(partition) = open.groups.remove(&group) else {
             return;
         };

@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn lag_is_that_of_the_slowest_subscription_and_0_when_caught_up() {
-        let subscribers = Arc::new(Subscribers::new(Arc::new(BatchCache::new(Arc::default()))));
+        let subscribers = Arc::new(Subscribers::new(Arc::default()));
         let at = Offset::new;
         let first = subscribers.join(at(5), 1_000);
         let second = subscribers.join(at(9), 1_000);

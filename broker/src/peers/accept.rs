@@ -18,8 +18,19 @@ use crate::transport::{FrameReceiver, FrameSender, PeerConnection};
 /// How long to wait until a rejected broker has received the reason.
 const REJECT_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// Breaks the hub's reference cycles also if the runtime ends without a shutdown. They would keep
+/// the socket and the files of all replicas open.
+struct DetachOnDrop(Arc<Hub>);
+
+impl Drop for DetachOnDrop {
+    fn drop(&mut self) {
+        self.0.detach_all();
+    }
+}
+
 /// Accepts connections until the broker stops, then closes the endpoint.
 pub(crate) async fn run(hub: Arc<Hub>) {
+    let _detach = DetachOnDrop(Arc::clone(&hub));
     let stop = hub.environment.stop.clone();
     let accepting = async {
         while let Some(connection) = hub.endpoint.accept().await {
@@ -38,7 +49,6 @@ pub(crate) async fn run(hub: Arc<Hub>) {
     hub.disconnect_all(ErrorCode::OK, text);
     hub.endpoint.close(ErrorCode::OK, text);
     hub.ended.cancel();
-    hub.detach_all();
 }
 
 async fn handle_connection(hub: Arc<Hub>, connection: PeerConnection) {

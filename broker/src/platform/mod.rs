@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::sync::LazyLock;
 
-use quorate_net::platform::is_linux;
+use quorate_net::platform::{is_lack_of_descriptors, is_linux};
 use rustix::time::ClockId;
 
 /// A monotonic clock that also runs while the machine is suspended.
@@ -38,6 +38,11 @@ fn memory_by_sysctl() -> Option<u64> {
     let mut sysctl = Command::new("/usr/sbin/sysctl");
     let output = sysctl.args(["-n", "hw.memsize"]).output().ok()?;
     str::from_utf8(&output.stdout).ok()?.trim().parse().ok()
+}
+
+/// Whether this process can open no further file.
+pub(crate) fn lacks_descriptors() -> bool {
+    fs::File::open("/dev/null").is_err_and(|error| is_lack_of_descriptors(&error.to_string()))
 }
 
 /// A file of `/proc`, if this system has it.

@@ -2,7 +2,7 @@
 //! the heavy ones are paced.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -35,7 +35,6 @@ struct IdentityShare {
     fairness: Arc<Fairness>,
     identity: PrincipalKey,
     load: Mutex<IdentityLoad>,
-    credit: Arc<AtomicU64>,
     /// Whether the pacer has a rate, which streams read without its lock.
     is_paced: AtomicBool,
     pacer: Mutex<Pacer>,
@@ -60,7 +59,6 @@ impl Fairness {
                 fairness: Arc::clone(self),
                 identity,
                 load: Mutex::new(IdentityLoad::new(now)),
-                credit: Arc::default(),
                 is_paced: AtomicBool::new(false),
                 pacer: Mutex::new(Pacer::new(BURST)),
             })
@@ -115,11 +113,6 @@ pub(crate) struct StreamShare {
 }
 
 impl StreamShare {
-    /// The bytes of credit that the streams of the identity hold.
-    pub(crate) fn credit(&self) -> &Arc<AtomicU64> {
-        &self.share.credit
-    }
-
     /// Notes a batch that was acknowledged `took` after it was handed to its partition.
     pub(super) fn note_ack(&mut self, now: Duration, bytes: u64, took: Duration) {
         let share = &self.share;

@@ -3,14 +3,15 @@
 //!
 //! `table` is what the metadata stores, `usage` what this broker counts against it. `pacer` decides
 //! when bytes may pass, and a `throttle` asks it for one stream. `fairness` paces heavy identities
-//! in the same way, at the rates that `contention` chooses. This module does not know what the
-//! bytes are.
+//! in the same way, at the rates that `contention` chooses. `disk_admission` keeps the queues of
+//! the disks short. This module does not know what the bytes are.
 //!
 //! `topic_table` has the quotas on what the topics of a pattern store in the whole cluster, and
 //! `storage` enforces their bytes.
 
 mod base_latency;
 mod contention;
+mod disk_admission;
 mod fairness;
 mod pacer;
 mod rate_meter;
@@ -20,6 +21,7 @@ mod throttle;
 mod topic_table;
 mod usage;
 
+pub(crate) use crate::quotas::disk_admission::DiskAdmission;
 pub(crate) use crate::quotas::fairness::Fairness;
 pub(crate) use crate::quotas::storage::{
     StorageAccount, StorageAccounts, StorageGate, counted_bytes_max,

@@ -12,7 +12,7 @@ use crate::replication::machine::StateMachine;
 use crate::replication::membership::Change;
 use crate::replication::shard::input::{GroupRequest, Input};
 use crate::replication::status::{GroupStatus, Inspection};
-use crate::replication::ticket::{GroupError, Responder, Ticket};
+use crate::replication::ticket::{GroupError, ProposerPermits, Responder, Ticket};
 
 /// The memory that uncommitted proposals may take, of one group and of all groups together.
 #[derive(Clone, Debug)]
@@ -79,8 +79,17 @@ impl<M: StateMachine> Group<M> {
     /// # Errors
     /// [`GroupError::Closed`] if the group is closed. The ticket reports all other errors.
     pub async fn propose(&self, proposal: M::Proposal) -> Result<Ticket<M::Reply>, GroupError> {
+        self.propose_holding(proposal, None).await
+    }
+
+    /// As [`Self::propose`]. `held` lives as long as the proposal, also if the ticket does not.
+    pub(crate) async fn propose_holding(
+        &self,
+        proposal: M::Proposal,
+        held: ProposerPermits,
+    ) -> Result<Ticket<M::Reply>, GroupError> {
         let permits = self.budget.reserve(M::size(&proposal)).await?;
-        let (responder, ticket) = Responder::new(permits);
+        let (responder, ticket) = Responder::holding((permits, held));
         self.request(GroupRequest::Propose {
             group: self.id,
             proposal,

@@ -11,6 +11,8 @@ const GENERATION_MS: u64 = 30_000;
 /// Length at which a generation ends. It limits the disk space of the journal, and what a start
 /// after a crash reads into memory.
 const GENERATION_BYTES: u64 = 64 << 20;
+/// With little memory, that length is the account divided by this.
+const ACCOUNT_PART: u64 = 8;
 const _: () = assert!(
     2 * GENERATION_BYTES < Journal::GENERATION_BYTES_MAX,
     "a generation takes no more writes before its file is full"
@@ -80,6 +82,11 @@ impl JournalPolicy {
             rotating: false,
             failed: false,
         }
+    }
+
+    /// Shortens the generations, so that a start can read them within an account of this size.
+    pub(super) fn fit_into(&mut self, account_bytes: u64) {
+        self.generation_bytes = self.generation_bytes.min(account_bytes / ACCOUNT_PART);
     }
 
     pub(super) const fn generation_age(&self) -> Duration {
@@ -253,6 +260,14 @@ mod tests {
         assert_eq!(policy.tick(GENERATION_AGE), Some(Rotation::End));
         finish(&mut policy, Rotation::End);
         assert!(!policy.needs_ticks() && !policy.accepts());
+    }
+
+    #[test]
+    fn generation_is_shorter_in_a_small_account() {
+        let mut policy = in_use();
+        policy.fit_into(8_000);
+        assert_eq!(policy.appended(Some(999)), None);
+        assert!(policy.appended(Some(1_000)).is_some());
     }
 
     #[test]

@@ -62,6 +62,7 @@ pub use shard::halt::Halt;
 pub use shard_files::StateLogOpenError;
 pub(crate) use shard_files::journal_dir;
 pub use status::{GroupStatus, Inspection, MemberProgress};
+pub(crate) use ticket::ProposerPermits;
 pub use ticket::{GroupError, Responder, Ticket};
 
 #[cfg(test)]

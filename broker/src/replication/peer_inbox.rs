@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{BrokerId, GroupId, PeerMessage, ReplicaId};
 use tokio::sync::Notify;
 
@@ -18,6 +19,9 @@ use crate::replication::shard::input::{Input, PeerEvent};
 /// Limit on the bytes of messages that wait for the shard. Beyond it no appends are read, and
 /// QUIC's flow control slows their senders.
 const WAITING_BYTES_MAX: usize = 32 << 20;
+/// In a small account they may take its size divided by this: an eighth of replication's reserve.
+/// So the answers between the appends wait only for the shard's next turn, not for other memory.
+const ACCOUNT_SHARE: u64 = 64;
 /// Broker heartbeats and replies that wait for the shard: several of each of 64 brokers. Further
 /// ones are dropped.
 pub(super) const HEARTBEATS_MAX: usize = 1024;
@@ -35,13 +39,14 @@ pub(super) struct PeerInbox<M: StateMachine> {
 /// Bytes of the messages that the shard has not handled.
 #[derive(Debug, Default)]
 struct InboxBudget {
+    bytes_max: usize,
     waiting: AtomicUsize,
     freed: Notify,
 }
 
 impl InboxBudget {
     fn is_full(&self) -> bool {
-        self.waiting.load(Ordering::Acquire) >= WAITING_BYTES_MAX
+        self.waiting.load(Ordering::Acquire) >= self.bytes_max
     }
 
     async fn wait(&self) {
@@ -56,11 +61,19 @@ impl InboxBudget {
 }
 
 impl<M: StateMachine> PeerInbox<M> {
-    pub(super) fn new(inbox: Arc<Inbox<Input<M>>>, routes: Arc<Routes>) -> Self {
+    pub(super) fn new(
+        inbox: Arc<Inbox<Input<M>>>,
+        routes: Arc<Routes>,
+        account: &MemoryAccount,
+    ) -> Self {
+        let share = usize::try_from(account.total() / ACCOUNT_SHARE).unwrap_or(usize::MAX);
         Self {
             inbox,
             routes,
-            budget: Arc::default(),
+            budget: Arc::new(InboxBudget {
+                bytes_max: share.clamp(1, WAITING_BYTES_MAX),
+                ..InboxBudget::default()
+            }),
             lost: Mutex::default(),
             heartbeats: Mutex::default(),
         }
@@ -78,7 +91,7 @@ impl<M: StateMachine> PeerInbox<M> {
             return;
         }
         let before = self.budget.waiting.fetch_sub(bytes, Ordering::AcqRel);
-        if before >= WAITING_BYTES_MAX {
+        if before >= self.budget.bytes_max {
             self.budget.freed.notify_waiters();
         }
     }
@@ -119,6 +132,8 @@ impl<M: StateMachine> MessageReceiver for PeerInbox<M> {
         if !self.budget.is_full() {
             return None;
         }
+        // The shard may have taken the last messages before they were counted.
+        self.inbox.wake();
         let budget = Arc::clone(&self.budget);
         Some(Box::pin(async move { budget.wait().await }))
     }

@@ -15,7 +15,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::{ControlRecord, LogIndex, Offset, ReplicaId, Term};
+use bytes::Bytes;
+use quorate_protocol::{ControlRecord, LogIndex, Offset, RecordBatch, ReplicaId, Term};
 use quorate_storage::{
     Checkpoint, Entry, EntryKind, HardState, Recovery, SegmentRoller, WriteError, frame_len,
 };
@@ -38,7 +39,7 @@ fn removable_by(entry: &Entry) -> LogIndex {
 }
 
 /// Bytes of entries read at once. It bounds the memory of a replay, whatever the length of the log.
-const CHUNK_BYTES: u64 = 4 << 20;
+pub(super) const CHUNK_BYTES: u64 = 4 << 20;
 
 /// The state of one replay.
 pub(super) struct Replay<'a, M> {
@@ -135,6 +136,10 @@ impl<'a, M: StateMachine> Replay<'a, M> {
             }
         }
         self.check_start()?;
+        // Otherwise replicas could be opened faster than their machines free memory.
+        if !self.machine.can_apply() {
+            self.machine.catch_up();
+        }
         Ok(self.finish())
     }
 
@@ -300,9 +305,14 @@ impl<'a, M: StateMachine> Replay<'a, M> {
         TermRuns::new(self.recovery.terms.clone(), self.recovery.last_index)
     }
 
-    fn keep(&mut self, entry: Entry) -> Result<(), OpenError> {
+    fn keep(&mut self, mut entry: Entry) -> Result<(), OpenError> {
         let bytes = entry.batch.len();
         let keep = bytes <= self.tail_bytes_left;
+        if keep {
+            // A slice would keep the whole chunk in memory until the group has a leader.
+            let copy = RecordBatch::parse(Bytes::copy_from_slice(entry.batch.bytes()));
+            entry.batch = copy.map_err(|error| self.context.state(error))?;
+        }
         // Once an entry does not fit, no later one is kept either.
         self.tail_bytes_left = if keep {
             self.tail_bytes_left - bytes

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_net::memory::MemoryAccount;
+use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::{BrokerId, GroupId, HybridTime, LogIndex, ReplicaId};
 use quorate_storage::{HardState, IoPool, RamStorage, StateLogLocation, Storage};
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -31,6 +31,7 @@ use crate::replication::peer_inbox::PeerInbox;
 use crate::replication::poison::Poison;
 use crate::replication::recovered::{Recovered, ReplicaFiles};
 use crate::replication::recovery::recover_with;
+use crate::replication::replay::CHUNK_BYTES;
 use crate::replication::routes::Routes;
 use crate::replication::shard::Shard;
 use crate::replication::shard::halt::Halt;
@@ -42,6 +43,10 @@ use crate::replication::snapshot::stream::SnapshotDialer;
 use crate::replication::snapshot::transfers::{SnapshotAcceptor, SnapshotTransfers, TransferParts};
 use crate::replication::status::{GroupStatus, Inspection};
 use crate::replication::volumes::{Volumes, remove_all};
+
+/// A replica that is opened keeps unapplied entries in the free memory divided by this. Several are
+/// opened before the shard counts their entries.
+const RECOVERY_SHARE: u64 = 32;
 
 /// The external dependencies of replication.
 #[derive(Clone)]
@@ -195,15 +200,17 @@ impl<M: StateMachine> Replication<M> {
             config.tick,
             metrics,
         );
+        io.fit_journal_into(account.total());
         let (ended, stopped) = watch::channel(false);
         let total = ProposalBudget::units(config.uncommitted_bytes_total_max.get());
         let routes = Arc::new(Routes::default());
-        let peer_inbox = PeerInbox::new(Arc::clone(&inbox), Arc::clone(&routes));
+        let peer_inbox = PeerInbox::new(Arc::clone(&inbox), Arc::clone(&routes), account);
         let parts = TransferParts {
             io: Arc::clone(&io),
             inbox: Arc::clone(&inbox),
             routes: Arc::clone(&routes),
             dialer: links.dialer,
+            account: account.clone(),
             now: Arc::clone(&environment.now),
             tracker: environment.tracker.clone(),
         };
@@ -225,6 +232,7 @@ impl<M: StateMachine> Replication<M> {
             account: account.clone(),
         });
         let mut shard = Shard::new(config.clone()).throttled_by(Arc::clone(transfers.throttle()));
+        shard.set_account(account);
         shard.set_routes(Arc::clone(&core.routes));
         let task = ShardTask::new(ShardTaskParts {
             shard,
@@ -466,7 +474,12 @@ impl<M: StateMachine> ReplicationCore<M> {
             saved = saved.map(|saved| HardState { commit, ..saved });
             spec.voters = spec.holders.iter().map(|(replica, _)| *replica).collect();
         }
-        let tail = usize::try_from(self.config.tail_bytes_max.get()).unwrap_or(usize::MAX);
+        let share = self.account.room(Purpose::Replication) / RECOVERY_SHARE;
+        let tail = self.config.tail_bytes_max.get().min(share);
+        let _memory = self
+            .account
+            .charge(Purpose::Replication, tail + CHUNK_BYTES);
+        let tail = usize::try_from(tail).unwrap_or(usize::MAX);
         let journal = (spec.durability != Durability::Memory).then(|| self.io.journal());
         let (mut recovered, files) =
             recover_with(&volume.storage, journal, &spec, saved, machine, tail)?;

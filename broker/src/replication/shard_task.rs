@@ -125,6 +125,11 @@ impl<M: StateMachine> ShardTask<M> {
     fn tick(&mut self) {
         // At the front, so that it is part of the next turn.
         self.inputs.insert(0, Input::Tick);
+        let waiting = self.parts.peer_inbox.waiting_bytes();
+        self.parts.shard.set_inbox_bytes(waiting);
+        let load = self.parts.io.storage().disk_load();
+        self.parts.shard.set_disk_load(load);
+        self.parts.io.set_disk_load(load);
         self.parts.io.tick();
         self.ticks = self.ticks.wrapping_add(1);
         if self.ticks.is_multiple_of(RETRY_TICKS) {

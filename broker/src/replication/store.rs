@@ -181,6 +181,10 @@ impl Store {
         self.tail.evict(limit, bytes_max);
     }
 
+    pub(super) fn unload(&mut self, limit: LogIndex) {
+        self.tail.unload(limit);
+    }
+
     pub(super) fn fill(&mut self, entry: Entry) {
         self.tail.fill(entry);
     }

@@ -1,7 +1,7 @@
 //! The newest entries of a log, in memory.
 //!
 //! There is a slot for every entry that is not applied or not durable yet. A slot also holds the
-//! entry itself, unless recovery found more entries than fit into the memory for them.
+//! entry itself, unless that is durable and memory is short.
 
 use std::collections::VecDeque;
 
@@ -9,6 +9,12 @@ use quorate_protocol::{LogIndex, Offset};
 use quorate_storage::{Entry, EntryKind, SegmentRoller, frame_len};
 
 use crate::replication::log_end::{Discontinuity, LogEnd};
+
+/// The memory of an entry beside its batch: its slot in a queue that is half full, and the headers
+/// of its buffer.
+const ENTRY_OVERHEAD: usize = 2 * size_of::<Slot>() + 64;
+/// The slots whose memory an empty tail keeps.
+const SLOTS_KEPT: usize = 128;
 
 /// One entry of the tail.
 #[derive(Debug)]
@@ -66,6 +72,25 @@ impl Tail {
             .take_while(|slot| slot.end.index > index);
         let held = newest.filter(|slot| slot.entry.is_some());
         held.map(|slot| slot.bytes).sum()
+    }
+
+    /// The memory of all slots and their entries.
+    pub(super) fn memory(&self) -> usize {
+        self.bytes + self.slots.len() * ENTRY_OVERHEAD
+    }
+
+    /// The part of that memory which comes after `index`.
+    pub(super) fn memory_behind(&self, index: LogIndex) -> usize {
+        let before = self.slots.partition_point(|slot| slot.end.index <= index);
+        self.bytes_behind(index) + (self.slots.len() - before) * ENTRY_OVERHEAD
+    }
+
+    /// Drops the entries up to `limit`, which are durable, and keeps their slots.
+    pub(super) fn unload(&mut self, limit: LogIndex) {
+        let slots = self.slots.iter_mut();
+        for slot in slots.take_while(|slot| slot.end.index <= limit) {
+            self.bytes -= slot.entry.take().map_or(0, |_| slot.bytes);
+        }
     }
 
     fn position(&self, index: LogIndex) -> Option<usize> {
@@ -175,6 +200,9 @@ impl Tail {
             self.bytes -= slot.entry.as_ref().map_or(0, |_| slot.bytes);
             self.before = (slot.end, slot.roller);
             self.slots.pop_front();
+        }
+        if self.slots.is_empty() {
+            self.slots.shrink_to(SLOTS_KEPT);
         }
     }
 }

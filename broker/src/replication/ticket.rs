@@ -1,5 +1,6 @@
 //! Tickets: futures that resolve to the outcome of a request to a Raft group.
 
+use std::fmt::Debug;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -60,22 +61,32 @@ impl<R> Future for Ticket<R> {
     }
 }
 
+/// Permits of a proposer, which are dropped when its proposal is committed or has failed.
+pub(crate) type ProposerPermits = Option<Box<dyn Debug + Send + Sync>>;
+
+/// All that is reserved for a request.
+pub(super) type RequestPermits = (Vec<OwnedSemaphorePermit>, ProposerPermits);
+
 /// The sending end of a ticket. It also holds the memory that is reserved for the request.
 #[derive(Debug)]
 pub struct Responder<R> {
     sender: oneshot::Sender<Result<R, GroupError>>,
-    permits: Vec<OwnedSemaphorePermit>,
+    permits: RequestPermits,
 }
 
 impl<R> Responder<R> {
     /// A responder and its ticket. `permits` are released when the ticket is settled.
     pub fn new(permits: Vec<OwnedSemaphorePermit>) -> (Self, Ticket<R>) {
+        Self::holding((permits, None))
+    }
+
+    pub(super) fn holding(permits: RequestPermits) -> (Self, Ticket<R>) {
         let (sender, receiver) = oneshot::channel();
         (Self { sender, permits }, Ticket(receiver))
     }
 
     /// Settles the ticket and returns the permits, which stay taken until they are dropped.
-    pub(super) fn settle_early(self, outcome: Result<R, GroupError>) -> Vec<OwnedSemaphorePermit> {
+    pub(super) fn settle_early(self, outcome: Result<R, GroupError>) -> RequestPermits {
         drop(self.sender.send(outcome));
         self.permits
     }

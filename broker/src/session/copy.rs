@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quorate_net::memory::Purpose;
 use quorate_protocol::internal::levels::COPY_LEVEL;
 use quorate_protocol::{
     Access, ConsumerGroupId, Copied, CopyState, CopyStateParams, CopyStep, Credit, ErrorCode, Kind,
@@ -88,14 +89,8 @@ pub(super) async fn serve(
     let (state, _) = partition.copy_state(false).await.map_err(Refusal::from)?;
     let copying = partition.copy_status().check_copying();
     copying.map_err(|refusal| Refusal::new(refusal.code, refusal.detail))?;
-    let share = session
-        .service()
-        .fairness()
-        .join(session.identity().key(), session.monotonic());
-    let lease = session.lease(share.credit()).ok_or_else(|| {
-        let detail = "the broker has no memory left for another stream that writes";
-        Refusal::new(ErrorCode::OVERLOADED, detail).retry_after_ms(1000)
-    })?;
+    let lease = session.lease();
+    session.allow_unread_batches();
     stream.send(&accept(&state, lease.window())).await?;
     let copying = CopyStream {
         session,
@@ -153,7 +148,7 @@ impl CopyStream<'_> {
                 outcome = oldest => self.answer(outcome, stream).await?,
                 () = self.session.ending() => return Err(self.session.expiry_reason().into()),
                 frame = stream.receiver.next(), if can_read => match frame? {
-                    Some(frame) => self.append(frame).await?,
+                    Some(frame) => self.append(frame, credit).await?,
                     None => is_open = false,
                 },
             }
@@ -182,7 +177,7 @@ impl CopyStream<'_> {
         Ok(next.unwrap_or(Ok(())).map_err(refusal)?)
     }
 
-    async fn append(&mut self, frame: ReceivedFrame) -> Result<(), StreamError> {
+    async fn append(&mut self, frame: ReceivedFrame, credit: u64) -> Result<(), StreamError> {
         let entry = match frame.header.kind {
             Kind::COPY_BATCH if self.session.service().refuses_publishing() => {
                 return Err(Refusal::new(ErrorCode::DISK_FULL, "the broker's disk is full").into());
@@ -223,7 +218,22 @@ impl CopyStream<'_> {
         let bytes = u64::try_from(entry.size())
             .unwrap_or(u64::MAX)
             .saturating_add(ITEM_BYTES);
-        let outcome = self.partition.copy(entry).await.map_err(refusal)?;
+        let (session, service) = (self.session, self.session.service());
+        // While the item waits, the client can send the rest of its credit into QUIC's window.
+        let unread = credit.saturating_sub(self.bytes);
+        let mut memory = service.memory().charge(Purpose::Producers, bytes + unread);
+        let turn = tokio::select! {
+            biased;
+            turn = service.disks().request(session.monotonic(), session.holder(), bytes) => turn,
+            () = session.ending() => return Err(session.expiry_reason().into()),
+        };
+        memory.resize(bytes);
+        let held = Box::new((memory, service.disks().admit(session.monotonic(), turn)));
+        let outcome = self
+            .partition
+            .copy(entry, Some(held))
+            .await
+            .map_err(refusal)?;
         self.in_flight.push_back((outcome.boxed(), bytes));
         self.bytes += bytes;
         Ok(())

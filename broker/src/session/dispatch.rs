@@ -37,6 +37,7 @@ impl Session {
             end = control.run() => end,
             () = self.wait_for_expiry() => SessionEnd::Expired(self.expiry_reason()),
             refusal = self.access_withdrawn() => SessionEnd::Expired(refusal),
+            refusal = self.holds_up_readers() => SessionEnd::Expired(refusal),
             () = self.service().cut_off() => SessionEnd::Expired(Service::cut_off_refusal()),
         };
         self.close(end);
@@ -81,6 +82,7 @@ impl Session {
         if self.is_ending() {
             return Err(self.expiry_reason().into());
         }
+        let _memory = self.stream_memory()?;
         self.service().metrics().handle_stream(open.stream);
         match &open.on_behalf_of {
             Some(caller) => {

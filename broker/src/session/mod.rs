@@ -5,7 +5,8 @@
 //! `service` the state that all sessions share.
 //!
 //! This module does not know how records are stored or how frames are transported. The only records
-//! in its memory are the batch that is being appended and the page that is being sent.
+//! in its memory are batches that wait for their turn and pages that are being sent, and each has
+//! a permit of the account of memory.
 
 mod connection;
 mod consume;

@@ -190,8 +190,8 @@ impl Connection {
             .set_max_concurrent_bi_streams(VarInt::from_u32(streams));
     }
 
-    /// Widens the connection window for `producers` PRODUCE streams, on which the client may leave
-    /// `bytes` unread in all.
+    /// Widens the connection window for `producers` streams of batches, on which `bytes` may wait
+    /// unread in all. COPY streams need that; PRODUCE streams are always read.
     pub fn allow_producers(&self, producers: u64, bytes: u64) {
         let (streams, window) = &mut *self.window.lock();
         let needed = client_window(*streams, producers, bytes);

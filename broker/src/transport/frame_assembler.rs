@@ -14,6 +14,8 @@ use thiserror::Error;
 const UNPROVEN_BYTES: usize = 64 * 1024;
 /// The capacity a buffer grows to, as a multiple of what has arrived.
 const GROWTH: usize = 4;
+/// What is kept of a frame that is cut: enough for the headers of a batch.
+const CUT_BYTES: usize = 256;
 
 /// One complete frame.
 #[derive(Debug)]
@@ -51,6 +53,8 @@ enum Phase {
     Body {
         header: FrameHeader,
         body: BytesMut,
+        /// How many bytes of the body are kept.
+        len: usize,
     },
     Skip {
         remaining: usize,
@@ -117,25 +121,40 @@ impl FrameAssembler {
         }
     }
 
-    /// The next frame, if all of its bytes have arrived. Skips frames of unknown kinds unless they
-    /// are critical.
+    /// The header of the next frame, once it has arrived. Allocates nothing for its body. Skips
+    /// frames of unknown kinds unless they are critical.
     ///
     /// # Errors
     /// The bytes are not a valid frame. The assembler must not be used afterwards.
-    pub(crate) fn poll_frame(&mut self) -> Result<Option<ReceivedFrame>, FrameAssemblyError> {
+    pub(crate) fn poll_header(&mut self) -> Result<Option<FrameHeader>, FrameAssemblyError> {
         loop {
-            let complete = match &mut self.phase {
+            let complete = match &self.phase {
                 Phase::Header { .. } => self.fill_header()?,
-                Phase::Body { .. } => match self.fill_body() {
-                    Some(frame) => return Ok(Some(frame)),
-                    None => false,
-                },
+                Phase::Body { header, .. } => return Ok(Some(*header)),
                 Phase::Skip { .. } => self.skip(),
             };
             if !complete {
                 return Ok(None);
             }
         }
+    }
+
+    /// The next frame, if all of its bytes have arrived.
+    ///
+    /// # Errors
+    /// As for [`Self::poll_header`].
+    pub(crate) fn poll_frame(&mut self) -> Result<Option<ReceivedFrame>, FrameAssemblyError> {
+        Ok(self.poll_header()?.and_then(|_| self.fill_body()))
+    }
+
+    /// Keeps only the first bytes of the frame whose header has arrived, and skips the others.
+    pub(crate) fn cut(&mut self) {
+        let Phase::Body { body, len, .. } = &mut self.phase else {
+            unreachable!("a frame is cut between its header and its end");
+        };
+        *len = CUT_BYTES.min(*len);
+        body.truncate(*len);
+        *body = BytesMut::from(body.as_ref());
     }
 
     /// Reads the header. Returns whether it is complete; if so, the next phase has begun.
@@ -163,6 +182,7 @@ impl FrameAssembler {
             Some(_) => Phase::Body {
                 header,
                 body: BytesMut::new(),
+                len: header.body_len_usize(),
             },
             None if header.is_critical() => {
                 return Err(FrameAssemblyError::UnknownKind(header.kind));
@@ -175,10 +195,10 @@ impl FrameAssembler {
     }
 
     fn fill_body(&mut self) -> Option<ReceivedFrame> {
-        let Phase::Body { header, body } = &mut self.phase else {
+        let Phase::Body { header, body, len } = &mut self.phase else {
             return None;
         };
-        let len = header.body_len_usize();
+        let len = *len;
         grow(body, len, self.waiting, self.proven);
         while body.len() < len {
             let piece = self.pieces.front_mut()?;
@@ -195,7 +215,12 @@ impl FrameAssembler {
         let mut body = std::mem::take(body);
         body.advance(header.trace_len());
         self.proven = self.proven.max(len);
-        self.restart();
+        let whole = (FRAME_HEADER_LEN + header.body_len_usize()) as u64;
+        match usize::try_from(whole - self.taken) {
+            Ok(0) => self.restart(),
+            Ok(remaining) => self.phase = Phase::Skip { remaining },
+            Err(_) => unreachable!("the rest of a body is shorter than the body"),
+        }
         Some(ReceivedFrame { header, body })
     }
 
@@ -281,6 +306,24 @@ mod tests {
         let mut assembler = FrameAssembler::new(LIMITS);
         assembler.push(Bytes::copy_from_slice(bytes));
         bodies(&mut assembler)
+    }
+
+    #[test]
+    fn frame_can_be_cut_at_any_byte() {
+        let body: Vec<u8> = (0..=255).chain(0..40).collect();
+        let next = frame(Kind::PING, Flags::CRITICAL, b"next");
+        let bytes = Bytes::from([frame(Kind::PUBLISH, Flags::CRITICAL, &body), next].concat());
+        for at in FRAME_HEADER_LEN..FRAME_HEADER_LEN + body.len() {
+            let mut assembler = FrameAssembler::new(LIMITS);
+            assembler.push(bytes.slice(..at));
+            assert!(assembler.poll_frame().unwrap().is_none());
+            assembler.cut();
+            assert!(capacity(&assembler) <= CUT_BYTES);
+            assembler.push(bytes.slice(at..));
+            let kept = (Kind::PUBLISH, body[..CUT_BYTES].to_vec());
+            let expected = [kept, (Kind::PING, b"next".to_vec())];
+            assert_eq!(bodies(&mut assembler).unwrap(), expected);
+        }
     }
 
     #[test]

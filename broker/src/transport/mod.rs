@@ -61,6 +61,7 @@ pub use crate::transport::peer_endpoint::{DialError, PeerConfig, PeerEndpoint, T
 #[doc(hidden)]
 pub use crate::transport::plane::Plane;
 pub(crate) use crate::transport::quic::PEER_BATCH_BYTES_MAX;
+pub(crate) use crate::transport::receiver::SMALL_FRAME_BYTES;
 pub use crate::transport::receiver::{FrameReceiver, ReceiveError};
 pub use crate::transport::sampler::Sampler;
 pub use crate::transport::sender::{FrameSender, SendError};

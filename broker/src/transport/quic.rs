@@ -71,7 +71,7 @@ pub(crate) struct ConnectionProfile {
     incoming_bytes_total: u64,
 }
 
-/// What a client may leave unread on a stream other than PRODUCE without stalling the others.
+/// What a client may leave unread on a stream other than COPY without stalling the others.
 const CLIENT_STREAM_BYTES: u32 = 256 * 1024;
 /// What a broker may send before PeerHelloAck.
 const PEER_GREETING_BYTES: u32 = MIB;
@@ -121,7 +121,7 @@ pub(crate) fn accepted_profile(plane: Plane, links: LinkSettings) -> ConnectionP
 }
 
 /// The connection window of a client that may open `streams` streams. `producers` of them are
-/// PRODUCE streams, on which it may leave `producer_bytes` unread in all.
+/// COPY streams, on which it may leave `producer_bytes` unread in all.
 pub(crate) fn client_window(streams: u32, producers: u64, producer_bytes: u64) -> VarInt {
     let unread = producer_bytes.min(producers.saturating_mul(CLIENT.stream_window.into()));
     let others = receive_window(streams, CLIENT_STREAM_BYTES).into_inner();

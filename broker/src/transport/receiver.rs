@@ -8,18 +8,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quinn::{ReadError, RecvStream};
-use quorate_protocol::{ErrorCode, FrameError, Kind, Limits};
+use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, PendingPermit, Purpose};
+use quorate_protocol::{ErrorCode, FrameError, FrameHeader, Kind, Limits};
 use thiserror::Error;
 
 use crate::transport::connection_lost::{ConnectionLost, code_from, to_varint};
-use crate::transport::frame_assembler::{
-    FrameAssembler, FrameAssemblyError, PartialFrame, ReceivedFrame,
-};
+use crate::transport::frame_assembler::{FrameAssembler, FrameAssemblyError, ReceivedFrame};
 use crate::transport::frame_deadline::FrameDeadline;
 use crate::transport::shared_connection::SharedConnection;
 
 /// Maximum number of pieces taken from quinn at once.
 const PIECES: usize = 16;
+/// A stream can always receive one frame of this size, so heartbeats and acks wait for no memory.
+pub(crate) const SMALL_FRAME_BYTES: u64 = 8 * 1024;
 
 /// Why a stream has no further frame.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -91,6 +92,10 @@ pub struct FrameReceiver {
     connection: Arc<SharedConnection>,
     /// Whether the stream has delivered its last byte.
     finished: bool,
+    received_bytes: u64,
+    account: Option<(MemoryAccount, Holder)>,
+    /// The memory of a large frame that has arrived in part, or the request for it.
+    memory: Option<Box<Result<MemoryPermit, PendingPermit>>>,
 }
 
 impl FrameReceiver {
@@ -105,6 +110,9 @@ impl FrameReceiver {
             deadline: FrameDeadline::new(connection.clock.monotonic()),
             connection,
             finished: false,
+            received_bytes: 0,
+            account: None,
+            memory: None,
         }
     }
 
@@ -119,21 +127,60 @@ impl FrameReceiver {
     /// The stream has no further frame. The caller stops the stream with [`stop`](Self::stop) and
     /// [`ReceiveError::code`], or closes the connection.
     pub async fn next(&mut self) -> Result<Option<ReceivedFrame>, ReceiveError> {
-        loop {
-            if let Some(frame) = self.assembler.poll_frame()? {
-                self.deadline.handle_frame();
-                return Ok(Some(frame));
+        let Some(header) = self.next_header().await? else {
+            return Ok(None);
+        };
+        let bytes = u64::from(header.body_len);
+        if bytes > SMALL_FRAME_BYTES
+            && let Some((account, holder)) = &self.account
+        {
+            let request = || Box::new(Err(account.take(Purpose::Requests, *holder, bytes)));
+            let memory = &mut **self.memory.get_or_insert_with(request);
+            if let Err(request) = memory {
+                let granted = request.await;
+                *memory = Ok(granted);
             }
-            if self.finished {
-                return match self.assembler.partial() {
-                    None => Ok(None),
-                    Some(PartialFrame { received, .. }) => {
-                        Err(ReceiveError::Truncated { received })
-                    }
-                };
+        }
+        let frame = self.next_body().await?;
+        self.memory = None;
+        Ok(Some(frame))
+    }
+
+    /// Makes [`Self::next`] wait for memory before it receives a large frame.
+    pub(crate) fn set_account(&mut self, account: MemoryAccount, holder: Holder) {
+        self.account = Some((account, holder));
+    }
+
+    /// The header of the next frame, for a caller that provides its memory. Cancel-safe.
+    pub(crate) async fn next_header(&mut self) -> Result<Option<FrameHeader>, ReceiveError> {
+        loop {
+            let header = self.assembler.poll_header()?;
+            if header.is_some() || self.finished && self.assembler.partial().is_none() {
+                return Ok(header);
             }
             self.read().await?;
         }
+    }
+
+    /// The frame whose header [`Self::next_header`] has returned. Cancel-safe.
+    pub(crate) async fn next_body(&mut self) -> Result<ReceivedFrame, ReceiveError> {
+        loop {
+            if let Some(frame) = self.assembler.poll_frame()? {
+                self.deadline.handle_frame();
+                return Ok(frame);
+            }
+            self.read().await?;
+        }
+    }
+
+    /// Makes [`Self::next_body`] return only the first bytes of that frame.
+    pub(crate) fn cut_frame(&mut self) {
+        self.assembler.cut();
+    }
+
+    /// The bytes that the stream has delivered.
+    pub(crate) const fn received_bytes(&self) -> u64 {
+        self.received_bytes
     }
 
     /// Changes the limits of later frames: after HelloAck they may be larger.
@@ -150,6 +197,10 @@ impl FrameReceiver {
 
     /// Waits for bytes and hands them to the assembler.
     async fn read(&mut self) -> Result<(), ReceiveError> {
+        if self.finished {
+            let received = self.partial_bytes();
+            return Err(ReceiveError::Truncated { received });
+        }
         let Some(timeout) = self.timeout() else {
             return poll_fn(|context| self.poll_read(context)).await;
         };
@@ -157,10 +208,14 @@ impl FrameReceiver {
         tokio::time::timeout(timeout, reading)
             .await
             .unwrap_or_else(|_| {
-                let partial = self.assembler.partial();
-                let received = partial.map_or(0, |partial| partial.received);
+                let received = self.partial_bytes();
                 Err(ReceiveError::Timeout { received })
             })
+    }
+
+    fn partial_bytes(&self) -> u64 {
+        let partial = self.assembler.partial();
+        partial.map_or(0, |partial| partial.received)
     }
 
     /// The pieces are on the stack, so that a stream that waits needs no memory for them.
@@ -170,8 +225,10 @@ impl FrameReceiver {
         let read = ready!(pin!(self.stream.read_chunks(&mut pieces)).poll(context));
         match read.map_err(read_error)? {
             Some(count) => {
-                let arrived = pieces.into_iter().take(count);
-                arrived.for_each(|piece| self.assembler.push(piece));
+                for piece in pieces.into_iter().take(count) {
+                    self.received_bytes += piece.len() as u64;
+                    self.assembler.push(piece);
+                }
             }
             None => self.finished = true,
         }

@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
 use quinn::{SendStream, StoppedError, WriteError, Written};
+use quorate_net::memory::MemoryPermit;
 use quorate_protocol::ErrorCode;
 use thiserror::Error;
 
@@ -77,6 +78,21 @@ impl FrameSender {
     pub async fn send_all(&mut self, frames: &mut Vec<Bytes>) -> Result<(), SendError> {
         self.pending.append(frames);
         coalesce(&mut self.pending);
+        self.flush().await
+    }
+
+    /// As [`Self::send_all`], and keeps `memory` until the other side has received the frames.
+    pub(crate) async fn send_page(
+        &mut self,
+        frames: &mut Vec<Bytes>,
+        memory: MemoryPermit,
+    ) -> Result<(), SendError> {
+        self.pending.append(frames);
+        coalesce(&mut self.pending);
+        // quinn drops the pieces of a stream in their order.
+        if let Some(last) = self.pending.last_mut() {
+            *last = memory.attach(std::mem::take(last));
+        }
         self.flush().await
     }
 

@@ -38,6 +38,7 @@ mod leaders;
 mod levels;
 mod lifecycle;
 mod membership;
+mod memory;
 mod monitor;
 mod notices;
 mod produce;

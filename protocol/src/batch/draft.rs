@@ -28,6 +28,14 @@ pub struct Stamp {
 producer_section!(DraftBatch);
 
 impl DraftBatch {
+    /// The base sequence in the first bytes of a batch. No checksum confirms it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unchecked_base_sequence(start: &[u8]) -> Option<crate::ids::Sequence> {
+        let bytes = start.get(layout::BASE_SEQUENCE..)?.first_chunk()?;
+        Some(crate::ids::Sequence::new(u64::from_le_bytes(*bytes)))
+    }
+
     /// Checks `bytes`, which must be exactly one batch with zeros in the fields that the leader
     /// sets.
     ///

@@ -185,6 +185,13 @@ impl KeyIndex {
         Ok(Some(batches.iter().map(RecordBatch::len).sum()))
     }
 
+    /// The bytes of the keys in memory, or their limit while another thread works on them.
+    pub(crate) fn memory(&self) -> usize {
+        self.indexed
+            .try_lock()
+            .map_or(MEMORY_BYTES, |indexed| indexed.new.memory())
+    }
+
     /// The records below this offset are indexed.
     pub(crate) fn end(&self) -> Offset {
         self.indexed.lock().next

@@ -9,13 +9,16 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
-use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::deferred_close::DeferredClose;
 use super::fault::lacks_files;
+use super::spare_descriptors::SpareDescriptors;
 use super::thread_pool::ThreadPool;
-use super::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work, platform};
+use super::{
+    Access, BootId, CountedDescriptor, DirEntry, File, IoPool, OpenFiles, Space, Storage, Work,
+    platform,
+};
 
 /// Flushes that run at once. The writes of a log that waits for a thread are flushed together.
 const FLUSH_THREADS_MAX: usize = 16;
@@ -23,9 +26,6 @@ const FLUSH_THREADS_MAX: usize = 16;
 const READ_THREADS_MAX: usize = 4;
 /// `IoPool::Background` promises the order of submission, which only one thread keeps.
 const BACKGROUND_THREADS_MAX: usize = 1;
-/// Directory handles that are kept open as spare file descriptors: closing one allows opening
-/// another.
-const SPARE_DIRS_MAX: usize = 8;
 /// Slices that one system call accepts (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
 /// Above every default threshold, and below the highest that can be set, so that a test can still
@@ -41,7 +41,8 @@ pub struct DiskStorage {
     flush: ThreadPool,
     read: ThreadPool,
     background: Arc<ThreadPool>,
-    spare_dirs: Mutex<Vec<fs::File>>,
+    spares: SpareDescriptors,
+    open_files: Option<Arc<OpenFiles>>,
     fixed_space: Option<Space>,
 }
 
@@ -53,7 +54,8 @@ impl DiskStorage {
             flush: ThreadPool::new("quorate-flush", FLUSH_THREADS_MAX),
             read: ThreadPool::new("quorate-read", READ_THREADS_MAX),
             background: Arc::new(ThreadPool::new("quorate-disk", BACKGROUND_THREADS_MAX)),
-            spare_dirs: Mutex::default(),
+            spares: SpareDescriptors::default(),
+            open_files: None,
             fixed_space: None,
         }
     }
@@ -75,14 +77,13 @@ impl DiskStorage {
         ThreadPool::wait_idle([&self.flush, &self.read, &self.background]);
     }
 
-    /// Opens a directory, closing a spare descriptor if necessary. Without this, a process at its
-    /// open file limit could not sync the directories that it has changed.
-    fn with_spare_descriptor<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        loop {
-            match open() {
-                Err(error) if lacks_files(&error) && self.spare_dirs.lock().pop().is_some() => {}
-                opened => return opened,
-            }
+    /// The same storage, with its open files counted in an account.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn counted_in(self, account: Arc<OpenFiles>) -> Self {
+        Self {
+            open_files: Some(account),
+            ..self
         }
     }
 }
@@ -110,8 +111,16 @@ impl Storage for DiskStorage {
             Access::Write => options.read(true).write(true),
             Access::CreateNew => options.read(true).write(true).create_new(true),
         };
-        let file = Arc::new(options.open(path)?);
+        let opened = self.spares.open(|| options.open(path));
+        let account = self.open_files.as_deref();
+        if let Some(account) = account
+            && opened.as_ref().is_err_and(lacks_files)
+        {
+            account.note_shortage();
+        }
+        let file = Arc::new(opened?);
         Ok(Arc::new(DiskFile {
+            _counted: account.map(OpenFiles::count_file),
             _close: DeferredClose::new(&file, &self.background),
             allows_cached_reads: platform::allow_cached_reads(&file),
             file,
@@ -124,7 +133,8 @@ impl Storage for DiskStorage {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = self
-            .with_spare_descriptor(|| fs::read_dir(path))?
+            .spares
+            .open_or_wait(|| fs::read_dir(path))?
             .filter_map(|entry| entry.and_then(|entry| existing(&entry)).transpose())
             .collect::<io::Result<Vec<_>>>()?;
         entries.sort();
@@ -144,13 +154,9 @@ impl Storage for DiskStorage {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let dir = self.with_spare_descriptor(|| fs::File::open(path))?;
-        dir.sync_all()?;
-        let mut spare = self.spare_dirs.lock();
-        if spare.len() < SPARE_DIRS_MAX {
-            spare.push(dir);
-        }
-        Ok(())
+        self.spares
+            .open_or_wait(|| fs::File::open(path))?
+            .sync_all()
     }
 
     fn created(&self, path: &Path) -> Option<u64> {
@@ -189,10 +195,15 @@ impl Storage for DiskStorage {
     }
 
     fn boot_id(&self) -> io::Result<BootId> {
-        let text = platform::boot_id()?;
+        // Without the id, a log that was not flushed counts as incomplete.
+        let text = self.spares.open_or_wait(platform::boot_id)?;
         let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
         let number = u128::from_str_radix(&digits, 16);
         number.map(BootId).map_err(io::Error::other)
+    }
+
+    fn open_files(&self) -> Option<Arc<OpenFiles>> {
+        self.open_files.clone()
     }
 
     fn submit(&self, lane: IoPool, work: Work) {
@@ -225,6 +236,7 @@ struct DiskFile {
     allows_cached_reads: bool,
     /// Fields are dropped in this order.
     _close: DeferredClose,
+    _counted: Option<CountedDescriptor>,
 }
 
 impl File for DiskFile {

@@ -11,11 +11,13 @@ mod disk;
 mod fault;
 #[cfg(target_os = "linux")]
 mod linux;
+mod open_files;
 mod platform;
 mod ram;
 mod replace;
 mod reserve;
 mod simulated;
+mod spare_descriptors;
 mod thread_pool;
 
 use std::fmt::Debug;
@@ -24,12 +26,16 @@ use std::io::IoSlice;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use disk::DiskStorage;
+pub use open_files::{CountedDescriptor, OpenFiles};
 pub use ram::RamStorage;
 pub use simulated::{Crash, SimulatedStorage};
+pub use spare_descriptors::waiting_for_descriptors;
 
 pub(crate) use fault::{Fault, is_full, is_temporary};
+pub(crate) use open_files::{FileCache, ListedCache};
 pub(crate) use replace::{Staged, TEMPORARY, create_dir_durably, replace};
 pub use replace::{read_file, write_file};
 pub use reserve::{CheckSpace, ReservedStorage};
@@ -65,6 +71,18 @@ pub struct DirEntry {
     pub is_dir: bool,
     /// Length in bytes; zero for a directory.
     pub len: u64,
+}
+
+/// How busy the device of a volume is.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskLoad {
+    /// How many flushes it has completed.
+    pub flushes: u64,
+    /// The longest flush, or wait for a thread that flushes, that has ended in the last seconds.
+    pub longest_wait: Duration,
+    /// Writes wait because of their bytes, not because of the number of flushes.
+    pub is_bandwidth_limited: bool,
 }
 
 /// Space on a volume.
@@ -206,6 +224,18 @@ pub trait Storage: Debug + Send + Sync {
     #[doc(hidden)]
     fn is_damaged(&self, _path: &Path) -> bool {
         false
+    }
+
+    /// The account that counts this volume's open files; `None` if it observes no limit.
+    #[doc(hidden)]
+    fn open_files(&self) -> Option<Arc<OpenFiles>> {
+        None
+    }
+
+    /// How busy the device is, if this volume measures that. Never waits for the device.
+    #[doc(hidden)]
+    fn disk_load(&self) -> DiskLoad {
+        DiskLoad::default()
     }
 
     /// Runs work on a thread of a pool. The caller limits how much work it has outstanding.

@@ -19,7 +19,7 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 
 use super::fault::is_full;
-use super::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
+use super::{Access, BootId, DirEntry, File, IoPool, OpenFiles, Space, Storage, Work};
 use crate::layout::in_memory;
 
 /// The full length of the reserve. The votes and first entries of a thousand partitions need about
@@ -271,6 +271,10 @@ impl Storage for ReservedStorage {
 
     fn threshold(&self, name: &str, least: u64, usual: u64) -> u64 {
         self.volume.threshold(name, least, usual)
+    }
+
+    fn open_files(&self) -> Option<Arc<OpenFiles>> {
+        self.volume.open_files()
     }
 
     fn submit(&self, lane: IoPool, work: Work) {

@@ -197,6 +197,13 @@ impl IdTable {
         }
     }
 
+    /// The bytes of filter and fences, if they are loaded.
+    pub(super) fn memory(&self) -> usize {
+        self.summary.lock().as_ref().map_or(0, |summary| {
+            size_of_val(summary.filter.as_slice()) + size_of_val(summary.fences.as_slice())
+        })
+    }
+
     /// Frees the memory of filter and fences.
     pub(super) fn unload(&self) {
         *self.summary.lock() = None;

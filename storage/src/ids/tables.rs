@@ -109,6 +109,11 @@ impl IdTables {
         ))
     }
 
+    /// The bytes of the filters that are loaded.
+    pub(crate) fn memory(&self) -> usize {
+        self.tables.iter().map(|table| table.memory()).sum()
+    }
+
     /// Frees the memory of the filters. The next search loads them again.
     pub fn unload(&self) {
         self.tables.iter().for_each(|table| table.unload());

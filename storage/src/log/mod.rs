@@ -10,6 +10,7 @@ mod check;
 mod create;
 mod evidence;
 mod fetch;
+mod memory;
 mod open;
 mod pins;
 mod preallocation;

@@ -212,6 +212,7 @@ pub(crate) fn open_with(
             keys: KeyIndex::new("index", storage, dir, Offset::ZERO),
             ids: RwLock::new(ids),
             compaction: Mutex::default(),
+            listed: Mutex::default(),
         }),
     };
     let mut writer = open_writer(&shared, config, crc);

@@ -149,6 +149,10 @@ impl Preallocation {
             if frontier.running || frontier.stopped || !due {
                 return;
             }
+            // The zeros would take half of the device's rate.
+            if storage.disk_load().is_bandwidth_limited {
+                return;
+            }
             frontier.running = true;
             goal
         };

@@ -183,6 +183,16 @@ impl LogReader {
         Err(ReadError::io(&self.shared.dir, busy()))
     }
 
+    /// The bytes that [`Self::read`] would allocate, if an index in memory says so.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read_len(&self, from: Offset, until: Offset, bytes_max: usize) -> Option<u64> {
+        match self.plan(&ReadTarget::Offsets(from, until), bytes_max) {
+            Ok(ReadPlan::Span(span)) => span.end.checked_sub(span.start.position),
+            Ok(ReadPlan::Cold(_)) | Err(_) => None,
+        }
+    }
+
     fn read_segments(
         &self,
         mut from: Offset,

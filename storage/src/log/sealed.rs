@@ -27,7 +27,11 @@ pub(crate) enum IndexSource {
 
 impl SharedLog {
     /// Loads a sealed segment. Does nothing if the segment was removed or is active again.
-    pub(crate) fn load(&self, base: LogIndex, source: IndexSource) -> Result<(), ReadError> {
+    pub(crate) fn load(
+        self: &Arc<Self>,
+        base: LogIndex,
+        source: IndexSource,
+    ) -> Result<(), ReadError> {
         let (header, seal, epoch) = {
             let mut state = self.state.write();
             let epoch = state.epoch;
@@ -42,6 +46,8 @@ impl SharedLog {
             return Ok(());
         }
         state.keep_loaded(base, loaded?);
+        drop(state);
+        self.note_loaded();
         Ok(())
     }
 

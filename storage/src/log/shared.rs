@@ -15,7 +15,7 @@ use crate::compacted::PassError;
 use crate::compacted::key_index::KeyIndex;
 use crate::compacted::manifest::Manifest;
 use crate::compacted::view::CompactedView;
-use crate::file::{Access, Fault, IoPool, Storage};
+use crate::file::{Access, Fault, FileCache, IoPool, ListedCache, Storage};
 use crate::identity::LogIdentity;
 use crate::ids::IdFiles;
 
@@ -39,6 +39,8 @@ pub(crate) struct SharedLog {
     pub(crate) ids: RwLock<Arc<IdFiles>>,
     /// Held while files of the compacted log change.
     pub(crate) compaction: Mutex<CompactionLock>,
+    /// Lets the account of open files close the sealed segments.
+    pub(crate) listed: Mutex<Option<ListedCache>>,
 }
 
 /// Excludes compaction passes while a snapshot replaces the files.
@@ -50,7 +52,22 @@ pub(crate) struct CompactionLock {
     pub(crate) replacing: bool,
 }
 
+impl FileCache for SharedLog {
+    fn close_cached(&self) {
+        self.state.write().unload_beyond(0);
+    }
+}
+
 impl SharedLog {
+    /// Reports that a sealed segment stays open, which may close those of other logs. The state
+    /// must not be locked.
+    pub(crate) fn note_loaded(self: &Arc<Self>) {
+        if let Some(account) = self.storage.open_files() {
+            *self.listed.lock() = Some(account.list_cache(Arc::<Self>::downgrade(self)));
+            account.close_caches();
+        }
+    }
+
     /// Replaces all segments. Reads in progress are repeated.
     pub(crate) fn replace_state(&self, sealed: VecDeque<Segment>, active: Segment) {
         let mut state = self.state.write();
@@ -198,7 +215,11 @@ impl SegmentMap {
         segment.loaded = Some(loaded);
         self.loaded.retain(|other| *other != base);
         self.loaded.push_back(base);
-        while self.loaded.len() > LOADED_MAX {
+        self.unload_beyond(LOADED_MAX);
+    }
+
+    fn unload_beyond(&mut self, kept: usize) {
+        while self.loaded.len() > kept {
             let oldest = self.loaded.pop_front();
             if let Some(segment) = oldest.and_then(|oldest| self.sealed_at(oldest)) {
                 segment.loaded = None;

@@ -124,6 +124,7 @@ impl LogWriter {
             .map(|loaded| loaded.index.encode(seal));
         state.roll(next);
         drop(state);
+        self.shared.note_loaded();
         if let Some(bytes) = index {
             self.shared
                 .store_index(index_path(&self.shared.dir, sealed), bytes);

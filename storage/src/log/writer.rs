@@ -60,7 +60,7 @@ use crate::segment::{
 const COPY_MAX: usize = 2048;
 /// Capacity of the scratch buffer that is kept between writes. Each log has one, so a large write
 /// must not keep its memory.
-const SCRATCH_KEPT: usize = 64 << 10;
+pub(super) const SCRATCH_KEPT: usize = 64 << 10;
 const _: () = assert!(
     ZEROS.len() as u64 >= PAGE,
     "one slice of zeros completes any page"

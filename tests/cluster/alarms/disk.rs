@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate::{
     Admin, BrokerId, BrokerState, Client, ClusterHealth, ClusterStatus, ErrorKind, PartitionHealth,
@@ -161,6 +162,22 @@ pub(super) async fn only_disk_hangs(walk: &Walk) {
     drop(hang);
     stalled.ended(admin).await;
     assert_eq!(topic::records(&client).await, 3);
+}
+
+/// The only broker names its slow disk, and goes on giving receipts.
+pub(super) async fn only_disk_is_slow(walk: &Walk) {
+    let (lab, client) = cluster(&[1], &[]).await;
+    let admin = &client.admin();
+    let producer = client.producer("orders").await.unwrap();
+    disk(&lab, 1).delay_flushes(Some(Duration::from_millis(300)));
+    eventually("the alarm of a slow disk", async || {
+        producer.send("late").await.unwrap().await.unwrap();
+        find(&admin.cluster_status().await.ok()?, "disk_slow").map(drop)
+    })
+    .await;
+    let slow = walk.raised(admin, "disk_slow", "broker 1").await;
+    disk(&lab, 1).delay_flushes(None);
+    slow.ended(admin).await;
 }
 
 /// Hangs the disk of the metadata's leader, and gives it the partition first.

@@ -1,9 +1,10 @@
-//! A disk that hangs, or on which one file cannot be read.
+//! A disk that hangs or is slow, or on which one file cannot be read.
 
 use std::io;
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use quorate_storage::File;
@@ -21,6 +22,7 @@ pub(super) enum Hanging {
 pub(super) struct FaultyDisk {
     hanging: Mutex<Option<Hanging>>,
     mended: Condvar,
+    flush_delay: Mutex<Option<Duration>>,
     unreadable: Mutex<Option<(PathBuf, Errno)>>,
 }
 
@@ -39,6 +41,11 @@ impl FaultyDisk {
     pub(super) fn hang(self: &Arc<Self>, hanging: Hanging) -> Hang {
         *self.hanging.lock() = Some(hanging);
         Hang(Arc::clone(self))
+    }
+
+    pub(super) fn delay_flushes(&self, delay: Option<Duration>) {
+        *self.flush_delay.lock() = delay;
+        self.mended.notify_all();
     }
 
     pub(super) fn fail_reads(&self, file: &Path, error: Errno) {
@@ -60,6 +67,10 @@ impl FaultyDisk {
     }
 
     pub(super) fn wait(&self, operation: Hanging) {
+        let delay = *self.flush_delay.lock();
+        if let Some(delay) = delay.filter(|_| operation == Hanging::Flushes) {
+            self.mended.wait_for(&mut self.hanging.lock(), delay);
+        }
         self.mended.wait_while(&mut self.hanging.lock(), |hanging| {
             [Some(operation), Some(Hanging::All)].contains(hanging)
         });

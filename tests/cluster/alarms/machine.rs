@@ -10,7 +10,7 @@ use quorate_broker::Environment;
 use quorate_broker::audit::{AuditEvent, AuditLog};
 use quorate_broker::clock::Clock;
 use quorate_protocol::internal::micros;
-use quorate_storage::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
+use quorate_storage::{Access, BootId, DirEntry, File, IoPool, OpenFiles, Space, Storage, Work};
 
 use crate::alarms::faulty_disk::{FaultyDisk, Hanging};
 
@@ -28,6 +28,7 @@ pub(super) struct Condition {
     pub(super) used_percent: u64,
     /// The disk is found to be nearly full when a replica is created.
     pub(super) fills_up: bool,
+    pub(super) open_files: Option<Arc<OpenFiles>>,
     pub(super) disk: Arc<FaultyDisk>,
 }
 
@@ -145,6 +146,10 @@ impl Storage for Machine {
 
     fn boot_id(&self) -> io::Result<BootId> {
         self.real.storage.boot_id()
+    }
+
+    fn open_files(&self) -> Option<Arc<OpenFiles>> {
+        self.condition.lock().open_files.clone()
     }
 
     fn submit(&self, lane: IoPool, work: Work) {

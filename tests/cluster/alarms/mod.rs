@@ -7,7 +7,9 @@ mod faulty_disk;
 mod gateway;
 mod lab;
 mod machine;
+mod memory;
 mod one_broker;
+mod open_files;
 mod several_brokers;
 mod years;
 
@@ -21,7 +23,13 @@ use quorate_broker::alarms::CODES;
 use quorate_tests::eventually;
 
 /// The alarms with which a cluster is `ok`.
-const HARMLESS: [&str; 4] = ["ca_expiring", "fenced", "table_filling", "thread_busy"];
+const HARMLESS: [&str; 5] = [
+    "ca_expiring",
+    "disk_slow",
+    "fenced",
+    "table_filling",
+    "thread_busy",
+];
 
 /// The codes of the alarms that were raised and have ended.
 #[derive(Default)]
@@ -138,6 +146,9 @@ async fn every_alarm_is_raised_named_documented_and_ended() {
         Box::pin(gateway::watched_files(&walk)),
         Box::pin(gateway::wrong_address(&walk)),
         Box::pin(disk::only_disk_hangs(&walk)),
+        Box::pin(open_files::low_limit(&walk)),
+        Box::pin(disk::only_disk_is_slow(&walk)),
+        Box::pin(memory::too_many_clients(&walk)),
         Box::pin(years::old_ca(&walk)),
         Box::pin(behind::lost_majority(&walk)),
     );

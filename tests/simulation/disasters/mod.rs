@@ -16,9 +16,9 @@ use quorate::AckLevel;
 use crate::operator::Task;
 use crate::scenario::{Scenario, Step};
 use crate::workload::Plan;
-use crate::{balancer, fence, large_topic, lasting};
+use crate::{balancer, fence, large_topic, lasting, memory};
 
-const FAMILIES: [&[Scenario]; 13] = [
+const FAMILIES: [&[Scenario]; 14] = [
     nats::ALL,
     redpanda::ALL,
     kafka::ALL,
@@ -32,6 +32,7 @@ const FAMILIES: [&[Scenario]; 13] = [
     fence::SCENARIOS,
     lasting::SCENARIOS,
     lasting::damaged_move::SCENARIOS,
+    memory::SCENARIOS,
 ];
 
 /// All scenarios, and those of failures that Quorate had.

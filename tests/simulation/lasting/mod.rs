@@ -11,6 +11,7 @@
 //!   broker is down. A snapshot needs it. It is in the only replica, before records that the
 //!   journal has.
 //! * A cut: A broker reaches clients, but not the metadata leader.
+//! * Slow disks on all brokers: They take 1 to 3 s. They take up to 1 s, and a broker is killed.
 //!
 //! Probes use topics that are otherwise idle, and most probes are new clients with new principals.
 //! In some histories the usual applications run beside them.
@@ -30,6 +31,7 @@
 //!   `disk_stalled`.
 //! * L8: A revoked client is refused 3 s after `limits.metadata_silence_ms_max`.
 //! * L9: The loss of acknowledged records gives readers an error, and raises an alarm.
+//! * L10: Slow disks cause no election, and raise `disk_slow` but no alarm of another cause.
 //!
 //! Beside applications, all that they send counts as records for a follower, so the
 //! limits of its link are less exact there. Then the fault ends, and the checks of every history
@@ -43,6 +45,7 @@ mod ledger;
 mod older_damage;
 mod service;
 mod setup;
+mod slow_disks;
 mod stage;
 mod status;
 
@@ -97,6 +100,7 @@ impl Lasting {
         match stage.setup.kind {
             kind if kind.has_slow_link() => catch_up::over_slow_link(stage, world),
             Kind::OlderDamage => older_damage::check(stage, world),
+            Kind::SlowDisks | Kind::SlowElections => slow_disks::check(stage, world),
             _ => endure(stage, world),
         }
     }

@@ -12,7 +12,7 @@ use crate::world::World;
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
 const MB: u64 = 1_000_000;
 
-/// A lasting fault. It hits one broker, the victim.
+/// A lasting fault. Most hit one broker, the victim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// The victim misses records, and returns over a slow link.
@@ -41,11 +41,15 @@ pub(super) enum Kind {
     SlowMove,
     /// It has the only replica, is killed, and a record before the latest flushes has a wrong bit.
     OlderDamage,
+    /// All disks take seconds for everything.
+    SlowDisks,
+    /// All disks take up to a second, and the victim is killed.
+    SlowElections,
 }
 
 impl Kind {
     /// Their number is odd, so that every fourth seed reaches all of them too.
-    pub(super) const ALL: [Self; 13] = [
+    pub(super) const ALL: [Self; 15] = [
         Self::SlowFollower,
         Self::HungIdleDisk,
         Self::BadSector,
@@ -59,6 +63,8 @@ impl Kind {
         Self::DamagedSnapshot,
         Self::SlowMove,
         Self::OlderDamage,
+        Self::SlowDisks,
+        Self::SlowElections,
     ];
 
     const fn of(seed: u64) -> Self {
@@ -128,6 +134,8 @@ impl Setup {
             busy: match kind {
                 Kind::HungBusyDisk => true,
                 Kind::HungIdleDisk | Kind::OlderDamage => false,
+                // The tables of message ids are so small here that they would set the pace.
+                Kind::SlowDisks | Kind::SlowElections => false,
                 // The applications would take a noticeable share of a slower link.
                 _ if kind.has_slow_link() && rate < 5 * MB => false,
                 _ => random.chance(3_000),

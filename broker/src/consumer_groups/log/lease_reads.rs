@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroU64;
 
 use bytes::{Bytes, BytesMut};
+use quorate_net::memory::{Holder, MemoryPermit};
 use quorate_protocol::{
     Bounded, Lend, Message, Offset, RecordBatch, offset_runs, records, records_header,
 };
@@ -24,11 +25,19 @@ const DECOMPRESSED_MAX: usize = 4 << 20;
 const KEYS_BYTES: usize = 256 << 10;
 
 /// Reads the records of a lease. Returns the frames for the member, as chunks.
-pub(crate) async fn read(partition: &Partition, lease: &Lease) -> (LeaseResult, Vec<Bytes>) {
+pub(crate) async fn read(
+    partition: &Partition,
+    lease: &Lease,
+    holder: Holder,
+) -> (LeaseResult, Vec<Bytes>) {
     let bytes_max = usize::try_from(lease.bytes_max.min(LEASE_BYTES_MAX)).unwrap_or(usize::MAX);
     let wanted: Vec<_> = lease.records.iter().collect();
     let first = lease.records.first().unwrap_or_default();
     let until = wanted.last().map_or(first, |(_, to)| *to);
+    let memory = match partition.page_memory(holder, first, until, bytes_max) {
+        Ok(memory) => memory,
+        Err(request) => request.await,
+    };
     let mut leased = LeasedBatches {
         to: first,
         batches: Vec::new(),
@@ -44,7 +53,7 @@ pub(crate) async fn read(partition: &Partition, lease: &Lease) -> (LeaseResult, 
             break;
         };
         let bytes = (READ_BYTES << number).min(bytes_max - leased.bytes);
-        match partition.read_until(next, until, bytes).await {
+        match partition.read_until(next, until, bytes, &memory).await {
             Ok(batches) if leased.add(next, &batches, &wanted) => {}
             // Send what was read; the rest goes into a later lease.
             _ if !leased.batches.is_empty() => break,
@@ -55,7 +64,7 @@ pub(crate) async fn read(partition: &Partition, lease: &Lease) -> (LeaseResult, 
             Err(error) => return (refused(partition, next, &error), Vec::new()),
         }
     }
-    frames(lease, &leased)
+    frames(lease, &leased, memory)
 }
 
 /// Logs a failed read, and maps it to a result for the work queue.
@@ -131,7 +140,11 @@ fn parts(batch: &RecordBatch, wanted: &[(Offset, Offset)]) -> Vec<RecordBatch> {
     }
 }
 
-fn frames(lease: &Lease, leased: &LeasedBatches) -> (LeaseResult, Vec<Bytes>) {
+fn frames(
+    lease: &Lease,
+    leased: &LeasedBatches,
+    mut memory: MemoryPermit,
+) -> (LeaseResult, Vec<Bytes>) {
     let from = lease.records.first().unwrap_or_default();
     let sent = lease
         .records
@@ -160,6 +173,11 @@ fn frames(lease: &Lease, leased: &LeasedBatches) -> (LeaseResult, Vec<Bytes>) {
     }
     let to = leased.to;
     let bytes = u64::try_from(leased.bytes).unwrap_or(u64::MAX);
+    memory.resize(bytes);
+    // The stream may copy small pieces, and keeps a large one until the member has received it.
+    if let Some(largest) = pieces.iter_mut().max_by_key(|piece| piece.len()) {
+        *largest = memory.attach(std::mem::take(largest));
+    }
     (LeaseResult::Sent { to, bytes }, pieces)
 }
 

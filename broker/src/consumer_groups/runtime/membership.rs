@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::memory::Holder;
 use quorate_protocol::{
     Announce, Claim, Demand, ErrorCode, Fetch, GroupJoin, GroupOrder, GroupParams, Settle,
     TopicPatterns, is_pattern, offset_ranges,
@@ -170,8 +171,8 @@ fn refused(refusal: JoinRefusal, group: &ConsumerGroup) -> GroupError {
 
 impl Membership {
     /// Applies a quota to the records that a work queue leases to the member.
-    pub(crate) async fn limit(&self, throttle: Throttle) {
-        let input = Input::Limit(self.stream, throttle);
+    pub(crate) async fn limit(&self, throttle: Throttle, holder: Holder) {
+        let input = Input::Limit(self.stream, throttle, holder);
         // A dispatcher that has stopped sends no records to limit.
         let _ = self.inputs.send(input).await;
     }

@@ -144,7 +144,10 @@ impl Reconciler {
         let topology = self.context.topology();
         let own = topology.brokers.get(&self.context.own_id());
         // A broker that is behind does not learn of new topics and producers, but others may.
-        let current = self.context.current.load(Ordering::Relaxed);
+        // Slow disks apply changes seconds late, on one broker or another, so they get more time.
+        let has_alarm = |kind| self.context.own_state.has_alarm(kind);
+        let current = self.context.current.load(Ordering::Relaxed)
+            || (has_alarm(AlarmKind::DiskSlow) && !has_alarm(AlarmKind::MetadataBehind));
         let unfit = self.context.local_status.borrow().is_unfit_to_lead()
             || self.context.own_state.has_alarm(AlarmKind::DiskStalled);
         if unfit || !current || own.is_some_and(|own| own.draining || own.leaving) {
@@ -313,6 +316,9 @@ impl Reconciler {
     fn return_leaderships(&self, topology: &Topology, inspected: &[(Partition, Inspection)]) {
         let eligible = steady_leaders(topology, &self.context.liveness);
         let damaged = self.context.liveness.damaged_replicas();
+        // An election on a slow disk stops publishers for seconds, and the transfer may expire
+        // before the vote is flushed.
+        let slow = self.context.liveness.with_alarm(AlarmKind::DiskSlow);
         let settled = inspected
             .iter()
             .filter(|(partition, _)| !self.pending_moves.contains_key(&partition.spec().group));
@@ -323,6 +329,7 @@ impl Reconciler {
                 .contains(&preferred);
             let votes = seen.membership.voters.contains(&preferred);
             let is_fit = eligible.contains(&broker)
+                && !slow.contains(&broker)
                 && !damaged.may_contain(&partition.spec().label(), broker);
             (keeps_up && votes && is_fit).then_some((partition, preferred))
         });

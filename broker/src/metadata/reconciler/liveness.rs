@@ -108,9 +108,14 @@ impl Liveness {
 
     /// The other brokers whose disk does not respond.
     pub(crate) fn stalled(&self) -> BTreeSet<BrokerId> {
+        self.with_alarm(AlarmKind::DiskStalled)
+    }
+
+    /// The other brokers that have raised an alarm about themselves.
+    pub(super) fn with_alarm(&self, kind: AlarmKind) -> BTreeSet<BrokerId> {
         let alarms = self.leaders.alarms_of(|_| true).into_iter();
-        let stalled = alarms.filter(|alarm| AlarmKind::DiskStalled.matches(alarm));
-        stalled.filter_map(|alarm| alarm.broker).collect()
+        let raised = alarms.filter(|alarm| kind.matches(alarm));
+        raised.filter_map(|alarm| alarm.broker).collect()
     }
 
     /// The replicas that the other brokers have reported as damaged.

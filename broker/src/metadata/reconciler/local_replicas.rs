@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_protocol::{BrokerId, GroupId, LogIndex, ReplicaId, TopicId};
+use quorate_protocol::{BrokerId, GroupId, LogIndex, ReplicaId, StorageMode, TopicId};
 use quorate_storage::SegmentInfo;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -223,8 +223,27 @@ impl LocalReplicas {
         // Preferred leaders come first, so that they already campaign when other brokers open their
         // replicas.
         specs.sort_by_key(|spec| !is_first_of_new_group(spec));
+        let account = self.registry.open_files();
+        let room = || {
+            let room = account.as_ref().map(|account| account.room_for_replicas());
+            room.and_then(|room| usize::try_from(room).ok())
+                .unwrap_or(usize::MAX)
+        };
+        let needs_file = |spec: &PartitionSpec| spec.settings.storage != StorageMode::MEMORY;
+        if room() < specs.len() {
+            // All brokers prefer the oldest groups, so that those have their majorities.
+            specs.sort_by_key(|spec| (needs_file(spec), spec.group));
+        }
         while !specs.is_empty() {
-            let later = specs.split_off(specs.len().min(OPENED_AT_ONCE_MAX));
+            let next = specs.iter().take(OPENED_AT_ONCE_MAX);
+            let without_file = next.take_while(|spec| !needs_file(spec)).count();
+            let count = room().clamp(without_file, OPENED_AT_ONCE_MAX);
+            if let (0, Some(account)) = (count, &account) {
+                // This raises the alarm. The next pass tries the others again.
+                account.note_shortage();
+                break;
+            }
+            let later = specs.split_off(specs.len().min(count));
             let now = std::mem::replace(&mut specs, later);
             let registry = self.registry.clone();
             let opening = now.into_iter().map(|spec| async {

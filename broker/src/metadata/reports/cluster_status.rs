@@ -165,7 +165,14 @@ impl StatusBuilder<'_> {
         if let Some(peers) = &self.proposer.directory().peers {
             let (now, limit) = (clock.monotonic(), peers.round_trip_max());
             let slow = |(id, peer): (&BrokerId, _)| slow_link([own_id, *id], peer, now, limit);
-            alarms.extend(states.iter().filter_map(slow));
+            // Probes wait behind the traffic of an overloaded broker, so they do not measure its
+            // links, and a longer election timeout would not help.
+            let busy = alarms.iter().filter(|one| AlarmKind::DiskSlow.matches(one));
+            let busy: BTreeSet<_> = busy.filter_map(|alarm| alarm.broker).collect();
+            let measured = states
+                .iter()
+                .filter(|(id, _)| !busy.contains(&own_id) && !busy.contains(id));
+            alarms.extend(measured.filter_map(slow));
         }
         alarms.extend(self.low_feature_level(brokers));
         let now_s = self.clock.now_micros() / 1_000_000;

@@ -68,6 +68,7 @@ impl Metadata {
             down,
         });
         let checked = context.check_new_replicas(command, &rooms, MoveReason::REQUESTED)?;
+        self.check_open_files(&name, &checked.before, &checked.after)?;
         let after = checked
             .after
             .topic(before.id)

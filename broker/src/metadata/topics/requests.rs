@@ -6,7 +6,8 @@ use std::time::Duration;
 use quorate_protocol::internal::levels::COMPACTION_LEVEL;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
-    CreateTopic, DeleteTopic, ErrorCode, TopicCreated, TopicDeleted, TopicId, TopicName,
+    CreateTopic, DeleteTopic, ErrorCode, StorageMode, TopicCreated, TopicDeleted, TopicId,
+    TopicName,
 };
 use tokio::time::timeout;
 
@@ -16,7 +17,7 @@ use crate::metadata::reconciler::new_replicas::check_only_replicas;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::limits::{REPLICAS_DEFAULT, to_usize};
-use crate::metadata::state::topology::Topic;
+use crate::metadata::state::topology::{Topic, Topology};
 use crate::metadata::topics::validate;
 
 /// How long a request waits for the partitions of a new topic. A client that sends earlier has to
@@ -73,6 +74,13 @@ impl Metadata {
             && let Ok((before, after)) = self.shared.context.simulate(command.clone())
         {
             check_only_replicas(&before, &after)?;
+        }
+        let partitions = self.topology().partition_count() + to_usize(request.partitions);
+        if let Some(account) = self.shared.registry.open_files()
+            && partitions as u64 > account.partitions_max()
+            && let Ok((before, after)) = self.shared.context.simulate(command.clone())
+        {
+            self.check_open_files(&name, &before, &after)?;
         }
         if request.dry_run {
             let replicas = self.shared.applied.state.read().check_create(
@@ -163,6 +171,39 @@ impl Metadata {
         let detail = format!(
             "topic {name} asks for {}, but this broker already has {held} of at most {most} (limits.partitions_max)",
             counted(added, "partition")
+        );
+        Err(MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail))
+    }
+
+    /// Refuses a change of a topic that gives this broker more replicas than it can keep open.
+    pub(in crate::metadata) fn check_open_files(
+        &self,
+        name: &TopicName,
+        before: &Topology,
+        after: &Topology,
+    ) -> Result<(), MetadataError> {
+        let Some(account) = self.shared.registry.open_files() else {
+            return Ok(());
+        };
+        let (id, most) = (self.shared.config.id, account.partitions_max());
+        if after.partition_count() as u64 <= most {
+            return Ok(());
+        }
+        let [held, wanted] = [before, after].map(|topology| {
+            let topics = topology.topics.values();
+            let on_disk = topics.filter(|topic| topic.settings.storage != StorageMode::MEMORY);
+            let partitions = on_disk.flat_map(|topic| &topic.partitions);
+            partitions
+                .filter_map(|partition| partition.replica_on(id))
+                .count() as u64
+        });
+        if wanted <= most.max(held) {
+            return Ok(());
+        }
+        let detail = format!(
+            "with topic {name}, broker {id} would have {wanted} partitions, but its limit of {} open files allows {most}: \
+             ask for fewer, delete topics, or raise LimitNOFILE or `ulimit -n`",
+            account.limit()
         );
         Err(MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail))
     }

@@ -6,7 +6,7 @@
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use quorate_protocol::{DraftBatch, HybridTime, MessageId, Offset};
@@ -16,6 +16,9 @@ use quorate_storage::{
 
 use crate::partition::dedup::fingerprint::BatchFingerprint;
 use crate::partition::dedup::window::IdWindow;
+use crate::partition::dedup::window_sizes::{
+    WINDOW_BYTES_MIN, WindowOwner, WindowPermit, WindowSizes,
+};
 use crate::replication::unreadable::report_read_error;
 
 /// The default of `storage.dedup_table_ids`.
@@ -36,6 +39,8 @@ pub(crate) struct SharedIds {
     /// The Unix time in microseconds of the newest id that was forgotten before it had expired;
     /// zero if none was.
     pub(crate) cut_micros: AtomicU64,
+    /// The broker needs the memory of this window.
+    table_requested: AtomicBool,
     resume: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -50,6 +55,13 @@ impl SharedIds {
         if let Some(resume) = self.resume.get() {
             resume();
         }
+    }
+}
+
+impl WindowOwner for SharedIds {
+    fn request_table(&self) {
+        self.table_requested.store(true, Ordering::Relaxed);
+        self.resume();
     }
 }
 
@@ -82,12 +94,14 @@ pub(crate) struct FiledIds {
     /// The tables up to here are being removed.
     forgotten: Offset,
     search: Option<BatchSearch>,
+    memory: WindowPermit,
 }
 
 impl FiledIds {
     pub(crate) fn new(shared: Arc<SharedIds>) -> Self {
         Self {
             table_ids: TABLE_IDS_DEFAULT,
+            memory: WindowPermit::new(Arc::default(), Arc::clone(&shared) as _),
             shared,
             files: None,
             tables: Arc::default(),
@@ -95,6 +109,55 @@ impl FiledIds {
             forgotten: Offset::ZERO,
             search: None,
         }
+    }
+
+    /// Makes the window one of those that share a limit.
+    pub(crate) fn count_in(&mut self, sizes: Arc<WindowSizes>) {
+        self.memory = WindowPermit::new(sizes, Arc::clone(&self.shared) as _);
+    }
+
+    fn is_table_requested(&self) -> bool {
+        self.shared.table_requested.load(Ordering::Relaxed)
+    }
+
+    /// The memory that a table would free, with the copy for one that is being written.
+    fn bytes(&self, window: &IdWindow) -> usize {
+        if !window.limits().uses_files() {
+            return 0;
+        }
+        window.memory() + self.adding.map_or(0, |_| window.content_bytes())
+    }
+
+    /// Reports the size of the window.
+    pub(crate) fn count(&mut self, window: &IdWindow) {
+        self.memory.set(self.bytes(window));
+    }
+
+    /// As [`Self::count`], and begins a requested table that has waited for ids in flight.
+    pub(crate) fn measure(&mut self, window: &mut IdWindow) {
+        self.count(window);
+        if self.is_table_requested() {
+            self.make_room(window);
+        }
+    }
+
+    fn complete_request(&mut self, window: &mut IdWindow) {
+        window.shrink();
+        self.shared.table_requested.store(false, Ordering::Relaxed);
+        self.memory.complete_request(self.bytes(window));
+    }
+
+    /// Whether a table would free hardly more than shrinking. With its index, a shrunk window takes
+    /// less than eight times its content, so this one is not asked again at once.
+    fn is_nearly_empty(window: &IdWindow) -> bool {
+        !window.limits().uses_files() || window.content_bytes() < WINDOW_BYTES_MIN / 8
+    }
+
+    /// A requested table waits until it can take half of the ids.
+    fn is_due(&self, window: &IdWindow) -> bool {
+        let applied = window.applied_len();
+        let is_requested = self.is_table_requested() && applied >= (window.len() / 2).max(1);
+        (applied >= self.table_ids || is_requested) && window.limits().uses_files()
     }
 
     /// Takes over the files of a log whose checkpoint was restored into `window`. If ids are
@@ -121,7 +184,12 @@ impl FiledIds {
     fn adopt(&mut self, tables: Arc<IdTables>, window: &mut IdWindow) {
         window.release(tables.end());
         window.note_cut(tables.cut());
-        self.adding.take_if(|end| *end <= tables.end());
+        let added = self.adding.take_if(|end| *end <= tables.end());
+        if added.is_some() && self.is_table_requested() {
+            self.complete_request(window);
+        } else {
+            self.count(window);
+        }
         self.search = None;
         self.tables = tables;
     }
@@ -133,32 +201,37 @@ impl FiledIds {
     /// Drops from memory what has reached the disk, and begins the next table if one is due.
     /// Returns whether there is room for more applied ids.
     pub(crate) fn make_room(&mut self, window: &mut IdWindow) -> bool {
-        let is_due = |window: &IdWindow, table_ids| {
-            window.applied_len() >= table_ids && window.limits().uses_files()
-        };
-        let is_unused =
-            self.adding.is_none() && self.tables.count() == 0 && !is_due(window, self.table_ids);
+        if self.is_table_requested() && self.adding.is_none() && Self::is_nearly_empty(window) {
+            self.complete_request(window);
+        }
+        let is_unused = self.adding.is_none() && self.tables.count() == 0 && !self.is_due(window);
         let Some((files, _)) = self.files.as_ref().filter(|_| !is_unused) else {
             return true;
         };
         let (files, tables) = (Arc::clone(files), files.tables());
         // A search is valid only with the memory that belongs to its tables.
         if !Arc::ptr_eq(&tables, &self.tables)
-            && (self.search.is_none() || window.len() >= self.backlog())
+            && (self.search.is_none()
+                || window.len() >= self.backlog()
+                || self.is_table_requested())
         {
             self.adopt(tables, window);
         }
-        if self.adding.is_none() && is_due(window, self.table_ids) {
+        if self.adding.is_none() && self.is_due(window) {
             let (new, end) = window.new_table();
             self.adding = Some(end);
             files.add(new, window.limits().merging());
+            self.count(window);
         }
         self.has_room(window.applied_len())
     }
 
+    /// A replica waits only for its own table, so never for another replica.
     fn has_room(&self, ids: usize) -> bool {
+        let is_full =
+            || ids >= self.backlog() || (self.is_table_requested() && self.memory.is_full());
         match &self.files {
-            Some((files, _)) if self.adding.is_some() && ids >= self.backlog() => {
+            Some((files, _)) if self.adding.is_some() && is_full() => {
                 if ids < FULL_DISK_IDS_MAX {
                     return files.lacks_space();
                 }

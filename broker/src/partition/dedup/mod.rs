@@ -12,6 +12,7 @@ mod position;
 mod producers;
 mod spools;
 mod window;
+mod window_sizes;
 
 use std::sync::Arc;
 
@@ -27,6 +28,7 @@ use producers::Producers;
 pub(crate) use producers::SequenceVerdict;
 pub(crate) use spools::Spools;
 pub(crate) use window::{IdVerdict, IdWindow};
+pub(crate) use window_sizes::WindowSizes;
 
 use crate::partition::codec::{CodecError, Reader, Writer};
 
@@ -54,6 +56,12 @@ impl Dedup {
         {
             self.window.set_limits(limits);
         }
+    }
+
+    /// An estimate of the bytes that no table of ids can take over.
+    pub(crate) fn fixed_memory(&self) -> usize {
+        let has_files = self.window.limits().uses_files();
+        self.producers.memory() + if has_files { 0 } else { self.window.memory() }
     }
 
     /// Compares a batch with those that its producer sent before.

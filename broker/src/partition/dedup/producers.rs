@@ -18,6 +18,8 @@ use crate::partition::dedup::{BatchFingerprint, BatchPosition, Spools};
 pub(crate) const PRODUCERS_MAX: usize = 10_000;
 /// A producer is evicted after this much log time without a batch.
 const IDLE_MICROS_MAX: u64 = 7 * 24 * 3_600 * 1_000_000;
+/// The memory of one producer without its batches, in maps that are partly empty.
+const PRODUCER_BYTES: usize = 168;
 
 /// How the sequence numbers of a batch relate to its producer's earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +74,8 @@ struct InFlight {
 pub(crate) struct Producers {
     /// The same on all replicas.
     applied: HashMap<ProducerId, ProducerState>,
+    /// The batches that all of these have memory for.
+    batch_capacity: usize,
     /// Producers by the index of their latest batch; the first is evicted first.
     recency: BTreeMap<LogIndex, ProducerId>,
     /// Batches that are appended but not applied; on a leader only.
@@ -83,6 +87,13 @@ pub(crate) struct Producers {
 }
 
 impl Producers {
+    /// An estimate of the bytes of the applied state.
+    pub(crate) fn memory(&self) -> usize {
+        self.applied.len() * PRODUCER_BYTES
+            + self.batch_capacity * size_of::<RememberedBatch>()
+            + self.spools.read().memory()
+    }
+
     /// The position of a spool after its batches in flight.
     pub(crate) fn spool_position(&self, producer: ProducerId) -> SpoolPosition {
         let applied = self.spools.read().find(producer).position;
@@ -233,12 +244,14 @@ impl Producers {
             body_crc,
             ..
         } = fingerprint;
+        self.batch_capacity -= producer.batches.capacity();
         producer.batches.push_back(RememberedBatch {
             base_sequence,
             count,
             body_crc,
             position,
         });
+        self.batch_capacity += producer.batches.capacity();
         producer.epoch = fingerprint.epoch;
         producer.next = next_sequence(&fingerprint);
         self.recency.remove(&producer.last_index);
@@ -259,7 +272,8 @@ impl Producers {
                 return;
             }
             oldest.remove();
-            self.applied.remove(&id);
+            let evicted = self.applied.remove(&id);
+            self.batch_capacity -= evicted.map_or(0, |producer| producer.batches.capacity());
         }
     }
 
@@ -285,6 +299,7 @@ impl Producers {
             }
             last = Some(index);
             producers.recency.insert(index, id);
+            producers.batch_capacity += producer.batches.capacity();
             if producers.applied.insert(id, producer).is_some() {
                 return Err(CodecError::Invalid("a producer appears twice"));
             }

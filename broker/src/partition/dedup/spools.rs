@@ -13,6 +13,8 @@ use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// Spools remembered per partition.
 pub(crate) const SPOOLS_MAX: usize = 100_000;
+/// The memory of one position in maps that are partly empty.
+const SPOOL_BYTES: usize = 112;
 
 /// Orders owners for eviction: the number of their positions, the turn of the oldest one, and the
 /// owner.
@@ -32,6 +34,10 @@ pub(crate) struct Spools {
 }
 
 impl Spools {
+    pub(crate) fn memory(&self) -> usize {
+        self.positions.len() * SPOOL_BYTES
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.positions.is_empty()
     }

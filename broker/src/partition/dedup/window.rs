@@ -66,6 +66,8 @@ pub(crate) struct IdWindow {
     runs: VecDeque<IdRun>,
     /// Only a leader searches, so the first search builds this.
     offsets: Option<IdMap>,
+    /// The ids that `offsets` has grown for. Its own capacity depends on its random seed.
+    indexed_max: usize,
     in_flight: VecDeque<InFlightRun>,
     ids_in_flight: usize,
     reused: VecDeque<ReusedId>,
@@ -85,6 +87,7 @@ impl IdWindow {
             ids: VecDeque::new(),
             runs: VecDeque::new(),
             offsets: None,
+            indexed_max: 0,
             in_flight: VecDeque::new(),
             ids_in_flight: 0,
             reused: VecDeque::new(),
@@ -141,6 +144,7 @@ impl IdWindow {
             next = next.next();
         }
         self.offsets = Some(offsets);
+        self.indexed_max = self.indexed_max.max(self.ids.len());
         if known.is_empty() && repeated.is_none() {
             return IdVerdict::Fresh;
         }
@@ -162,6 +166,34 @@ impl IdWindow {
     /// Frees the memory that only a leader needs.
     pub(crate) fn drop_index(&mut self) {
         self.offsets = None;
+        self.indexed_max = 0;
+    }
+
+    /// The bytes that are allocated.
+    pub(crate) fn memory(&self) -> usize {
+        // The map has a power of two of buckets, is at most 7/8 full, and adds a byte to each.
+        let buckets = match self.indexed_max {
+            0 => 0,
+            ids => (ids * 8 / 7).next_power_of_two(),
+        };
+        self.ids.capacity() * size_of::<Key>()
+            + self.runs.capacity() * size_of::<IdRun>()
+            + buckets * (size_of::<(Key, Offset)>() + 1)
+    }
+
+    /// The bytes of the ids and their positions alone, which is about the size of their table.
+    pub(crate) fn content_bytes(&self) -> usize {
+        self.ids.len() * size_of::<Key>() + self.runs.len() * size_of::<IdRun>()
+    }
+
+    /// Frees the memory that earlier ids have left.
+    pub(crate) fn shrink(&mut self) {
+        self.ids.shrink_to_fit();
+        self.runs.shrink_to_fit();
+        if let Some(offsets) = &mut self.offsets {
+            offsets.shrink_to_fit();
+            self.indexed_max = self.ids.len();
+        }
     }
 
     /// The earlier offset of an id. An unknown or expired id is bound to `next` instead.
@@ -419,6 +451,7 @@ impl IdWindow {
             offsets.clear();
             // A burst must not keep its memory.
             offsets.shrink_to(ids.saturating_mul(2));
+            self.indexed_max = self.indexed_max.min(2 * ids).max(self.ids.len());
             self.offsets = Some(self.index(offsets));
         }
     }

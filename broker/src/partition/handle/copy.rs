@@ -10,6 +10,7 @@ use crate::partition::handle::Partition;
 use crate::partition::machine::{Proposal, Reply};
 use crate::partition::reads::PartitionReadError;
 use crate::partition::receipt::Refusal;
+use crate::replication::ProposerPermits;
 
 impl Partition {
     pub(crate) fn copy_status(&self) -> &CopyStatus {
@@ -99,12 +100,13 @@ impl Partition {
     pub(crate) async fn copy(
         &self,
         entry: CopyEntry,
+        held: ProposerPermits,
     ) -> Result<impl Future<Output = Result<(), AppendError>> + use<>, AppendError> {
         let members = self.members();
         let queued = self
             .shared
             .group
-            .propose(Proposal::Copy(CopyProposal(entry)))
+            .propose_holding(Proposal::Copy(CopyProposal(entry)), held)
             .await;
         let ticket = queued.map_err(|failure| AppendError::of_failure(&failure, &members))?;
         Ok(async move {

@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use quorate_net::memory::{Holder, MemoryPermit, PendingPermit};
 use quorate_protocol::{
     BrokerId, ByteSize, ConsumerGroupId, DraftBatch, ErrorCode, HybridTime, Offset, ProducerId,
     RecordBatch, ReplicaId, SpoolFound, Start, Term, Until,
@@ -32,7 +33,9 @@ use crate::partition::rules::LiveSettings;
 use crate::partition::segment_ages::SegmentAges;
 use crate::partition::spec::{Members, PartitionSpec};
 use crate::partition::subscribers::{Lag, SubscriberGuard, Subscribers};
-use crate::replication::{Change, Group, GroupError, Inspection, RaftRole, Ticket};
+use crate::replication::{
+    Change, Group, GroupError, Inspection, ProposerPermits, RaftRole, Ticket,
+};
 
 /// Maximum time between the leader timestamping an entry and its status including it.
 const DATING_MICROS_MAX: u64 = 10_000;
@@ -198,7 +201,7 @@ impl Partition {
         expect_offset: Option<Offset>,
         early: bool,
     ) -> Result<PendingAppend, AppendError> {
-        self.append_if(draft, expect_offset.map(Condition::End), early)
+        self.append_if(draft, expect_offset.map(Condition::End), early, None)
             .await
     }
 
@@ -214,7 +217,18 @@ impl Partition {
         now_micros: u64,
         early: bool,
     ) -> Result<PendingAppend, AppendError> {
-        let key = first_key(&draft).map(Bytes::copy_from_slice);
+        let condition = self.newest_condition(&draft, expected, now_micros).await?;
+        self.append_if(draft, Some(condition), early, None).await
+    }
+
+    /// Searches the newest record with the key of a batch, which expects a certain one.
+    pub(crate) async fn newest_condition(
+        &self,
+        draft: &DraftBatch,
+        expected: Option<Offset>,
+        now_micros: u64,
+    ) -> Result<Condition, AppendError> {
+        let key = first_key(draft).map(Bytes::copy_from_slice);
         let searched = match key.filter(|_| self.is_compacted()) {
             Some(key) => self.newest(key, now_micros).await,
             None => {
@@ -226,20 +240,20 @@ impl Partition {
         let (found, searched_below) = searched.map_err(|error| {
             AppendError::of_refusal(Refusal::new(error.code(), error.to_string()))
         })?;
-        let newest = NewestOfKey {
+        Ok(Condition::Newest(NewestOfKey {
             expected,
             found: found.as_ref().map(RecordBatch::base_offset),
             searched_below,
-        };
-        self.append_if(draft, Some(Condition::Newest(newest)), early)
-            .await
+        }))
     }
 
-    async fn append_if(
+    /// As [`Self::append`], under any condition.
+    pub(crate) async fn append_if(
         &self,
         draft: DraftBatch,
         condition: Option<Condition>,
         early: bool,
+        held: ProposerPermits,
     ) -> Result<PendingAppend, AppendError> {
         let members = self.members();
         let proposal = Proposal::Publish {
@@ -247,7 +261,7 @@ impl Partition {
             condition,
             early,
         };
-        match self.shared.group.propose(proposal).await {
+        match self.shared.group.propose_holding(proposal, held).await {
             Ok(ticket) => Ok(PendingAppend::new(ticket, members)),
             Err(failure) => Err(AppendError::of_failure(&failure, &members)),
         }
@@ -347,18 +361,38 @@ impl Partition {
         from: Offset,
         bytes_max: usize,
     ) -> Result<Vec<RecordBatch>, PartitionReadError> {
-        self.read_until(from, Offset::new(u64::MAX), bytes_max)
-            .await
+        let until = Offset::new(u64::MAX);
+        let memory = match self.page_memory(Holder::BROKER, from, until, bytes_max) {
+            Ok(memory) => memory,
+            Err(request) => request.await,
+        };
+        self.read_until(from, until, bytes_max, &memory).await
     }
 
-    /// As [`Self::read`], for a caller that needs no record from `until` on. Such batches are not
-    /// read from the disk.
+    /// The memory for [`Self::read_until`], or a request that waits for it.
+    pub(crate) fn page_memory(
+        &self,
+        holder: Holder,
+        from: Offset,
+        until: Offset,
+        bytes_max: usize,
+    ) -> Result<MemoryPermit, PendingPermit> {
+        self.shared
+            .reads
+            .page_memory(holder, from, until, bytes_max)
+    }
+
+    /// As [`Self::read`], for a caller that has the memory, and needs no record from `until` on.
+    /// Such batches are not read from the disk.
     pub(crate) async fn read_until(
         &self,
         from: Offset,
         until: Offset,
         bytes_max: usize,
+        memory: &MemoryPermit,
     ) -> Result<Vec<RecordBatch>, PartitionReadError> {
+        // More records may have been committed since the memory was requested.
+        let bytes_max = bytes_max.min(usize::try_from(memory.bytes()).unwrap_or(usize::MAX));
         let batches = self.shared.reads.read(from, until, bytes_max).await?;
         let bytes = batches.iter().map(RecordBatch::len).sum();
         self.shared.progress.count_delivered(bytes);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::{
     ByteSize, ErrorCode, GroupId, GroupTag, HybridTime, LogIndex, Offset, ReplicaId, Term,
     TopicSettings,
@@ -16,6 +17,7 @@ use quorate_storage::{
 };
 
 use crate::partition::dedup::filed::FULL_DISK_IDS_MAX;
+use crate::partition::dedup::{TABLE_IDS_DEFAULT, WindowSizes};
 use crate::partition::tests::pair::{Answer, Batch, Pair, machine, receipt, refusal, with_ids};
 use crate::partition::{Proposal, Reply};
 use crate::replication::StateMachine;
@@ -72,6 +74,17 @@ impl FilingLeader {
             log,
             producers: 0,
         }
+    }
+
+    fn within(windows: &Arc<WindowSizes>) -> Self {
+        let mut leader = Self::new(TopicSettings::default());
+        let machine = leader.pair.machine.with_table_ids(TABLE_IDS_DEFAULT);
+        leader.pair.machine = machine.within(windows);
+        leader
+    }
+
+    fn filed(&self) -> u64 {
+        self.log.reader.ids().tables().count()
     }
 
     fn batch(&mut self, ids: &[u128]) -> Batch {
@@ -272,4 +285,51 @@ fn only_a_file_topic_with_a_large_cap_writes_tables() {
         let version = leader.pair.machine.checkpoint()[0];
         assert_eq!(version, if filed > 0 { 6 } else { 1 });
     }
+}
+
+#[test]
+fn largest_window_is_written_first_when_memory_is_short() {
+    let account = MemoryAccount::new(8 << 20);
+    let windows = Arc::new(WindowSizes::new(&account));
+    let mut leaders = [100, 1_000, 2_000].map(|ids| {
+        let mut leader = FilingLeader::within(&windows);
+        leader.publish(&Vec::from_iter(0..ids));
+        leader
+    });
+    assert!(account.used(Purpose::MessageIds) > 3_100 * 60);
+    for (work, filed) in [(0, [0, 0, 0]), (8 << 20, [0, 0, 2_000])] {
+        let _work = account.charge(Purpose::Producers, work);
+        windows.request_tables();
+        leaders.iter_mut().for_each(FilingLeader::settle);
+        assert_eq!(leaders.each_ref().map(FilingLeader::filed), filed);
+        assert!(account.used(Purpose::MessageIds) <= account.limit(Purpose::MessageIds) / 2);
+    }
+    account.set_bytes_max(Purpose::MessageIds, 0);
+    windows.request_tables();
+    leaders.iter_mut().for_each(FilingLeader::settle);
+    assert_eq!(
+        leaders.each_ref().map(FilingLeader::filed),
+        [0, 1_000, 2_000]
+    );
+    for mut leader in leaders {
+        assert!(receipt(&leader.publish(&[0, 1])).duplicate);
+    }
+    assert_eq!(account.used(Purpose::MessageIds), 0);
+    assert_eq!(account.used(Purpose::Partitions), 0);
+}
+
+#[test]
+fn replica_waits_for_its_table_while_the_account_is_full() {
+    let account = MemoryAccount::new(64 << 10);
+    let mut leader = FilingLeader::within(&Arc::new(WindowSizes::new(&account)));
+    let first = leader.batch(&Vec::from_iter(0..1_000));
+    leader.pair.publish(&first);
+    leader.pair.commit_all();
+    let next = leader.batch(&[1_000]);
+    assert!(!leader.pair.machine.can_apply() && !leader.is_ready_for(&next));
+    // A replay writes the table on its own thread.
+    leader.pair.machine.catch_up();
+    assert!(leader.pair.machine.can_apply());
+    assert_eq!(account.used(Purpose::MessageIds), 0);
+    assert!(receipt(&leader.publish(&[999])).duplicate);
 }

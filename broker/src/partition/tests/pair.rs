@@ -19,7 +19,7 @@ const TOPIC: TopicId = TopicId::new(77);
 
 pub(super) fn machine(settings: &TopicSettings) -> PartitionMachine {
     let rules = Rules::new(TOPIC, settings, ByteSize::new(1 << 16));
-    let cache = Arc::new(BatchCache::new(Arc::default()));
+    let cache = Arc::new(BatchCache::default());
     let progress = Arc::new(Progress::new(GroupId::new(1), Arc::default()));
     PartitionMachine::new(rules, Arc::default(), progress, cache)
 }

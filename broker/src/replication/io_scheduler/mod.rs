@@ -45,7 +45,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{GroupId, LogIndex, ReplicaId};
-use quorate_storage::{HardState, IoPool, Journal, LogWriter, ReadError, Storage, WriteError};
+use quorate_storage::{
+    DiskLoad, HardState, IoPool, Journal, LogWriter, ReadError, Storage, WriteError,
+};
 use tokio::sync::{oneshot, watch};
 
 use self::shared_flush::JournalQueue;
@@ -74,6 +76,14 @@ const IDLE: Duration = Duration::from_secs(10);
 /// How often a log with spare files checks whether they have expired.
 const SPARE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The largest write that goes through the journal while the disk is limited by its bandwidth. A
+/// flush of its own costs up to three more pages.
+const LIMITED_JOURNAL_WRITE_MAX: usize = 16 << 10;
+
+/// While the disk has waits of this length, a group gives up its thread after each step. Otherwise
+/// as many busy groups as there are threads would keep all others from the disk.
+const TAKE_TURNS_FROM: Duration = Duration::from_millis(50);
+
 /// Staggers the flushes of logs that become idle together.
 fn mark_wait(group: GroupId) -> Duration {
     // 64 slots, 100 ms apart: the last log waits 6.3 s longer than the first.
@@ -101,6 +111,9 @@ pub(super) struct IoScheduler<M: StateMachine> {
     spare_timer: FlushTimer,
     /// The disk has little free space, so logs keep no spare files.
     disk_low: AtomicBool,
+    /// The disk's load at the last tick.
+    is_bandwidth_limited: AtomicBool,
+    takes_turns: AtomicBool,
     groups: Mutex<BTreeMap<GroupId, Arc<GroupFiles>>>,
     poison: watch::Sender<Option<Poison>>,
     /// Queued writes of a group are merged up to so many bytes.
@@ -141,6 +154,8 @@ impl<M: StateMachine> IoScheduler<M> {
             mark_timer: FlushTimer::new(tick),
             spare_timer: FlushTimer::new(tick),
             disk_low: AtomicBool::new(false),
+            is_bandwidth_limited: AtomicBool::new(false),
+            takes_turns: AtomicBool::new(false),
             groups: Mutex::default(),
             poison,
             batch_bytes_max,
@@ -178,6 +193,17 @@ impl<M: StateMachine> IoScheduler<M> {
             };
             self.storage.submit(IoPool::Read, Box::new(check));
         }
+    }
+
+    pub(super) fn fit_journal_into(&self, account_bytes: u64) {
+        self.journal_policy.lock().fit_into(account_bytes);
+    }
+
+    pub(super) fn set_disk_load(&self, load: DiskLoad) {
+        self.is_bandwidth_limited
+            .store(load.is_bandwidth_limited, Ordering::Relaxed);
+        self.takes_turns
+            .store(load.longest_wait >= TAKE_TURNS_FROM, Ordering::Relaxed);
     }
 
     pub(super) const fn journal(&self) -> &Journal {
@@ -406,8 +432,14 @@ impl<M: StateMachine> IoScheduler<M> {
     fn can_share_flush(&self, files: &GroupFiles) -> bool {
         files.durability == Durability::Flush
             && self.journal_policy.lock().accepts()
-            && files.queue.lock().has_only_small_appends()
+            && self.is_worth_a_copy(&files.queue.lock())
             && !self.is_poisoned()
+    }
+
+    pub(super) fn is_worth_a_copy(&self, queue: &WriteQueue) -> bool {
+        let bytes = || queue.writes.iter().map(WriteJob::bytes).sum::<usize>();
+        let is_limited = self.is_bandwidth_limited.load(Ordering::Relaxed);
+        queue.has_only_small_appends() && (!is_limited || bytes() <= LIMITED_JOURNAL_WRITE_MAX)
     }
 
     /// Drains the queue of a running group on a thread of its own.
@@ -425,8 +457,8 @@ impl<M: StateMachine> IoScheduler<M> {
         storage.submit(IoPool::Flush, Box::new(work));
     }
 
-    /// Works until the queue is empty, the disk is full, the volume has failed, or the next write
-    /// belongs in the journal.
+    /// Works until the queue is empty, the disk is full, the volume has failed, the next write
+    /// belongs in the journal, or it is the turn of other groups.
     fn work(self: &Arc<Self>, files: &Arc<GroupFiles>) {
         loop {
             // Held until a failure is reported, so that no rotation takes a log that failed to
@@ -462,6 +494,9 @@ impl<M: StateMachine> IoScheduler<M> {
                 Err(IoFailure::Fatal(poison)) => return self.give_up(files, poison),
             }
             drop(writer);
+            if self.takes_turns.load(Ordering::Relaxed) {
+                return self.dispatch(files);
+            }
             if self.can_share_flush(files) {
                 return self.share_flush(files);
             }

@@ -38,6 +38,9 @@ impl<M: StateMachine> Replica<M> {
     /// state machine has no memory for.
     pub(super) fn apply(&mut self, out: &mut Vec<Action<M>>) -> Result<(), Halt> {
         while let Some(index) = self.applying.next() {
+            if !self.machine.can_apply() {
+                return Ok(());
+            }
             let Some(entry) = self.raw.store().tail().entry(index).cloned() else {
                 if self.applying.begin_fetch(index) {
                     let until = self.applying.until().next();
@@ -45,9 +48,6 @@ impl<M: StateMachine> Replica<M> {
                 }
                 return Ok(());
             };
-            if !self.machine.can_apply() {
-                return Ok(());
-            }
             self.apply_one(&entry, out)?;
         }
         Ok(())

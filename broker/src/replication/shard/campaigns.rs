@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 
 use quorate_protocol::GroupId;
-use raft::INVALID_ID;
+use raft::{INVALID_ID, StateRole};
 
 use crate::replication::machine::{RaftRole, StateMachine};
 use crate::replication::shard::replica::Replica;
@@ -161,8 +161,21 @@ impl<M: StateMachine> Replica<M> {
                 || self.membership.sole_voter(self.identity.replica))
     }
 
+    /// Counts a tick of an election. Returns whether votes may still be on their way to a disk.
+    fn tick_vote_wait(&mut self) -> bool {
+        let (raft, timeout) = (&self.raw.raft, self.election_ticks());
+        if raft.state == StateRole::Candidate {
+            self.vote_wait.note_candidacy(raft.term, timeout);
+        }
+        self.vote_wait
+            .tick(self.persistence.is_saving_vote(), timeout)
+    }
+
     /// Ticks the engine, unless that would start an election which has to wait.
     pub(super) fn tick_engine(&mut self, may_campaign: bool) {
+        if self.raw.raft.leader_id == INVALID_ID && self.tick_vote_wait() {
+            return;
+        }
         if self.is_election_due() {
             let waited = u64::from(self.campaign_rank.waited_ticks.0);
             let yields =

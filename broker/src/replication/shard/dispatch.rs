@@ -1,12 +1,13 @@
 //! Dispatches each input to its replica.
 
-use quorate_protocol::{GroupId, HybridTime, Offset, PeerBody, PeerMessage};
+use quorate_protocol::{GroupId, HybridTime, Offset, PeerMessage};
 
 use crate::replication::machine::StateMachine;
 use crate::replication::shard::Shard;
 use crate::replication::shard::action::Action;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::input::{Completion, GroupRequest, PeerEvent};
+use crate::replication::shard::memory::entry_bytes;
 use crate::replication::shard::replica::Replica;
 use crate::replication::status::Inspection;
 use crate::replication::ticket::{GroupError, Responder};
@@ -116,7 +117,7 @@ impl<M: StateMachine> Shard<M> {
     pub(super) fn peer_event(&mut self, event: PeerEvent, out: &mut Vec<Action<M>>) {
         match event {
             // The leader sends the entries again once it learns that they are missing.
-            PeerEvent::Message(message) if self.backlogged && has_entries(&message) => {}
+            PeerEvent::Message(message) if !self.admit(&message) => {}
             PeerEvent::Message(message) => {
                 let send = |reply| out.push(Action::Send(reply));
                 if !self.idle.receive(&message, send) {
@@ -151,6 +152,17 @@ impl<M: StateMachine> Shard<M> {
         }
     }
 
+    /// Whether there is memory for a message. One without entries is always taken.
+    fn admit(&mut self, message: &PeerMessage) -> bool {
+        let bytes = entry_bytes(message);
+        let writes_little = || {
+            let replica = self.groups.get(&message.group);
+            replica
+                .is_some_and(|replica| replica.unwritten() + bytes <= replica.limits.small_append())
+        };
+        bytes == 0 || (!self.backlogged && self.memory.admit(bytes, writes_little))
+    }
+
     fn inspect_led(&self) -> Vec<(GroupId, Inspection)> {
         let led = self
             .groups
@@ -177,8 +189,4 @@ impl<M: StateMachine> Shard<M> {
         responder.settle(Err(error));
         None
     }
-}
-
-const fn has_entries(message: &PeerMessage) -> bool {
-    matches!(&message.body, PeerBody::Append { entries, .. } if !entries.is_empty())
 }

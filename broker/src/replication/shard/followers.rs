@@ -54,6 +54,8 @@ pub(super) struct PacedFollower {
     pub(super) has_lost: bool,
     /// When it last answered an append, or began to owe an answer.
     pub(super) quiet_since: u64,
+    /// The replica's own tick at the last answer to an append, which shows that its disk works.
+    pub(super) flushed_at: u64,
     /// It has replied to a heartbeat in this turn, which the engine has not acted on.
     pub(super) has_replied: bool,
     /// How much to read from the disk for its next append.
@@ -70,6 +72,7 @@ impl PacedFollower {
             answers: Vec::new(),
             has_lost: false,
             quiet_since: 0,
+            flushed_at: 0,
             has_replied: false,
             read_bytes,
         }
@@ -114,7 +117,7 @@ impl Followers {
     }
 
     /// Notes the answer to an append.
-    pub(super) fn note_answer(&mut self, message: &PeerMessage) {
+    pub(super) fn note_answer(&mut self, message: &PeerMessage, replica_ticks: u64) {
         let is_current = message.term == self.term;
         let Some(follower) = self.get_mut(message.from).filter(|_| is_current) else {
             return;
@@ -124,6 +127,7 @@ impl Followers {
             PeerBody::Mismatch { index, .. } => follower.unanswered.reject(index),
             _ => None,
         };
+        follower.flushed_at = replica_ticks;
         follower.answers.extend(answered);
     }
 

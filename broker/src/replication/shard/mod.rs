@@ -40,6 +40,7 @@ pub mod action;
 mod apply;
 mod applying;
 mod campaigns;
+mod disk_progress;
 mod dispatch;
 mod enrolled;
 mod followers;
@@ -52,6 +53,7 @@ mod install;
 mod leadership;
 mod learner_reads;
 mod limits;
+mod memory;
 mod pacing;
 mod pause;
 mod peer_activity;
@@ -69,13 +71,16 @@ mod send_window;
 mod step_down;
 mod tickets;
 mod unanswered;
+mod vote_wait;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{BrokerId, ByteSize, GroupId, HybridTime, LogIndex, Term};
+use quorate_storage::DiskLoad;
 
 use crate::peers::HeartbeatFrame;
 use crate::replication::config::ReplicationConfig;
@@ -83,12 +88,14 @@ use crate::replication::machine::StateMachine;
 use crate::replication::routes::Routes;
 use crate::replication::shard::action::{Action, Epoch};
 use crate::replication::shard::campaigns::Campaigns;
+use crate::replication::shard::disk_progress::DiskProgress;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::idle::IdleReplicas;
 use crate::replication::shard::input::{Input, PeerEvent, ReplicaSetup};
 use crate::replication::shard::inspect::ReplicaView;
 use crate::replication::shard::learner_reads::LearnerReads;
 use crate::replication::shard::limits::Limits;
+use crate::replication::shard::memory::{ShardMemory, TailMemory};
 use crate::replication::shard::pacing::Pacing;
 use crate::replication::shard::replica::Replica;
 use crate::replication::ticket::GroupError;
@@ -119,6 +126,7 @@ pub struct Shard<M: StateMachine> {
     /// Groups whose replicas are paused. They are neither dirty nor ticking.
     idle: IdleReplicas,
     campaigns: Campaigns,
+    disk: DiskProgress,
     /// How often a replica was opened, which is the newest epoch.
     openings: u64,
     /// Replicas that have halted by a panic.
@@ -126,6 +134,7 @@ pub struct Shard<M: StateMachine> {
     /// Entries that wait for the disk exceed their memory limit. Until a tick finds them below it,
     /// proposals wait, and appends from leaders are dropped.
     backlogged: bool,
+    memory: ShardMemory,
     pacing: Pacing,
     learner_reads: LearnerReads,
 }
@@ -146,11 +155,28 @@ impl<M: StateMachine> Shard<M> {
             paging: BTreeSet::new(),
             awaiting_pages: VecDeque::new(),
             campaigns: Campaigns::default(),
+            disk: DiskProgress::default(),
             openings: 0,
             panics: 0,
             backlogged: false,
+            memory: ShardMemory::new(&MemoryAccount::default()),
             learner_reads: LearnerReads::default(),
         }
+    }
+
+    /// Sets the account whose limits hold beside those of the configuration.
+    pub(in crate::replication) fn set_account(&mut self, account: &MemoryAccount) {
+        self.memory = ShardMemory::new(account);
+    }
+
+    /// Sets the bytes of the messages that wait for the shard.
+    pub(in crate::replication) const fn set_inbox_bytes(&mut self, bytes: usize) {
+        self.memory.inbox_bytes = bytes;
+    }
+
+    /// Tells the shard before a tick how busy the disk is.
+    pub(in crate::replication) fn set_disk_load(&mut self, load: DiskLoad) {
+        self.disk.update(load, self.config.tick);
     }
 
     /// Sets the longest round trip to another broker.
@@ -237,6 +263,11 @@ impl<M: StateMachine> Shard<M> {
                 self.ticking.remove(&group);
             }
         }
+        // After the turns, no message in an engine refers to an entry that may be dropped.
+        if tick || self.memory.needs_measuring() {
+            self.follow_account();
+            self.shrink_tails();
+        }
         self.grant_appends(out);
         self.fetch(out);
     }
@@ -261,6 +292,7 @@ impl<M: StateMachine> Shard<M> {
         }
         let max = self.config.pages_bytes_total_max.get() / self.config.page_bytes_max.get().max(1);
         let max = usize::try_from(max).unwrap_or(usize::MAX);
+        let max = max.min(self.memory.pages_max(Limits::new(&self.config).page));
         if self.pages() >= max {
             // A page that was not used immediately may never be.
             for group in &self.paging {
@@ -304,7 +336,10 @@ impl<M: StateMachine> Shard<M> {
 
     /// Whether a tick would do anything.
     pub fn needs_ticks(&self) -> bool {
-        !self.ticking.is_empty() || !self.idle.is_empty() || self.backlogged
+        !self.ticking.is_empty()
+            || !self.idle.is_empty()
+            || self.backlogged
+            || self.memory.is_charged()
     }
 
     /// The state of a group's replica.
@@ -419,6 +454,7 @@ impl<M: StateMachine> Shard<M> {
 
     fn tick(&mut self, out: &mut Vec<Action<M>>) {
         self.pacing.tick();
+        self.disk.tick();
         self.pause_idle_replicas(out);
         // An enrolled leader shares one heartbeat for each broker with others (`enrolled.rs`). When
         // it returns to its own heartbeats, it hears nothing for one round trip, which must not
@@ -447,11 +483,13 @@ impl<M: StateMachine> Shard<M> {
             self.tick_replica(group, may_campaign, out);
         }
         self.tick_learner_reads(out);
-        self.shrink_tails();
     }
 
     fn tick_replica(&mut self, group: GroupId, may_campaign: bool, out: &mut Vec<Action<M>>) {
-        self.call(group, out, |replica, out| replica.tick(may_campaign, out));
+        let disk = self.disk;
+        self.call(group, out, |replica, out| {
+            replica.tick(may_campaign, disk, out)
+        });
         if self.groups.get(&group).is_some_and(Replica::wants_a_turn) {
             self.dirty.insert(group);
         }
@@ -474,6 +512,28 @@ impl<M: StateMachine> Shard<M> {
         }
     }
 
+    /// Frees the entries that the account has no room for, and charges the rest.
+    fn follow_account(&mut self) {
+        let mut tails = TailMemory::of(self.awake_replicas());
+        if let Some(mut excess) = self.memory.take_excess(tails) {
+            for group in &self.awake {
+                excess.free(
+                    self.groups
+                        .get_mut(group)
+                        .expect("an awake group has a replica"),
+                );
+            }
+            tails = TailMemory::of(self.awake_replicas());
+        }
+        let mut outgoing = self.pages() * Limits::new(&self.config).page;
+        // The appends of a group that was closed are never answered.
+        if !self.ticking.is_empty() {
+            outgoing += self.pacing.in_flight_beyond(tails.led);
+        }
+        self.memory.charge(tails, outgoing);
+        self.pacing.in_flight_bytes_max = self.memory.in_flight_bytes_max();
+    }
+
     /// Keeps the entries that all groups hold in memory within their limit. Entries that are not
     /// durable have to stay.
     fn shrink_tails(&mut self) {
@@ -491,6 +551,7 @@ impl<M: StateMachine> Shard<M> {
         // come in: they do not count.
         let backlogged =
             held > most && self.awake_replicas().map(Replica::unwritten).sum::<usize>() > most;
+        let backlogged = backlogged || self.memory.is_backlogged();
         let was = std::mem::replace(&mut self.backlogged, backlogged);
         // No input would start the proposals that have waited. A paused replica has none.
         if was && !self.backlogged {

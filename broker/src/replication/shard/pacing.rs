@@ -67,6 +67,8 @@ pub(super) struct Pacing {
     pub(super) round_trip: Duration,
     /// The bytes that a lane holds without dropping messages.
     pub(super) lane_bytes: usize,
+    /// The memory for the appends in flight to all brokers.
+    pub(super) in_flight_bytes_max: usize,
     limits: Limits,
     destinations: BTreeMap<Option<BrokerId>, Destination>,
     /// Ticks of the shard.
@@ -80,6 +82,7 @@ impl Pacing {
             routes: Arc::default(),
             round_trip: Duration::ZERO,
             lane_bytes: limits.uncommitted,
+            in_flight_bytes_max: usize::MAX,
             limits,
             destinations: BTreeMap::new(),
             now: 0,
@@ -90,11 +93,19 @@ impl Pacing {
     fn bounds(&self) -> WindowBounds {
         // The smallest window holds two appends that are not small.
         let min = 2 * self.limits.small_append();
+        let share = self.in_flight_bytes_max / self.destinations.len().max(1);
         WindowBounds {
             min,
             unused: self.limits.catch_up_bytes(0, self.round_trip).max(min),
-            max: self.lane_bytes.max(min),
+            max: self.lane_bytes.min(share).max(min),
         }
+    }
+
+    /// The bytes in flight that cannot share their buffers with the `held` bytes of the tails.
+    pub(super) fn in_flight_beyond(&self, held: usize) -> usize {
+        let all = self.destinations.values();
+        all.map(|destination| destination.window.in_flight().saturating_sub(held))
+            .sum()
     }
 
     fn destination(&mut self, broker: Option<BrokerId>) -> &mut Destination {

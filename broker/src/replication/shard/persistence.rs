@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use quorate_protocol::{LogIndex, ReplicaId, Term};
 use quorate_storage::HardState;
-use raft::eraftpb;
+use raft::{INVALID_ID, eraftpb};
 
 use crate::replication::shard::action::ReadyNumber;
 
@@ -28,11 +28,15 @@ pub(super) struct Persistence {
     unpersisted: VecDeque<UnpersistedReady>,
     /// When the disk last finished a write, or got one after it had none.
     progressed_at: u64,
+    /// How long after `progressed_at` the other voters were first seen ahead of this leader.
+    overtaken_after: Option<u64>,
     disk_full: bool,
+    is_hung: bool,
     /// The newest write job.
     number: ReadyNumber,
     /// The term and vote of the newest write job that had a hard state.
     vote: (Term, ReplicaId),
+    vote_number: ReadyNumber,
     /// The commit index that was last written or hinted.
     hinted: LogIndex,
     ticks_since_hint: u64,
@@ -43,9 +47,12 @@ impl Persistence {
         Self {
             unpersisted: VecDeque::new(),
             progressed_at: 0,
+            overtaken_after: None,
             disk_full: false,
+            is_hung: false,
             number: ReadyNumber(0),
             vote: (saved.term, saved.vote),
+            vote_number: ReadyNumber(0),
             hinted: LogIndex::ZERO,
             ticks_since_hint: 0,
         }
@@ -69,9 +76,34 @@ impl Persistence {
         self.disk_full = true;
     }
 
-    /// Whether writes wait and the disk has finished none for this many ticks.
-    pub(super) fn is_stuck(&self, now: u64, ticks: u64) -> bool {
-        !self.is_idle() && now.saturating_sub(self.progressed_at) >= ticks
+    pub(super) const fn note_hung(&mut self) {
+        self.is_hung = true;
+    }
+
+    /// Whether the writes that wait can be expected to complete.
+    pub(super) const fn is_working(&self) -> bool {
+        !self.disk_full && !self.is_hung
+    }
+
+    /// For how long writes have waited while the disk finished none of them.
+    pub(super) fn waited(&self, now: u64) -> u64 {
+        if self.is_idle() {
+            return 0;
+        }
+        now.saturating_sub(self.progressed_at)
+    }
+
+    /// Notes that the other voters are ahead. Returns how long they took for that.
+    pub(super) fn note_overtaken(&mut self, now: u64) -> u64 {
+        let waited = self.waited(now);
+        *self.overtaken_after.get_or_insert(waited)
+    }
+
+    /// Whether a vote for this replica or another one is not durable yet.
+    pub(super) fn is_saving_vote(&self) -> bool {
+        let oldest = self.unpersisted.front();
+        self.vote.1.get() != INVALID_ID
+            && oldest.is_some_and(|ready| ready.number <= self.vote_number)
     }
 
     /// The number of the newest write job.
@@ -80,9 +112,12 @@ impl Persistence {
     }
 
     /// Records a new write job.
-    pub(super) const fn write(&mut self, number: ReadyNumber, hard: Option<&HardState>) {
+    pub(super) fn write(&mut self, number: ReadyNumber, hard: Option<&HardState>) {
         self.number = number;
         if let Some(hard) = hard {
+            if self.is_new_vote(hard) {
+                self.vote_number = number;
+            }
             self.vote = (hard.term, hard.vote);
             self.hinted = hard.commit;
         }
@@ -108,6 +143,8 @@ impl Persistence {
         now: u64,
     ) -> Option<(ReadyNumber, Vec<eraftpb::Message>)> {
         self.disk_full = false;
+        self.is_hung = false;
+        self.overtaken_after = None;
         self.progressed_at = now;
         let done = |ready: &mut UnpersistedReady| ready.number <= number || !ready.writes;
         let first = self.unpersisted.pop_front_if(done)?;

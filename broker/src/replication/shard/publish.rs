@@ -5,6 +5,7 @@ use quorate_protocol::{Offset, ReplicaId};
 use crate::replication::machine::{RaftRole, StateMachine};
 use crate::replication::shard::leadership::AnnouncedRole;
 use crate::replication::shard::replica::Replica;
+use crate::replication::shard::vote_wait::VoteWait;
 use crate::replication::status::GroupStatus;
 use crate::replication::ticket::Responder;
 
@@ -41,6 +42,7 @@ impl<M: StateMachine> Replica<M> {
         }
         if leader.is_some() {
             self.leadership.set_successor(None);
+            self.vote_wait = VoteWait::default();
         }
     }
 

@@ -19,6 +19,19 @@
 //! which the shard learns in a later turn (`persisted`). A leader may send entries that it has not
 //! flushed, because the engine counts its own copy only from then on.
 //!
+//! The reply to a heartbeat does not wait, because it promises nothing about the disk:
+//!
+//! - It acknowledges no entry. The leader takes a follower's position only from the answers to
+//!   appends, and the commit index in a heartbeat never exceeds that position.
+//! - The quorum check and linearizable reads learn from it that the follower had not voted in a
+//!   later term when it replied. The term in memory is never below that on the disk, so this is
+//!   true, and no crash changes it afterwards. Reads use no lease.
+//! - It has a lane of its own, so the leader does not rely on its order among the answers.
+//!
+//! A replica whose disk is full or hangs does hold these replies back. A leader that can commit
+//! nothing then fails its quorum check, and its proposals get an outcome. Idle replicas and broker
+//! heartbeats need no such rule: a replica with a write in progress is awake.
+//!
 //! The commit index is saved only as a hint, and never exceeds what is durable here already.
 
 use std::time::Duration;
@@ -124,7 +137,8 @@ impl<M: StateMachine> Replica<M> {
         let writes = ready.must_sync();
         self.raw.advance_append_async(ready);
         if queued {
-            let messages = after_persist;
+            let mut messages = after_persist;
+            self.send_heartbeat_replies(&mut messages, out);
             let ready = UnpersistedReady {
                 number,
                 writes,
@@ -138,6 +152,23 @@ impl<M: StateMachine> Replica<M> {
         self.raw.advance_apply_to(self.applying.index().get());
         self.request_checkpoint(out);
         Ok(())
+    }
+
+    /// Sends those of the messages that need not wait for the disk.
+    fn send_heartbeat_replies(
+        &mut self,
+        messages: &mut Vec<eraftpb::Message>,
+        out: &mut Vec<Action<M>>,
+    ) {
+        if !self.persistence.is_working() {
+            return;
+        }
+        let is_reply = |raw: &mut eraftpb::Message| {
+            raw.get_msg_type() == eraftpb::MessageType::MsgHeartbeatResponse
+        };
+        for reply in messages.extract_if(.., is_reply) {
+            self.send(&[reply], out);
+        }
     }
 
     /// Reports the latency of the newest committed entry if this leader appended it.

@@ -38,7 +38,7 @@ impl<M: StateMachine> Replica<M> {
                 return self.receive_snapshot_status(message.from, index, finished);
             }
             PeerBody::Appended { .. } | PeerBody::Mismatch { .. } => {
-                self.followers.note_answer(&message);
+                self.followers.note_answer(&message, self.ticks);
             }
             // A leader elected by this vote may be missing committed entries.
             PeerBody::ForgetfulVote => self.may_have_lost = true,

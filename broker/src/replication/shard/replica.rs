@@ -47,6 +47,7 @@ use crate::replication::membership::Membership;
 use crate::replication::shard::action::{Action, Epoch};
 use crate::replication::shard::applying::Applying;
 use crate::replication::shard::campaigns::CampaignRank;
+use crate::replication::shard::disk_progress::DiskProgress;
 use crate::replication::shard::followers::Followers;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::input::ReplicaSetup;
@@ -57,6 +58,7 @@ use crate::replication::shard::persistence::Persistence;
 use crate::replication::shard::reads::Reads;
 use crate::replication::shard::retention::Retention;
 use crate::replication::shard::tickets::Tickets;
+use crate::replication::shard::vote_wait::VoteWait;
 use crate::replication::status::GroupStatus;
 use crate::replication::store::Store;
 use crate::replication::ticket::{GroupError, Responder};
@@ -80,6 +82,7 @@ pub(super) struct Replica<M: StateMachine> {
     pub(super) used_at: Option<u64>,
     pub(super) leadership: Leadership,
     pub(super) campaign_rank: CampaignRank,
+    pub(super) vote_wait: VoteWait,
     /// Proposals that are not appended yet.
     pub(super) waiting: VecDeque<(M::Proposal, Responder<M::Reply>)>,
     /// The state machine is not ready for the first of them, and will call `resume_machine`.
@@ -140,6 +143,7 @@ impl<M: StateMachine> Replica<M> {
             used_at: None,
             leadership: Leadership::new(term),
             campaign_rank: CampaignRank::default(),
+            vote_wait: VoteWait::default(),
             waiting: VecDeque::new(),
             preparing: false,
             awaits_pages: false,
@@ -288,6 +292,7 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn tick(
         &mut self,
         may_campaign: bool,
+        disk: DiskProgress,
         out: &mut Vec<Action<M>>,
     ) -> Result<(), Halt> {
         self.tick_engine(may_campaign);
@@ -298,7 +303,10 @@ impl<M: StateMachine> Replica<M> {
             self.leadership.set_successor(None);
         }
         self.halt_if_due()?;
-        self.step_down_if_stalled()?;
+        if disk.is_hung(self.persistence.waited(self.ticks), self.election_ticks()) {
+            self.persistence.note_hung();
+        }
+        self.step_down_if_stalled(disk)?;
         self.repeat_offers()?;
         if self.persistence.tick() {
             self.hint(out);

@@ -81,7 +81,7 @@ impl SendWindow {
         }
     }
 
-    fn in_flight(&self) -> usize {
+    pub(super) fn in_flight(&self) -> usize {
         usize::try_from(self.sent - self.arrived).expect("the bytes in flight are in memory")
     }
 

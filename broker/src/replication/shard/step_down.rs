@@ -4,35 +4,57 @@
 use quorate_protocol::ReplicaId;
 
 use crate::replication::machine::StateMachine;
+use crate::replication::shard::disk_progress::{DiskProgress, STALL_TIMEOUTS};
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::replica::Replica;
 
-/// Election timeouts without progress after which a leader's disk counts as stalled.
-const STALL_TIMEOUTS: u64 = 3;
+/// A successor does better if the leader's write takes this many times as long as the others' did.
+/// Equal disks under load differ by less.
+const SLOWER_FACTOR: u64 = 4;
 
 impl<M: StateMachine> Replica<M> {
-    /// Transfers the leadership if the disk has stalled: a leader reports no progress that its own
-    /// disk has not made.
-    pub(super) fn step_down_if_stalled(&mut self) -> Result<(), Halt> {
-        let limit = self.election_ticks().saturating_mul(STALL_TIMEOUTS);
-        if !self.persistence.is_stuck(self.ticks, limit) || self.raw.raft.lead_transferee.is_some()
-        {
+    /// Transfers the leadership if the disk has stalled and those of the others have not: a leader
+    /// reports no progress that its own disk has not made.
+    pub(super) fn step_down_if_stalled(&mut self, disk: DiskProgress) -> Result<(), Halt> {
+        let (waited, timeout) = (self.persistence.waited(self.ticks), self.election_ticks());
+        if waited == 0 || !self.is_leader() || self.raw.raft.lead_transferee.is_some() {
             return Ok(());
         }
-        // A full disk has a reserve for votes.
-        if !self.persistence.is_disk_full() && !self.others_can_elect() {
-            return Ok(());
+        let steps_down = if self.persistence.is_disk_full() {
+            // A full disk has a reserve for votes.
+            waited >= STALL_TIMEOUTS * timeout
+        } else if self.is_overtaken(self.ticks - waited) {
+            let others_took = self.persistence.note_overtaken(self.ticks);
+            disk.is_stalled(waited, timeout) && waited >= SLOWER_FACTOR * others_took
+        } else {
+            false
+        };
+        if steps_down && let Some(successor) = self.best_successor() {
+            return self.transfer(successor);
         }
-        self.best_successor()
-            .map_or(Ok(()), |successor| self.transfer(successor))
+        Ok(())
     }
 
-    /// Whether a successor wins without this replica's vote. Otherwise a transfer would leave the
-    /// group without a leader until the vote is flushed.
-    fn others_can_elect(&self) -> bool {
+    /// Whether another voter has flushed more than this one, and enough disks have worked `since`
+    /// a tick to elect it. If it needed this replica's vote, a transfer would leave the group
+    /// without a leader until that is flushed.
+    fn is_overtaken(&self, since: u64) -> bool {
+        let is_ahead = |id: ReplicaId| {
+            let progress = self.raw.raft.prs().get(id.get());
+            progress.is_some_and(|progress| progress.matched > self.persisted_index().get())
+        };
+        let has_flushed = |id| {
+            self.followers
+                .get(id)
+                .is_some_and(|one| one.flushed_at > since)
+        };
         let voters = &self.membership.voters;
-        let others = voters.iter().filter(|id| **id != self.identity.replica);
-        others.filter(|id| self.is_active(**id)).count() > voters.len() / 2
+        let working = voters.iter().copied().filter(|id| {
+            *id != self.identity.replica
+                && self.is_active(*id)
+                && (is_ahead(*id) || has_flushed(*id))
+        });
+        working.clone().any(is_ahead) && working.count() > voters.len() / 2
     }
 
     /// Entries for another replica cannot be read. With a successor this replica keeps voting: the

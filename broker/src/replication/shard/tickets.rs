@@ -3,9 +3,8 @@
 use std::collections::VecDeque;
 
 use quorate_protocol::LogIndex;
-use tokio::sync::OwnedSemaphorePermit;
 
-use crate::replication::ticket::{GroupError, Responder};
+use crate::replication::ticket::{GroupError, RequestPermits, Responder};
 
 /// The open tickets of one replica.
 #[derive(Debug)]
@@ -15,7 +14,7 @@ pub(super) struct Tickets<R> {
     /// The state machine gives the reply when it applies the entry.
     at_apply: VecDeque<(LogIndex, Responder<R>)>,
     /// Memory that proposals with an early reply hold until they are committed.
-    early: VecDeque<(LogIndex, Vec<OwnedSemaphorePermit>)>,
+    early: VecDeque<(LogIndex, RequestPermits)>,
     /// The membership change that is not applied yet. There is at most one.
     change: Option<(LogIndex, Responder<()>)>,
 }

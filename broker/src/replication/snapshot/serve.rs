@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::{
     Bounded, Crc32c, DecodeError, ErrorCode, GroupId, LogIndex, Message, ReplicaId,
     SNAPSHOT_CHUNK_BYTES_MAX, SnapshotChunk, SnapshotDone, SnapshotFile, SnapshotFileKind,
@@ -25,6 +26,9 @@ use crate::replication::snapshot::rate_limiter::RateLimiter;
 use crate::replication::snapshot::stream::{SnapshotStream, StreamError};
 use crate::replication::snapshot::{disk_task, stream};
 
+/// The memory of one transfer on either side: a chunk at the disk, one in a frame, and about two
+/// in the stream.
+pub(super) const TRANSFER_BYTES: u64 = 4 * SNAPSHOT_CHUNK_BYTES_MAX as u64;
 /// A transfer is refused if it waits longer than this for others to end. It is shorter than the
 /// time without progress after which the receiver gives up.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,6 +65,7 @@ pub(super) struct OutgoingTransfers {
     pub(super) rate: RateLimiter,
     pub(super) throttle: Arc<CopyThrottle>,
     pub(super) slots: Semaphore,
+    pub(super) account: MemoryAccount,
     pub(super) sent_bytes: metrics::Counter,
 }
 
@@ -196,6 +201,7 @@ impl OutgoingTransfers {
         throttled: Option<(GroupId, ReplicaId)>,
         stream: &mut dyn SnapshotStream,
     ) -> Result<u64, ServeError> {
+        let _memory = self.account.charge(Purpose::Replication, TRANSFER_BYTES);
         let mut sent = 0;
         let storage = transfer.reader.storage().as_ref();
         let lens: Vec<u64> = export.files().iter().map(|file| file.len).collect();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use quorate_protocol::LogIndex;
 use quorate_storage::{
     HardState, InstallError, IoPool, OpenError, OpenedLog, VerifiedSnapshot, WriteError,
-    install_snapshot, reopen_log,
+    install_snapshot, reopen_log, waiting_for_descriptors,
 };
 
 use crate::replication::io_scheduler::IoScheduler;
@@ -59,7 +59,8 @@ pub(super) fn swap_and_reopen<M: StateMachine>(
         return Err(SwapFailure::Replica(halt));
     }
     let swapped = match io.save(spec.replica, before_swap) {
-        Ok(()) => swap(transfer, arrived)?,
+        // The replica is closed, so an open that fails from here on would halt it.
+        Ok(()) => waiting_for_descriptors(|| swap(transfer, arrived))?,
         // A vote that is not saved was never sent, so the replica can continue from the saved hard
         // state.
         Err(WriteError::Temporary { .. }) => None,
@@ -75,10 +76,11 @@ pub(super) fn swap_and_reopen<M: StateMachine>(
         }
     } else {
         let storage = transfer.reader.storage();
-        let opened = reopen_log(storage, &spec.dir, spec.log, &transfer.reader);
+        let opened =
+            waiting_for_descriptors(|| reopen_log(storage, &spec.dir, spec.log, &transfer.reader));
         (opened.map_err(of_open)?, io.saved(spec.replica))
     };
-    let restored = restore(spec, opened, hard, machine, tail_bytes_max);
+    let restored = waiting_for_descriptors(|| restore(spec, opened, hard, machine, tail_bytes_max));
     let (recovered, files) =
         restored.map_err(|error| SwapFailure::Replica(Halt::Broken(error.to_string())))?;
     Ok(Reopened {

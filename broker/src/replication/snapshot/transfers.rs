@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::{BrokerId, ErrorCode, GroupId, HybridTime, Message, SnapshotOpen};
 use quorate_storage::{IoPool, SnapshotImportError, VerifiedSnapshot, discard_incoming};
 use tokio::sync::Semaphore;
@@ -31,7 +32,7 @@ use crate::replication::snapshot::disk_task::{StagingFailure, WorkerPanicked};
 use crate::replication::snapshot::group_transfer::{GroupTransfer, StagingGuard};
 use crate::replication::snapshot::rate_limiter::RateLimiter;
 use crate::replication::snapshot::receive::FetchError;
-use crate::replication::snapshot::serve::{OutgoingTransfers, ServeError};
+use crate::replication::snapshot::serve::{OutgoingTransfers, ServeError, TRANSFER_BYTES};
 use crate::replication::snapshot::stream::{
     PROGRESS_TIMEOUT, SnapshotDialer, SnapshotStream, StreamError,
 };
@@ -42,6 +43,8 @@ use crate::transport::{FrameReceiver, FrameSender};
 /// How long the data of a failed transfer is kept for the next attempt. The files are the same on
 /// every replica, so that attempt may use another sender.
 const KEEP: Duration = Duration::from_secs(600);
+/// The transfers of one direction may take the account divided by this. One always may run.
+const ACCOUNT_SHARE: u64 = 32;
 
 /// The parts of [`SnapshotTransfers`].
 pub(in crate::replication) struct TransferParts<M: StateMachine> {
@@ -52,6 +55,7 @@ pub(in crate::replication) struct TransferParts<M: StateMachine> {
     pub(in crate::replication) dialer: Option<Arc<dyn SnapshotDialer>>,
     pub(in crate::replication) now: Arc<dyn Fn() -> HybridTime + Send + Sync>,
     pub(in crate::replication) tracker: TaskTracker,
+    pub(in crate::replication) account: MemoryAccount,
 }
 
 /// The snapshot transfers of a shard's groups.
@@ -71,16 +75,19 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         config: &ReplicationConfig,
     ) -> Arc<Self> {
         let bytes = |direction| parts.io.metrics().raft_snapshot_bytes.of("dir", direction);
+        let fitting = parts.account.total() / ACCOUNT_SHARE / TRANSFER_BYTES;
+        let fitting = usize::try_from(fitting).unwrap_or(usize::MAX).max(1);
         let outgoing = OutgoingTransfers {
+            account: parts.account.clone(),
             sent_bytes: bytes("out"),
             rate: RateLimiter::new(Arc::clone(&parts.now), config.snapshot_bytes_per_second),
             throttle: Arc::new(CopyThrottle::new(Arc::clone(&parts.routes))),
-            slots: Semaphore::new(config.snapshots_served_max),
+            slots: Semaphore::new(config.snapshots_served_max.min(fitting)),
         };
         Arc::new(Self {
             groups: Mutex::default(),
             received_bytes: bytes("in"),
-            incoming_slots: Semaphore::new(config.snapshots_received_max),
+            incoming_slots: Semaphore::new(config.snapshots_received_max.min(fitting)),
             outgoing,
             tail_bytes_max: usize::try_from(config.tail_bytes_max.get()).unwrap_or(usize::MAX),
             parts,
@@ -272,6 +279,10 @@ impl<M: StateMachine> SnapshotTransfers<M> {
             .ok_or(FetchError::Stopped)?;
         let late = |_| StreamError("the other broker cannot be reached".into());
         let mut stream = opened.map_err(late)??;
+        let _memory = self
+            .parts
+            .account
+            .charge(Purpose::Replication, TRANSFER_BYTES);
         receive::fetch(
             transfer,
             install,

@@ -152,8 +152,8 @@ impl QuietRun {
     }
 
     fn tick(&mut self, id: u64, seen: &mut Vec<PeerMessage>) {
-        // One message per turn: the engine holds back the reply to a heartbeat until an append of
-        // the same turn is flushed.
+        // One message per turn: a paused replica replies to a heartbeat before it sees the other
+        // messages of the turn.
         let mut arrivals = self.arrivals(id, seen);
         let mut inputs = Vec::from_iter(arrivals.pop());
         for input in arrivals {

@@ -18,6 +18,7 @@ mod rules;
 mod schedule;
 mod sim;
 mod single;
+mod slow_disks;
 mod slow_link;
 mod test_machine;
 mod transfers;

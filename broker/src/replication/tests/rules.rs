@@ -4,6 +4,7 @@ use std::future::Future as _;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
+use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::{
     ControlRecord, LogIndex, Offset, PeerBody, PeerEntry, PeerMessage, Stamp, Term, control_batch,
 };
@@ -480,6 +481,32 @@ fn follower_with_a_slow_disk_holds_a_limited_number_of_entries() {
     assert!((1..=3).contains(&most), "{most} entries wait");
     sim.converge();
     assert_eq!(sim.view(slow).committed, sim.view(leader).committed);
+}
+
+/// Each entry is larger than the account, so followers also apply from their disks.
+#[test]
+fn group_with_a_slow_disk_commits_in_a_tiny_account() {
+    let mut sim = Sim::new(1, &[1, 2, 3]);
+    let leader = sim.elect();
+    sim.converge();
+    let accounts = [1, 2, 3].map(|id| {
+        let account = MemoryAccount::new(256);
+        let process = sim.nodes.get_mut(&id).unwrap().process.as_mut().unwrap();
+        process.shard.set_account(&account);
+        account
+    });
+    let (slow, before) = (leader % 3 + 1, sim.view(leader).committed);
+    for _ in 0..20 {
+        sim.propose(leader, 1, 300);
+        while_others_write(&mut sim, slow);
+        (1..4).for_each(|id| sim.tick(id));
+        let view = sim.view(slow);
+        assert_eq!(view.last, view.persisted.next(), "one entry waits");
+        assert!(accounts[slow as usize - 1].used(Purpose::Replication) > 256);
+        assert_eq!(accounts[leader as usize - 1].used(Purpose::Caches), 0);
+    }
+    sim.converge();
+    assert!(sim.view(slow).committed.get() >= before.get() + 20);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{
     BrokerHeartbeat, BrokerId, ByteSize, Envelope, FRAME_HEADER_LEN, GroupId, LogIndex, PeerMessage,
 };
@@ -472,7 +473,11 @@ fn new_replica_learns_its_leaders_broker_from_messages() {
 
 #[test]
 fn broker_heartbeat_beyond_a_full_queue_is_dropped() {
-    let peer_inbox = PeerInbox::<TestMachine>::new(Arc::new(Inbox::new()), Arc::default());
+    let peer_inbox = PeerInbox::<TestMachine>::new(
+        Arc::new(Inbox::new()),
+        Arc::default(),
+        &MemoryAccount::default(),
+    );
     for _ in 0..=HEARTBEATS_MAX {
         let frame = HeartbeatFrame::Heartbeat(BrokerHeartbeat::default());
         peer_inbox.deliver_heartbeat(broker(2), frame);
@@ -493,4 +498,15 @@ fn full_inbox_holds_the_next_envelope_back() {
         room.await;
         assert!(peer_inbox.backpressure().is_none());
     });
+}
+
+#[test]
+fn inbox_of_a_small_account_is_full_earlier() {
+    let account = MemoryAccount::new(64_000);
+    let peer_inbox =
+        PeerInbox::<TestMachine>::new(Arc::new(Inbox::new()), Arc::default(), &account);
+    peer_inbox.deliver(broker(2), Vec::new(), 999);
+    assert!(peer_inbox.backpressure().is_none());
+    peer_inbox.deliver(broker(2), Vec::new(), 1);
+    assert!(peer_inbox.backpressure().is_some());
 }

@@ -4,13 +4,13 @@ pub(crate) mod access;
 mod confirm;
 mod holder;
 pub(super) mod lifetime;
+mod memory;
 pub(super) mod open;
 mod throttling;
 
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use quorate_protocol::internal::levels::SPOOLS_LEVEL;
@@ -68,6 +68,8 @@ pub(crate) struct Session {
     principal: PrincipalKey,
     /// The principal that a gateway acts for.
     caller: Option<Principal>,
+    /// The key of the caller, or else of the principal.
+    identity_key: PrincipalKey,
     budget: Arc<CreditBudget>,
     /// The tasks of all streams but the control stream.
     streams: TaskTracker,
@@ -112,8 +114,10 @@ impl Session {
         connection: Connection,
         params: SessionParams,
     ) -> Arc<Self> {
+        let principal = connection.principal().key();
         Arc::new(Self {
-            principal: connection.principal().key(),
+            principal,
+            identity_key: principal,
             budget: CreditBudget::new(service.limits().connection_credit_bytes.get()),
             service,
             connection: Arc::new(connection),
@@ -135,6 +139,7 @@ impl Session {
             connection: Arc::clone(&self.connection),
             params: Arc::clone(&self.params),
             principal: self.principal,
+            identity_key: caller.key(),
             caller: Some(caller),
             budget: Arc::clone(&self.budget),
             streams: self.streams.clone(),
@@ -157,7 +162,8 @@ impl Session {
 
     /// Waits for the next stream that the client opens. Cancel-safe.
     pub(crate) async fn accept_stream(&self) -> Result<Stream, ConnectionLost> {
-        let (sender, receiver) = self.connection.accept_stream().await?;
+        let (sender, mut receiver) = self.connection.accept_stream().await?;
+        receiver.set_account(self.service.memory().clone(), self.holder());
         Ok(Stream { sender, receiver })
     }
 
@@ -426,13 +432,16 @@ impl Session {
         self.service.clock().now_micros()
     }
 
-    /// Credit for one more producer stream; `None` when the broker's memory budget is used up.
-    pub(crate) fn lease(&self, identity: &Arc<AtomicU64>) -> Option<CreditLease> {
+    /// Credit for one more stream of batches.
+    pub(crate) fn lease(&self) -> CreditLease {
         let window_max = self.service.limits().producer_credit_bytes.get();
-        let lease = CreditLease::open(&self.budget, self.service.memory(), identity, window_max)?;
-        let (producers, bytes) = self.budget.unread_max(self.params.batch_bytes_max.into());
-        self.connection.allow_producers(producers, bytes);
-        Some(lease)
+        CreditLease::open(&self.budget, self.service.memory(), window_max)
+    }
+
+    /// Widens the connection's window, so that streams with a lease can wait without being read.
+    pub(crate) fn allow_unread_batches(&self) {
+        let (streams, bytes) = self.budget.unread_max(self.params.batch_bytes_max.into());
+        self.connection.allow_producers(streams, bytes);
     }
 
     /// How much to read at once for a client with `bytes` of credit: never more than its largest

@@ -163,7 +163,8 @@ async fn run(
     membership: Membership,
     mut frames: mpsc::Receiver<Bytes>,
 ) -> Result<(), StreamError> {
-    membership.limit(session.throttle(Direction::Deliver)).await;
+    let throttle = session.throttle(Direction::Deliver);
+    membership.limit(throttle, session.holder()).await;
     let mut waiting = Vec::new();
     loop {
         tokio::select! {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_net::memory::Purpose;
 use quorate_protocol::{
     Blob, Credit, ErrorCode, FindNewest, Message, NewestFound, NewestParams, ReadEnd, RecordBatch,
     StreamAccept, StreamOpen, StreamType,
@@ -71,7 +72,14 @@ pub(crate) async fn serve(
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
     let params: NewestParams = open::params(opened)?;
+    let service = session.service();
+    let largest = service.batch_bytes_max().into();
+    let request = service
+        .memory()
+        .take(Purpose::Readers, session.holder(), largest);
+    let mut memory = page::await_memory(session, opened, request, stream).await?;
     let (partition, found) = search(session, opened, params.key.into_bytes()).await?;
+    memory.resize(page::bytes_of(found.as_slice()));
     let PartitionStatus {
         log_start,
         high_watermark,
@@ -103,6 +111,6 @@ pub(crate) async fn serve(
         high_watermark,
     };
     chunks.push(end.to_frame());
-    stream.sender.send_all(&mut chunks).await?;
+    stream.sender.send_page(&mut chunks, memory).await?;
     stream.finish().await
 }

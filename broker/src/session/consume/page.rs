@@ -1,10 +1,13 @@
 //! Frames stored batches for sending, without copying their bytes.
 
 use bytes::Bytes;
-use quorate_protocol::{Gap, GapReason, Message, Offset, RecordBatch, records_header};
+use quorate_net::memory::{MemoryPermit, PendingPermit, Purpose};
+use quorate_protocol::{Gap, GapReason, Message, Offset, RecordBatch, StreamOpen, records_header};
 
 use crate::partition::{Partition, PartitionReadError};
 use crate::session::connection::Session;
+use crate::session::stream::deadline::limited;
+use crate::session::stream::{Stream, StreamError};
 
 /// The size of one page.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -82,4 +85,21 @@ pub(super) fn log_damage(session: &Session, partition: &Partition, error: &Parti
         let partition = partition.spec().label();
         tracing::error!(%session, partition, %error, suppressed, "cannot read records from the partition's log");
     }
+}
+
+/// Waits for the memory of a page that a caller waits for. The refusal comes before the caller's
+/// deadline, so that its error has the cause.
+pub(super) async fn await_memory(
+    session: &Session,
+    opened: &StreamOpen,
+    request: PendingPermit,
+    stream: &Stream,
+) -> Result<MemoryPermit, StreamError> {
+    let limit = limited(opened.deadline_ms) * 9 / 10;
+    let Ok(memory) = tokio::time::timeout(limit, session.await_memory(request, stream)).await
+    else {
+        let refusal = session.service().refuse_memory(Purpose::Readers, "a page");
+        return Err(StreamError::fault(refusal.code, refusal.detail));
+    };
+    Ok(memory?.ok_or_else(|| session.expiry_reason())?)
 }

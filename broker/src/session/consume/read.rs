@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quorate_protocol::{
-    Credit, ErrorCode, Message, Offset, ReadEnd, ReadParams, RecordBatch, Start, StreamAccept,
-    StreamOpen, Until,
+    Credit, ErrorCode, Offset, ReadEnd, ReadParams, RecordBatch, Start, StreamAccept, StreamOpen,
+    Until,
 };
 
 use crate::auth::Permission;
@@ -88,7 +88,16 @@ pub(crate) async fn serve(
     let mut until = enough.map_or(range.until, |enough| enough.min(range.until));
     while !range.is_done() {
         let bytes_max = session.page_bytes(range.bytes_left.min(throttle.page_bytes_max()));
-        let mut batches = match partition.read_until(range.next, until, bytes_max).await {
+        let mut memory = match partition.page_memory(session.holder(), range.next, until, bytes_max)
+        {
+            Ok(memory) => memory,
+            Err(request) => Box::pin(page::await_memory(session, opened, request, stream)).await?,
+        };
+        let read = partition
+            .read_until(range.next, until, bytes_max, &memory)
+            .await;
+        memory.resize(read.as_deref().map_or(0, page::bytes_of));
+        let mut batches = match read {
             Ok(batches) => batches,
             // Retention has removed the records. The ReadEnd frame has the new start of the log.
             Err(PartitionReadError::OutOfRange { start, .. }) if start > range.next => break,
@@ -116,23 +125,24 @@ pub(crate) async fn serve(
         }
         partition.meter().delivered.add(page.records, page.bytes);
         role.count_delivered(session, &partition, page.bytes);
-        stream.sender.send_all(&mut chunks).await?;
+        stream.sender.send_page(&mut chunks, memory).await?;
         tokio::task::yield_now().await;
     }
-    let PartitionStatus {
-        log_start,
-        high_watermark,
-        ..
-    } = partition.describe();
-    chunks.push(
-        ReadEnd {
-            next: range.next,
-            log_start,
-            high_watermark,
-        }
-        .to_frame(),
-    );
-    stream.sender.send_all(&mut chunks).await?;
+    send_end(&partition, range.next, stream).await
+}
+
+async fn send_end(
+    partition: &Partition,
+    next: Offset,
+    stream: &mut Stream,
+) -> Result<(), StreamError> {
+    let status = partition.describe();
+    let end = ReadEnd {
+        next,
+        log_start: status.log_start,
+        high_watermark: status.high_watermark,
+    };
+    stream.send(&end).await?;
     stream.finish().await
 }
 

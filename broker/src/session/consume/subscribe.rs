@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::memory::MemoryPermit;
 use quorate_protocol::{
     Audience, CreditGrant, End, ErrorCode, Gap, GapReason, Kind, MarkTimes, Message, Offset,
     Progress, RecordBatch, RecordFilter, SlowPolicy, Start, StreamAccept, StreamOpen,
@@ -326,7 +327,17 @@ impl SubscribeStream<'_> {
             None => self.session.page_bytes(bytes),
             Some(_) => self.session.page_bytes(bytes).min(filter::PAGE_BYTES_MAX),
         };
-        let batches = match self.partition.read(from, bytes_max).await {
+        let (session, partition, until) = (&self.session, &self.partition, Offset::new(u64::MAX));
+        let memory = match partition.page_memory(session.holder(), from, until, bytes_max) {
+            Ok(memory) => Some(memory),
+            Err(request) => Box::pin(session.await_memory(request, self.stream)).await?,
+        };
+        let Some(mut memory) = memory else {
+            return Ok(Some(session.expiry_reason()));
+        };
+        let read = partition.read_until(from, until, bytes_max, &memory).await;
+        memory.resize(read.as_deref().map_or(0, page::bytes_of));
+        let batches = match read {
             Ok(batches) => batches,
             Err(PartitionReadError::OutOfRange { start, .. }) if start > from => {
                 self.send_gap(from, start, GapReason::RETENTION).await?;
@@ -347,7 +358,7 @@ impl SubscribeStream<'_> {
             return Ok(Some(Refusal::new(ErrorCode::DATA_UNAVAILABLE, detail)));
         };
         if self.filter.is_some() {
-            return self.send_matching(&batches).await;
+            return self.send_matching(&batches, memory).await;
         }
         let sent = SentPage {
             next: last.next_offset(),
@@ -361,7 +372,10 @@ impl SubscribeStream<'_> {
         self.cursor.sent(sent.next, page.bytes, page.records);
         let progress = self.progress();
         self.chunks.push(progress.to_frame());
-        self.stream.sender.send_all(&mut self.chunks).await?;
+        self.stream
+            .sender
+            .send_page(&mut self.chunks, memory)
+            .await?;
         self.handle_sent(page, sent);
         Ok(None)
     }
@@ -379,6 +393,7 @@ impl SubscribeStream<'_> {
     async fn send_matching(
         &mut self,
         batches: &[RecordBatch],
+        memory: MemoryPermit,
     ) -> Result<Option<Refusal>, StreamError> {
         let now = self.session.monotonic();
         let Some(filter) = &mut self.filter else {
@@ -393,7 +408,10 @@ impl SubscribeStream<'_> {
         if !self.chunks.is_empty() {
             let progress = self.progress();
             self.chunks.push(progress.to_frame());
-            self.stream.sender.send_all(&mut self.chunks).await?;
+            self.stream
+                .sender
+                .send_page(&mut self.chunks, memory)
+                .await?;
         }
         if page.matching.is_empty() {
             self.guard.handle_sent(page.next, page.appended_micros);

@@ -21,7 +21,7 @@ pub(crate) async fn serve(session: &Arc<Session>, stream: &mut Stream) -> Result
         return stream.finish().await;
     };
     let request = Request::decode_frame(&frame.header, &frame.body)?;
-    let reply = requests::answer(session, &request).await;
-    stream.sender.send(reply.encode()).await?;
+    let reply = session.counted_reply(|| requests::answer(session, &request));
+    stream.sender.send(reply.await).await?;
     stream.finish().await
 }

@@ -9,10 +9,10 @@ mod topology_updates;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_protocol::internal::CONNECTION_REQUESTS_MAX;
 use quorate_protocol::{
-    Body, ErrorCode, GoAway, Kind, Message, MetadataRequest, Op, Ping, Pong, Request, TaggedReply,
-    TopicId,
+    Body, ErrorCode, GoAway, Kind, Message, MetadataRequest, Op, Ping, Pong, Request, TopicId,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -30,8 +30,8 @@ pub(super) struct Control {
     /// Requests whose reply has not been sent.
     running: usize,
     /// Boxed, because a channel allocates 32 slots at once.
-    replies: mpsc::Receiver<Box<TaggedReply>>,
-    reply: mpsc::Sender<Box<TaggedReply>>,
+    replies: mpsc::Receiver<Box<Bytes>>,
+    reply: mpsc::Sender<Box<Bytes>>,
     go_away: watch::Receiver<Option<GoAway>>,
     /// The topics that the client has asked for.
     interest: Watch,
@@ -43,7 +43,7 @@ pub(super) struct Control {
 /// What the control stream handles next.
 enum ControlEvent {
     Frame(Option<ReceivedFrame>),
-    Reply(Box<TaggedReply>),
+    Reply(Box<Bytes>),
     Topics(BTreeSet<TopicId>),
     Policy,
     GoAway(GoAway),
@@ -52,7 +52,9 @@ enum ControlEvent {
 
 impl Control {
     /// `stream` is the one that carried the Hello.
-    pub(super) fn new(session: Arc<Session>, stream: Stream) -> Self {
+    pub(super) fn new(session: Arc<Session>, mut stream: Stream) -> Self {
+        let account = session.service().memory().clone();
+        stream.receiver.set_account(account, session.holder());
         let (reply, replies) = mpsc::channel(CONNECTION_REQUESTS_MAX);
         let go_away = session.go_away();
         let metadata = session.service().metadata();
@@ -104,7 +106,7 @@ impl Control {
             ControlEvent::Frame(None) => return Ok(Some(SessionEnd::ClosedByClient)),
             ControlEvent::Reply(reply) => {
                 self.running -= 1;
-                self.stream.sender.send(reply.encode()).await?;
+                self.stream.sender.send(*reply).await?;
             }
             ControlEvent::Topics(topics) => self.send_topics(&topics).await?,
             ControlEvent::Policy => {
@@ -153,7 +155,8 @@ impl Control {
         let session = Arc::clone(&self.session);
         let reply = self.reply.clone();
         self.session.spawn(async move {
-            let answer = requests::answer(&session, &request).await;
+            let answer = || requests::answer(&session, &request);
+            let answer = session.counted_reply(answer).await;
             // The queue holds a reply for each running request, so this fails only after a
             // disconnect.
             drop(reply.send(Box::new(answer)).await);

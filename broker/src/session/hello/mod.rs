@@ -6,6 +6,7 @@ mod negotiation;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::memory::MemoryPermit;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
@@ -34,6 +35,9 @@ const CONTROL_PRIORITY: i32 = 7;
 /// How often a client should send a Ping.
 const KEEPALIVE_MS: u32 = 10_000;
 
+/// What a connection takes of its quota and of the account of memory.
+type ConnectionPermits = (CountedConnection, MemoryPermit);
+
 impl Service {
     /// Serves one connection until it ends. The caller gives it a task of its own.
     pub async fn serve(self: Arc<Self>, connection: Connection) {
@@ -48,7 +52,7 @@ impl Service {
     async fn greet(
         self: Arc<Self>,
         connection: Connection,
-    ) -> Option<(Arc<Session>, Box<Control>, CountedConnection)> {
+    ) -> Option<(Arc<Session>, Box<Control>, ConnectionPermits)> {
         let received = tokio::time::timeout(HELLO_TIMEOUT, receive_hello(&connection)).await;
         let late = |_| {
             Err(StreamError::fault(
@@ -140,7 +144,7 @@ fn negotiate(
     service: &Service,
     connection: &Connection,
     hello: &Hello,
-) -> Result<(Agreement, CountedConnection), HelloReject> {
+) -> Result<(Agreement, ConnectionPermits), HelloReject> {
     let batch_bytes_max = service.batch_bytes_max();
     // Brokers renew their own certificates, also those of the gateway in their process.
     let role = connection.principal().role();
@@ -171,7 +175,13 @@ fn negotiate(
             retry_after_ms: millis_u32(refusal.retry_after),
             ..negotiation::reject(refusal.code, &refusal.detail)
         })?;
-    Ok((agreement, counted))
+    let memory = service
+        .connection_memory(connection.principal())
+        .map_err(|refusal| HelloReject {
+            retry_after_ms: refusal.retry_after_ms,
+            ..negotiation::reject(refusal.code, &refusal.detail)
+        })?;
+    Ok((agreement, (counted, memory)))
 }
 
 /// Closes the connection of a refused client, and logs the refusal.

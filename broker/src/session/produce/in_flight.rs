@@ -67,6 +67,11 @@ impl InFlight {
         self.len() == 0
     }
 
+    /// Whether the newest batch has failed before it entered the queue.
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self.committing.back(), Some((_, AppendState::Failed(_))))
+    }
+
     /// Whether another batch may be enqueued now.
     pub(super) fn can_enqueue(&self) -> bool {
         self.enqueueing.is_none()

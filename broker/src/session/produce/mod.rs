@@ -1,7 +1,7 @@
 //! PRODUCE streams: receive batches, and send acks in the same order.
 //!
-//! Frames are read while earlier batches are still being committed. Two limits bound the memory of
-//! one producer: [`BATCHES_IN_FLIGHT_MAX`] batches, and the credit of the stream.
+//! Frames are read while earlier batches are still being committed. A batch gets its memory in
+//! `intake`, its turn in `waiting`, and its outcome in `in_flight`.
 //!
 //! | [`Phase`] | becomes | when |
 //! |---|---|---|
@@ -10,45 +10,51 @@
 //! | either | `Finishing` | the producer has finished its side |
 //! | any | `Ending` | the session ends |
 //!
-//! A batch that has to wait for a quota is held, and no further frame is read until the quota
-//! admits it. Its deadline begins then.
+//! The deadline of a batch begins with its turn. While it waits for a quota or for disks that make
+//! progress, notices suspend the producer's delivery timeout.
 //!
 //! Invariants:
 //! * From the first failure until the Rewind, no batch is handed to the partition. The Nack can
 //!   therefore say from which sequence on nothing was written, and the producer may renumber those.
 //! * The Nack is sent only when every batch in flight has its outcome, for the same reason.
-//! * At most one batch is held, and it is newer than all in flight.
+//! * The batches that wait are newer than all in flight.
 //! * Each batch returns its credit once: with its outcome, or when it is discarded.
 
 mod ack_queue;
 mod in_flight;
+mod intake;
 mod producer_state;
+mod waiting;
 
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
-use quorate_protocol::internal::BATCHES_IN_FLIGHT_MAX;
+use quorate_net::memory::{MemoryPermit, Purpose};
+use quorate_protocol::internal::{BATCHES_IN_FLIGHT_MAX, millis_u32};
 use quorate_protocol::{
-    AckLevel, Bounded, DraftBatch, ErrorClass, ErrorCode, Kind, Message, Nack, PUBLISH_HEADER_LEN,
-    ProduceParams, PublishHeader, Rewind, Sequence, StreamAccept, StreamOpen, Text,
+    AckLevel, Bounded, DraftBatch, ErrorClass, ErrorCode, FEATURE_QUOTAS, Kind, Message, Nack,
+    PUBLISH_HEADER_LEN, ProduceParams, PublishHeader, Rewind, Sequence, StorageMode, StreamAccept,
+    StreamOpen, Text, Throttled,
 };
 
 use crate::auth::Permission;
 use crate::metrics::Trace;
-use crate::partition::{AppendError, Partition, PartitionStatus};
+use crate::partition::{AppendError, Condition, Partition, PartitionStatus};
 use crate::quotas::Direction;
-use crate::replication::RaftRole;
+use crate::replication::{ProposerPermits, RaftRole};
 use crate::session::connection::{Session, open};
 use crate::session::produce::ack_queue::SequenceRange;
 use crate::session::produce::in_flight::{BatchContext, failed};
+use crate::session::produce::intake::{BatchUse, CountedFrame, Intake, IntakeEvent};
 use crate::session::produce::producer_state::{BatchEvent, BatchRecorder, ProducerState};
+use crate::session::produce::waiting::{ReceivedBatch, WaitingBatches};
 use crate::session::stream::deadline::{DeadlineTimer, limited};
-use crate::session::stream::{Refusal, Stream, StreamError, trace};
-use crate::transport::ReceivedFrame;
+use crate::session::stream::{Stream, StreamError, trace};
 
-/// When a producer may try again if there was no memory for its stream.
-const NO_MEMORY_RETRY_MS: u32 = 1_000;
+/// Time between two checks of a stream that has batches.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Serves one PRODUCE stream until either side ends it.
 pub(super) async fn serve(
@@ -62,17 +68,13 @@ pub(super) async fn serve(
     open::await_leader(session, &partition, opened.deadline_ms).await?;
     let fairness = session.service().fairness();
     let share = fairness.join(session.identity().key(), session.monotonic());
-    let lease = session.lease(share.credit()).ok_or_else(|| {
-        let detail = "the broker has no memory left for another producer stream";
-        Refusal::new(ErrorCode::OVERLOADED, detail).retry_after_ms(NO_MEMORY_RETRY_MS)
-    })?;
     let throttle = session.throttle(Direction::Publish).with_share(share);
     let recorder = BatchRecorder {
         service: Arc::clone(session.service()),
         partition: partition.clone(),
     };
     let committed = partition.spec().committed_level();
-    let producer_state = ProducerState::new(lease, throttle, committed, recorder);
+    let producer_state = ProducerState::new(session.lease(), throttle, committed, recorder);
     let PartitionStatus {
         log_start,
         high_watermark,
@@ -93,8 +95,8 @@ pub(super) async fn serve(
         params,
         producer_state,
         timer: DeadlineTimer::default(),
-        held: None,
-        quota_timer: DeadlineTimer::default(),
+        intake: Intake::new(session.service().memory().clone(), session.holder()),
+        waiting: WaitingBatches::default(),
         next: Sequence::ZERO,
         phase: Phase::Open,
     };
@@ -108,22 +110,13 @@ struct ProduceStream<'a> {
     partition: Partition,
     params: ProduceParams,
     producer_state: ProducerState,
-    /// Expires at the earliest deadline in flight, or before it.
+    /// Expires at the next check or the earliest deadline in flight, or before.
     timer: DeadlineTimer,
-    /// The batch that waits for a quota, until `quota_timer` expires.
-    held: Option<ReceivedBatch>,
-    quota_timer: DeadlineTimer,
+    intake: Intake,
+    waiting: WaitingBatches,
     /// The sequence after the last batch. A batch that cannot be parsed is reported under it.
     next: Sequence,
     phase: Phase,
-}
-
-/// A batch that was not handed to the partition.
-struct ReceivedBatch {
-    header: PublishHeader,
-    batch: BytesMut,
-    /// The credit that it used.
-    bytes: u64,
 }
 
 /// What the stream does with received batches.
@@ -142,12 +135,11 @@ enum Phase {
 /// What a PRODUCE stream handles next.
 enum ProduceEvent {
     Batch(BatchEvent),
-    /// `None`: the producer has finished its side.
-    Frame(Option<ReceivedFrame>),
-    /// A deadline may have passed.
-    Overdue,
-    /// The quota may admit the held batch now.
-    Turn,
+    Intake(IntakeEvent),
+    /// A check is due, or a deadline may have passed.
+    Timer,
+    /// The oldest waiting batch has its permit, or has to ask the quota again.
+    Turn(Option<MemoryPermit>),
     /// The session ends.
     Ending,
 }
@@ -155,26 +147,20 @@ enum ProduceEvent {
 impl ProduceStream<'_> {
     async fn run(mut self) -> Result<(), StreamError> {
         loop {
-            // An earlier batch has failed or the stream ends, so the producer sends this one again.
-            if self.held.is_some() && !self.can_append() {
-                self.discard_held();
-            }
-            if self.producer_state.in_flight.is_empty() && self.conclude().await? {
+            self.ask_for_turn().await?;
+            if self.is_idle() && self.conclude().await? {
                 return self.stream.finish().await;
             }
             match self.next_event().await? {
                 ProduceEvent::Batch(BatchEvent::Settled) => self.send_acks().await?,
-                // Nothing is to be sent, but the next frame may be read now.
-                ProduceEvent::Batch(BatchEvent::Enqueued) => {}
-                ProduceEvent::Frame(Some(frame)) => self.handle_frame(frame).await?,
-                ProduceEvent::Frame(None) => self.phase = Phase::Finishing,
-                ProduceEvent::Overdue => self.handle_overdue().await?,
-                ProduceEvent::Turn => {
-                    let Some(held) = self.held.take() else {
-                        unreachable!("only a held batch waits for its turn");
-                    };
-                    self.append_or_hold(held).await?;
+                ProduceEvent::Batch(BatchEvent::Enqueued) | ProduceEvent::Turn(None) => {}
+                ProduceEvent::Intake(IntakeEvent::LargeFrameBegins) => {
+                    self.arm_check(self.session.monotonic())
                 }
+                ProduceEvent::Intake(IntakeEvent::Frame(frame)) => self.handle_frame(frame).await?,
+                ProduceEvent::Intake(IntakeEvent::End) => self.phase = Phase::Finishing,
+                ProduceEvent::Timer => self.handle_timer().await?,
+                ProduceEvent::Turn(permit) => self.take_turn(self.session.monotonic(), permit),
                 ProduceEvent::Ending => self.phase = Phase::Ending,
             }
         }
@@ -182,7 +168,8 @@ impl ProduceStream<'_> {
 
     /// Waits for the next event. Outcomes come before new batches.
     async fn next_event(&mut self) -> Result<ProduceEvent, StreamError> {
-        let can_read = self.can_read();
+        let can_read = matches!(self.phase, Phase::Open | Phase::Discarding);
+        let batch_use = self.batch_use();
         // `ending` stays ready, and would keep the timer from being polled.
         let can_end = self.phase != Phase::Ending;
         let Self {
@@ -190,53 +177,58 @@ impl ProduceStream<'_> {
             stream,
             producer_state,
             timer,
-            held,
-            quota_timer,
+            intake,
+            waiting,
             ..
         } = self;
         let event = tokio::select! {
             biased;
             event = poll_fn(|context| producer_state.poll(context)) => ProduceEvent::Batch(event),
             () = session.ending(), if can_end => ProduceEvent::Ending,
-            frame = stream.receiver.next(), if can_read => ProduceEvent::Frame(frame?),
-            () = timer.expired() => ProduceEvent::Overdue,
-            () = quota_timer.expired(), if held.is_some() => ProduceEvent::Turn,
+            permit = waiting.turn() => ProduceEvent::Turn(permit),
+            event = intake.next(&mut stream.receiver, batch_use), if can_read => {
+                ProduceEvent::Intake(event?)
+            }
+            () = timer.expired() => ProduceEvent::Timer,
         };
         Ok(event)
     }
 
-    /// Whether the next frame may be read now.
-    fn can_read(&self) -> bool {
-        matches!(self.phase, Phase::Open | Phase::Discarding)
-            && !self.producer_state.ack_queue.has_failed()
-            && self.held.is_none()
-            && self.producer_state.in_flight.can_enqueue()
-            && self.producer_state.in_flight.len() < BATCHES_IN_FLIGHT_MAX
+    /// Whether every batch has its outcome.
+    fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.producer_state.in_flight.is_empty()
     }
 
     /// Whether a batch may follow the earlier ones. If not, the Nack tells the producer to send it
     /// again.
     fn can_append(&self) -> bool {
-        self.phase == Phase::Open && !self.producer_state.ack_queue.has_failed()
+        matches!(self.phase, Phase::Open | Phase::Finishing)
+            && !self.producer_state.in_flight.has_failed()
+            && !self.producer_state.ack_queue.has_failed()
     }
 
-    fn discard_held(&mut self) {
-        if let Some(held) = self.held.take() {
-            self.producer_state.throttle.cancel();
-            self.producer_state.discard(held.bytes);
+    fn batch_use(&self) -> BatchUse {
+        if !self.can_append() || self.waiting.ends_with_cut() {
+            BatchUse::None
+        } else if self.is_idle() {
+            BatchUse::Only
+        } else {
+            BatchUse::Further
         }
     }
 
     /// Once no batch is in flight, sends a pending Nack. Returns whether the stream has ended.
     async fn conclude(&mut self) -> Result<bool, StreamError> {
         if let Some(nack) = self.producer_state.ack_queue.take_nack() {
-            let nack = self.redirect(nack);
+            let mut nack = self.redirect(nack);
+            if nack.code == ErrorCode::OVERLOADED && self.intake.has_reserved() {
+                nack.retry_after_ms = 1;
+            }
             self.stream.send(&nack).await?;
             if ends_stream(nack.code) {
                 return Ok(true);
             }
-            // This returns the credit of a held batch that was discarded. The producer needs it to
-            // send again.
+            // This returns the credit of discarded batches. The producer needs it to send again.
             self.send_acks().await?;
             if self.phase == Phase::Open {
                 self.phase = Phase::Discarding;
@@ -297,9 +289,10 @@ impl ProduceStream<'_> {
         }
     }
 
-    async fn handle_frame(&mut self, frame: ReceivedFrame) -> Result<(), StreamError> {
+    async fn handle_frame(&mut self, counted: CountedFrame) -> Result<(), StreamError> {
+        let (frame, _) = &counted;
         match frame.header.kind {
-            Kind::PUBLISH => self.handle_publish(frame.body).await,
+            Kind::PUBLISH => self.handle_publish(counted).await,
             Kind::REWIND => {
                 let rewind = Rewind::decode_frame(&frame.header, &frame.body)?;
                 self.next = rewind.sequence;
@@ -310,44 +303,109 @@ impl ProduceStream<'_> {
         }
     }
 
-    async fn handle_publish(&mut self, mut body: BytesMut) -> Result<(), StreamError> {
-        let bytes = body.len() as u64;
+    async fn handle_publish(
+        &mut self,
+        (mut frame, memory): CountedFrame,
+    ) -> Result<(), StreamError> {
+        let bytes = (frame.header.body_len_usize() - frame.header.trace_len()) as u64;
         if self.producer_state.receive(bytes).is_err() {
             let detail = "the producer sent more bytes than the stream's credit allows";
             return Err(StreamError::fault(ErrorCode::CREDIT_EXCEEDED, detail));
         }
         // The producer sent this batch before it had the Nack.
-        if self.phase == Phase::Discarding {
+        if self.batch_use() == BatchUse::None {
             return self.discard(bytes).await;
         }
-        let header = PublishHeader::parse(&body)?;
-        let batch = body.split_off(PUBLISH_HEADER_LEN);
-        self.append_or_hold(ReceivedBatch {
-            header,
-            batch,
+        self.waiting.push(ReceivedBatch {
+            header: PublishHeader::parse(&frame.body)?,
+            batch: frame.body.split_off(PUBLISH_HEADER_LEN),
             bytes,
-        })
-        .await
+            memory,
+        });
+        Ok(())
     }
 
-    /// Appends a batch if the quota admits it, and holds it otherwise.
-    async fn append_or_hold(&mut self, received: ReceivedBatch) -> Result<(), StreamError> {
-        assert!(self.held.is_none(), "no batch overtakes a held one");
-        let Some(delay) = self.producer_state.throttle.poll(received.bytes) else {
-            self.append(&received.header, received.batch, received.bytes);
+    /// Lets the oldest waiting batch ask for its turn, and take it if it need not wait.
+    async fn ask_for_turn(&mut self) -> Result<(), StreamError> {
+        // An earlier batch has failed or the stream ends, so the producer sends these again.
+        while !self.can_append()
+            && let Some(discarded) = self.waiting.pop()
+        {
+            self.producer_state.throttle.cancel();
+            self.producer_state.return_credit(discarded.bytes);
+        }
+        let in_flight = &self.producer_state.in_flight;
+        let has_room = in_flight.can_enqueue() && in_flight.len() < BATCHES_IN_FLIGHT_MAX;
+        let Some(next) = self.waiting.next_to_ask().filter(|_| has_room) else {
             return Ok(());
         };
-        let now = self.session.monotonic();
-        self.quota_timer.arm(now, now + delay.time);
-        self.held = Some(received);
-        match delay.notice {
-            Some(notice) => self.stream.send(&notice).await,
-            None => Ok(()),
+        let (now, bytes, is_cut) = (self.session.monotonic(), next.bytes, next.memory.is_none());
+        self.arm_check(now);
+        let request = if is_cut {
+            self.intake.request(bytes)
+        } else if let Some(delay) = self.producer_state.throttle.poll(bytes) {
+            self.waiting.await_quota(now, delay.time);
+            return match delay.notice {
+                Some(notice) => self.stream.send(&notice).await,
+                None => Ok(()),
+            };
+        } else if self.partition.spec().settings.storage == StorageMode::MEMORY {
+            self.take_turn(now, None);
+            return Ok(());
+        } else {
+            let disks = self.session.service().disks();
+            disks.request(now, self.session.holder(), bytes)
+        };
+        match request.now() {
+            Ok(permit) => self.take_turn(now, Some(permit)),
+            Err(request) => self.waiting.await_permit(now, request),
         }
+        Ok(())
+    }
+
+    /// Appends the oldest waiting batch with its permit of the disks. If its frame was cut, the
+    /// permit is memory, and the producer is asked for the batch again.
+    fn take_turn(&mut self, now: Duration, permit: Option<MemoryPermit>) {
+        let Some(mut received) = self.waiting.pop() else {
+            unreachable!("only a waiting batch has a turn");
+        };
+        if let Some(memory) = received.memory.take() {
+            let admitted = permit.map(|turn| self.session.service().disks().admit(now, turn));
+            self.append(now, received, Some(Box::new((memory, admitted))));
+        } else {
+            self.intake.reserve(permit);
+            self.refuse(now, &received);
+        }
+    }
+
+    /// Refuses a batch that has got no memory or no turn.
+    fn refuse(&mut self, now: Duration, received: &ReceivedBatch) {
+        let detail = match received.memory {
+            Some(_) => "the disks have finished no batch for several seconds".to_owned(),
+            None => {
+                self.session
+                    .service()
+                    .refuse_memory(Purpose::Producers, "this batch")
+                    .detail
+            }
+        };
+        // The first batch of a stream can have any sequence. No batch in flight may be included.
+        let stated = DraftBatch::unchecked_base_sequence(&received.batch);
+        let base = stated.map_or(self.next, |stated| stated.max(self.next));
+        let context = BatchContext {
+            sequences: SequenceRange { base, count: 0 },
+            level: received.header.level,
+            bytes: received.bytes,
+            began: now,
+            deadline: now + limited(received.header.deadline_ms),
+            trace: None,
+        };
+        let error = failed(ErrorCode::OVERLOADED, &detail);
+        self.producer_state.in_flight.fail(context, error);
     }
 
     async fn discard(&mut self, bytes: u64) -> Result<(), StreamError> {
-        self.producer_state.discard(bytes);
+        self.producer_state.return_credit(bytes);
         // A discarded batch has no ack that would carry its credit.
         if self.producer_state.owes_credit() {
             self.send_acks().await?;
@@ -356,13 +414,18 @@ impl ProduceStream<'_> {
     }
 
     /// Begins to append a batch to the partition. Its bytes are not copied again.
-    fn append(&mut self, header: &PublishHeader, batch: BytesMut, bytes: u64) {
+    fn append(&mut self, now: Duration, received: ReceivedBatch, held: ProposerPermits) {
+        let ReceivedBatch {
+            header,
+            batch,
+            bytes,
+            ..
+        } = received;
         assert!(self.can_append(), "no batch follows a failed one");
         assert!(
             self.producer_state.in_flight.len() < BATCHES_IN_FLIGHT_MAX,
             "the partition remembers every batch in flight"
         );
-        let now = self.session.monotonic();
         let deadline = now.saturating_add(limited(header.deadline_ms));
         self.timer.arm(now, deadline);
         let draft = self.check(header.level, batch);
@@ -388,19 +451,19 @@ impl ProduceStream<'_> {
         match draft {
             Ok(draft) => {
                 let partition = self.partition.clone();
-                let header = *header;
                 // These levels are answered before the commit.
                 let early = header.level <= AckLevel::LEADER;
                 let now_micros = self.session.now_micros();
                 let append = async move {
-                    match header.expect_newest() {
-                        Some(newest) => {
-                            let appended =
-                                partition.append_after_newest(draft, newest, now_micros, early);
-                            appended.await
-                        }
-                        None => partition.append(draft, header.expect_offset, early).await,
-                    }
+                    let condition = match header.expect_newest() {
+                        Some(newest) => Some(
+                            partition
+                                .newest_condition(&draft, newest, now_micros)
+                                .await?,
+                        ),
+                        None => header.expect_offset.map(Condition::End),
+                    };
+                    partition.append_if(draft, condition, early, held).await
                 };
                 self.producer_state
                     .in_flight
@@ -436,14 +499,49 @@ impl ProduceStream<'_> {
         Ok(draft)
     }
 
-    async fn handle_overdue(&mut self) -> Result<(), StreamError> {
+    fn arm_check(&mut self, now: Duration) {
+        self.timer.arm(now, now + CHECK_INTERVAL);
+    }
+
+    async fn handle_timer(&mut self) -> Result<(), StreamError> {
         let now = self.session.monotonic();
+        self.intake.check_progress(now, &mut self.stream.receiver);
         if self.producer_state.expire(now) {
             self.send_acks().await?;
+        }
+        self.check_delay(now).await?;
+        if !self.is_idle() || self.intake.holds_memory() {
+            self.arm_check(now);
         }
         // Acks do not reset the timer, so it may have expired for a batch that is long done.
         if let Some(deadline) = self.producer_state.in_flight.deadline() {
             self.timer.arm(now, deadline);
+        }
+        Ok(())
+    }
+
+    /// Slows the producer down while the broker has more work than its disks do. Disks that finish
+    /// nothing are a fault, for which the producer's timeouts hold.
+    async fn check_delay(&mut self, now: Duration) -> Result<(), StreamError> {
+        let disks = self.session.service().disks();
+        let waited = self.waiting.waited(now);
+        let is_delayed = waited.is_some() || disks.is_saturated() && !self.is_idle();
+        let state = &mut self.producer_state;
+        state.is_slowed = is_delayed && (state.is_slowed || waited >= Some(CHECK_INTERVAL));
+        if !disks.makes_progress(now) {
+            if self.waiting.is_overdue(now)
+                && let Some(overdue) = self.waiting.pop()
+            {
+                self.refuse(now, &overdue);
+            }
+        } else if is_delayed && self.session.has_feature(FEATURE_QUOTAS) {
+            let notice = Throttled {
+                quota: Text::default(),
+                rate: 0,
+                // The next notice arrives before this one ends.
+                wait_ms: millis_u32(CHECK_INTERVAL * 2),
+            };
+            self.stream.send(&notice).await?;
         }
         Ok(())
     }

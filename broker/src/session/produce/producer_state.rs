@@ -12,7 +12,9 @@ use crate::session::produce::ack_queue::AckQueue;
 use crate::session::produce::in_flight::{InFlight, SettledBatch};
 use crate::session::service::Service;
 use crate::session::service::metrics::AnsweredBatch;
-use crate::session::stream::credit::{CreditExceeded, CreditLease, ProducerCredit};
+use crate::session::stream::credit::{
+    CreditExceeded, CreditLease, ProducerCredit, WINDOW_BYTES_MIN,
+};
 use crate::session::stream::trace;
 
 /// A step of one or more batches.
@@ -62,6 +64,8 @@ pub(super) struct ProducerState {
     pub(super) ack_queue: AckQueue,
     /// Decides when the next batch may be appended.
     pub(super) throttle: Throttle,
+    /// Batches wait long for their turn, so more credit would only fill memory.
+    pub(super) is_slowed: bool,
     /// The ack level that a committed batch has in this partition.
     committed: AckLevel,
     credit: ProducerCredit,
@@ -84,6 +88,7 @@ impl ProducerState {
             in_flight: InFlight::default(),
             ack_queue: AckQueue::default(),
             throttle,
+            is_slowed: false,
             committed,
             credit: ProducerCredit::new(window),
             announced: Credit::new(window),
@@ -92,9 +97,13 @@ impl ProducerState {
         }
     }
 
-    /// The producer's first credit.
+    /// The bytes that the producer may have in flight.
     pub(super) fn window(&self) -> Credit {
-        Credit::new(self.lease.window())
+        Credit::new(if self.is_slowed {
+            WINDOW_BYTES_MIN
+        } else {
+            self.lease.window()
+        })
     }
 
     /// Deducts a received frame from the credit.
@@ -102,9 +111,10 @@ impl ProducerState {
         self.credit.receive(bytes)
     }
 
-    /// Returns the credit of a frame that was discarded.
-    pub(super) fn discard(&mut self, bytes: u64) {
-        self.credit.settle(bytes, self.lease.resize());
+    /// Returns the credit of a frame that has its outcome or was discarded.
+    pub(super) fn return_credit(&mut self, bytes: u64) {
+        self.lease.resize();
+        self.credit.settle(bytes, self.window().get());
     }
 
     /// Collects known outcomes, as many as fit one Acks frame.
@@ -138,7 +148,7 @@ impl ProducerState {
     fn settle(&mut self, settled: SettledBatch) {
         self.recorder.handle_settled(&settled, &mut self.throttle);
         let SettledBatch { context, outcome } = settled;
-        self.credit.settle(context.bytes, self.lease.resize());
+        self.return_credit(context.bytes);
         let level = self.granted(context.level);
         self.ack_queue.push(context.sequences, level, outcome);
     }
@@ -167,7 +177,7 @@ impl ProducerState {
 
     /// Whether so much credit is unannounced that the producer may soon stall.
     pub(super) fn owes_credit(&self) -> bool {
-        self.unannounced() >= self.lease.window() / 2
+        self.unannounced() >= self.window().get() / 2
     }
 
     fn unannounced(&self) -> u64 {

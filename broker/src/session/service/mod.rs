@@ -13,8 +13,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::{BrokerId, ByteSize, GroupId, PartitionId, ProducerId, SessionId, TopicId};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::audit::Audit;
 use crate::auth::{AccessRecorder, Authorizer, CertificateAuthority, PrincipalKey};
@@ -24,12 +25,11 @@ use crate::consumer_groups::ConsumerGroups;
 use crate::metadata::{Metadata, Topology};
 use crate::metrics::{Metrics, Tracer};
 use crate::partition::{ChangeCursor, Partition, Registry};
-use crate::quotas::{Fairness, Quotas};
+use crate::quotas::{DiskAdmission, Fairness, Quotas};
 use crate::session::service::diagnostics::Diagnostics;
 use crate::session::service::leader_changes::PartitionLeader;
 use crate::session::service::log_limits::LogLimits;
 use crate::session::service::metrics::SessionMetrics;
-use crate::session::stream::credit::CreditBudget;
 
 /// The dependencies of a [`Service`].
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub struct ServiceParts {
     pub broker: BrokerId,
     /// The limits of clients.
     pub limits: LimitsConfig,
-    /// Memory that producers may be granted credit for.
+    /// The most memory that batches without an outcome may take.
     pub memory: ByteSize,
     /// A random number, chosen at startup. It is the upper half of each session id.
     pub incarnation: u64,
@@ -66,7 +66,8 @@ pub struct ServiceParts {
 pub struct Service {
     parts: ServiceParts,
     limits: RwLock<Arc<LimitsConfig>>,
-    memory: Arc<CreditBudget>,
+    disks: Arc<DiskAdmission>,
+    readers_wait: Notify,
     quotas: Arc<Quotas>,
     fairness: Arc<Fairness>,
     /// How many sessions there have been since the start.
@@ -100,8 +101,11 @@ impl Service {
             Arc::clone(&parts.metrics),
             Arc::clone(&parts.clock),
         );
+        let account = parts.partitions.memory();
+        account.set_bytes_max(Purpose::Producers, parts.memory.get());
         Arc::new(Self {
-            memory: CreditBudget::new(parts.memory.get()),
+            disks: DiskAdmission::new(Arc::clone(&parts.clock)),
+            readers_wait: Notify::new(),
             quotas: Quotas::new(Arc::clone(&parts.clock), Arc::clone(&parts.metrics)),
             fairness: Fairness::new(parts.metrics.fairness_paced.clone()),
             metrics: SessionMetrics::new(Arc::clone(&parts.metrics)),
@@ -129,10 +133,10 @@ impl Service {
         self.refuses_publishing.store(refuse, Ordering::Relaxed);
     }
 
-    /// Bytes of credit that producers hold at the moment.
+    /// Bytes of memory that producers use at the moment.
     #[must_use]
     pub fn promised_bytes(&self) -> u64 {
-        self.memory.promised()
+        self.memory().used(Purpose::Producers)
     }
 
     /// The quotas, with their use of this broker.
@@ -301,9 +305,19 @@ impl Service {
         Arc::clone(&self.limits.read())
     }
 
-    /// The memory that producers may be granted credit for.
-    pub(super) fn memory(&self) -> &Arc<CreditBudget> {
-        &self.memory
+    /// The broker's account of memory.
+    pub(crate) fn memory(&self) -> &MemoryAccount {
+        self.parts.partitions.memory()
+    }
+
+    /// Notified regularly while readers wait for memory.
+    pub(crate) const fn readers_wait(&self) -> &Notify {
+        &self.readers_wait
+    }
+
+    /// Admits batches to the disks.
+    pub(super) const fn disks(&self) -> &Arc<DiskAdmission> {
+        &self.disks
     }
 
     /// The clock for deadlines and timestamps.

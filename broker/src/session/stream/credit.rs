@@ -1,20 +1,19 @@
 //! Credit: how many bytes a producer may still send, and a subscriber may still be sent. No I/O.
 //!
 //! All counts are totals since the stream was opened and never decrease, so a lost or repeated
-//! grant does no harm. A producer's credit reserves memory from the budgets of its connection and
-//! of the broker. One identity cannot exhaust the broker's budget, however many connections it has.
+//! grant does no harm. A producer's credit reserves no memory: a batch is counted when it
+//! arrives. The credit only shrinks when memory is short, so that fewer batches are sent in vain.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::Credit;
 
 /// The smallest window of a producer stream.
-const WINDOW_BYTES_MIN: u64 = 64 * 1024;
-/// The broker's budget divided by this is reserved for identities that hold little credit.
-const RESERVED_PART: u64 = 8;
-/// An identity holds little credit while it has at most the broker's budget divided by this.
-const SMALL_PART: u64 = 64;
+pub(crate) const WINDOW_BYTES_MIN: u64 = 64 * 1024;
+/// A window is at most the memory that is left for producers, divided by this.
+const ROOM_PART: u64 = 16;
 
 /// A producer began a frame without credit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,7 +116,7 @@ impl SubscriberCredit {
     }
 }
 
-/// The memory that producers may be granted credit for, on one connection or on the whole broker.
+/// The credit that the producers of one connection may hold.
 #[derive(Debug)]
 pub(crate) struct CreditBudget {
     total: u64,
@@ -135,11 +134,6 @@ impl CreditBudget {
         })
     }
 
-    /// Bytes that are granted at the moment.
-    pub(crate) fn promised(&self) -> u64 {
-        self.promised.load(Ordering::Relaxed)
-    }
-
     /// The open leases, and the bytes that their producers may have sent while the broker reads
     /// none of their streams.
     ///
@@ -155,15 +149,6 @@ impl CreditBudget {
             .saturating_sub(self.promised.load(Ordering::Relaxed))
     }
 
-    /// What is left for an identity that holds `held` bytes.
-    fn left_for(&self, held: u64) -> u64 {
-        if held <= self.total / SMALL_PART {
-            self.left()
-        } else {
-            self.left().saturating_sub(self.total / RESERVED_PART)
-        }
-    }
-
     /// The budget divided by the number of open leases.
     fn share(&self) -> u64 {
         self.total / self.leases.load(Ordering::Relaxed).max(1)
@@ -175,45 +160,37 @@ impl CreditBudget {
     }
 }
 
-/// The window of one producer stream. Dropping the lease returns it to both budgets.
+/// The window of one producer stream. Dropping the lease returns it to its connection.
 #[derive(Debug)]
 pub(crate) struct CreditLease {
     connection: Arc<CreditBudget>,
-    broker: Arc<CreditBudget>,
-    /// The bytes that all streams of its identity hold.
-    identity: Arc<AtomicU64>,
+    account: MemoryAccount,
     window_max: u64,
     held: u64,
 }
 
 impl CreditLease {
-    /// Takes a window of at most `window_max` bytes; `None` if the broker's budget is used up.
+    /// Takes a window of at most `window_max` bytes.
     pub(crate) fn open(
         connection: &Arc<CreditBudget>,
-        broker: &Arc<CreditBudget>,
-        identity: &Arc<AtomicU64>,
+        account: &MemoryAccount,
         window_max: u64,
-    ) -> Option<Self> {
-        if broker.left_for(identity.load(Ordering::Relaxed)) < WINDOW_BYTES_MIN {
-            return None;
-        }
+    ) -> Self {
         connection.leases.fetch_add(1, Ordering::Relaxed);
         let mut lease = Self {
             connection: Arc::clone(connection),
-            broker: Arc::clone(broker),
-            identity: Arc::clone(identity),
+            account: account.clone(),
             window_max,
             held: 0,
         };
         lease.resize();
-        Some(lease)
+        lease
     }
 
-    /// Adjusts the window to the number of streams and the remaining budgets, and returns it.
+    /// Adjusts the window to the number of streams and the remaining memory, and returns it.
     pub(crate) fn resize(&mut self) -> u64 {
         let connection = self.connection.left().saturating_add(self.held);
-        let of_identity = self.identity.load(Ordering::Relaxed);
-        let broker = self.broker.left_for(of_identity).saturating_add(self.held) / 8;
+        let broker = self.account.room(Purpose::Producers) / ROOM_PART;
         let window = self
             .window_max
             .min(self.connection.share())
@@ -228,9 +205,6 @@ impl CreditLease {
 
     fn hold(&mut self, window: u64) {
         self.connection.promise(self.held, window);
-        self.broker.promise(self.held, window);
-        self.identity.fetch_add(window, Ordering::Relaxed);
-        self.identity.fetch_sub(self.held, Ordering::Relaxed);
         self.held = window;
     }
 
@@ -279,12 +253,9 @@ mod tests {
     #[test]
     fn streams_share_the_budget_of_their_connection() {
         let connection = CreditBudget::new(16 * MIB);
-        let broker = CreditBudget::new(1024 * MIB);
+        let broker = MemoryAccount::default();
         let mut leases: Vec<_> = (0..33)
-            .map(|_| {
-                CreditLease::open(&connection, &broker, &Arc::default(), 4 * MIB)
-                    .expect("memory is left")
-            })
+            .map(|_| CreditLease::open(&connection, &broker, 4 * MIB))
             .collect();
         assert!(connection.promised.load(Ordering::Relaxed) <= 16 * MIB + 33 * WINDOW_BYTES_MIN);
         for lease in &mut leases {
@@ -294,41 +265,18 @@ mod tests {
         assert_eq!(smallest, Some(16 * MIB / 33));
         drop(leases);
         assert_eq!(connection.promised.load(Ordering::Relaxed), 0);
-        assert_eq!(broker.promised.load(Ordering::Relaxed), 0);
     }
 
     #[test]
-    fn broker_grants_less_and_then_nothing_when_full() {
-        let broker = CreditBudget::new(4 * MIB);
-        let connection = CreditBudget::new(16 * MIB);
-        let first = CreditLease::open(&connection, &broker, &Arc::default(), 4 * MIB)
-            .expect("memory is left");
-        assert_eq!(first.window(), MIB / 2);
-        let mut leases = vec![first];
-        while let Some(lease) = CreditLease::open(
-            &CreditBudget::new(16 * MIB),
-            &broker,
-            &Arc::default(),
-            4 * MIB,
-        ) {
-            leases.push(lease);
-        }
-        assert!(broker.promised.load(Ordering::Relaxed) <= 4 * MIB);
-        drop(leases);
-        assert!(CreditLease::open(&connection, &broker, &Arc::default(), 4 * MIB).is_some());
-    }
-
-    #[test]
-    fn many_connections_leave_credit_for_other_identities() {
-        let (broker, greedy) = (CreditBudget::new(256 * MIB), Arc::default());
-        let open =
-            |identity| CreditLease::open(&CreditBudget::new(16 * MIB), &broker, identity, 4 * MIB);
-        let leases: Vec<_> = std::iter::from_fn(|| open(&greedy)).collect();
-        assert!((223 * MIB..=224 * MIB).contains(&broker.promised()));
-        let other = Arc::default();
-        assert_eq!(open(&other).map(|lease| lease.window()), Some(4 * MIB));
-        drop(leases);
-        assert_eq!(greedy.load(Ordering::Relaxed), 0);
+    fn window_follows_the_use_of_memory_and_not_the_promises() {
+        let account = MemoryAccount::new(128 * MIB);
+        let open = |_| CreditLease::open(&CreditBudget::new(16 * MIB), &account, 4 * MIB);
+        let mut idle: Vec<_> = (0..1000).map(open).collect();
+        assert_eq!(idle[999].window(), 4 * MIB);
+        let mut used = account.charge(Purpose::Producers, 48 * MIB);
+        assert_eq!(idle[0].resize(), MIB);
+        used.resize(65 * MIB);
+        assert_eq!(idle[0].resize(), WINDOW_BYTES_MIN);
     }
 
     proptest! {

@@ -138,7 +138,8 @@ impl SnapshotVerifier {
     /// Compares length and checksum of a whole file with the list. It is removed if they differ.
     fn verify_sum(&self, file: &SnapshotFile, path: &Path) -> Result<(), SnapshotImportError> {
         let fatal = |error| Fault::fatal(path, error);
-        let open = self.storage.open(path, Access::Read).map_err(fatal)?;
+        let open = self.storage.open(path, Access::Read);
+        let open = open.map_err(|error| Fault::of(path, error))?;
         let mut crc = Crc::new();
         let mut at = 0;
         let mut chunk = vec![0; CHUNK];

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::memory::Holder;
 use quorate_protocol::{
     Announce, End, ErrorCode, GroupJoined, GroupOrder, Message, Offset, Recall, Settle, Settled,
     Text, Unassign,
@@ -52,7 +53,7 @@ pub(crate) enum Input {
         answer: oneshot::Sender<Result<StreamNumber, JoinRefusal>>,
     },
     Heartbeat(StreamNumber),
-    Limit(StreamNumber, Throttle),
+    Limit(StreamNumber, Throttle, Holder),
     /// The member leaves when it closes its stream. `aborted`: its application has crashed.
     WillNotReturn {
         stream: StreamNumber,
@@ -122,7 +123,7 @@ pub(crate) struct Dispatcher {
     strategy: Box<dyn Strategy>,
     frames: BTreeMap<StreamNumber, mpsc::Sender<Bytes>>,
     /// The quotas of the streams in `frames`.
-    throttles: BTreeMap<StreamNumber, Throttle>,
+    throttles: BTreeMap<StreamNumber, (Throttle, Holder)>,
     moves: BTreeMap<u64, oneshot::Sender<ErrorCode>>,
     last_move: u64,
     /// Partitions with a requested change of position. The group may not be consuming them at the
@@ -320,7 +321,7 @@ impl Dispatcher {
                 }
             }
             Input::Heartbeat(stream) => self.strategy.heartbeat(now, stream),
-            Input::Limit(stream, throttle) => self.limit(stream, throttle),
+            Input::Limit(stream, throttle, holder) => self.limit(stream, throttle, holder),
             Input::WillNotReturn { stream, aborted } => {
                 self.strategy.members_mut().will_not_return(stream, aborted)
             }

@@ -2,6 +2,7 @@
 //! records.
 
 use bytes::Bytes;
+use quorate_net::memory::Holder;
 use quorate_protocol::{Message, Offset};
 use tokio::sync::mpsc;
 
@@ -68,10 +69,10 @@ impl Dispatcher {
         }
     }
 
-    /// Applies a quota to the leases of a stream.
-    pub(super) fn limit(&mut self, stream: StreamNumber, throttle: Throttle) {
+    /// Applies a quota to the leases of a stream, and counts their memory for its client.
+    pub(super) fn limit(&mut self, stream: StreamNumber, throttle: Throttle, holder: Holder) {
         if self.frames.contains_key(&stream) {
-            self.throttles.insert(stream, throttle);
+            self.throttles.insert(stream, (throttle, holder));
         }
     }
 
@@ -97,16 +98,16 @@ impl Dispatcher {
             };
             return self.strategy.take_event(self.now(), event);
         };
-        let mut throttle = self
-            .throttles
-            .get_mut(&lease.stream)
-            .and_then(Throttle::fork);
+        let (mut throttle, holder) = match self.throttles.get_mut(&lease.stream) {
+            Some((throttle, holder)) => (throttle.fork(), *holder),
+            None => (None, Holder::BROKER),
+        };
         if let Some(throttle) = &mut throttle {
             lease.bytes_max = lease.bytes_max.min(throttle.page_bytes_max());
         }
         let stream = self.frames.get(&lease.stream).map(mpsc::Sender::downgrade);
         self.reads.spawn(async move {
-            let (result, frames) = lease_reads::read(&partition, &lease).await;
+            let (result, frames) = lease_reads::read(&partition, &lease, holder).await;
             if let (LeaseResult::Sent { bytes, .. }, Some(throttle), Some(stream)) =
                 (&result, throttle, stream)
             {

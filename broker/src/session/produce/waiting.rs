@@ -1,0 +1,108 @@
+//! The batches of one PRODUCE stream that were received and are not handed to the partition yet.
+//!
+//! Only the oldest one asks for its turn: first of the quota, then of the disks. One whose frame
+//! was cut waits for memory instead.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use quorate_net::memory::{MemoryPermit, PendingPermit};
+use quorate_protocol::PublishHeader;
+
+use crate::session::stream::deadline::{DeadlineTimer, limited};
+
+/// A batch that was not handed to the partition.
+pub(super) struct ReceivedBatch {
+    pub(super) header: PublishHeader,
+    pub(super) batch: BytesMut,
+    /// The credit that it used.
+    pub(super) bytes: u64,
+    /// `None`: its frame was cut.
+    pub(super) memory: Option<MemoryPermit>,
+}
+
+/// What the oldest batch waits for.
+enum Awaited {
+    Quota(DeadlineTimer),
+    /// Memory or the disks, since this time.
+    Permit(PendingPermit, Duration),
+}
+
+/// Batches in the order they were sent.
+#[derive(Default)]
+pub(super) struct WaitingBatches {
+    batches: VecDeque<ReceivedBatch>,
+    awaited: Option<Box<Awaited>>,
+}
+
+impl WaitingBatches {
+    pub(super) fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    /// Whether the newest batch was cut, so that no later one can be appended.
+    pub(super) fn ends_with_cut(&self) -> bool {
+        let newest = self.batches.back();
+        newest.is_some_and(|batch| batch.memory.is_none())
+    }
+
+    pub(super) fn push(&mut self, batch: ReceivedBatch) {
+        // Most streams are idle, and never have a second batch.
+        if self.batches.capacity() == 0 {
+            self.batches.reserve_exact(1);
+        }
+        self.batches.push_back(batch);
+    }
+
+    /// Removes the oldest batch, which gives up its place in a queue.
+    pub(super) fn pop(&mut self) -> Option<ReceivedBatch> {
+        self.awaited = None;
+        self.batches.pop_front()
+    }
+
+    /// The oldest batch, if it has to ask for its turn.
+    pub(super) fn next_to_ask(&self) -> Option<&ReceivedBatch> {
+        self.batches.front().filter(|_| self.awaited.is_none())
+    }
+
+    pub(super) fn await_quota(&mut self, now: Duration, delay: Duration) {
+        let mut timer = DeadlineTimer::default();
+        timer.arm(now, now + delay);
+        self.awaited = Some(Box::new(Awaited::Quota(timer)));
+    }
+
+    pub(super) fn await_permit(&mut self, now: Duration, request: PendingPermit) {
+        self.awaited = Some(Box::new(Awaited::Permit(request, now)));
+    }
+
+    /// How long the oldest batch has waited for memory or the disks.
+    pub(super) fn waited(&self, now: Duration) -> Option<Duration> {
+        match self.awaited.as_deref()? {
+            Awaited::Quota(_) => None,
+            Awaited::Permit(_, since) => Some(now.saturating_sub(*since)),
+        }
+    }
+
+    /// Whether that is longer than its deadline.
+    pub(super) fn is_overdue(&self, now: Duration) -> bool {
+        let oldest = self.batches.front().zip(self.waited(now));
+        oldest.is_some_and(|(batch, waited)| waited >= limited(batch.header.deadline_ms))
+    }
+
+    /// Resolves with the awaited permit, or with `None` when the quota is to be asked again.
+    /// Cancel-safe.
+    pub(super) async fn turn(&mut self) -> Option<MemoryPermit> {
+        let permit = match self.awaited.as_deref_mut() {
+            None => pending().await,
+            Some(Awaited::Quota(timer)) => {
+                timer.expired().await;
+                None
+            }
+            Some(Awaited::Permit(request, _)) => Some(request.await),
+        };
+        self.awaited = None;
+        permit
+    }
+}

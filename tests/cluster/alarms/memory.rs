@@ -1,0 +1,40 @@
+//! A broker whose memory is too small for its clients.
+
+use quorate::ErrorKind;
+use quorate_broker::{Broker, Environment, InitMode};
+use quorate_certs::Role;
+use quorate_protocol::ByteSize;
+use quorate_tests::{SingleBroker, client_builder};
+
+use crate::alarms::Walk;
+
+/// Clients connect until they are refused. An administrator is still served.
+pub(super) async fn too_many_clients(walk: &Walk) {
+    let site = SingleBroker::of_cluster("test");
+    let environment = Environment {
+        memory: ByteSize::new(2 << 20),
+        ..site.environment()
+    };
+    let broker = Broker::start(site.config(), InitMode::Init, environment);
+    let broker = broker.await.unwrap();
+    let identity = site.files.issue(Role::Client, "app", |_| {}).unwrap();
+    let connect = || {
+        client_builder(&identity, &broker.client_address().to_string())
+            .set("client.connect_timeout_ms", "2000")
+    };
+    let mut clients = Vec::new();
+    let mut await_refusal = async || loop {
+        match connect().await {
+            Ok(client) => clients.push(client),
+            Err(error) if error.kind() == ErrorKind::Overloaded => break,
+            Err(error) => assert!(error.is_retryable(), "{error}"),
+        }
+    };
+    await_refusal().await;
+    let admin = &site.builder(broker.client_address()).await.unwrap().admin();
+    let full = tokio::select! {
+        full = walk.raised(admin, "memory_full", "connections") => full,
+        () = async { loop { await_refusal().await } } => unreachable!(),
+    };
+    full.ended(admin).await;
+}
