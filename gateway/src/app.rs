@@ -1,9 +1,11 @@
 //! State that all request handlers share.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use quorate::{Admin, Client, ErrorCode, TopicSummary};
+use quorate::{AckLevel, Admin, Client, Error, ErrorCode, Message, Receipt, TopicSummary};
+use quorate_net::memory::{MemoryAccount, MemoryPermit, Purpose};
 use quorate_protocol::{Access, Permission};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -11,15 +13,16 @@ use tokio_util::task::TaskTracker;
 use crate::access::{JwtVerifier, LoginCookies, LoginLinks, Logouts, RateLimiter, Tokens};
 use crate::clients::caller_clients::CallerClients;
 use crate::clients::producer_cache::ProducerCache;
+use crate::clients::publication::Publication;
+use crate::clients::publish_backlog::PublishBacklog;
 use crate::clients::queue_members::QueueMembers;
 use crate::clients::totals_cache::{Totals, TotalsCache};
 use crate::clock::GatewayClock;
 use crate::config::Limits;
 use crate::feeds::topic_feeds::TopicFeeds;
 use crate::host::{AccessChange, Caller, Host, JwtClaims};
+use crate::memory::CallerMemory;
 use crate::problem::Problem;
-use crate::request::body::BodyBudget;
-use crate::response::page_slots::PageSlots;
 
 /// The least and the most time between two checks of whether a stream's credentials have expired.
 /// Timers do not follow the wall clock when it is set.
@@ -54,8 +57,8 @@ pub(crate) struct AppState {
     pub(crate) producers: ProducerCache,
     pub(crate) queue_members: QueueMembers,
     pub(crate) feeds: Arc<TopicFeeds>,
-    pub(crate) body_budget: BodyBudget,
-    pub(crate) page_slots: PageSlots,
+    pub(crate) memory: MemoryAccount,
+    pub(crate) backlog: PublishBacklog,
     pub(crate) totals: TotalsCache,
 }
 
@@ -154,14 +157,46 @@ impl App {
         &self.shared.feeds
     }
 
-    /// The memory budget for request bodies.
-    pub(crate) fn body_budget(&self) -> &BodyBudget {
-        &self.shared.body_budget
+    pub(crate) fn account(&self) -> &MemoryAccount {
+        &self.shared.memory
     }
 
-    /// Limits how many pages of history are in memory at a time.
-    pub(crate) fn page_slots(&self) -> &PageSlots {
-        &self.shared.page_slots
+    pub(crate) fn memory_for(&self, caller: &Caller) -> CallerMemory {
+        CallerMemory::new(self.account(), caller.principal())
+    }
+
+    pub(crate) fn backlog(&self) -> &PublishBacklog {
+        &self.shared.backlog
+    }
+
+    /// Publishes the messages of a request, and keeps their permit until all have an outcome. If
+    /// this future is dropped, all of them are published or none.
+    pub(crate) async fn publish(
+        &self,
+        caller: Caller,
+        topic: String,
+        ack: Option<AckLevel>,
+        messages: Vec<Message>,
+        permit: Arc<MemoryPermit>,
+    ) -> Result<Vec<Result<Receipt, Error>>, Problem> {
+        let entering = self
+            .backlog()
+            .enter_soon(caller.principal(), &topic, permit.bytes());
+        let Some(turn) = entering.await else {
+            self.account().count_refusal(Purpose::HttpBodies);
+            return Err(Problem::overloaded(format!(
+                "the brokers have not stored your earlier messages to {topic} yet: try again"
+            )));
+        };
+        let is_accepted = Arc::<AtomicBool>::default();
+        let (app, accepted) = (self.clone(), Arc::clone(&is_accepted));
+        let work = async move {
+            let _held = (turn, permit);
+            app.producers()
+                .publish(&caller, &topic, ack, &messages, &accepted)
+                .await
+        };
+        Ok(Publication::new(self.tracker().clone(), is_accepted, work).await?)
     }
 
     /// Sums over all topics, at most a second old.

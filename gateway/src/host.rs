@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use quorate::{BrokerId, QuotaLimit};
 use quorate_net::RevocationLists;
+use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{Access, PeerClients, Permission};
 use serde::Serialize;
 
@@ -547,6 +548,19 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn revocation_lists(&self) -> RevocationLists {
         RevocationLists::default()
+    }
+
+    /// Counts a socket among the open files of the process until the result is dropped; `None` if
+    /// there is no room for it.
+    #[doc(hidden)]
+    fn admit_socket(&self) -> Option<Box<dyn Send + Sync>> {
+        Some(Box::new(()))
+    }
+
+    /// The account of the process's memory; `None`: the gateway has one of its own, of 1 GiB.
+    #[doc(hidden)]
+    fn memory(&self) -> Option<MemoryAccount> {
+        None
     }
 
     /// What the relay of tunnels needs; `None`: the gateway accepts no tunnels.

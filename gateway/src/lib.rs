@@ -19,6 +19,7 @@ mod feeds;
 mod host;
 mod listener;
 mod live;
+mod memory;
 mod problem;
 mod request;
 mod response;
@@ -35,6 +36,7 @@ use std::time::Duration;
 
 use quorate::Client;
 use quorate_net::RevocationLists;
+use quorate_net::memory::MemoryAccount;
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -47,13 +49,13 @@ use crate::access::{
 use crate::app::{App, AppState};
 use crate::clients::caller_clients::CallerClients;
 use crate::clients::producer_cache::ProducerCache;
+use crate::clients::publish_backlog::PublishBacklog;
 use crate::clients::queue_members::QueueMembers;
 use crate::clients::totals_cache::TotalsCache;
 use crate::clock::GatewayClock;
 use crate::feeds::topic_feeds::TopicFeeds;
 use crate::listener::{Acceptor, ConnectionHandler, GatewayTls, TunnelRelay};
-use crate::request::body::BodyBudget;
-use crate::response::page_slots::PageSlots;
+use crate::memory::OWN_ACCOUNT_BYTES;
 
 #[doc(hidden)]
 pub use crate::access::{FILE_CHECK_INTERVAL, JwtKeysError, check_jwt_keys};
@@ -152,7 +154,17 @@ impl Gateway {
         let stop = CancellationToken::new();
         let connections_max = config.limits.connections_max;
         let clock = GatewayClock::start();
-        let feeds = TopicFeeds::new(client.clone(), clock, &tracker, &stop, &config.limits);
+        let memory = host
+            .memory()
+            .unwrap_or_else(|| MemoryAccount::new(OWN_ACCOUNT_BYTES));
+        let feeds = TopicFeeds::new(
+            client.clone(),
+            clock,
+            &tracker,
+            &stop,
+            &config.limits,
+            &memory,
+        );
         let clients = Arc::new(CallerClients::new(client).await);
         let app = App::new(AppState {
             feeds,
@@ -172,8 +184,8 @@ impl Gateway {
             clock,
             tracker: tracker.clone(),
             stop: stop.clone(),
-            body_budget: BodyBudget::default(),
-            page_slots: PageSlots::default(),
+            memory: memory.clone(),
+            backlog: PublishBacklog::new(clock),
             totals: TotalsCache::default(),
         });
         let token_file_refused = spawn_background_tasks(&app);
@@ -185,7 +197,7 @@ impl Gateway {
             tracker: tracker.clone(),
             stop: stop.clone(),
         };
-        tracker.spawn(Acceptor::new(socket, handler, connections_max).run());
+        tracker.spawn(Acceptor::new(socket, handler, connections_max, memory).run());
         Ok(Self {
             address,
             tls,

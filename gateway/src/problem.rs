@@ -193,12 +193,6 @@ impl Problem {
         Self::new(status, "THROTTLED", code, detail).with_retry_after(wait)
     }
 
-    /// Marks the outcome as unknown: the request may have taken effect.
-    pub(crate) fn with_unknown_outcome(mut self) -> Self {
-        self.outcome = Outcome::Unknown;
-        self
-    }
-
     /// Answers with another status than the usual one of the error code.
     pub(crate) fn with_status(mut self, status: StatusCode) -> Self {
         self.status = status;

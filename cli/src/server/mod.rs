@@ -15,5 +15,6 @@ mod open_files;
 mod otlp;
 pub(crate) mod serve;
 mod start_check;
+mod thread_limit;
 mod traces;
 mod verification;

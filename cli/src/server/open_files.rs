@@ -3,8 +3,8 @@
 use quorate_net::platform::raise_open_files;
 use rustix::process::{Resource, Rlimit};
 
-/// Raises the soft limit to the hard limit, and logs both. Each partition has up to three open
-/// files, and the default soft limit of services and shells, often 1,024, exists for programs that
+/// Raises the soft limit to the hard limit, and logs both. Each partition has at least one open
+/// file, and the default soft limit of services and shells, often 1,024, exists for programs that
 /// use `select`.
 pub(crate) fn raise_limit() {
     let Rlimit { current, maximum } = rustix::process::getrlimit(Resource::Nofile);

@@ -26,7 +26,7 @@ use crate::server::failures::{broker_failed, start_failed};
 use crate::server::gateway::BrokerGateway;
 use crate::server::notify::SystemdNotifier;
 use crate::server::{
-    diagnostics, first_start, gateway, open_files, start_check, traces, verification,
+    diagnostics, first_start, gateway, open_files, start_check, thread_limit, traces, verification,
 };
 
 /// The gateway may take the shutdown timeout divided by this; as much is reserved for closing the
@@ -127,6 +127,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         gateway::check_for_service(&config, output)?;
         return checked(output);
     }
+    thread_limit::check(&config)?;
     logging::start_broker(config.logging);
     open_files::raise_limit();
     let source = Arc::new(ServedConfig {

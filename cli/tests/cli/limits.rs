@@ -2,11 +2,13 @@
 //! a shutdown.
 
 use std::fs::File;
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 use std::{io, thread};
 
+use quorate_tests::eventually;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -14,6 +16,7 @@ use crate::broker::{administrator, home};
 use crate::process::{CommandOutput, Home, JsonProcess, binary, kill, read};
 
 const SERVE: [&str; 4] = ["serve", "--config", "quorate.toml", "--json"];
+const GATEWAY: &str = "gateway.listen=127.0.0.1:0";
 /// Less than the shortest default of what stops brokers.
 const SOON: Duration = Duration::from_secs(10);
 
@@ -21,6 +24,7 @@ const SOON: Duration = Duration::from_secs(10);
 struct Broker {
     process: JsonProcess,
     target: Vec<String>,
+    ready: Value,
 }
 
 impl Broker {
@@ -28,7 +32,11 @@ impl Broker {
         let mut process = JsonProcess::start(command);
         let ready = process.event("ready");
         let target = administrator(home, &ready);
-        Self { process, target }
+        Self {
+            process,
+            target,
+            ready,
+        }
     }
 
     fn command(&self, home: &Home, arguments: &[&str]) -> Command {
@@ -39,6 +47,17 @@ impl Broker {
 
     fn run(&self, home: &Home, arguments: &[&str]) -> CommandOutput {
         CommandOutput::of(&mut self.command(home, arguments))
+    }
+
+    fn must(&self, home: &Home, arguments: &[&str]) {
+        let done = self.run(home, arguments);
+        assert_eq!(done.code, 0, "{arguments:?}: {}", done.stderr);
+    }
+
+    /// The status, if it has the alarm `open_files`.
+    fn short_of_files(&self, home: &Home) -> Option<String> {
+        let status = self.run(home, &["cluster", "status", "--json"]).stdout;
+        status.contains("\"open_files\"").then_some(status)
     }
 
     fn has_topic(&self, home: &Home, name: &str) -> bool {
@@ -92,22 +111,57 @@ fn broker_raises_its_limit_of_open_files() {
 }
 
 #[quorate_tests::test]
-fn broker_runs_and_restarts_with_too_few_open_files() {
-    let home = home();
-    for arguments in [&["--init"][..], &[]] {
-        let mut serve = serve_with_limits(&home, "ulimit -n 80", arguments);
-        let mut broker = Broker::start(&home, &mut serve);
-        if arguments.is_empty() {
-            assert!(broker.has_topic(&home, "many"));
-        } else {
-            // More partitions than files. Whether this is reported as a success does not matter.
-            broker.run(&home, &["topic", "create", "many", "--partitions", "100"]);
-        }
-        let log = read(&home.path("log"));
-        assert!(log.contains("Too many open files"), "{log}");
-        assert!(broker.has_topic(&home, "many"));
-        assert_eq!(broker.process.end(Signal::TERM), Some(0));
+async fn broker_runs_and_restarts_with_too_few_open_files() {
+    let home = &home();
+    let mut serve = serve_with_limits(home, "ulimit -n 128", &["--init"]);
+    let mut broker = Broker::start(home, &mut serve);
+    broker.must(home, &["topic", "create", "old", "--partitions", "1"]);
+    let refused = broker.run(home, &["topic", "create", "many", "--partitions", "54"]);
+    for part in ["128 open files allows 54", "LimitNOFILE"] {
+        assert!(refused.stderr.contains(part), "{}", refused.stderr);
     }
+    broker.must(home, &["topic", "create", "many", "--partitions", "53"]);
+    assert_eq!(broker.process.end(Signal::TERM), Some(0));
+
+    let mut serve = serve_with_limits(home, "ulimit -n 72", &["--set", GATEWAY]);
+    let mut broker = Broker::start(home, &mut serve);
+    let status = eventually("the alarm", async || broker.short_of_files(home)).await;
+    assert!(!status.contains("replica_damaged"), "{status}");
+    broker.must(home, &["pub", "old", "text"]);
+    broker.must(home, &["topic", "delete", "many", "--yes"]);
+    broker.must(home, &["topic", "create", "new", "--partitions", "1"]);
+    broker.must(home, &["pub", "new", "text"]);
+    assert_eq!(broker.process.end(Signal::TERM), Some(0));
+}
+
+#[quorate_tests::test]
+async fn http_connections_leave_open_files_for_a_replica() {
+    let home = &home();
+    let mut serve = serve_with_limits(home, "ulimit -n 100", &["--init", "--set", GATEWAY]);
+    let broker = Broker::start(home, &mut serve);
+    let connect = || TcpStream::connect(broker.ready["gateway"].as_str().unwrap()).unwrap();
+    let _connections = eventually("the alarm", async || {
+        let connections = [(); 100].map(|()| connect());
+        broker.short_of_files(home).map(|_| connections)
+    })
+    .await;
+    broker.must(home, &["topic", "create", "new", "--partitions", "1"]);
+    broker.must(home, &["pub", "new", "text"]);
+    let log = read(&home.path("log"));
+    assert!(!log.contains("Too many open files"), "{log}");
+}
+
+#[quorate_tests::test]
+fn broker_without_threads_names_their_limits() {
+    let home = home();
+    // No thread can have such a stack. The limit of processes does not apply to root.
+    let mut serve = home.command(&SERVE);
+    serve
+        .arg("--init")
+        .env("RUST_MIN_STACK", (1_u64 << 60).to_string());
+    let failed = CommandOutput::of(&mut serve);
+    assert_eq!(failed.code, 1, "{}", failed.stderr);
+    assert!(failed.stderr.contains("TasksMax"), "{}", failed.stderr);
 }
 
 #[quorate_tests::test]

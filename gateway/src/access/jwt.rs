@@ -7,6 +7,7 @@ use std::time::Duration;
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Algorithm, Validation};
 use parking_lot::RwLock;
+use quorate_net::platform::is_lack_of_descriptors;
 use serde_json::{Map, Value};
 use tokio::sync::watch;
 
@@ -144,7 +145,10 @@ impl JwtVerifier {
                     refusal = Some(error);
                 }
             }
-            refused(refusal.is_some());
+            let reason = refusal.as_ref().map(ToString::to_string);
+            if !reason.as_deref().is_some_and(is_lack_of_descriptors) {
+                refused(reason.is_some());
+            }
         }
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use aws_lc_rs::digest;
 use parking_lot::Mutex;
+use quorate_net::platform::is_lack_of_descriptors;
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -106,7 +107,13 @@ impl Tokens {
             if before != (loaded.version, loaded.callers.len()) {
                 self.changed.send_replace(());
             }
-            refused.send_replace(loaded.refusal.is_some());
+            if !loaded
+                .refusal
+                .as_deref()
+                .is_some_and(is_lack_of_descriptors)
+            {
+                refused.send_replace(loaded.refusal.is_some());
+            }
         }
     }
 }

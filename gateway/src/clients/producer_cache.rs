@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use quorate::{AckLevel, Delivery, Error, ErrorCode, Message, Outcome, Producer, Receipt};
@@ -62,7 +63,7 @@ impl ProducerCache {
     }
 
     /// Publishes messages in order and waits for all receipts. `ack`: `None` takes the topic's
-    /// level. If the future is dropped before it completes, some messages may have been published.
+    /// level. If the future is dropped before it has set `is_accepted`, no message is published.
     ///
     /// # Errors
     /// The topic cannot be published to; no message was published.
@@ -72,26 +73,27 @@ impl ProducerCache {
         topic: &str,
         ack: Option<AckLevel>,
         messages: &[Message],
+        is_accepted: &AtomicBool,
     ) -> Result<Vec<Result<Receipt, Error>>, Error> {
         let key = &self.key(caller, topic);
         let producer = match self.find(key, ack) {
             None => self.open(key, ack).await?,
             Some(producer) => {
-                let results = send(&producer, messages).await;
+                let results = send(&producer, messages, is_accepted).await;
                 if !results.iter().any(was_outdated) {
                     return Ok(results);
                 }
                 // The topic may have been deleted in the meantime, and perhaps created again.
                 self.open.lock().topics.remove(key);
                 return match self.open(key, ack).await {
-                    Ok(producer) => Ok(resend(&producer, messages, results).await),
+                    Ok(producer) => Ok(resend(&producer, messages, is_accepted, results).await),
                     Err(error) if results.iter().all(was_outdated) => Err(error),
                     // Some messages may be stored, and the others have their own errors.
                     Err(_) => Ok(results),
                 };
             }
         };
-        Ok(send(&producer, messages).await)
+        Ok(send(&producer, messages, is_accepted).await)
     }
 
     /// Accepts one message, which fixes its order. The returned delivery resolves to the receipt.
@@ -208,10 +210,18 @@ fn was_outdated(result: &Result<Receipt, Error>) -> bool {
     result.as_ref().is_err_and(is_outdated)
 }
 
-async fn send(producer: &Producer, messages: &[Message]) -> Vec<Result<Receipt, Error>> {
+async fn send(
+    producer: &Producer,
+    messages: &[Message],
+    is_accepted: &AtomicBool,
+) -> Vec<Result<Receipt, Error>> {
     let mut accepted: Vec<Result<Delivery, Error>> = Vec::with_capacity(messages.len());
     for message in messages {
-        accepted.push(producer.send(message.clone()).await);
+        let delivery = producer.send(message.clone()).await;
+        if delivery.is_ok() {
+            is_accepted.store(true, Ordering::Relaxed);
+        }
+        accepted.push(delivery);
     }
     let mut results = Vec::with_capacity(messages.len());
     for delivery in accepted {
@@ -227,6 +237,7 @@ async fn send(producer: &Producer, messages: &[Message]) -> Vec<Result<Receipt, 
 async fn resend(
     producer: &Producer,
     messages: &[Message],
+    is_accepted: &AtomicBool,
     mut results: Vec<Result<Receipt, Error>>,
 ) -> Vec<Result<Receipt, Error>> {
     let refused = messages.iter().zip(&results);
@@ -234,7 +245,7 @@ async fn resend(
         .filter(|(_, result)| was_outdated(result))
         .map(|(message, _)| message.clone())
         .collect();
-    let mut resent = send(producer, &refused).await.into_iter();
+    let mut resent = send(producer, &refused, is_accepted).await.into_iter();
     for result in results.iter_mut().filter(|result| was_outdated(result)) {
         if let Some(new_result) = resent.next() {
             *result = new_result;

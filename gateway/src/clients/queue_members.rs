@@ -11,20 +11,24 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::{BatchWait, ErrorCode, Group, GroupRecord, InheritedSetting, LoanReceipt, Record};
+use quorate_net::memory::{MemoryPermit, Purpose};
 use quorate_protocol::internal::MEMBER_RECORDS_MAX;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::caller_clients::CallerClients;
 use crate::clock::GatewayClock;
+use crate::memory::{CONSUMER_BYTES, CallerMemory, record_bytes};
 use crate::problem::Problem;
 
-/// The maximum number of members, over all consumer groups.
+/// The maximum number of members, over all consumer groups. Each has a stream to every broker.
 const MEMBERS_MAX: usize = 1_000;
 /// The maximum number of event streams, over all consumer groups.
 const STREAMS_MAX: usize = 1_000;
 /// A response ends with the record that reaches this size.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
+/// What is reserved for a record until its size is known.
+const RECORD_BYTES_ESTIMATE: usize = 64 << 10;
 /// The records that a member may hold until the brokers have stored their leases: the largest
 /// `group.in_flight_max`, so that concurrent requests do not shorten each other's responses.
 const IN_FLIGHT_MAX: usize = MEMBER_RECORDS_MAX;
@@ -59,8 +63,17 @@ pub(crate) struct TakenRecord {
     pub(crate) receipt: LoanReceipt,
 }
 
+/// The records of one response.
+#[derive(Debug)]
+pub(crate) struct TakenBatch {
+    pub(crate) records: Vec<TakenRecord>,
+    pub(crate) inherited: Vec<InheritedSetting>,
+    pub(crate) permit: MemoryPermit,
+}
+
 #[derive(Debug)]
 struct QueueMember {
+    _permit: MemoryPermit,
     /// None before the first use, and after the membership has ended.
     group: AsyncMutex<Option<Group>>,
     /// When it was used last.
@@ -129,8 +142,10 @@ impl QueueMembers {
         key: &MemberKey,
         max: usize,
         wait: Duration,
-    ) -> Result<(Vec<TakenRecord>, Vec<InheritedSetting>), Problem> {
-        let (mut taken, inherited) = self.receive(key, max, wait).await?;
+        memory: &CallerMemory,
+    ) -> Result<TakenBatch, Problem> {
+        let mut batch = self.receive(key, max, wait, memory).await?;
+        let taken = &mut batch.records;
         let receipts = taken.iter().map(|taken| taken.receipt);
         let holding = receipts.fold(
             self.clients.named(&key.principal).settle(&key.group),
@@ -144,7 +159,7 @@ impl QueueMembers {
                 tracing::warn!(group = key.group, %error, "could not store the leases of taken records")
             }
         }
-        Ok((taken, inherited))
+        Ok(batch)
     }
 
     /// Why a member gets no records of some of its topics.
@@ -167,27 +182,38 @@ impl QueueMembers {
         key: &MemberKey,
         max: usize,
         wait: Duration,
-    ) -> Result<(Vec<TakenRecord>, Vec<InheritedSetting>), Problem> {
-        let member = self.member(key)?;
+        memory: &CallerMemory,
+    ) -> Result<TakenBatch, Problem> {
+        let member = self.member(key, memory)?;
         let until = self.clock.monotonic() + wait;
         let Some(mut group) = member.lock(wait).await else {
-            return Ok(Default::default());
+            return Ok(TakenBatch {
+                records: Vec::new(),
+                inherited: Vec::new(),
+                permit: memory.account.charge(Purpose::HttpPages, 0),
+            });
         };
         let joined = match group.take() {
             Some(joined) => group.insert(joined),
             None => group.insert(self.join(key, IN_FLIGHT_MAX).await?),
         };
+        let estimate = (max * RECORD_BYTES_ESTIMATE).min(RESPONSE_BYTES_MAX);
+        let mut permit = memory.take(Purpose::HttpPages, estimate as u64).await?;
         let left = until.saturating_sub(self.clock.monotonic());
-        let taken = next_batch(joined, max, left, &member.is_empty).await;
+        let taken = next_batch(joined, max, left, &member.is_empty, &mut permit).await;
         let inherited = joined.inherited();
         if taken.is_err() {
             *group = None;
         }
         *member.used.lock() = self.clock.monotonic();
-        Ok((taken?, inherited))
+        Ok(TakenBatch {
+            records: taken?,
+            inherited,
+            permit,
+        })
     }
 
-    fn member(&self, key: &MemberKey) -> Result<Arc<QueueMember>, Problem> {
+    fn member(&self, key: &MemberKey, memory: &CallerMemory) -> Result<Arc<QueueMember>, Problem> {
         let mut all = self.all.lock();
         if let Some(member) = all.get(key) {
             return Ok(Arc::clone(member));
@@ -197,6 +223,7 @@ impl QueueMembers {
             return Err(Problem::overloaded(detail));
         }
         let member = Arc::new(QueueMember {
+            _permit: memory.admit(CONSUMER_BYTES)?,
             group: AsyncMutex::new(None),
             used: Mutex::new(self.clock.monotonic()),
             is_empty: watch::Sender::new(false),
@@ -269,10 +296,13 @@ async fn next_batch(
     max: usize,
     wait: Duration,
     is_empty: &watch::Sender<bool>,
+    permit: &mut MemoryPermit,
 ) -> Result<Vec<TakenRecord>, Problem> {
     let timeout = tokio::time::sleep(wait);
     let mut taken = next_records(group, max, BatchWait::ForBrokers).await?;
     if taken.is_empty() && !wait.is_zero() {
+        // A caller that waits for new records holds no memory for them.
+        permit.resize(0);
         is_empty.send_replace(true);
         let waited = tokio::select! {
             biased;
@@ -286,6 +316,9 @@ async fn next_batch(
             None => next_records(group, max, BatchWait::ForBrokers).await?,
         };
     }
+    let bytes: usize = taken.iter().map(|taken| record_bytes(&taken.record)).sum();
+    // The records, and their JSON.
+    permit.resize(2 * bytes as u64);
     Ok(taken)
 }
 

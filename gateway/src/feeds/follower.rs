@@ -4,7 +4,7 @@
 //! | [`RecordSource`] | becomes | when |
 //! |---|---|---|
 //! | `Log` | `Ring` | the ring holds every record from the follower's positions on |
-//! | `Log` | `Paused` | the subscriber accepts no data |
+//! | `Log` | `Paused` | the subscriber accepts no data, or other readers wait for memory |
 //! | `Ring` | `Paused` | the ring has dropped the follower's next entry |
 //! | `Paused` | `Log` | there is space for output |
 //! | any but `Ordered` | `Ring` | a slow subscriber skips to the latest event |
@@ -220,12 +220,17 @@ impl Follower {
         out: &mut Vec<u8>,
         bytes_max: usize,
     ) -> Poll<FeedEnd> {
+        self.end_turn_if_due(cx);
         while out.len() < bytes_max {
             let progress = match self.source {
                 RecordSource::Ring(index) => self.write_from_ring(index, writer, out, bytes_max),
                 RecordSource::Log { .. } => self.poll_write_from_log(cx, writer, out),
                 RecordSource::Ordered(_) => self.poll_write_ordered(cx, writer, out),
                 RecordSource::Paused => {
+                    // The ring needs no wait for memory.
+                    if self.switch_to_ring() {
+                        continue;
+                    }
                     let log = HistoryReader::resume(&self.feeds, &self.listener.feed, &self.next);
                     self.source = RecordSource::Log { log, read: 0 };
                     continue;
@@ -233,11 +238,29 @@ impl Follower {
             };
             match progress {
                 WriteProgress::More => {}
+                WriteProgress::UpToDate if self.end_turn_if_due(cx) => {}
                 WriteProgress::UpToDate => return Poll::Pending,
                 WriteProgress::Ended(why) => return Poll::Ready(why),
             }
         }
         Poll::Pending
+    }
+
+    /// Closes a history subscription whose turn has ended; returns whether it did.
+    fn end_turn_if_due(&mut self, cx: &mut Context<'_>) -> bool {
+        let RecordSource::Log { log, .. } = &mut self.source else {
+            return false;
+        };
+        let is_due = log.poll_turn_end(cx, &self.feeds.account).is_ready();
+        if is_due {
+            self.pause();
+        }
+        is_due
+    }
+
+    /// Whether it has a subscription that [`Self::pause`] does not close.
+    pub(crate) const fn is_ordered(&self) -> bool {
+        matches!(self.source, RecordSource::Ordered(_))
     }
 
     fn write_from_ring(

@@ -1,29 +1,47 @@
 //! Reads history for one follower through a subscription of its own, until the follower can
 //! continue with the ring.
 //!
-//! Uses little memory. The number of such subscriptions is limited.
+//! Such subscriptions take turns while there is not enough memory for all of them.
 
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_core::Stream;
 use quorate::{Error, OnTruncated, Position, Record, Start, Subscribe, Subscription};
+use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, Purpose};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Sleep, sleep};
 
 use crate::feeds::feed::TopicFeed;
 use crate::feeds::positions::Positions;
 use crate::feeds::topic_feeds::TopicFeeds;
+use crate::memory::BATCH_BYTES;
 
 /// How many bytes are received ahead of the reader, in addition to one batch.
 const PREFETCH_BYTES: usize = 64 << 10;
+/// The batch that is being read, and the next one.
+const READER_BYTES: u64 = 2 * BATCH_BYTES;
+/// As one connection, all readers together leave half of the memory to pages and live events.
+const ALL_READERS: Holder = Holder {
+    connection: Some(0),
+    ..Holder::BROKER
+};
+/// How long a reader keeps its memory after its first record while others wait.
+const TURN_TIME: Duration = Duration::from_millis(500);
+/// The same for a reader that gets no record, for example because a partition has no leader.
+const EMPTY_TURN_TIME: Duration = Duration::from_secs(10);
 
 /// A subscription that reads the history of one topic.
 #[derive(Debug)]
 pub(super) struct HistorySubscription {
     records: Subscription,
     _permit: Option<OwnedSemaphorePermit>,
+    _memory: MemoryPermit,
+    turn: Pin<Box<Sleep>>,
+    has_read: bool,
 }
 
 type OpenFuture = Pin<Box<dyn Future<Output = Result<HistorySubscription, Error>> + Send>>;
@@ -85,11 +103,20 @@ impl HistorySubscription {
             .acquire_owned()
             .await
             .ok();
+        // A single reader leaves room for its own output.
+        let bytes = READER_BYTES.min(feeds.account.limit(Purpose::HttpPages) / 4);
+        let memory = feeds
+            .account
+            .take(Purpose::HttpPages, ALL_READERS, bytes)
+            .await;
         // An audience of 0: the subscriber is already counted by its feed.
         let records = subscribe.prefetch_bytes(PREFETCH_BYTES).audience(0).await?;
         Ok(Self {
             records,
             _permit: permit,
+            _memory: memory,
+            turn: Box::pin(sleep(EMPTY_TURN_TIME)),
+            has_read: false,
         })
     }
 
@@ -110,6 +137,24 @@ impl HistoryReader {
         }))
     }
 
+    /// Ready when the reader has to give its memory to others.
+    pub(super) fn poll_turn_end(
+        &mut self,
+        cx: &mut Context<'_>,
+        account: &MemoryAccount,
+    ) -> Poll<()> {
+        let Self::Open(reader) = self else {
+            return Poll::Pending;
+        };
+        loop {
+            ready!(reader.turn.as_mut().poll(cx));
+            if account.is_awaited(Purpose::HttpPages) {
+                return Poll::Ready(());
+            }
+            reader.turn.set(sleep(TURN_TIME));
+        }
+    }
+
     /// The next record or gap.
     pub(super) fn poll_next(
         &mut self,
@@ -122,7 +167,13 @@ impl HistoryReader {
             }
         }
         match self {
-            Self::Open(reader) => Pin::new(&mut reader.records).poll_next(cx),
+            Self::Open(reader) => {
+                let item = ready!(Pin::new(&mut reader.records).poll_next(cx));
+                if !std::mem::replace(&mut reader.has_read, true) {
+                    reader.turn.set(sleep(TURN_TIME));
+                }
+                Poll::Ready(item)
+            }
             Self::Opening(_) => Poll::Pending,
         }
     }

@@ -14,12 +14,11 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::feeds::positions::Positions;
 use crate::feeds::topic_feeds::TopicFeeds;
+use crate::memory::prefetch_bytes;
 use crate::problem::Problem;
 
 /// The longest wait for an unresponsive partition that a client may ask for, in milliseconds.
 const WAIT_MS_MAX: u64 = 60_000;
-/// How many bytes of records wait for a slow client.
-const PREFETCH_BYTES: usize = 1 << 20;
 
 /// Checks a client's `ordered_within_ms`. `None`: it wants no order.
 pub(crate) fn order_wait(millis: Option<u64>) -> Result<Option<Duration>, String> {
@@ -50,7 +49,7 @@ impl OrderedReader {
         let permit = feeds.reserve_ordered_reader()?;
         let subscribe = subscribe
             .ordered_within(wait)
-            .prefetch_bytes(PREFETCH_BYTES);
+            .prefetch_bytes(prefetch_bytes(&feeds.account));
         // An audience of 0: the subscriber is already counted by its feed.
         let records = subscribe.audience(0).await?;
         Ok(Self {

@@ -2,11 +2,16 @@
 //! followers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_core::Stream;
 use parking_lot::Mutex;
 use quorate::{Client, Error, OnTruncated, PartitionId, Position, Record, Start, Subscription};
+use quorate_net::memory::{MemoryAccount, Purpose};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -19,18 +24,23 @@ use crate::feeds::feed::{FeedEnd, FeedListener, TopicFeed};
 use crate::feeds::notifier::Notifier;
 use crate::feeds::positions::Positions;
 use crate::feeds::ring::{EventRing, QueueLimit, RingContent};
+use crate::memory::record_bytes;
 use crate::problem::Problem;
 
 /// How many records are taken from a subscription at a time.
 const BATCH_RECORDS_MAX: usize = 1024;
+/// The decoded bytes at which no further record is taken. The prefetch counts compressed ones.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The bookkeeping of a feed for each partition.
+const PARTITION_BYTES: u64 = 8 << 10;
 /// How long a feed stays open without followers.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Memory for the rings of all feeds together, and the minimum and maximum for one ring.
-const RINGS_BYTES_MAX: usize = 128 << 20;
-const RING_BYTES_MIN: usize = 256 << 10;
+/// The least and the most memory for one ring.
+const RING_BYTES_MIN: usize = 64 << 10;
 const RING_BYTES_MAX: usize = 8 << 20;
 const RING_ENTRIES_MAX: usize = 1 << 16;
-/// Largest number of subscriptions that read history at the same time; others wait.
+/// Largest number of subscriptions that read history at the same time; others wait. Each has a
+/// stream for every partition, and brokers limit the streams of a connection.
 const HISTORY_READERS_MAX: usize = 256;
 /// Largest number of followers of one topic each that are ordered by time; others are refused.
 const ORDERED_READERS_MAX: usize = 256;
@@ -43,6 +53,7 @@ type FeedMap = BTreeMap<(String, EventFormat), Arc<OnceCell<Arc<TopicFeed>>>>;
 pub(crate) struct TopicFeeds {
     pub(super) client: Client,
     pub(super) clock: GatewayClock,
+    pub(super) account: MemoryAccount,
     tracker: TaskTracker,
     stop: CancellationToken,
     feeds_by_topic: Mutex<FeedMap>,
@@ -63,11 +74,13 @@ impl TopicFeeds {
         tracker: &TaskTracker,
         stop: &CancellationToken,
         limits: &Limits,
+        account: &MemoryAccount,
     ) -> Arc<Self> {
         let sockets = usize::try_from(limits.connections_max).unwrap_or(usize::MAX);
         Arc::new(Self {
             client,
             clock,
+            account: account.clone(),
             tracker: tracker.clone(),
             stop: stop.clone(),
             feeds_by_topic: Mutex::default(),
@@ -224,6 +237,10 @@ impl TopicFeeds {
         format: EventFormat,
         mut records: Subscription,
     ) {
+        let partitions = records.position().len() as u64;
+        let _permit = self
+            .account
+            .charge(Purpose::Connections, partitions * PARTITION_BYTES);
         let ended = tokio::select! {
             ended = self.fill_ring(&feed, format, &mut records) => ended,
             never = feed.notify_listeners() => match never {},
@@ -240,23 +257,30 @@ impl TopicFeeds {
         format: EventFormat,
         records: &mut Subscription,
     ) -> FeedEnd {
+        let mut permit = self.account.charge(Purpose::Caches, 0);
         loop {
             let batch = tokio::select! {
-                batch = records.next_batch(BATCH_RECORDS_MAX) => Some(batch),
+                batch = poll_fn(|cx| poll_records(cx, records)) => Some(batch),
                 () = feed.listeners_changed.notified() => None,
                 () = tokio::time::sleep(IDLE_TIMEOUT) => None,
             };
             if feed.end_if_unused(self.clock.monotonic(), IDLE_TIMEOUT) {
                 return FeedEnd::Unused;
             }
-            match batch {
-                None => {
-                    records.audience(feed.listeners());
-                    continue;
-                }
-                Some(Ok(batch)) if batch.is_empty() => return FeedEnd::Stopped,
-                Some(Ok(batch)) => self.append(feed, format, &batch),
-                Some(Err(error)) => match error.gap() {
+            let Some((batch, end)) = batch else {
+                records.audience(feed.listeners());
+                permit.resize(self.append(feed, format, &[]));
+                continue;
+            };
+            permit.resize(self.append(feed, format, &batch));
+            drop(batch);
+            feed.grown.notify_one();
+            match end {
+                TakingEnd::Drained => {}
+                // Followers get their turn before the ring drops these events.
+                TakingEnd::Full => tokio::task::yield_now().await,
+                TakingEnd::Closed => return FeedEnd::Stopped,
+                TakingEnd::Failed(error) => match error.gap() {
                     Some(gap) => {
                         let (from, to) = (gap.from.get(), gap.to.get());
                         let content = RingContent::Gap(gap.reason);
@@ -266,11 +290,11 @@ impl TopicFeeds {
                     None => return FeedEnd::Failed(error),
                 },
             }
-            feed.grown.notify_one();
         }
     }
 
-    fn append(&self, feed: &TopicFeed, format: EventFormat, batch: &[Record]) {
+    /// Also trims the ring to its present limit. Returns its size in bytes.
+    fn append(&self, feed: &TopicFeed, format: EventFormat, batch: &[Record]) -> u64 {
         let events: Vec<_> = batch.iter().map(|record| format.encode(record)).collect();
         let limit = QueueLimit {
             entries: RING_ENTRIES_MAX,
@@ -284,11 +308,44 @@ impl TopicFeeds {
             state.ring.push(partition, offset, after, event);
         }
         state.ring.trim(limit);
+        state.ring.bytes() as u64
     }
 
-    /// The most bytes that one ring may keep, so that all rings together stay within their limit.
+    /// The most bytes that one ring may keep, so that all rings have half of the memory for caches.
     fn ring_bytes_max(&self) -> usize {
         let rings = self.feeds_by_topic.lock().len().max(1);
-        (RINGS_BYTES_MAX / rings).clamp(RING_BYTES_MIN, RING_BYTES_MAX)
+        let all = usize::try_from(self.account.limit(Purpose::Caches) / 2).unwrap_or(usize::MAX);
+        (all / rings).clamp(RING_BYTES_MIN, RING_BYTES_MAX)
     }
+}
+
+/// Why no further record was taken from a subscription.
+enum TakingEnd {
+    Drained,
+    Full,
+    Closed,
+    Failed(Error),
+}
+
+fn poll_records(
+    cx: &mut Context<'_>,
+    subscription: &mut Subscription,
+) -> Poll<(Vec<Record>, TakingEnd)> {
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    let end = loop {
+        if records.len() >= BATCH_RECORDS_MAX || bytes >= BATCH_BYTES_MAX {
+            break TakingEnd::Full;
+        }
+        match Pin::new(&mut *subscription).poll_next(cx) {
+            Poll::Ready(Some(Ok(record))) => {
+                bytes += record_bytes(&record);
+                records.push(record);
+            }
+            Poll::Ready(Some(Err(error))) => break TakingEnd::Failed(error),
+            Poll::Ready(None) => break TakingEnd::Closed,
+            Poll::Pending if records.is_empty() => return Poll::Pending,
+            Poll::Pending => break TakingEnd::Drained,
+        }
+    };
+    Poll::Ready((records, end))
 }

@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::memory::MemoryAccount;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
 use crate::listener::connection::ConnectionHandler;
+use crate::memory::connection::ConnectionAdmission;
 
 /// How long to wait after `accept` failed, for example because no file descriptors are left.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -19,6 +21,7 @@ pub(crate) struct Acceptor {
     listener: TcpListener,
     handler: Arc<ConnectionHandler>,
     connection_slots: Arc<Semaphore>,
+    admission: ConnectionAdmission,
 }
 
 impl Acceptor {
@@ -26,11 +29,13 @@ impl Acceptor {
         listener: TcpListener,
         handler: ConnectionHandler,
         connections_max: u32,
+        account: MemoryAccount,
     ) -> Self {
         let connection_slots = usize::try_from(connections_max).unwrap_or(Semaphore::MAX_PERMITS);
         Self {
             listener,
             handler: Arc::new(handler),
+            admission: ConnectionAdmission::new(account),
             connection_slots: Arc::new(Semaphore::new(
                 connection_slots.min(Semaphore::MAX_PERMITS),
             )),
@@ -62,9 +67,18 @@ impl Acceptor {
             tracing::warn!(%address, "connection refused: gateway.connections_max reached");
             return;
         };
+        // The broker raises an alarm for this.
+        let Some(counted) = self.handler.host.admit_socket() else {
+            tracing::debug!(%address, "connection refused: too many open files");
+            return;
+        };
+        let Some(memory) = self.admission.admit() else {
+            tracing::warn!(%address, "connection refused: no memory left for connections");
+            return;
+        };
         let handler = Arc::clone(&self.handler);
         self.handler.tracker.spawn(async move {
-            handler.serve(stream, address).await;
+            handler.serve(stream, address, counted, memory).await;
             drop(slot);
         });
     }

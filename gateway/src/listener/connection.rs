@@ -26,6 +26,7 @@ use crate::listener::plain_http;
 use crate::listener::tls::GatewayTls;
 use crate::listener::tunnel::{RequestedTunnel, TunnelRelay};
 use crate::listener::write_timeout::WriteTimeout;
+use crate::memory::connection::TcpMemory;
 
 /// How long a TLS handshake may take, with the request of a tunnel.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,6 +43,7 @@ pub(crate) struct ConnectionInfo {
     pub(crate) address: IpAddr,
     /// `None`: no certificate was sent.
     pub(crate) certificate: Option<Arc<ClientCertificate>>,
+    pub(crate) memory: Arc<TcpMemory>,
 }
 
 /// Serves accepted connections; shared by all of them.
@@ -62,8 +64,14 @@ enum AcceptedStream<'a> {
 }
 
 impl ConnectionHandler {
-    /// Serves a connection until one side closes it.
-    pub(crate) async fn serve(&self, stream: TcpStream, address: SocketAddr) {
+    /// Serves a connection until one side closes it. `counted` lives as long as its socket.
+    pub(crate) async fn serve(
+        &self,
+        stream: TcpStream,
+        address: SocketAddr,
+        counted: Box<dyn Send + Sync>,
+        memory: Arc<TcpMemory>,
+    ) {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%address, %error, "cannot set TCP_NODELAY");
         }
@@ -71,10 +79,14 @@ impl ConnectionHandler {
         let accepting = Box::pin(self.accept(stream, address));
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await {
             Ok(Ok(Some(AcceptedStream::Http(stream)))) => {
-                self.serve_requests(stream, address).await
+                self.serve_requests(stream, address, counted, memory).await
             }
             Ok(Ok(Some(AcceptedStream::Tunnel(relay, tunnel)))) => {
-                if let Err(error) = Box::pin(relay.serve(tunnel, &self.stop)).await {
+                let Some(_udp_socket) = self.host.admit_socket() else {
+                    tracing::debug!(%address, "tunnel refused: too many open files");
+                    return;
+                };
+                if let Err(error) = Box::pin(relay.serve(tunnel, &memory, &self.stop)).await {
                     tracing::debug!(%address, %error, "cannot answer the request for a tunnel");
                 }
             }
@@ -106,17 +118,35 @@ impl ConnectionHandler {
         Ok(Some(AcceptedStream::Http(hello.into_stream(tls).await?)))
     }
 
-    fn connection_info(stream: &TlsStream<TcpStream>, address: SocketAddr) -> ConnectionInfo {
+    fn connection_info(
+        stream: &TlsStream<TcpStream>,
+        address: SocketAddr,
+        memory: Arc<TcpMemory>,
+    ) -> ConnectionInfo {
         let chain = stream.get_ref().1.peer_certificates();
         let chain = chain.filter(|chain| !chain.is_empty());
         ConnectionInfo {
             address: address.ip().to_canonical(),
+            memory,
             certificate: chain.map(|chain| Arc::new(ClientCertificate::new(chain))),
         }
     }
 
-    async fn serve_requests(&self, stream: TlsStream<TcpStream>, address: SocketAddr) {
-        let info = Self::connection_info(&stream, address);
+    async fn serve_requests(
+        &self,
+        stream: TlsStream<TcpStream>,
+        address: SocketAddr,
+        counted: Box<dyn Send + Sync>,
+        memory: Arc<TcpMemory>,
+    ) {
+        let info = Self::connection_info(&stream, address, Arc::clone(&memory));
+        // An idle client must not keep the reserve from health checks.
+        let keeps_alive = !memory.is_from_reserve();
+        let header_timeout = if keeps_alive {
+            HEADER_TIMEOUT
+        } else {
+            HANDSHAKE_TIMEOUT
+        };
         let router = TowerToHyperService::new(self.router.clone());
         let unread = UnreadInput::default();
         let certificate = info.certificate.clone();
@@ -126,14 +156,19 @@ impl ConnectionHandler {
             certificate?.lapsed(self.host.as_ref()).await;
             Some(())
         };
-        let stream = LingeringStream::new(WriteTimeout::new(stream), unread.clone());
+        let stream = LingeringStream::new(
+            WriteTimeout::new(stream).with_memory(memory),
+            unread.clone(),
+        )
+        .keeping(counted);
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(info.clone());
             router.call(request.map(|body| RequestBody::new(body, unread.clone())))
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(HEADER_TIMEOUT)
+            .keep_alive(keeps_alive)
+            .header_read_timeout(header_timeout)
             .max_buf_size(HEADER_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), service)
             .with_upgrades();

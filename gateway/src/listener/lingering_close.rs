@@ -74,12 +74,12 @@ impl Body for RequestBody {
 }
 
 /// A stream whose shutdown discards unread input.
-#[derive(Debug)]
 pub(super) struct LingeringStream<S> {
     stream: S,
     unread: UnreadInput,
     /// Starts when the gateway has shut down its write side.
     lingering: Option<Pin<Box<Sleep>>>,
+    kept: Option<Box<dyn Send + Sync>>,
 }
 
 impl<S> LingeringStream<S> {
@@ -88,7 +88,14 @@ impl<S> LingeringStream<S> {
             stream,
             unread,
             lingering: None,
+            kept: None,
         }
+    }
+
+    /// Keeps a value as long as the stream, which a WebSocket takes from its connection's task.
+    pub(super) fn keeping(mut self, value: Box<dyn Send + Sync>) -> Self {
+        self.kept = Some(value);
+        self
     }
 }
 

@@ -1,15 +1,22 @@
-//! Closes a stream whose reader has accepted no data for a minute.
+//! Closes a stream whose reader has accepted no data for a minute, or for a few seconds while other
+//! clients wait for the memory of its output.
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use quorate_net::memory::Purpose;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
+use crate::memory::connection::TcpMemory;
+
 /// How long the reader may accept nothing while data is waiting for it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same while memory is short. Requests wait longer for memory than this.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A stream whose writes time out.
 #[derive(Debug)]
@@ -17,6 +24,9 @@ pub(super) struct WriteTimeout<S> {
     stream: S,
     /// Runs while a write is pending.
     stalled: Option<Pin<Box<Sleep>>>,
+    stalled_for: Duration,
+    /// Kept with the stream, which a WebSocket takes over.
+    memory: Option<Arc<TcpMemory>>,
 }
 
 impl<S: AsyncWrite + Unpin> WriteTimeout<S> {
@@ -24,7 +34,14 @@ impl<S: AsyncWrite + Unpin> WriteTimeout<S> {
         Self {
             stream,
             stalled: None,
+            stalled_for: Duration::ZERO,
+            memory: None,
         }
+    }
+
+    pub(super) fn with_memory(mut self, memory: Arc<TcpMemory>) -> Self {
+        self.memory = Some(memory);
+        self
     }
 
     fn poll_write_or_time_out<T>(
@@ -34,15 +51,29 @@ impl<S: AsyncWrite + Unpin> WriteTimeout<S> {
     ) -> Poll<io::Result<T>> {
         if let Poll::Ready(written) = write(Pin::new(&mut self.stream), context) {
             self.stalled = None;
+            self.stalled_for = Duration::ZERO;
             return Poll::Ready(written);
         }
-        let stalled = self
-            .stalled
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_TIMEOUT)));
-        stalled.as_mut().poll(context).map(|()| {
-            let error = "the client has accepted no data for 60 s";
-            Err(io::Error::new(io::ErrorKind::TimedOut, error))
-        })
+        let error = loop {
+            let stalled = self
+                .stalled
+                .get_or_insert_with(|| Box::pin(tokio::time::sleep(CHECK_INTERVAL)));
+            ready!(stalled.as_mut().poll(context));
+            self.stalled_for += CHECK_INTERVAL;
+            if self.stalled_for >= STALL_TIMEOUT {
+                break "the client has accepted no data for 60 s";
+            }
+            if let Some(memory) = self
+                .memory
+                .as_ref()
+                .filter(|memory| memory.is_output_short())
+            {
+                memory.account.count_refusal(Purpose::HttpPages);
+                break "the client accepts no data, and others wait for memory";
+            }
+            self.stalled = None;
+        };
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, error)))
     }
 }
 
@@ -90,9 +121,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_net::memory::MemoryAccount;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+    use crate::memory::CallerMemory;
+    use crate::memory::connection::ConnectionAdmission;
 
     #[tokio::test(start_paused = true)]
     async fn write_times_out_for_stalled_reader_but_not_for_slow_one() {
@@ -109,5 +143,25 @@ mod tests {
         written.unwrap();
         let error = stream.write_all(&[7; 11]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_reader_is_closed_once_others_wait_for_memory() {
+        let account = MemoryAccount::new(1 << 20);
+        let memory = ConnectionAdmission::new(account.clone()).admit().unwrap();
+        let (ours, _theirs) = tokio::io::duplex(10);
+        let mut stream = WriteTimeout::new(ours).with_memory(memory);
+        let stalled = async {
+            let _page = account.charge(Purpose::HttpPages, 1 << 20);
+            stream.write_all(&[7; 11]).await.unwrap_err();
+        };
+        let other = async {
+            tokio::time::sleep(STALL_TIMEOUT / 2).await;
+            assert_eq!(account.room(Purpose::HttpPages), 0);
+            CallerMemory::new(&account, "a")
+                .take(Purpose::HttpPages, 1)
+                .await
+        };
+        assert!(tokio::join!(stalled, other).1.is_ok());
     }
 }

@@ -12,6 +12,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use bytes::Bytes;
 use quorate::{ErrorCode, Start};
+use quorate_net::memory::MemoryPermit;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
@@ -25,6 +26,7 @@ use crate::feeds::ordered_reader::order_wait;
 use crate::feeds::positions::Positions;
 use crate::host::Caller;
 use crate::live::reply_writer::GapContent;
+use crate::memory::{CONSUMER_BYTES, FOLLOWER_BYTES, OutputGate, prefetch_bytes};
 use crate::problem::Problem;
 use crate::request::read_range::ReadRange;
 use crate::response::sse::{
@@ -50,6 +52,8 @@ pub(crate) async fn events(
     app.authorize_feed(caller, topic)?;
     let order = order_wait(range.ordered_within_ms).map_err(Problem::invalid)?;
     let start = follow_start(headers, range)?;
+    let memory = app.memory_for(caller);
+    let permit = memory.admit(order.map_or(FOLLOWER_BYTES, |_| CONSUMER_BYTES))?;
     let notifier = Arc::new(Notifier::default());
     let from_end = matches!(start, FollowStart::At(Start::Latest, _));
     let starting = Follower::start(
@@ -76,6 +80,9 @@ pub(crate) async fn events(
     }
     let last = sender.clone();
     let task = EventStreamTask {
+        prefetch: order.map_or(0, |_| prefetch_bytes(app.account()) as u64),
+        gate: OutputGate::new(memory),
+        permit,
         writer,
         follower,
         notifier,
@@ -131,6 +138,10 @@ pub(super) fn follow_start(headers: &HeaderMap, range: ReadRange) -> Result<Foll
 
 /// Writes the body of a response in chunks.
 struct EventStreamTask {
+    /// What the follower keeps while its reader has stalled.
+    prefetch: u64,
+    gate: OutputGate,
+    permit: MemoryPermit,
     writer: SseWriter,
     follower: Follower,
     notifier: Arc<Notifier>,
@@ -139,25 +150,37 @@ struct EventStreamTask {
 
 impl EventStreamTask {
     async fn run(mut self) {
+        let bookkeeping = self.permit.bytes();
         loop {
             // Writes nothing before the reader has taken the previous chunk.
             let slot = loop {
                 match tokio::time::timeout(STALL_TIMEOUT, self.sender.reserve()).await {
                     Ok(Ok(slot)) => break slot,
                     Ok(Err(_gone)) => return,
-                    Err(_) => self.follower.pause(),
+                    Err(_) => {
+                        self.follower.pause();
+                        self.permit.resize(bookkeeping + self.prefetch);
+                    }
                 }
             };
+            self.permit.resize(bookkeeping);
+            let gate = &mut self.gate;
             let follower = &mut self.follower;
             let writer = &self.writer;
             let notifier = &self.notifier;
-            let writing = poll_fn(|cx| poll_chunk(cx, follower, writer, notifier));
+            let writing = poll_fn(|cx| {
+                if gate.poll_room(cx).is_pending() {
+                    follower.pause();
+                    return Poll::Pending;
+                }
+                poll_chunk(cx, follower, writer, notifier)
+            });
             let (chunk, ended) = tokio::select! {
                 chunk = writing => chunk,
                 () = tokio::time::sleep(PING_INTERVAL) => (b": ping\n\n".to_vec(), false),
                 () = self.sender.closed() => return,
             };
-            slot.send(Bytes::from(chunk));
+            slot.send(self.gate.counted(chunk));
             if ended {
                 return;
             }

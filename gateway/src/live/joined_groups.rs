@@ -8,11 +8,13 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
 use quorate::{Error, ErrorCode, Group, GroupRecord};
+use quorate_net::memory::{MemoryAccount, MemoryPermit, Purpose};
 
 use crate::live::frame;
 use crate::live::frame::Opcode;
 use crate::live::reply_writer::ReplyWriter;
 use crate::live::request::{GroupDelivery, Join};
+use crate::memory::{CONSUMER_BYTES, record_bytes};
 use crate::problem::Problem;
 use crate::request::settlement::Settle;
 
@@ -20,6 +22,8 @@ use crate::request::settlement::Settle;
 const GROUPS_MAX: usize = 16;
 /// Bytes of one group's records that may be unsettled.
 const UNSETTLED_BYTES_MAX: usize = 4 << 20;
+/// The same while more than half of the memory for connections is in use.
+const UNSETTLED_BYTES_MIN: usize = 64 << 10;
 
 /// Resolves once a majority of brokers has stored that a record is done.
 pub(super) type StoredAck = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
@@ -35,12 +39,26 @@ struct JoinedGroup {
     /// The unsettled records, by the number in their receipt.
     records: BTreeMap<u64, GroupRecord>,
     bytes: usize,
+    /// Counts the member and its unsettled records.
+    permit: MemoryPermit,
     ended: bool,
     /// The client takes no further record.
     is_stopped: bool,
 }
 
 impl JoinedGroup {
+    fn count_records(&mut self) {
+        self.permit.resize(CONSUMER_BYTES + self.bytes as u64);
+    }
+
+    fn unsettled_bytes_max(account: &MemoryAccount) -> usize {
+        if account.room(Purpose::Connections) < account.used(Purpose::Connections) {
+            UNSETTLED_BYTES_MIN
+        } else {
+            UNSETTLED_BYTES_MAX
+        }
+    }
+
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<GroupRecord, Error>>> {
         // Both futures are cancel-safe.
         if self.delivery.one_per_partition {
@@ -56,19 +74,16 @@ impl JoinedGroup {
 pub(super) struct JoinedGroups {
     all: Vec<JoinedGroup>,
     last_receipt: u64,
+    account: MemoryAccount,
     replies: ReplyWriter,
 }
 
-fn bytes(record: &GroupRecord) -> usize {
-    let parts = [record.value.as_deref(), record.key.as_deref()];
-    parts.into_iter().flatten().map(<[u8]>::len).sum()
-}
-
 impl JoinedGroups {
-    pub(super) const fn new(replies: ReplyWriter) -> Self {
+    pub(super) const fn new(replies: ReplyWriter, account: MemoryAccount) -> Self {
         Self {
             all: Vec::new(),
             last_receipt: 0,
+            account,
             replies,
         }
     }
@@ -86,16 +101,21 @@ impl JoinedGroups {
         Ok(())
     }
 
-    pub(super) fn add(&mut self, group: Group, request: Join) {
+    pub(super) fn add(&mut self, group: Group, request: Join, permit: MemoryPermit) {
         self.all.push(JoinedGroup {
             group,
             topics: request.topics,
             delivery: request.delivery,
             records: BTreeMap::new(),
             bytes: 0,
+            permit,
             ended: false,
             is_stopped: false,
         });
+    }
+
+    pub(super) const fn count(&self) -> usize {
+        self.all.len()
     }
 
     /// The names and patterns of all topics.
@@ -139,12 +159,13 @@ impl JoinedGroups {
     /// Sends available records of all groups in turn, until `out` has `bytes_max` bytes.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, out: &mut Vec<u8>, bytes_max: usize) {
         for joined in self.all.iter_mut().filter(|joined| !joined.is_stopped) {
-            while out.len() < bytes_max && joined.bytes < UNSETTLED_BYTES_MAX {
+            let unsettled_max = JoinedGroup::unsettled_bytes_max(&self.account);
+            while out.len() < bytes_max && joined.bytes < unsettled_max {
                 match joined.poll_next(cx) {
                     Poll::Ready(Some(Ok(record))) => {
                         self.last_receipt += 1;
                         write_event(out, joined, &record, self.last_receipt);
-                        joined.bytes += bytes(&record);
+                        joined.bytes += record_bytes(&record);
                         joined.records.insert(self.last_receipt, record);
                     }
                     Poll::Ready(Some(Err(error))) => {
@@ -162,6 +183,7 @@ impl JoinedGroups {
                 }
             }
         }
+        self.all.iter_mut().for_each(JoinedGroup::count_records);
         self.all.retain(|joined| !joined.ended);
         if out.len() >= bytes_max && !self.all.is_empty() {
             // Another group is first the next time.
@@ -230,7 +252,7 @@ impl JoinedGroups {
         let mut all = self.all.iter_mut();
         let joined = all.find(|joined| joined.records.contains_key(&number))?;
         let record = joined.records.remove(&number)?;
-        joined.bytes = joined.bytes.saturating_sub(bytes(&record));
+        joined.bytes = joined.bytes.saturating_sub(record_bytes(&record));
         Some(record)
     }
 

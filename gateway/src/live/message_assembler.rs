@@ -5,6 +5,7 @@
 use crate::live::close_reason::CloseReason;
 use crate::live::frame;
 use crate::live::frame::Opcode;
+use crate::memory::arrival::UNRESERVED_BYTES_MAX;
 
 /// A complete message, or a control frame, which may arrive between the fragments of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +44,15 @@ impl MessageAssembler {
         self.bytes.len() + fragments.map_or(0, |(_, fragments)| fragments.len())
     }
 
+    /// The greatest length that the incomplete message can have, after [`Self::next`] has found
+    /// none. Fragments do not announce their sum.
+    pub(super) fn length_max(&self) -> usize {
+        match frame::parse(&self.bytes) {
+            Ok(Some(header)) if header.last && self.fragments.is_none() => header.payload,
+            _ => self.message_bytes_max,
+        }
+    }
+
     /// Adds bytes that were read.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
@@ -79,6 +89,9 @@ impl MessageAssembler {
         frame::unmask(payload, header.mask);
         let payload = payload.to_vec();
         self.processed += end;
+        if end > UNRESERVED_BYTES_MAX {
+            self.drop_processed();
+        }
         Ok(Some((header.opcode, header.last, payload)))
     }
 
@@ -126,8 +139,8 @@ impl MessageAssembler {
     fn drop_processed(&mut self) {
         if self.processed >= self.bytes.len() {
             self.bytes = Vec::new();
-        } else {
-            self.bytes.drain(..self.processed);
+        } else if self.processed > 0 {
+            self.bytes = self.bytes.split_off(self.processed);
         }
         self.processed = 0;
     }

@@ -6,6 +6,7 @@ mod frame;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod joined_groups;
+mod large_message;
 mod message_assembler;
 mod message_id;
 mod pattern_subscribers;

@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 
 use futures_core::Stream;
 use quorate::{Error, ErrorCode, Start, TopicsSubscription};
+use quorate_net::memory::MemoryPermit;
 
 use crate::feeds::event_format::EventFormat;
 use crate::feeds::follower::{EventWriter, MissingRange};
@@ -32,6 +33,7 @@ pub(super) struct PatternSubscriber {
     format: EventFormat,
     /// Ready once the client has all history. None after that, and without history.
     caught_up: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    _permit: MemoryPermit,
 }
 
 impl PatternSubscriber {
@@ -40,6 +42,7 @@ impl PatternSubscriber {
         subscription: TopicsSubscription,
         start: Start,
         format: EventFormat,
+        permit: MemoryPermit,
     ) -> Self {
         let has_history = start != Start::Latest;
         let caught_up = has_history.then(|| Box::pin(subscription.caught_up()) as _);
@@ -48,6 +51,7 @@ impl PatternSubscriber {
             subscription,
             format,
             caught_up,
+            _permit: permit,
         }
     }
 

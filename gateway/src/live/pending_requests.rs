@@ -4,14 +4,17 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate::{Client, Error, Group, MessageId, Receipt};
+use quorate_net::memory::{MemoryPermit, Purpose};
 use quorate_protocol::{Access, Permission};
 
 use crate::app::App;
 use crate::clients::producer_cache::is_outdated;
+use crate::clients::publication::Publication;
 use crate::feeds::follower::{FollowStart, Follower};
 use crate::feeds::notifier::Notifier;
 use crate::host::Caller;
@@ -21,6 +24,8 @@ use crate::live::pattern_subscribers::{PatternSubscriber, is_pattern};
 use crate::live::reply_writer::{ReplyWriter, SocketEventWriter, SubscriptionName};
 use crate::live::request::{Join, Publish, Request, RequestId, Subscribe};
 use crate::live::subscribers::{Subscriber, Subscribers};
+use crate::memory::arrival::body_cost;
+use crate::memory::{CONSUMER_BYTES, FOLLOWER_BYTES, prefetch_bytes};
 use crate::problem::Problem;
 use crate::routes::authenticate::renew;
 
@@ -28,13 +33,18 @@ use crate::routes::authenticate::renew;
 /// read.
 const PENDING_MAX: usize = 1_024;
 
-/// How many bytes of records wait for a slow client of a pattern.
-const PATTERN_PREFETCH: &str = "1MiB";
-
 /// How long the reply to a join waits to learn whether its topics exist.
 const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(2);
 
 type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// The memory for a message of the client.
+#[derive(Debug)]
+pub(super) enum MessageMemory {
+    Taken(MemoryPermit),
+    /// A small message of this length needs a permit only if it publishes.
+    Needed(usize),
+}
 
 /// The requests of one WebSocket that are in progress.
 #[derive(Default)]
@@ -46,7 +56,7 @@ pub(super) struct PendingRequests {
 
 enum Started {
     /// With a warning for each topic that does not exist.
-    Joined(Box<Group>, Join, Vec<String>),
+    Joined(Box<Group>, Join, Vec<String>, MemoryPermit),
     Subscribed(Box<Subscriber>),
     SubscribedAll(Box<PatternSubscriber>),
     Renewed(Caller),
@@ -108,7 +118,7 @@ impl PendingRequests {
         app: &App,
         caller: &Caller,
         notifier: &Arc<Notifier>,
-        (id, request): (&RequestId, Request),
+        (id, request, memory): (&RequestId, Request, MessageMemory),
         subscribers: &mut Subscribers,
         out: &mut Vec<u8>,
     ) -> Result<(), Problem> {
@@ -138,10 +148,22 @@ impl PendingRequests {
                 subscribers.check_new(&name)?;
                 let writer = SocketEventWriter::new(name, replies);
                 if is_pattern(&request.topic) {
-                    Box::pin(subscribe_all(app.client_for(caller), request, writer))
+                    let permit = app.memory_for(caller).admit(CONSUMER_BYTES)?;
+                    let prefetch = prefetch_bytes(app.account());
+                    Box::pin(subscribe_all(
+                        app.client_for(caller),
+                        request,
+                        writer,
+                        prefetch,
+                        permit,
+                    ))
                 } else {
                     let notifier = Arc::clone(notifier);
-                    Box::pin(subscribe(app.clone(), notifier, request, writer))
+                    let bytes = request
+                        .ordered_within
+                        .map_or(FOLLOWER_BYTES, |_| CONSUMER_BYTES);
+                    let permit = app.memory_for(caller).admit(bytes)?;
+                    Box::pin(subscribe(app.clone(), notifier, request, writer, permit))
                 }
             }
             Request::Join(request) => {
@@ -150,7 +172,8 @@ impl PendingRequests {
                     app.authorize_stream(caller, access.in_group(&request.group))?;
                 }
                 subscribers.groups.check_new(&request.group)?;
-                Box::pin(join(app.client_for(caller), request))
+                let permit = app.memory_for(caller).admit(CONSUMER_BYTES)?;
+                Box::pin(join(app.client_for(caller), request, permit))
             }
             Request::Leave { group } => {
                 subscribers.groups.leave(&group)?;
@@ -176,7 +199,7 @@ impl PendingRequests {
             }
             Request::Publish(request) => {
                 app.authorize_stream(caller, Access::to(Permission::Publish).on(&request.topic))?;
-                Box::pin(accept(app.clone(), caller.clone(), request))
+                Box::pin(accept(app.clone(), caller.clone(), request, memory))
             }
         };
         self.starting = Some((id.clone(), task));
@@ -212,9 +235,9 @@ impl PendingRequests {
                     replies.ack(out, id, &subscriber.writer.subscription);
                     subscribers.patterns.add(*subscriber);
                 }
-                Ok(Started::Joined(group, request, warnings)) => {
+                Ok(Started::Joined(group, request, warnings, permit)) => {
                     replies.joined(out, id, &group, warnings);
-                    subscribers.groups.add(*group, request);
+                    subscribers.groups.add(*group, request, permit);
                 }
                 Ok(Started::Renewed(caller)) => {
                     replies.group_ack(out, id, None);
@@ -258,6 +281,7 @@ async fn subscribe(
     notifier: Arc<Notifier>,
     request: Subscribe,
     writer: SocketEventWriter,
+    permit: MemoryPermit,
 ) -> Result<Started, Problem> {
     app.check_reach(&request.topic).await?;
     let start = FollowStart::At(request.start, request.partitions);
@@ -276,6 +300,7 @@ async fn subscribe(
         follower,
         policy: request.policy,
         lag_count: 0,
+        _permit: permit,
     })))
 }
 
@@ -283,16 +308,19 @@ async fn subscribe_all(
     client: Client,
     request: Subscribe,
     writer: SocketEventWriter,
+    prefetch: usize,
+    permit: MemoryPermit,
 ) -> Result<Started, Problem> {
     let subscribe = client.subscribe_topics([request.topic]);
-    let subscribe = subscribe.set("subscribe.prefetch_bytes", PATTERN_PREFETCH);
+    let subscribe = subscribe.set("subscribe.prefetch_bytes", &prefetch.to_string());
     let subscribe = subscribe.ordered_within(request.ordered_within.unwrap_or_default());
     let subscription = subscribe.from(request.start).await?;
-    let subscriber = PatternSubscriber::new(writer, subscription, request.start, request.format);
+    let subscriber =
+        PatternSubscriber::new(writer, subscription, request.start, request.format, permit);
     Ok(Started::SubscribedAll(Box::new(subscriber)))
 }
 
-async fn join(client: Client, request: Join) -> Result<Started, Problem> {
+async fn join(client: Client, request: Join, permit: MemoryPermit) -> Result<Started, Problem> {
     let mut joining = client.group(&request.group).topics(&request.topics);
     if let Some(from) = request.from {
         joining = joining.from(from);
@@ -301,11 +329,16 @@ async fn join(client: Client, request: Join) -> Result<Started, Problem> {
     let missing = tokio::time::timeout(LOOK_UP_TIME_MAX, group.missing_topics()).await;
     let missing = missing.unwrap_or_default();
     let warnings = missing.iter().map(ToString::to_string).collect();
-    Ok(Started::Joined(Box::new(group), request, warnings))
+    Ok(Started::Joined(Box::new(group), request, warnings, permit))
 }
 
 /// Accepts a message, which fixes its order among the messages of this connection.
-async fn accept(app: App, caller: Caller, request: Publish) -> Result<Started, Problem> {
+async fn accept(
+    app: App,
+    caller: Caller,
+    request: Publish,
+    memory: MessageMemory,
+) -> Result<Started, Problem> {
     app.check_reach(&request.topic).await?;
     let now = app.clock().wall();
     let id = request.id.or_else(|| message_id::fresh(now));
@@ -313,22 +346,38 @@ async fn accept(app: App, caller: Caller, request: Publish) -> Result<Started, P
         id.ok_or_else(|| Problem::internal("the operating system returned no random bytes"))?;
     let message = request.message.id(id);
     let (topic, ack) = (request.topic, request.ack);
+    let permit = match memory {
+        MessageMemory::Taken(permit) => permit,
+        MessageMemory::Needed(length) => {
+            app.memory_for(&caller)
+                .take(Purpose::HttpBodies, body_cost(length))
+                .await?
+        }
+    };
+    // The connection is not read meanwhile, which slows its client down.
+    let turn = app
+        .backlog()
+        .enter(caller.principal(), &topic, permit.bytes())
+        .await;
     let accepted = app
         .producers()
         .accept(&caller, &topic, ack, message.clone())
         .await?;
+    let tracker = app.tracker().clone();
     let receipt = async move {
+        let _held = (turn, permit);
         match accepted.await {
             // The topic was deleted; there may be a new one of the same name.
             Err(error) if is_outdated(&error) => {
                 let again = app
                     .producers()
-                    .publish(&caller, &topic, ack, &[message])
+                    .publish(&caller, &topic, ack, &[message], &AtomicBool::new(true))
                     .await;
                 again?.pop().unwrap_or(Err(error))
             }
             receipt => receipt,
         }
     };
+    let receipt = Publication::new(tracker, Arc::new(AtomicBool::new(true)), receipt);
     Ok(Started::Accepted(id, Box::pin(receipt)))
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use quorate::QuotaLimit;
+use quorate_net::memory::{MemoryPermit, Purpose};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::app::App;
@@ -18,21 +18,21 @@ use crate::feeds::notifier::Notifier;
 use crate::host::{AccessChange, Caller};
 use crate::live::close_reason::CloseReason;
 use crate::live::frame::Opcode;
+use crate::live::large_message::LargeMessage;
 use crate::live::message_assembler::ClientMessage;
-use crate::live::pending_requests::PendingRequests;
+use crate::live::pending_requests::{MessageMemory, PendingRequests};
 use crate::live::reply_writer::ReplyWriter;
 use crate::live::request::{Request, RequestId};
 use crate::live::socket_stream::{SocketInput, SocketStream};
 use crate::live::socket_timer::{SocketTimer, TimerEvent};
 use crate::live::subscribers::Subscribers;
 use crate::live::{close_reason, frame, request};
+use crate::memory::{OutputGate, prefetch_bytes};
 use crate::problem::Problem;
 use crate::routes::quota::StreamPace;
 
 /// How many bytes may wait for the client, in addition to one event.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
-/// An incomplete message that is larger reserves memory from the budget for request bodies.
-const UNRESERVED_BYTES_MAX: usize = 64 << 10;
 
 /// A WebSocket, its subscriptions and its pending requests.
 #[derive(Debug)]
@@ -46,15 +46,19 @@ pub(super) struct Session<S> {
     requests: PendingRequests,
     timer: SocketTimer,
     /// A request that was read and not started. A publish waits here until the quota admits it.
-    held: Option<(RequestId, Result<Request, String>)>,
+    held: Option<(RequestId, Result<Request, String>, MessageMemory)>,
     published: StreamPace,
     /// No event is written until the quota has admitted the earlier ones.
     delivered: StreamPace,
     access_changed: AccessChange,
     /// Cancelled when the gateway shuts down.
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// The budget share of a large incomplete message.
-    message_budget: Option<OwnedSemaphorePermit>,
+    large: LargeMessage,
+    gate: OutputGate,
+    /// Counts the output that the client has not accepted.
+    unsent: MemoryPermit,
+    /// Counts what its subscriptions receive meanwhile.
+    prefetched: MemoryPermit,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
@@ -66,7 +70,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         Self {
             socket: SocketStream::new(stream, app.limits().body_bytes_max),
             notifier: Arc::default(),
-            subscribers: Subscribers::new(app.limits(), replies),
+            subscribers: Subscribers::new(app.limits(), replies, app.account().clone()),
             requests: PendingRequests::default(),
             timer: SocketTimer::new(app.clock()),
             published: StreamPace::new(&app, &caller, QuotaLimit::Publish),
@@ -74,7 +78,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             held: None,
             access_changed: app.access_changed(&caller),
             stop: Box::pin(app.stop().clone().cancelled_owned()),
-            message_budget: None,
+            large: LargeMessage::None,
+            gate: OutputGate::new(app.memory_for(&caller)),
+            unsent: app.account().charge(Purpose::HttpPages, 0),
+            prefetched: app.account().charge(Purpose::Connections, 0),
             replies,
             caller,
             app,
@@ -88,6 +95,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             self.subscribers.groups.abort();
         }
         self.subscribers.clear();
+        // Closing can take a minute, for which only the output keeps its memory.
+        self.requests = PendingRequests::default();
+        self.large = LargeMessage::None;
+        self.held = None;
+        self.prefetched.resize(0);
         let unpaid = self.delivered.cancel();
         self.app
             .host()
@@ -114,7 +126,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 // Repeats the check below, and takes the new time of expiry.
                 self.access_changed = AccessChange::new(async {});
             }
-            if self.delivered.poll_turn(cx).is_ready() {
+            let has_room = self.gate.poll_room(cx).is_ready();
+            if self.delivered.poll_turn(cx).is_ready() && has_room {
                 let before = out.len();
                 self.subscribers.poll_write(cx, out, OUTPUT_BYTES_MAX);
                 self.delivered.add(out.len() - before);
@@ -127,6 +140,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 Poll::Ready(Ok(())) => true,
                 Poll::Pending => false,
             };
+            self.count_output(sent, has_room);
             if self.stop.as_mut().poll(cx).is_ready() {
                 let out = &mut self.socket.out;
                 self.subscribers.notify_shutdown(out);
@@ -162,6 +176,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         }
     }
 
+    /// Counts what waits for the client. Readers of history that cannot write release their memory.
+    fn count_output(&mut self, sent: bool, has_room: bool) {
+        let account = self.app.account();
+        self.unsent.resize(self.socket.out.capacity() as u64);
+        let prefetched = if sent {
+            0
+        } else {
+            self.subscribers.prefetching() * prefetch_bytes(account)
+        };
+        self.prefetched.resize(prefetched as u64);
+        if !has_room || (self.delivered.is_delayed() && account.is_awaited(Purpose::HttpPages)) {
+            self.subscribers.pause();
+        }
+    }
+
     /// Checks whether the caller may still follow its topics.
     fn check_access(&self) -> Result<(), Problem> {
         self.app.check_credentials(&self.caller)?;
@@ -177,19 +206,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         if self.held.is_some() {
             return self.poll_start(cx).map(ControlFlow::Continue);
         }
+        if let Err(problem) = ready!(self.large.poll_reserved(cx, self.socket.incomplete_bytes())) {
+            let end = SessionEnd::by_gateway(close_reason::TRY_AGAIN_LATER, problem.detail());
+            return Poll::Ready(ControlFlow::Break(end));
+        }
         if !self.is_open_for_requests() {
             return Poll::Pending;
         }
-        let Poll::Ready(received) = self.socket.poll_receive(cx) else {
-            return match self.reserve_message() {
-                Ok(()) => Poll::Pending,
-                Err(problem) => {
-                    let end =
-                        SessionEnd::by_gateway(close_reason::TRY_AGAIN_LATER, problem.detail());
-                    Poll::Ready(ControlFlow::Break(end))
-                }
-            };
-        };
+        let received = ready!(self.socket.poll_receive(cx));
         self.timer.received();
         Poll::Ready(match received {
             SocketInput::Message(ClientMessage::Text(text)) => {
@@ -197,10 +221,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 if matches!(request, Ok(Request::Publish(_))) {
                     self.published.add(text.len());
                 }
-                self.held = Some((id, request));
+                let memory = self
+                    .large
+                    .finish(text.len())
+                    .map_or(MessageMemory::Needed(text.len()), MessageMemory::Taken);
+                self.held = Some((id, request, memory));
                 return self.poll_start(cx).map(ControlFlow::Continue);
             }
+            SocketInput::Large(length_max) => {
+                self.large = LargeMessage::begin(self.app.memory_for(&self.caller), length_max);
+                ControlFlow::Continue(())
+            }
             SocketInput::Message(ClientMessage::Binary) => {
+                self.large = LargeMessage::None;
                 let problem = Problem::invalid("send JSON in text messages, not in binary ones");
                 self.replies
                     .error(&mut self.socket.out, &None, &problem, None);
@@ -220,41 +253,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         })
     }
 
-    /// Reserves memory for a large message while it arrives.
-    fn reserve_message(&mut self) -> Result<(), Problem> {
-        let held = self.socket.incomplete_bytes();
-        if held <= UNRESERVED_BYTES_MAX {
-            self.message_budget = None;
-            return Ok(());
-        }
-        let taken = self
-            .message_budget
-            .as_ref()
-            .map_or(0, OwnedSemaphorePermit::num_permits);
-        let more = self.app.body_budget().take(held.saturating_sub(taken))?;
-        match &mut self.message_budget {
-            Some(message_budget) => message_budget.merge(more),
-            None => self.message_budget = Some(more),
-        }
-        Ok(())
-    }
-
     fn poll_start(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         ready!(self.published.poll_turn(cx));
-        if let Some((id, request)) = self.held.take() {
-            self.handle_request(id, request);
+        if let Some((id, request, memory)) = self.held.take() {
+            self.handle_request(id, request, memory);
         }
         Poll::Ready(())
     }
 
-    fn handle_request(&mut self, id: RequestId, request: Result<Request, String>) {
+    fn handle_request(
+        &mut self,
+        id: RequestId,
+        request: Result<Request, String>,
+        memory: MessageMemory,
+    ) {
         let now = self.app.clock().monotonic();
         let counted = self.app.rate_limiter().count(&self.caller, now);
         let started = counted.and_then(|()| {
             let request = request.map_err(Problem::invalid)?;
             let subscribers = &mut self.subscribers;
             let out = &mut self.socket.out;
-            let request = (&id, request);
+            let request = (&id, request, memory);
             self.requests.start(
                 &self.app,
                 &self.caller,

@@ -14,6 +14,7 @@ use crate::live::close_reason::CloseReason;
 use crate::live::frame;
 use crate::live::frame::Opcode;
 use crate::live::message_assembler::{ClientMessage, MessageAssembler};
+use crate::memory::arrival::UNRESERVED_BYTES_MAX;
 
 /// How many bytes are read at a time, into a buffer on the stack.
 const READ_BYTES: usize = 4096;
@@ -31,12 +32,16 @@ pub(super) struct SocketStream<S> {
     sent: usize,
     /// The stream may hold written bytes that were not flushed.
     unflushed: bool,
+    /// The incomplete message was reported as [`SocketInput::Large`].
+    is_large: bool,
 }
 
 /// What was received from a client.
 #[derive(Debug)]
 pub(super) enum SocketInput {
     Message(ClientMessage),
+    /// A message of at most this length has begun, and needs memory before more is read.
+    Large(usize),
     /// The client violated the protocol or a limit.
     Invalid(CloseReason),
     /// The connection was closed or lost.
@@ -51,6 +56,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> SocketStream<S> {
             out: Vec::new(),
             sent: 0,
             unflushed: false,
+            is_large: false,
         }
     }
 
@@ -82,9 +88,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> SocketStream<S> {
     pub(super) fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<SocketInput> {
         loop {
             match self.assembler.next() {
-                Ok(Some(incoming)) => return Poll::Ready(SocketInput::Message(incoming)),
+                Ok(Some(incoming)) => {
+                    self.is_large &=
+                        !matches!(incoming, ClientMessage::Text(_) | ClientMessage::Binary);
+                    return Poll::Ready(SocketInput::Message(incoming));
+                }
                 Ok(None) => {}
                 Err(reason) => return Poll::Ready(SocketInput::Invalid(reason)),
+            }
+            if !self.is_large && self.assembler.held() > UNRESERVED_BYTES_MAX {
+                self.is_large = true;
+                return Poll::Ready(SocketInput::Large(self.assembler.length_max()));
             }
             let mut space = [0; READ_BYTES];
             let mut read = ReadBuf::new(&mut space);
@@ -109,8 +123,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> SocketStream<S> {
     /// Sends the remaining frames and closes the stream; if `wait` is set, waits first until the
     /// client has confirmed the close.
     pub(super) async fn end(&mut self, wait: bool) -> io::Result<()> {
+        // The rest of a large message has no permit any more, and is discarded unparsed.
+        if self.is_large {
+            self.assembler = MessageAssembler::new(0);
+        }
         poll_fn(|cx| self.poll_send(cx)).await?;
-        if wait {
+        if wait && !self.is_large {
             // A client that does not confirm in time is disconnected.
             let _ = timeout(CLOSE_TIMEOUT, self.wait_for_close()).await;
         }
@@ -125,6 +143,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> SocketStream<S> {
         loop {
             match poll_fn(|cx| self.poll_receive(cx)).await {
                 SocketInput::Message(ClientMessage::Close)
+                | SocketInput::Large(_)
                 | SocketInput::Invalid(_)
                 | SocketInput::End => return,
                 SocketInput::Message(_) => {}

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::task::{Context, Poll};
 
 use quorate::ErrorCode;
+use quorate_net::memory::{MemoryAccount, MemoryPermit};
 
 use crate::config::Limits;
 use crate::feeds::feed::FeedEnd;
@@ -29,6 +30,7 @@ pub(super) struct Subscriber {
     pub(super) policy: SlowPolicy,
     /// At how many checks in a row it was lagging.
     pub(super) lag_count: u8,
+    pub(super) _permit: MemoryPermit,
 }
 
 /// All subscriptions of a WebSocket.
@@ -44,11 +46,11 @@ pub(super) struct Subscribers {
 }
 
 impl Subscribers {
-    pub(super) fn new(limits: &Limits, replies: ReplyWriter) -> Self {
+    pub(super) fn new(limits: &Limits, replies: ReplyWriter, account: MemoryAccount) -> Self {
         let entries = usize::try_from(limits.subscriber_queue_messages_max);
         Self {
             all: Vec::new(),
-            groups: JoinedGroups::new(replies),
+            groups: JoinedGroups::new(replies, account),
             patterns: PatternSubscribers::new(replies),
             replies,
             limit: QueueLimit {
@@ -107,6 +109,12 @@ impl Subscribers {
         followed.chain(self.groups.topics())
     }
 
+    /// How many subscriptions and groups keep receiving while the client does not read.
+    pub(super) fn prefetching(&self) -> usize {
+        let ordered = self.all.iter().filter(|kept| kept.follower.is_ordered());
+        ordered.count() + self.patterns.names().count() + self.groups.count()
+    }
+
     pub(super) fn clear(&mut self) {
         self.all = Vec::new();
         self.groups.clear();
@@ -159,6 +167,7 @@ impl Subscribers {
                 follower,
                 policy,
                 lag_count,
+                ..
             } = subscriber;
             *lag_count = if follower.is_lagging(self.limit) {
                 lag_count.saturating_add(1).min(LAG_COUNT_MAX)

@@ -7,10 +7,13 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper_util::rt::TokioIo;
+use quorate_net::memory::Purpose;
 
 use crate::app::App;
 use crate::host::Caller;
+use crate::listener::ConnectionInfo;
 use crate::live::session::Session;
+use crate::memory::connection::SOCKET_BYTES;
 use crate::problem::Problem;
 use crate::request::headers::list_items;
 use crate::routes::quota;
@@ -36,6 +39,12 @@ pub(super) async fn socket(
         .any(|word| word == SUBPROTOCOL);
     let socket_permit = app.feeds().reserve_socket()?;
     let counted = quota::count_connection(&app, &caller)?;
+    if let Some(ConnectionInfo { memory, .. }) = request.extensions().get() {
+        if memory.is_from_reserve() {
+            return Err(app.memory_for(&caller).refuse(Purpose::Connections));
+        }
+        memory.resize(SOCKET_BYTES);
+    }
     let upgrade = hyper::upgrade::on(&mut request);
     let session_app = app.clone();
     app.tracker().spawn(async move {

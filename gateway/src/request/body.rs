@@ -1,19 +1,23 @@
 //! Reads JSON request bodies, with limits on size, memory and time.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::pin::Pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderMap, header};
 use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt;
+use hyper::body::Frame;
+use quorate_net::memory::{MemoryPermit, Purpose};
 use serde::de::DeserializeOwned;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::listener::LINGER_TIMEOUT;
+use crate::memory::CallerMemory;
+use crate::memory::arrival::{ArrivingBody, UNRESERVED_BYTES_MAX, body_cost};
 use crate::problem::Problem;
 use crate::request::json::{BYTE_ORDER_MARK, is_shallow};
 
@@ -25,38 +29,6 @@ const _: () = assert!(
     ARRIVAL_TIMEOUT.as_millis() <= LINGER_TIMEOUT.as_millis(),
     "a client that is refused early can finish its body, and then read the response"
 );
-/// Memory for the bodies of all requests together.
-const BUDGET_BYTES: usize = 256 << 20;
-
-/// The memory budget for the bodies of all requests.
-#[derive(Clone, Debug)]
-pub(crate) struct BodyBudget {
-    bytes: Arc<Semaphore>,
-}
-
-impl Default for BodyBudget {
-    fn default() -> Self {
-        Self {
-            bytes: Arc::new(Semaphore::new(BUDGET_BYTES)),
-        }
-    }
-}
-
-impl BodyBudget {
-    /// Reserves memory for bytes that have arrived; `Content-Length` alone reserves nothing.
-    pub(crate) fn take(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
-        let count = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let taken = Arc::clone(&self.bytes).try_acquire_many_owned(count);
-        taken.map_err(|_| Problem::overloaded("the gateway has no memory left for request bodies"))
-    }
-}
-
-/// A complete body. It keeps its share of the budget until it is dropped.
-#[derive(Debug)]
-pub(crate) struct ReceivedBody {
-    bytes: Bytes,
-    _budget: OwnedSemaphorePermit,
-}
 
 /// A request whose body is a `T` in JSON. The handler decides when the body is read.
 #[derive(Debug)]
@@ -75,9 +47,26 @@ impl<T: DeserializeOwned> JsonBody<T> {
         self.0.headers()
     }
 
-    /// Reads and parses the body, which may have at most `bytes_max` bytes.
-    pub(crate) async fn read(self, budget: &BodyBudget, bytes_max: usize) -> Result<T, Problem> {
-        let (parts, body) = self.0.into_parts();
+    /// Reads and parses a body without records, which may have at most `bytes_max` bytes. The
+    /// permit counts the result.
+    pub(crate) async fn read(self, bytes_max: usize) -> Result<(T, MemoryPermit), Problem> {
+        self.read_for(Purpose::Requests, bytes_max).await
+    }
+
+    /// Like [`Self::read`], for messages to publish.
+    pub(crate) async fn read_messages(
+        self,
+        bytes_max: usize,
+    ) -> Result<(T, MemoryPermit), Problem> {
+        self.read_for(Purpose::HttpBodies, bytes_max).await
+    }
+
+    async fn read_for(
+        self,
+        purpose: Purpose,
+        bytes_max: usize,
+    ) -> Result<(T, MemoryPermit), Problem> {
+        let (mut parts, body) = self.0.into_parts();
         if !is_json(&parts.headers) {
             return Err(Problem::media_type(
                 "send JSON with the header `Content-Type: application/json`",
@@ -88,23 +77,26 @@ impl<T: DeserializeOwned> JsonBody<T> {
                 "the body has the Content-Encoding `{encoding}`: send it without compression"
             )));
         }
-        parse(&receive_in_time(body, budget, bytes_max).await?.bytes)
+        let memory = CallerMemory::of_request(&mut parts.extensions)?;
+        let (bytes, permit) = receive_in_time(body, &memory, purpose, bytes_max).await?;
+        Ok((parse(&bytes)?, permit))
     }
 }
 
 /// Reads the body of a request whose route has none.
-pub(crate) async fn read_unexpected(body: Body, budget: &BodyBudget) -> Result<Bytes, Problem> {
-    Ok(receive_in_time(body, budget, DOCUMENT_BYTES_MAX)
-        .await?
-        .bytes)
+pub(crate) async fn read_unexpected(body: Body, memory: &CallerMemory) -> Result<Bytes, Problem> {
+    let (bytes, permit) =
+        receive_in_time(body, memory, Purpose::Requests, DOCUMENT_BYTES_MAX).await?;
+    Ok(permit.attach(bytes))
 }
 
 async fn receive_in_time(
     body: Body,
-    budget: &BodyBudget,
+    memory: &CallerMemory,
+    purpose: Purpose,
     bytes_max: usize,
-) -> Result<ReceivedBody, Problem> {
-    tokio::time::timeout(ARRIVAL_TIMEOUT, receive(body, budget, bytes_max))
+) -> Result<(Bytes, MemoryPermit), Problem> {
+    tokio::time::timeout(ARRIVAL_TIMEOUT, receive(body, memory, purpose, bytes_max))
         .await
         .map_err(|_| Problem::slow("the body did not arrive within 30 s"))?
 }
@@ -141,9 +133,10 @@ fn content_encoding(headers: &HeaderMap) -> Option<&str> {
 
 async fn receive(
     mut body: Body,
-    budget: &BodyBudget,
+    memory: &CallerMemory,
+    purpose: Purpose,
     bytes_max: usize,
-) -> Result<ReceivedBody, Problem> {
+) -> Result<(Bytes, MemoryPermit), Problem> {
     let too_large = || {
         Problem::too_large(format!(
             "the body is larger than {bytes_max} bytes: send less, or set gateway.body_bytes_max if it has records"
@@ -153,18 +146,27 @@ async fn receive(
     if body.size_hint().lower() > u64::try_from(bytes_max).unwrap_or(u64::MAX) {
         return Err(too_large());
     }
-    let mut taken = budget.take(0)?;
+    let announced = body
+        .size_hint()
+        .exact()
+        .and_then(|length| usize::try_from(length).ok());
+    let mut arriving = None;
     let (mut first, mut all) = (Bytes::new(), BytesMut::new());
-    while let Some(frame) = body.frame().await {
-        let frame =
-            frame.map_err(|error| Problem::invalid(format!("the body ended early: {error}")));
-        let Ok(piece) = frame?.into_data() else {
+    while let Some(frame) =
+        next_frame(&mut body, arriving.as_mut(), first.len() + all.len()).await?
+    {
+        let Ok(piece) = frame.into_data() else {
             continue;
         };
-        if first.len() + all.len() + piece.len() > bytes_max {
+        let length = first.len() + all.len() + piece.len();
+        if length > bytes_max {
             return Err(too_large());
         }
-        taken.merge(budget.take(piece.len())?);
+        if length > UNRESERVED_BYTES_MAX && arriving.is_none() {
+            let length_max = announced.unwrap_or(bytes_max);
+            arriving = Some(ArrivingBody::reserve(memory.clone(), purpose, length_max).await?);
+            all.reserve(announced.unwrap_or(length).saturating_sub(all.len()));
+        }
         // Most bodies arrive in one piece, which is used without a copy.
         if first.is_empty() && all.is_empty() {
             first = piece;
@@ -174,32 +176,73 @@ async fn receive(
         all.extend_from_slice(&piece);
     }
     let bytes = if all.is_empty() { first } else { all.freeze() };
-    Ok(ReceivedBody {
-        bytes,
-        _budget: taken,
-    })
+    let permit = match arriving {
+        Some(arriving) => arriving.finish(bytes.len()),
+        // A connection has one request at a time, so small acks need not wait for anything.
+        None if purpose == Purpose::Requests => {
+            memory.account.charge(purpose, body_cost(bytes.len()))
+        }
+        None => memory.take(purpose, body_cost(bytes.len())).await?,
+    };
+    Ok((bytes, permit))
+}
+
+async fn next_frame(
+    body: &mut Body,
+    mut arriving: Option<&mut ArrivingBody>,
+    received: usize,
+) -> Result<Option<Frame<Bytes>>, Problem> {
+    let ended = |error| Problem::invalid(format!("the body ended early: {error}"));
+    poll_fn(
+        |cx| match (Pin::new(&mut *body).poll_frame(cx), &mut arriving) {
+            (Poll::Ready(frame), _) => Poll::Ready(frame.transpose().map_err(ended)),
+            (Poll::Pending, Some(arriving)) => arriving.poll_refusal(cx, received).map(Err),
+            (Poll::Pending, None) => Poll::Pending,
+        },
+    )
+    .await
 }
 
 #[cfg(test)]
 mod tests {
     use futures_util::stream;
+    use quorate_net::memory::MemoryAccount;
 
     use super::*;
 
+    async fn read(account: &MemoryAccount, body: Body) -> Result<(Vec<u8>, MemoryPermit), Problem> {
+        let request = Request::post("/")
+            .header("content-type", "application/json")
+            .extension(CallerMemory::new(account, "a"))
+            .body(body);
+        JsonBody(request.unwrap(), PhantomData)
+            .read_messages(1 << 20)
+            .await
+    }
+
     #[tokio::test(start_paused = true)]
     async fn slow_body_times_out_and_releases_its_budget() {
-        let bytes = stream::repeat_with(|| Ok::<_, Infallible>(Bytes::from_static(b"[")));
+        let bytes = stream::repeat_with(|| Ok::<_, Infallible>(Bytes::from_static(&[b' '; 1024])));
         let slowly = stream::StreamExt::then(bytes, async |byte| {
             tokio::time::sleep(Duration::from_secs(1)).await;
             byte
         });
-        let request = Request::post("/")
-            .header("content-type", "application/json")
-            .body(Body::from_stream(slowly));
-        let budget = BodyBudget::default();
-        let body = JsonBody::<Vec<u8>>(request.unwrap(), PhantomData);
-        let read = body.read(&budget, 1 << 20).await;
+        let account = MemoryAccount::default();
+        let read = read(&account, Body::from_stream(slowly)).await;
         assert_eq!(read.unwrap_err().status(), 408);
-        assert_eq!(budget.bytes.available_permits(), BUDGET_BYTES);
+        assert_eq!(account.used(Purpose::HttpBodies), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn half_sent_body_yields_its_memory_to_a_waiting_one() {
+        for (length, status) in [(UNRESERVED_BYTES_MAX, 408), (UNRESERVED_BYTES_MAX + 1, 503)] {
+            let account = MemoryAccount::new(4 << 20);
+            let half = stream::iter([Ok::<_, Infallible>(vec![b' '; length])]);
+            let half = Body::from_stream(stream::StreamExt::chain(half, stream::pending()));
+            let (half, whole) = tokio::join!(read(&account, half), read(&account, "[1]".into()));
+            assert_eq!(half.unwrap_err().status(), status);
+            assert_eq!(account.used(Purpose::HttpBodies), body_cost(3));
+            assert_eq!(whole.unwrap().0, [1]);
+        }
     }
 }

@@ -22,6 +22,9 @@ use crate::request::json::{CONTENT_TYPE, JSON, compact, null_as_default, present
 const MESSAGES_MAX: usize = 10_000;
 /// The most headers of one message.
 const HEADERS_MAX: usize = 256;
+/// The memory of a message with its delivery and result, and of a header, without their text.
+const MESSAGE_OVERHEAD: usize = 512;
+const HEADER_OVERHEAD: usize = 96;
 /// The longest time to live of a message, in milliseconds: 100 years.
 const TTL_MS_MAX: u64 = 100 * 365 * 86_400_000;
 
@@ -110,6 +113,23 @@ enum RecordHeaderValue {
 }
 
 impl PublishRequest {
+    /// The bytes that the messages take beyond the estimate from the length of the body, which
+    /// includes one message.
+    pub(crate) fn overhead(&self, defaults: &RequestDefaults) -> u64 {
+        let traces = [&defaults.traceparent, &defaults.tracestate]
+            .into_iter()
+            .flatten();
+        let traces: usize = traces.map(|value| HEADER_OVERHEAD + value.len()).sum();
+        let headers = self.records.iter().flat_map(|record| &record.headers.0);
+        let headers = headers.map(|(name, values)| match values {
+            RecordHeaderValues::One(_) => HEADER_OVERHEAD,
+            // Each value gets a copy of the name.
+            RecordHeaderValues::Many(values) => values.len() * (HEADER_OVERHEAD + name.len()),
+        });
+        let further = self.records.len().saturating_sub(1);
+        (further * (MESSAGE_OVERHEAD + traces) + headers.sum::<usize>()) as u64
+    }
+
     pub(crate) fn messages(self, defaults: &RequestDefaults) -> Result<Vec<Message>, Problem> {
         if self.records.is_empty() {
             return Err(Problem::invalid(

@@ -1,5 +1,5 @@
 //! Writes the bodies of successful responses: JSON and server-sent events.
 
 pub(crate) mod json_response;
-pub(crate) mod page_slots;
+pub(crate) mod page;
 pub(crate) mod sse;

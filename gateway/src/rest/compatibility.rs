@@ -85,7 +85,7 @@ async fn create(
     caller: Caller,
     body: JsonBody<NewTopic>,
 ) -> Result<(StatusCode, Json<TopicChange>), Problem> {
-    let NewTopic { name } = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let (NewTopic { name }, _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
     let spec = rpc::CREATE_TOPIC.spec;
     app.authorize(
         &caller,

@@ -10,13 +10,15 @@ use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use quorate::LoanReceipt;
+use quorate_net::memory::MemoryAccount;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::feeds::positions::Positions;
 use crate::live::fuzzing::refusals;
+use crate::memory::CallerMemory;
 use crate::problem::Problem;
-use crate::request::body::{BodyBudget, DOCUMENT_BYTES_MAX, JsonBody};
+use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
 use crate::request::json::compact;
 use crate::request::message::{KeyValue, PublishRequest, RequestDefaults};
 use crate::request::parameters::QueryParameters;
@@ -80,9 +82,13 @@ async fn query<T: DeserializeOwned>(head: &Parts) -> Option<T> {
 }
 
 async fn json<T: DeserializeOwned>(head: &Parts, body: &Bytes) -> Option<T> {
-    let request = Request::from_parts(head.clone(), Body::from(body.clone()));
+    let mut request = Request::from_parts(head.clone(), Body::from(body.clone()));
+    request.extensions_mut().insert(CallerMemory::new(
+        &MemoryAccount::default(),
+        "client/fuzzer",
+    ));
     let Ok(body) = JsonBody::<T>::from_request(request, &()).await;
-    accepted(body.read(&BodyBudget::default(), DOCUMENT_BYTES_MAX).await)
+    accepted(body.read(DOCUMENT_BYTES_MAX).await).map(|(parsed, _)| parsed)
 }
 
 async fn parse_queries(head: &Parts) -> ReadRange {

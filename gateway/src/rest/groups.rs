@@ -125,7 +125,7 @@ async fn create(
     body: JsonBody<GroupSettingsBody>,
 ) -> Result<(StatusCode, JsonResponse<ConfiguredGroupView<'static>>), Problem> {
     let wanted = app.admin_for(&caller).create_group(&group);
-    let group = configure(&app, wanted, body).await?;
+    let group = configure(wanted, body).await?;
     let status = if group.changed {
         StatusCode::CREATED
     } else {
@@ -144,16 +144,15 @@ async fn alter(
     body: JsonBody<GroupSettingsBody>,
 ) -> Result<JsonResponse<ConfiguredGroupView<'static>>, Problem> {
     let wanted = app.admin_for(&caller).alter_group(&group);
-    let group = configure(&app, wanted, body).await?;
+    let group = configure(wanted, body).await?;
     Ok(JsonResponse::new(ConfiguredGroupView::from(&group)))
 }
 
 async fn configure(
-    app: &App,
     mut wanted: ConfigureGroup,
     body: JsonBody<GroupSettingsBody>,
 ) -> Result<ConfiguredGroup, Problem> {
-    let GroupSettingsBody(settings) = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let (GroupSettingsBody(settings), _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
     for (name, value) in settings {
         wanted = wanted.set(&name, &value);
     }
@@ -224,7 +223,7 @@ async fn drop_parked(
     GroupPath(group): GroupPath,
     body: JsonBody<RecordsToDrop>,
 ) -> Result<JsonResponse<DropView<'static>>, Problem> {
-    let wanted = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let (wanted, _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
     let mut records = Vec::new();
     for text in &wanted.records {
         let record = address("records", text)?;
@@ -284,7 +283,7 @@ async fn reset(
     GroupPath(group): GroupPath,
     body: JsonBody<NewPosition>,
 ) -> Result<Json<ResetView>, Problem> {
-    let wanted = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let (wanted, _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
     let topic = named(wanted.topic.as_deref())?;
     app.authorize(&caller, RESET, changing(&group, topic))?;
     let to = Start::from_str(&wanted.to)
@@ -365,7 +364,7 @@ async fn redrive(
     GroupPath(group): GroupPath,
     body: JsonBody<RecordsAside>,
 ) -> Result<JsonResponse<RedriveView<'static>>, Problem> {
-    let wanted = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let (wanted, _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
     let topic = named(wanted.topic.as_deref())?;
     app.authorize(&caller, REDRIVE, changing(&group, topic))?;
     let dry_run = wanted.dry_run.unwrap_or_default();

@@ -1,18 +1,24 @@
 //! The newest message of a key in a compacted topic, with conditional requests by ETag.
 
+use std::sync::Arc;
+
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use quorate::{ErrorCode, Message, Receipt, Record};
 use quorate_json::{ReceiptView, RecordView};
+use quorate_net::memory::{MemoryPermit, Purpose};
 use quorate_protocol::{Permission, rpc};
 
 use crate::app::App;
 use crate::host::Caller;
+use crate::memory::BATCH_BYTES;
+use crate::memory::arrival::body_cost;
 use crate::problem::Problem;
 use crate::request::body::JsonBody;
 use crate::request::message::KeyValue;
 use crate::response::json_response::JsonResponse;
+use crate::response::page;
 use crate::rest::etag::{ETag, ETagList};
 use crate::routes::{Guard, Routes};
 
@@ -62,7 +68,10 @@ async fn newest(
     headers: HeaderMap,
 ) -> Result<JsonResponse<RecordView<'static>>, Problem> {
     let (topic, key) = topic_and_key(path)?;
-    let slot = app.page_slots().acquire().await?;
+    let permit = app
+        .memory_for(&caller)
+        .take(Purpose::HttpPages, BATCH_BYTES)
+        .await?;
     let Some(record) = app.client_for(&caller).get(&topic, key).await? else {
         return Err(Problem::not_found(format!(
             "{topic} has no message with this key"
@@ -75,7 +84,7 @@ async fn newest(
     if is_known {
         return Ok(JsonResponse::raw((StatusCode::NOT_MODIFIED, etag)));
     }
-    Ok(slot.respond(RecordView(&record))?.with_headers(etag))
+    Ok(page::respond(permit, RecordView(&record))?.with_headers(etag))
 }
 
 /// Publishes a new message of a key.
@@ -95,9 +104,9 @@ async fn change(
     let (topic, key) = topic_and_key(path)?;
     let expected = expected(body.headers())?;
     let bytes_max = app.limits().body_bytes_max;
-    let KeyValue(fields) = body.read(app.body_budget(), bytes_max).await?;
+    let (KeyValue(fields), permit) = body.read_messages(bytes_max).await?;
     let message = fields.value_of_key().map_err(Problem::invalid)?;
-    publish(&app, &caller, &topic, &key, message, &expected)
+    publish(&app, &caller, &topic, &key, message, &expected, permit)
         .await
         .map(with_etag)
 }
@@ -118,9 +127,21 @@ async fn remove(
 ) -> Result<JsonResponse<ReceiptView<'static>>, Problem> {
     let (topic, key) = topic_and_key(path)?;
     let expected = expected(&headers)?;
-    publish(&app, &caller, &topic, &key, Message::empty(), &expected)
-        .await
-        .map(with_etag)
+    let permit = app
+        .memory_for(&caller)
+        .take(Purpose::HttpBodies, body_cost(key.len()))
+        .await?;
+    publish(
+        &app,
+        &caller,
+        &topic,
+        &key,
+        Message::empty(),
+        &expected,
+        permit,
+    )
+    .await
+    .map(with_etag)
 }
 
 /// Publishes the message if its key has the expected newest message.
@@ -131,10 +152,15 @@ async fn publish(
     key: &str,
     message: Message,
     expected: &Expected,
+    permit: MemoryPermit,
 ) -> Result<Receipt, Problem> {
+    let permit = Arc::new(permit);
     for _ in 0..ATTEMPTS_MAX {
         let met_at = {
-            let _slot = app.page_slots().acquire().await?;
+            let _permit = app
+                .memory_for(caller)
+                .take(Purpose::HttpPages, BATCH_BYTES)
+                .await?;
             // This also refuses a topic that is not compacted. A caller that may only publish
             // learns whether its condition holds, as it does over QUIC, and nothing else.
             let newest = app.unrestricted_client().get(topic, key.to_owned()).await?;
@@ -149,8 +175,13 @@ async fn publish(
             Expected::OneOf(_) => message.expect_newest(Some(met_at.unwrap_or(UNREACHED))),
         };
         let mut results = app
-            .producers()
-            .publish(caller, topic, None, &[message])
+            .publish(
+                caller.clone(),
+                topic.to_owned(),
+                None,
+                vec![message],
+                Arc::clone(&permit),
+            )
             .await?;
         let result = results.pop();
         let error = match result.ok_or_else(|| Problem::internal("the message has no result"))? {

@@ -1,11 +1,14 @@
 //! Publishes one or more messages, each with its own result.
 
+use std::sync::Arc;
+
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use bytes::Bytes;
-use quorate::{AckLevel, Error, Message, MessageId, Receipt};
+use quorate::{AckLevel, MessageId, Receipt};
 use quorate_json::ReceiptView;
 use quorate_net::TraceContext;
+use quorate_net::memory::Purpose;
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
@@ -15,6 +18,7 @@ use crate::request::body::JsonBody;
 use crate::request::message::{PublishRequest, RequestDefaults, TRACEPARENT, TRACESTATE};
 use crate::request::parameters::{QueryParameters, TopicPath};
 use crate::response::json_response::JsonResponse;
+use crate::response::page;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// Version 00 of a trace context has 55 bytes; later versions may be longer.
@@ -72,9 +76,13 @@ pub(super) async fn publish(
         tracestate: tracestate(body.headers()),
     };
     let bytes_max = app.limits().body_bytes_max;
-    let publication = body.read(app.body_budget(), bytes_max).await?;
+    let (publication, mut permit) = body.read_messages(bytes_max).await?;
+    app.memory_for(&caller)
+        .grow_body(&mut permit, publication.overhead(&defaults))?;
     let messages = publication.messages(&defaults)?;
-    let results = publish_detached(app, caller, topic, ack, messages).await?;
+    let results = app
+        .publish(caller, topic, ack, messages, Arc::new(permit))
+        .await?;
     let results: Vec<Result<Receipt, Problem>> = results
         .into_iter()
         .map(|result| result.map_err(Problem::from))
@@ -92,33 +100,9 @@ pub(super) async fn publish(
         _ => StatusCode::MULTI_STATUS,
     };
     let results = results.iter().map(publish_result).collect();
-    Ok((status, JsonResponse::new(PublishResponse { results })))
-}
-
-/// Publishes all messages or none, even if the caller disconnects in the meantime.
-async fn publish_detached(
-    app: App,
-    caller: Caller,
-    topic: String,
-    ack: Option<AckLevel>,
-    messages: Vec<Message>,
-) -> Result<Vec<Result<Receipt, Error>>, Problem> {
-    if messages.len() == 1 {
-        return Ok(app
-            .producers()
-            .publish(&caller, &topic, ack, &messages)
-            .await?);
-    }
-    let tracker = app.tracker().clone();
-    let publishing = async move {
-        app.producers()
-            .publish(&caller, &topic, ack, &messages)
-            .await
-    };
-    let published = tracker.spawn(publishing).await;
-    let published =
-        published.map_err(|error| Problem::internal(error.to_string()).with_unknown_outcome())?;
-    Ok(published?)
+    // Receipts are never refused.
+    let permit = app.account().charge(Purpose::HttpPages, 0);
+    Ok((status, page::respond(permit, PublishResponse { results })?))
 }
 
 fn publish_result(result: &Result<Receipt, Problem>) -> PublishResult<'_> {

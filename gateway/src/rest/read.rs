@@ -13,7 +13,7 @@ use crate::problem::Problem;
 use crate::request::parameters::{QueryParameters, TopicPath};
 use crate::request::read_range::ReadRange;
 use crate::response::json_response::JsonResponse;
-use crate::response::sse;
+use crate::response::{page, sse};
 use crate::rest::publish;
 use crate::routes::{Guard, Routes};
 
@@ -101,7 +101,7 @@ async fn read(
         return Ok(JsonResponse::raw(events));
     }
     let read = range.apply(app.client_for(&caller).read(&topic))?;
-    let slot = app.page_slots().acquire().await?;
-    let page = read.await?;
-    slot.respond(PageView::from(&page))
+    let (permit, bytes_max) = page::reserve(&app.memory_for(&caller)).await?;
+    let records = read.bytes_max(bytes_max).await?;
+    page::respond(permit, PageView::from(&records))
 }

@@ -90,7 +90,7 @@ async fn create(
     TopicPath(topic): TopicPath,
     body: JsonBody<TopicSettingsBody>,
 ) -> Result<(StatusCode, Json<CreatedView>), Problem> {
-    let TopicSettingsBody(settings) = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let (TopicSettingsBody(settings), _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
     let has_replicas = settings.contains_key("replicas");
     let mut wanted = app.admin_for(&caller).create_topic(&topic);
     for (name, value) in settings {
@@ -132,7 +132,7 @@ async fn alter(
     QueryParameters(query): QueryParameters<ChangeQuery>,
     body: JsonBody<TopicSettingsBody>,
 ) -> Result<Json<AlteredView>, Problem> {
-    let TopicSettingsBody(settings) = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let (TopicSettingsBody(settings), _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
     let mut wanted = app.admin_for(&caller).alter_topic(&topic);
     for (name, value) in settings {
         wanted = wanted.set(&name, &value);

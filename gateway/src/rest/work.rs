@@ -11,13 +11,14 @@ use quorate_protocol::{Access, Permission, rpc};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
-use crate::clients::queue_members::{MemberKey, TakenRecord};
+use crate::clients::queue_members::{MemberKey, TakenBatch, TakenRecord};
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
 use crate::request::parameters::GroupPath;
 use crate::request::settlement::Settle;
 use crate::response::json_response::JsonResponse;
+use crate::response::page;
 use crate::rest::work_stream;
 use crate::routes::{Guard, Routes};
 
@@ -197,14 +198,20 @@ async fn take(
     GroupPath(group): GroupPath,
     body: JsonBody<Take>,
 ) -> Result<JsonResponse<TakenRecords<'static>>, Problem> {
-    let params = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    // The checked parameters are small, and a long wait must not hold the memory for acks.
+    let (params, _) = body.read(DOCUMENT_BYTES_MAX).await?;
     let wait = between("wait_ms", params.wait_ms, WAIT_DEFAULT_MS, (0, WAIT_MAX_MS))?;
     let (member, max) = params.check(&app, &caller, group)?;
     let wait = Duration::from_millis(wait);
-    let (taken, inherited) = tokio::select! {
+    let memory = app.memory_for(&caller);
+    let TakenBatch {
+        records: taken,
+        inherited,
+        permit,
+    } = tokio::select! {
         biased;
         withdrawn = app.access_withdrawn(&caller, &member.topics) => return Err(withdrawn),
-        taken = app.queue_members().take(&member, max, wait) => taken?,
+        taken = app.queue_members().take(&member, max, wait, &memory) => taken?,
     };
     if taken.is_empty() {
         app.check_staying(&member.topics)?;
@@ -216,11 +223,14 @@ async fn take(
         Vec::new()
     };
     let inherited = inherited.iter().map(InheritedView::from).collect();
-    Ok(JsonResponse::new(TakenRecords {
-        records,
-        warnings,
-        inherited,
-    }))
+    page::respond(
+        permit,
+        TakenRecords {
+            records,
+            warnings,
+            inherited,
+        },
+    )
 }
 
 #[derive(Serialize)]
@@ -266,7 +276,7 @@ async fn settle(
     GroupPath(group): GroupPath,
     body: JsonBody<Settle>,
 ) -> Result<Json<SettledView>, Problem> {
-    let request = body.read(app.body_budget(), SETTLE_BYTES_MAX).await?;
+    let (request, _permit) = body.read(SETTLE_BYTES_MAX).await?;
     authorize_settle(&app, &caller, &request).await?;
     let mut settling = app.client_for(&caller).settle(&group);
     for text in &request.ack {

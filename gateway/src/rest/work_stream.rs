@@ -1,6 +1,9 @@
 //! Records of a work queue as server-sent events. Each stream is a separate member of the consumer
 //! group, and leaves the group when it ends.
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::ready;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -16,6 +19,7 @@ use tokio::sync::mpsc;
 use crate::app::App;
 use crate::clients::queue_members::next_or_gap;
 use crate::host::Caller;
+use crate::memory::{CONSUMER_BYTES, OutputGate};
 use crate::problem::Problem;
 use crate::request::parameters::{GroupPath, QueryParameters};
 use crate::response::sse;
@@ -82,7 +86,12 @@ pub(super) async fn stream(
         return Err(Problem::invalid(detail));
     }
     let (member, max) = Take::from(params).check(&app, &caller, group)?;
-    let counted = app.queue_members().count_stream()?;
+    let memory = app.memory_for(&caller);
+    let counted = (
+        app.queue_members().count_stream()?,
+        memory.admit(CONSUMER_BYTES)?,
+    );
+    let gate = OutputGate::new(memory);
     let mut joined = app.queue_members().join(&member, max).await?;
     let (sender, receiver) = mpsc::channel(1);
     let watching = app.clone();
@@ -91,7 +100,7 @@ pub(super) async fn stream(
         let _counted = counted;
         let withdrawn = tokio::select! {
             // A disconnect cannot be distinguished from a crash of the caller, so it counts as one.
-            () = send_all(&mut joined, max, sender.clone()) => return joined.abort(),
+            () = send_all(&mut joined, max, sender.clone(), gate) => return joined.abort(),
             () = stop.cancelled() => return,
             withdrawn = watching.access_withdrawn(&caller, &member.topics) => withdrawn,
         };
@@ -100,7 +109,12 @@ pub(super) async fn stream(
     Ok(sse::event_stream(SseChunks(receiver)))
 }
 
-async fn send_all(group: &mut Group, max: usize, sender: mpsc::Sender<Bytes>) {
+async fn send_all(
+    group: &mut Group,
+    max: usize,
+    sender: mpsc::Sender<Bytes>,
+    mut gate: OutputGate,
+) {
     let inherited: Vec<_> = group.inherited().iter().map(InheritedView::from).collect();
     if !inherited.is_empty() {
         let mut out = Vec::new();
@@ -111,8 +125,12 @@ async fn send_all(group: &mut Group, max: usize, sender: mpsc::Sender<Bytes>) {
     }
     // Takes nothing before the caller has received the previous chunk.
     while let Ok(slot) = sender.reserve().await {
+        let taking = poll_fn(|cx| {
+            ready!(gate.poll_room(cx));
+            pin!(next_or_gap(group, max, BatchWait::ForRecords)).poll(cx)
+        });
         let next = tokio::select! {
-            next = next_or_gap(group, max, BatchWait::ForRecords) => next,
+            next = taking => next,
             () = tokio::time::sleep(PING_INTERVAL) => {
                 slot.send(Bytes::from_static(b": ping\n\n"));
                 continue;
@@ -130,7 +148,7 @@ async fn send_all(group: &mut Group, max: usize, sender: mpsc::Sender<Bytes>) {
             Some(Err(error)) => write_error(&mut out, error),
             None => true,
         };
-        slot.send(Bytes::from(out));
+        slot.send(gate.counted(out));
         if ended {
             return;
         }

@@ -9,20 +9,20 @@ use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
 
-use crate::app::App;
+use crate::memory::CallerMemory;
 use crate::problem::Problem;
 use crate::request::body::read_unexpected;
 
 /// `in_query`: the route takes `dry_run` in its query string.
 pub(super) async fn refuse_unnoticed(
-    State((app, in_query)): State<(App, bool)>,
+    State(in_query): State<bool>,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
     if request.method().is_safe() {
         return Ok(next.run(request).await);
     }
-    let (parts, mut body) = request.into_parts();
+    let (mut parts, mut body) = request.into_parts();
     let query = Query::<Vec<(String, String)>>::try_from_uri(&parts.uri);
     let mut unnoticed = query.is_ok_and(|Query(query)| {
         query.iter().any(|(name, value)| {
@@ -33,7 +33,8 @@ pub(super) async fn refuse_unnoticed(
     });
     // No DELETE has a body. The other routes refuse the fields that they do not know.
     if parts.method == Method::DELETE {
-        unnoticed |= mentions_dry_run(&read_unexpected(body, app.body_budget()).await?);
+        let memory = CallerMemory::of_request(&mut parts.extensions)?;
+        unnoticed |= mentions_dry_run(&read_unexpected(body, &memory).await?);
         body = Body::empty();
     }
     match (unnoticed, in_query) {

@@ -5,10 +5,12 @@ use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use quorate::QuotaLimit;
+use quorate_net::memory::Purpose;
 use quorate_protocol::{Access, Permission, Rpc};
 
 use crate::app::App;
 use crate::host::Caller;
+use crate::listener::ConnectionInfo;
 use crate::problem::Problem;
 use crate::request::unread_body::discard_body;
 use crate::response::sse;
@@ -143,6 +145,14 @@ async fn run(
         discard_body(body).await;
         return Err(refusal);
     }
+    let memory = app.memory_for(&caller);
+    let moves_records = matches!(guard, Guard::Requires(required) if required.quota.is_some());
+    let connection = parts.extensions.get::<ConnectionInfo>();
+    if moves_records && connection.is_some_and(|connection| connection.memory.is_from_reserve()) {
+        discard_body(body).await;
+        return Err(memory.refuse(Purpose::Connections));
+    }
+    parts.extensions.insert(memory);
     parts.extensions.insert(caller.clone());
     let follows = sends_events && sse::wants_events(&parts.headers);
     let request = Request::from_parts(parts, body);

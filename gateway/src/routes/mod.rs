@@ -111,7 +111,7 @@ impl Routes {
                 Resource::in_path(route.path),
                 route.sends_events,
             );
-            let dry_runs = (app.clone(), route.has_dry_run_query);
+            let dry_runs = route.has_dry_run_query;
             let mut handler = route
                 .handler
                 .route_layer(middleware::from_fn_with_state(dry_runs, refuse_unnoticed))

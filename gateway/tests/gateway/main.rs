@@ -15,6 +15,7 @@ mod http_client;
 mod identity;
 mod keys;
 mod live;
+mod memory;
 mod origins;
 mod paths;
 mod records;

@@ -12,6 +12,7 @@ use quorate_gateway::{
     AccessChange, Caller, CountersFuture, Gateway, Health, Host, Limits, Operation, OverQuota,
     QuotaConnection, QuotaTurns,
 };
+use quorate_net::memory::MemoryAccount;
 use quorate_tests::{ClusterFiles, PATIENCE, SingleBroker, with_long_timeouts};
 
 /// A token of `client/till`, and its SHA-256.
@@ -51,6 +52,7 @@ impl TestServer {
         let host = Arc::new(TestHost(
             TrustDomain::parse("test").unwrap(),
             Arc::clone(broker.monitor().quotas()),
+            broker.memory(),
         ));
         let material = config.tls.read().unwrap();
         let settings = quorate_gateway::Config {
@@ -95,7 +97,7 @@ fn tokens(dir: &Path) -> PathBuf {
 /// Identifies callers and checks permissions with the broker's own rules, as the `quorate` program
 /// does.
 #[derive(Debug)]
-struct TestHost(TrustDomain, Arc<Quotas>);
+struct TestHost(TrustDomain, Arc<Quotas>, MemoryAccount);
 
 #[derive(Debug)]
 struct TestTurns(Throttle);
@@ -114,6 +116,10 @@ impl TestHost {
 }
 
 impl Host for TestHost {
+    fn memory(&self) -> Option<MemoryAccount> {
+        Some(self.2.clone())
+    }
+
     fn quota_turns(&self, caller: &Caller, limit: QuotaLimit) -> Option<Box<dyn QuotaTurns>> {
         let direction = match limit {
             QuotaLimit::Publish => Direction::Publish,

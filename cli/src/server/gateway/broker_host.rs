@@ -20,6 +20,7 @@ use quorate_gateway::{
     JwtClaims, JwtSettings, OverQuota, Permission, QuotaConnection, QuotaTurns, StoreFuture,
     TunnelHost,
 };
+use quorate_net::memory::MemoryAccount;
 
 /// The broker in this process, as the gateway sees it.
 #[derive(Clone, Debug)]
@@ -28,6 +29,7 @@ pub(crate) struct BrokerHost {
     monitor: Monitor,
     jwt: Option<JwtSettings>,
     lists: RevocationLists,
+    memory: MemoryAccount,
     tunnels: Option<Arc<dyn TunnelHost>>,
     stopping: Arc<AtomicBool>,
 }
@@ -38,12 +40,14 @@ impl BrokerHost {
         monitor: Monitor,
         jwt: Option<JwtSettings>,
         lists: RevocationLists,
+        memory: MemoryAccount,
     ) -> Self {
         Self {
             jwt,
             cluster,
             monitor,
             lists,
+            memory,
             tunnels: None,
             stopping: Arc::default(),
         }
@@ -161,6 +165,10 @@ fn caller(principal: &Principal, until: Option<Duration>) -> Result<Caller, Stri
 }
 
 impl Host for BrokerHost {
+    fn memory(&self) -> Option<MemoryAccount> {
+        Some(self.memory.clone())
+    }
+
     fn identify(&self, certificate: &[u8]) -> Result<Caller, String> {
         self.identify_chain(&[certificate.to_vec()])
     }
@@ -360,6 +368,10 @@ impl Host for BrokerHost {
 
     fn revocation_lists(&self) -> RevocationLists {
         self.lists.clone()
+    }
+
+    fn admit_socket(&self) -> Option<Box<dyn Send + Sync>> {
+        self.monitor.admit_socket()
     }
 
     fn tunnels(&self) -> Option<Arc<dyn TunnelHost>> {

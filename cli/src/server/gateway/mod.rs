@@ -18,7 +18,7 @@ use quorate_broker::Broker;
 use quorate_broker::auth::TrustDomain;
 use quorate_broker::config::Config;
 use quorate_gateway::{Gateway, JwtSettings};
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, oneshot};
 
 use crate::failure::Failure;
@@ -64,8 +64,17 @@ impl BrokerGateway {
             .map_err(|error| Failure::usage(error.to_string()))?;
         let jwt = config.gateway_jwt();
         let jwt = jwt.map(|(issuer, audience, keys)| JwtSettings::new(issuer, audience, keys));
-        let process = BrokerHost::new(cluster, broker.monitor(), jwt, broker.revocation_lists());
+        let process = BrokerHost::new(
+            cluster,
+            broker.monitor(),
+            jwt,
+            broker.revocation_lists(),
+            broker.memory(),
+        );
         let client = client(config, broker.client_address(), process.clone());
+        // Every feed and group member of the gateway keeps its prefetch in this process.
+        let prefetch = (broker.memory().total() / 512).clamp(256 << 10, 4 << 20);
+        let client = client.set("subscribe.prefetch_bytes", &prefetch.to_string());
         let host = process.with_tunnels(BrokerTunnels::open(config, broker));
         let certificate_alarms = broker.gateway_certificate_alarms();
         let token_file_alarm = broker.token_file_alarm();
@@ -136,15 +145,21 @@ fn spawn(
     work: impl Future<Output = ()> + Send + 'static,
     ends: oneshot::Sender<()>,
 ) -> io::Result<()> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
+    // The runtime is built once its thread exists, because dropping it here would panic.
+    let (sender, built) = oneshot::channel::<Runtime>();
     let thread = thread::Builder::new().name("gateway".to_owned());
-    thread
-        .spawn(move || {
+    thread.spawn(move || {
+        if let Ok(runtime) = built.blocking_recv() {
             runtime.block_on(work);
             runtime.shutdown_background();
-            drop(ends);
-        })
-        .map(drop)
+        }
+        drop(ends);
+    })?;
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    sender.send(runtime).map_err(|runtime| {
+        runtime.shutdown_background();
+        io::Error::other("its thread has ended")
+    })
 }
 
 /// The gateway's client, which uses the certificate of the broker.

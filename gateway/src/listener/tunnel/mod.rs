@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_net::NameDialer;
+use quorate_net::memory::Purpose;
 use quorate_net::tunnel::{ALPN, TunnelAnswer, TunnelRequest, limit_delay};
 use quorate_protocol::{BrokerId, ErrorCode};
 use tokio::io::AsyncWriteExt;
@@ -26,6 +27,7 @@ use crate::clock::GatewayClock;
 use crate::listener::tunnel::broker_socket::BrokerSocket;
 use crate::listener::tunnel::limits::{TunnelLimiter, TunnelSlot};
 use crate::listener::write_timeout::WriteTimeout;
+use crate::memory::connection::{TUNNEL_BYTES, TcpMemory};
 use crate::tunnel_host::{TunnelHost, TunnelRefusal};
 
 /// How long a refused client may take to read why.
@@ -101,13 +103,14 @@ impl TunnelRelay {
     pub(super) async fn serve(
         &self,
         tunnel: RequestedTunnel,
+        memory: &TcpMemory,
         stop: &CancellationToken,
     ) -> io::Result<()> {
         let (mut stream, request, from) = (tunnel.stream, tunnel.request, tunnel.from);
         let chain = stream.get_ref().1.peer_certificates().into_iter().flatten();
         let chain: Vec<_> = chain.map(|der| der.to_vec()).collect();
         let granted = match stop
-            .run_until_cancelled(self.grant(&chain, request, from))
+            .run_until_cancelled(self.grant(&chain, request, from, memory))
             .await
         {
             None => return Ok(()),
@@ -147,8 +150,15 @@ impl TunnelRelay {
         chain: &[Vec<u8>],
         request: TunnelRequest,
         from: SocketAddr,
+        memory: &TcpMemory,
     ) -> Result<GrantedTunnel, TunnelRefusal> {
         let principal = self.host.admit(chain, from)?;
+        if memory.is_from_reserve() {
+            memory.account.count_refusal(Purpose::Connections);
+            let text = "it has no memory left for connections; try again, or use another gateway";
+            return Err(TunnelRefusal::new("memory", ErrorCode::OVERLOADED, text));
+        }
+        memory.resize(TUNNEL_BYTES);
         let wanted = (request.broker != 0).then(|| BrokerId::new(request.broker));
         let target = self.host.target(wanted).ok_or_else(|| {
             let text = format!(
