@@ -12,7 +12,7 @@ use quorate_protocol::{
     Bounded, BrokerId, BrokerState, BrokerStatus, ClusterHealth, ClusterStatus,
     ClusterStatusRequest, ErrorCode, GroupId, Term,
 };
-use tokio::sync::watch;
+use tokio::sync::{Mutex as AsyncMutex, watch};
 use tokio::time::timeout;
 
 use crate::auth::PrincipalKey;
@@ -71,7 +71,8 @@ pub(super) struct MetadataInner {
     pub(super) applied: Arc<AppliedMetadata>,
     pub(super) registry: Registry,
     pub(super) entropy: Entropy,
-    pub(super) id_blocks: Mutex<BTreeMap<PrincipalKey, ProducerIdBlock>>,
+    /// Each is locked while it is refilled, so that instances which start together share a block.
+    pub(super) id_blocks: Mutex<BTreeMap<PrincipalKey, Arc<AsyncMutex<Option<ProducerIdBlock>>>>>,
     pub(super) reconciled_epoch: watch::Receiver<u64>,
     pub(super) context: ReconcilerContext,
     pub(super) zones: Arc<ZoneWatch>,

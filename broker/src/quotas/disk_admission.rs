@@ -93,6 +93,11 @@ impl DiskAdmission {
     /// Queues a batch. Its turn is then passed to [`Self::admit`].
     pub(crate) fn request(&self, now: Duration, holder: Holder, bytes: u64) -> PendingPermit {
         self.update(|limit| limit.advance(now));
+        // Admitted bytes are freed without the client, so its connection needs no limit.
+        let holder = Holder {
+            connection: None,
+            ..holder
+        };
         self.admitted.take(Purpose::Producers, holder, bytes)
     }
 

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use quinn::{Endpoint, Incoming};
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
-use crate::transport::admission::{Admission, HandshakeGuard, HandshakeLimiter, IgnoreReason};
+use crate::transport::admission::{
+    Admission, HandshakeGuard, HandshakeLimiter, IgnoreReason, WaitingAttempts,
+};
 use crate::transport::endpoint::AcceptConfigs;
 use crate::transport::handshake::Handshaker;
 use crate::transport::handshake_error::HandshakeError;
@@ -14,6 +17,8 @@ use crate::transport::shared_connection::AuthenticatedConnection;
 
 /// Connections that wait for `accept`. Until then their handshakes count as in flight.
 pub(crate) const ACCEPTED_MAX: usize = 64;
+/// How often the other tasks run between two handshakes. On an idle broker that takes no time.
+const ROUNDS_PER_HANDSHAKE: usize = 2;
 
 /// The task that decides about each connection attempt. Each handshake runs in a task of its own,
 /// so that none delays the next decision.
@@ -29,17 +34,40 @@ pub(crate) struct Acceptor {
 impl Acceptor {
     /// Runs until the endpoint is closed.
     pub(crate) async fn run(mut self) {
-        while let Some(incoming) = self.endpoint.accept().await {
-            self.handle(incoming);
+        let mut waiting = WaitingAttempts::new();
+        while let Some(first) = self.endpoint.accept().await {
+            self.handle(first).await;
+            while let Some(next) = self.next_attempt(&mut waiting) {
+                self.handle(next).await;
+            }
         }
     }
 
-    fn handle(&mut self, incoming: Incoming) {
+    fn next_attempt(&self, waiting: &mut WaitingAttempts<Incoming>) -> Option<Incoming> {
+        let now = self.handshaker.clock.monotonic();
+        while let Some(arrived) = self.endpoint.accept().now_or_never() {
+            waiting.push(now, arrived?);
+        }
+        while let Some(surplus) = waiting.pop_surplus(now) {
+            self.handshaker.metrics.handle_ignored(IgnoreReason::Busy);
+            surplus.ignore();
+        }
+        waiting.pop_newest()
+    }
+
+    async fn handle(&mut self, incoming: Incoming) {
         let source = incoming.remote_address().ip();
         let validated = incoming.remote_address_validated();
         let now = self.handshaker.clock.monotonic();
         match self.limiter.check(source, validated, now) {
-            Admission::Accept(guard) => self.begin_handshake(incoming, guard),
+            Admission::Accept(guard) => {
+                self.begin_handshake(incoming, guard);
+                // A handshake costs as much as dozens of requests. If a fleet could begin them all
+                // at once, the packets of open connections would wait in the socket for seconds.
+                for _ in 0..ROUNDS_PER_HANDSHAKE {
+                    tokio::task::yield_now().await;
+                }
+            }
             Admission::Retry => {
                 self.handshaker.metrics.handle_retry();
                 if let Err(error) = incoming.retry() {

@@ -1,5 +1,6 @@
 //! PRODUCE streams: acks, duplicates, failures and Rewind.
 
+use futures_util::future::join_all;
 use quorate_protocol::{
     AckLevel, Acks, ErrorCode, Nack, Offset, ProduceParams, ProducerEpoch, ProducerId,
     PublishHeader, Rewind, Sequence, StreamType, Term,
@@ -231,4 +232,15 @@ async fn batch_for_another_topic_is_refused() {
     producer.send(&["a"]).await;
     let nack: Nack = producer.pipe.skip_to().await;
     assert_eq!(nack.code, ErrorCode::TOPIC_MISMATCH);
+}
+
+#[quorate_tests::test]
+async fn producers_that_start_together_share_a_block_of_ids() {
+    let site = Site::new();
+    let (broker, mut first) = broker_and_client(&site).await;
+    let topic = first.create_topic("orders").await;
+    let mut clients = join_all((0..8).map(|_| site.client(broker.client_address()))).await;
+    let producers = join_all(clients.iter_mut().map(|client| client.producer(topic))).await;
+    let ids = producers.iter().map(|one| one.granted.producer.get());
+    assert_eq!(ids.clone().max().unwrap() - ids.min().unwrap(), 7);
 }

@@ -174,12 +174,16 @@ impl Metadata {
     }
 
     async fn new_producer_id(&self, principal: PrincipalKey) -> Result<ProducerId, MetadataError> {
-        let cached = self
-            .shared
-            .id_blocks
-            .lock()
-            .get_mut(&principal)
-            .and_then(ProducerIdBlock::take);
+        let unused = {
+            let mut id_blocks = self.shared.id_blocks.lock();
+            // Dropping cached ids only leaves gaps in the numbering.
+            if id_blocks.len() >= ID_BLOCKS_MAX && !id_blocks.contains_key(&principal) {
+                id_blocks.clear();
+            }
+            Arc::clone(id_blocks.entry(principal).or_default())
+        };
+        let mut unused = unused.lock().await;
+        let cached = unused.as_mut().and_then(ProducerIdBlock::take);
         let is_recent = |id: &ProducerId| self.shared.applied.state.read().producers.is_recent(*id);
         if let Some(producer) = cached.filter(is_recent) {
             return Ok(producer);
@@ -191,12 +195,7 @@ impl Metadata {
             return Err(unexpected_effect());
         };
         let producer = block.take().ok_or_else(unexpected_effect)?;
-        let mut id_blocks = self.shared.id_blocks.lock();
-        // Dropping cached ids only leaves gaps in the numbering.
-        if id_blocks.len() >= ID_BLOCKS_MAX {
-            id_blocks.clear();
-        }
-        id_blocks.insert(principal, block);
+        *unused = Some(block);
         Ok(producer)
     }
 }

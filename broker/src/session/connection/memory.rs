@@ -13,9 +13,9 @@ use crate::session::service::Service;
 use crate::session::stream::{Refusal, Stream, StreamError};
 
 /// The bookkeeping of a connection with its control stream, including that of QUIC and TLS.
-const CONNECTION_BYTES: u64 = 48 * 1024;
+const CONNECTION_BYTES: u64 = 56 * 1024;
 /// The same of each further stream.
-const STREAM_BYTES: u64 = 5 * 1024;
+const STREAM_BYTES: u64 = 7 * 1024;
 /// The task of a request.
 const REQUEST_BYTES: u64 = 1024;
 /// A new connection must leave the account divided by this to the streams of the others.

@@ -174,6 +174,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::tests::undecodable;
 
     /// A batch with a record of `len` bytes for each key. A quarter of the bytes can be compressed.
     fn batch(base: u64, keys: &str, len: usize, codec: Codec) -> RecordBatch {
@@ -243,6 +244,16 @@ mod tests {
 
     fn seconds(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn undecodable_batch_is_sent_whole() {
+        for first in undecodable::batches() {
+            let batches = [first, batch(3, "a", 10, Codec::NONE)];
+            let mut chunks = Vec::new();
+            filter(0).append(&mut chunks, &batches, Duration::ZERO);
+            assert_eq!(offsets(chunks), ["0..3", "3..4"]);
+        }
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! Limits on handshakes, connections and streams. No I/O, no clock: time is an argument.
 
+mod attempts;
 mod connections;
 mod handshakes;
 mod stream_rate;
 
+pub(crate) use crate::transport::admission::attempts::WaitingAttempts;
 pub(crate) use crate::transport::admission::connections::{
     ConnectionLimitReached, ConnectionLimiter, ConnectionSlot,
 };

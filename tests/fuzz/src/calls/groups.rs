@@ -8,8 +8,8 @@ use library::answers::{
     quorate_batch_nack_because_at, quorate_batch_reject_at, quorate_batch_requeue_at,
 };
 use library::batch::{
-    quorate_batch_advance, quorate_batch_derived_id_at, quorate_batch_free,
-    quorate_batch_topic_id_at,
+    quorate_batch_advance, quorate_batch_derived_id_at, quorate_batch_derived_id_for_at,
+    quorate_batch_free, quorate_batch_result_id_at, quorate_batch_topic_id_at,
 };
 use library::consumer::quorate_consumer_commit;
 use library::group::{quorate_consumer_assignment, quorate_consumer_fetch, quorate_group_join};
@@ -107,6 +107,11 @@ pub fn answer(given: &mut Given<'_>) {
             let mut id = [0; 16];
             // SAFETY: `id` has 16 bytes.
             is_ok(unsafe { quorate_batch_topic_id_at(batch, index, id.as_mut_ptr()) });
+            // SAFETY: as above.
+            is_ok(unsafe { quorate_batch_result_id_at(batch, index, 1, id.as_mut_ptr()) });
+            let (author, out) = (c"billing".as_ptr(), id.as_mut_ptr());
+            // SAFETY: as above, and the text is NUL-terminated.
+            is_ok(unsafe { quorate_batch_derived_id_for_at(batch, index, author, 1, out) });
             // SAFETY: as above.
             unsafe { quorate_batch_derived_id_at(batch, index, 1, id.as_mut_ptr()) }
         }

@@ -3,7 +3,12 @@
 use std::ffi::c_void;
 use std::ptr::{null, null_mut, without_provenance_mut};
 
-use library::abi::{quorate_close_report_t, quorate_delivery_t, quorate_producer_t};
+use library::abi::{
+    QUORATE_PENDING, quorate_close_report_t, quorate_delivery_t, quorate_producer_t,
+};
+use library::atomic_batch::{quorate_producer_partition_of, quorate_producer_publish_atomic};
+use library::call::quorate_defer;
+use library::completions::{quorate_completions_free, quorate_completions_new};
 use library::producer::{
     quorate_producer_close, quorate_producer_event_fd, quorate_producer_flush,
     quorate_producer_in_flight, quorate_producer_open, quorate_producer_poll,
@@ -16,8 +21,9 @@ use crate::given::Given;
 use crate::handles::{HandleKind, choose, choose_answering, handles, limit};
 use crate::messages::Messages;
 
-pub const CALLS: [Call; 9] = [
+pub const CALLS: [Call; 10] = [
     send,
+    publish_atomic,
     poll,
     send_batch,
     flush,
@@ -104,6 +110,28 @@ fn send_batch(given: &mut Given<'_>) {
     if !out.is_null() {
         assert!(accepted <= count && (accepted == count || !sent));
     }
+}
+
+fn publish_atomic(given: &mut Given<'_>) {
+    let producer = choose(given, HandleKind::Producer);
+    let (key, mut partition) = (c"key".as_ptr().cast(), 0);
+    // SAFETY: the key has 3 bytes, and `partition` is writable.
+    is_ok(unsafe { quorate_producer_partition_of(producer, key, 3, &raw mut partition) });
+    let count = usize::from(given.byte() % 8);
+    let messages = Messages::new(given, count);
+    let (end, timeout) = (given.one_of(&[u64::MAX, 0, 1]), given.timeout());
+    // Deferred and cancelled, because `timeout` does not limit the wait for receipts.
+    let queue = quorate_completions_new();
+    quorate_defer(queue, 0);
+    let messages = messages.pointer();
+    // SAFETY: the array is NULL or has `count` entries.
+    let status = unsafe {
+        quorate_producer_publish_atomic(producer, messages, count, end, timeout, null_mut())
+    };
+    if status != QUORATE_PENDING {
+        is_ok(status);
+    }
+    quorate_completions_free(queue);
 }
 
 fn poll(given: &mut Given<'_>) {

@@ -11,7 +11,9 @@ use library::consumer::{
     quorate_consumer_close, quorate_consumer_event_fd, quorate_consumer_lag, quorate_consumer_next,
     quorate_consumer_position, quorate_consumer_seek, quorate_get, quorate_read, quorate_subscribe,
 };
-use library::group::{quorate_consumer_leave, quorate_consumer_next_independent};
+use library::group::{
+    quorate_consumer_close_checked, quorate_consumer_leave, quorate_consumer_next_independent,
+};
 use library::strings::quorate_string_free;
 use library::table::{
     quorate_table_changed, quorate_table_close, quorate_table_event_fd, quorate_table_get,
@@ -211,6 +213,8 @@ fn close(given: &mut Given<'_>) {
     };
     if is_ok(closed) {
         handles().note_closed(consumer);
+        let again = quorate_consumer_close_checked(consumer, 0, timeout);
+        assert_eq!(is_ok(again), consumer.is_null());
     }
 }
 
