@@ -45,3 +45,6 @@ pub use crate::lifecycle::membership_file::{knows_peers, membership_file};
 pub use crate::lifecycle::tls::{identify_certificate, load_identity_rules};
 pub use crate::monitor::failures::Exit;
 pub use crate::monitor::{Health, Monitor};
+
+#[cfg(test)]
+mod tests;

@@ -1,7 +1,7 @@
-//! Validates a batch before deduplication: topic, sizes, sequence numbers.
+//! Validates a batch before deduplication: topic, sizes, sequence numbers, encoding.
 //!
-//! No I/O. Takes constant time, unless the topic is compacted or the batch is larger than the
-//! topic's limit for one record.
+//! No I/O. Reads only the first record, unless the topic is compacted or the batch is larger than
+//! the topic's limit for one record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -105,11 +105,12 @@ impl Rules {
 
     pub(crate) fn check(&self, draft: &DraftBatch) -> Result<(), Refusal> {
         self.check_batch(draft)?;
+        check_encoding(draft)?;
         self.check_records(draft)
     }
 
-    /// All checks but that of the size of records, which a copy's source may have allowed when they
-    /// were published.
+    /// All checks but those of the encoding and the size of records, which a copy's source may have
+    /// allowed when they were published.
     pub(crate) fn check_batch(&self, draft: &DraftBatch) -> Result<(), Refusal> {
         if draft.topic_hash() != self.topic_hash {
             return Err(Refusal::new(
@@ -197,6 +198,56 @@ impl Rules {
     }
 }
 
+/// Refuses a batch whose start shows that readers cannot decode it. A wrong encoder usually fails
+/// there, and reading all records would slow every publisher down.
+fn check_encoding(draft: &DraftBatch) -> Result<(), Refusal> {
+    match draft.attributes().codec {
+        Codec::NONE => {
+            let count = draft.record_count();
+            // After the only record, a second step finds trailing bytes.
+            let steps = if count == 1 { 2 } else { 1 };
+            records(draft.payload(), count, draft.base_timestamp_us())
+                .take(steps)
+                .try_for_each(|record| record.map(|_| ()))
+                .map_err(|error| Refusal::new(ErrorCode::MALFORMED, error.to_string()))
+        }
+        Codec::LZ4 if begins_as_lz4_block(draft.payload(), draft.uncompressed_len()) => Ok(()),
+        Codec::LZ4 => Err(Refusal::new(
+            ErrorCode::MALFORMED,
+            "the records of the batch are not an LZ4 block: send one raw block, without a frame \
+             or a length before it",
+        )),
+        codec => Err(Refusal::new(
+            ErrorCode::UNSUPPORTED_CODEC,
+            format!(
+                "readers cannot decompress codec {}: publish with codec 1 (LZ4) or 0 (none)",
+                codec.get()
+            ),
+        )),
+    }
+}
+
+/// Whether the first sequence of an LZ4 block is valid: its literals are the whole content, or a
+/// match follows that points into them.
+fn begins_as_lz4_block(mut block: &[u8], plain_len: u32) -> bool {
+    let Some(&token) = block.split_off_first() else {
+        return false;
+    };
+    let mut literals = usize::from(token >> 4);
+    let mut length_continues = literals == 15;
+    while length_continues && let Some(&more) = block.split_off_first() {
+        literals += usize::from(more);
+        length_continues = more == u8::MAX;
+    }
+    match block.get(literals..) {
+        Some([]) => u32::try_from(literals) == Ok(plain_len),
+        Some(&[low, high, ..]) => {
+            (1..=literals).contains(&usize::from(u16::from_le_bytes([low, high])))
+        }
+        _ => false,
+    }
+}
+
 /// In a compacted topic each record needs a key that the broker can read, and that belongs to this
 /// partition: `get` looks in no other, and the records of two partitions have no order.
 fn check_keys(draft: &DraftBatch, partition: u32, partitions: u32) -> Result<(), Refusal> {
@@ -247,10 +298,11 @@ fn foreign_key(number: usize, partition: u32, own: u32) -> Refusal {
 #[cfg(test)]
 mod tests {
     use quorate_protocol::{
-        BatchBuilder, BatchIdentity, ProducerEpoch, ProducerId, RecordDraft, Sequence,
+        BatchBuilder, BatchIdentity, ProducerEpoch, ProducerId, RecordDraft, Sequence, compress,
     };
 
     use super::*;
+    use crate::tests::undecodable;
 
     const TOPIC: TopicId = TopicId::new(77);
     const BATCH_MAX: usize = 64 << 10;
@@ -300,6 +352,71 @@ mod tests {
         assert_eq!(among(RECORD_MAX + 1_025), too_large);
         let compressed = draft(TOPIC, &[RECORD_MAX + 1_024], 0, Codec::LZ4);
         assert_eq!(refused(&compressed), too_large);
+    }
+
+    #[test]
+    fn undecodable_batch_is_refused_unless_it_is_copied() {
+        let plain = undecodable::RECORD.repeat(3);
+        let block = compress(&plain);
+        let length = u32::try_from(plain.len()).unwrap().to_le_bytes();
+        let after = |prefix: &[u8]| [prefix, block.as_slice()].concat();
+        let malformed = ErrorCode::MALFORMED;
+        let cases = [
+            (Codec::ZSTD, 3, block.clone(), ErrorCode::UNSUPPORTED_CODEC),
+            (Codec::LZ4, 3, after(&length), malformed),
+            (Codec::LZ4, 3, after(b"\x04\x22\x4d\x18"), malformed),
+            (Codec::NONE, 3, vec![0xff; plain.len()], malformed),
+            (Codec::NONE, 1, plain.clone(), malformed),
+        ];
+        let rules = Rules::new(TOPIC, &TopicSettings::default(), ByteSize::new(1 << 16));
+        for (codec, count, payload, code) in cases {
+            let draft = undecodable::draft(TOPIC, codec, count, &payload);
+            assert_eq!(refused(&draft), Some(code), "{payload:?}");
+            assert_eq!(rules.check_batch(&draft), Ok(()));
+        }
+        for (codec, payload) in [(Codec::NONE, plain), (Codec::LZ4, block)] {
+            assert_eq!(
+                refused(&undecodable::draft(TOPIC, codec, 3, &payload)),
+                None
+            );
+        }
+    }
+
+    #[test]
+    fn lz4_block_is_accepted_with_any_number_of_literals() {
+        let distinct: Vec<u8> = (0..300_u16).flat_map(u16::to_be_bytes).collect();
+        for length in 1..distinct.len() {
+            for plain in [distinct[..length].to_vec(), distinct[..length].repeat(3)] {
+                let plain_len = u32::try_from(plain.len()).unwrap();
+                assert!(
+                    begins_as_lz4_block(&compress(&plain), plain_len),
+                    "{length}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn lz4_block_is_refused_when_its_first_sequence_is_wrong() {
+        assert!(begins_as_lz4_block(b"\x20ab\x02\0", 20));
+        let wrong: [&[u8]; 6] = [
+            b"",
+            b"\xf0\xff",
+            b"\x20a",
+            b"\x20ab",
+            b"\x20ab\0\0",
+            b"\x20ab\x03\0",
+        ];
+        for block in wrong {
+            assert!(!begins_as_lz4_block(block, 20), "{block:?}");
+        }
+    }
+
+    #[test]
+    fn undecodable_batch_never_enters_a_compacted_topic() {
+        for batch in undecodable::batches() {
+            assert!(check_keys(&batch.into_copy(0), 0, 1).is_err());
+        }
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub(crate) const COMPRESSION_RATIO_MAX: u64 = 1000;
 /// Length of a message id in bytes.
 pub(crate) const MESSAGE_ID_LEN: usize = 16;
 /// Minimum length of a record: six one-byte fields.
-const RECORD_BYTES_MIN: u64 = 6;
+pub(crate) const RECORD_BYTES_MIN: u64 = 6;
 
 pub(crate) const BASE_OFFSET: usize = 0;
 pub(crate) const TERM: usize = 8;
@@ -53,7 +53,8 @@ wire_code! {
         NONE = 0,
         /// LZ4 block.
         LZ4 = 1,
-        /// Zstandard frame.
+        /// Zstandard frame. Readers lack it, so brokers refuse it from publishers. A log may have
+        /// such batches from a broker of version 0.5 or older.
         ZSTD = 2,
     }
 }

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 
 use crate::batch::layout;
 use crate::batch::layout::{
-    BATCH_HEADER_LEN, BROKER_HEADER_LEN, BatchError, Codec, MESSAGE_ID_LEN,
+    BATCH_HEADER_LEN, BROKER_HEADER_LEN, BatchError, Codec, MESSAGE_ID_LEN, RECORD_BYTES_MIN,
 };
 use crate::batch::record_batch::RecordBatch;
 use crate::batch::run::skip;
@@ -77,6 +77,11 @@ impl RecordBatch {
         let after = *rest;
         skip(rest, count)?;
         let records = after.get(..after.len() - rest.len())?;
+        // Malformed records can be too short for a valid batch. A reader would refuse the frame
+        // with such a part, and never learn which offsets it cannot decode.
+        if (records.len() as u64) < to.distance_from(from) * RECORD_BYTES_MIN {
+            return None;
+        }
         let skipped = usize::try_from(from.distance_from(self.base_offset())).ok()?;
         let ids = if self.attributes().has_ids {
             let start = BATCH_HEADER_LEN + skipped * MESSAGE_ID_LEN;

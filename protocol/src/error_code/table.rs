@@ -188,7 +188,7 @@ const TABLE: &[ErrorInfo] = table! {
         fix "Open the producer again, and never restore the state of a producer from a backup.";
     PARTIAL_DUPLICATE: "some messages of the batch are duplicates",
         cause "Some records in the batch have message ids that the topic already has, so the broker refuses the whole batch.",
-        fix "Send the other records without them. The answer lists the duplicates with their offsets. The SDK does this automatically.";
+        fix "Send the other records without them. The answer lists the duplicates with their offsets. The SDK does this automatically, except for atomic batches.";
     STALE_GENERATION: "the partitions of the consumer group were reassigned",
         cause "The partition that this member acknowledged is now assigned to another member.",
         fix "Continue with the new assignment. The records are delivered again to the other member.";

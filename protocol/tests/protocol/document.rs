@@ -1,4 +1,5 @@
-//! The tables in `docs/reference/protocol.md` are generated from the source.
+//! The tables in `docs/reference/protocol.md` are generated from the source, and its examples are
+//! compared with the golden files and the code.
 //!
 //! `cargo xtask generate protocol` rewrites the text between the markers.
 
@@ -6,10 +7,13 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_protocol::{ErrorClass, ErrorCode, Kind, Limits, Op, Outcome, rpc};
+use quorate_protocol::{
+    BatchBuilder, BatchIdentity, ErrorClass, ErrorCode, Kind, Limits, MessageId, Op, Outcome,
+    RecordDraft, TopicId, crc32c, partition_of_key, rpc,
+};
 
 /// The source files of messages, in the order of the document.
-const MESSAGES: [&str; 27] = [
+const MESSAGES: [&str; 32] = [
     "hello",
     "control",
     "tagged_reply",
@@ -18,6 +22,8 @@ const MESSAGES: [&str; 27] = [
     "topology",
     "stream",
     "produce",
+    "spool",
+    "producer_names",
     "subscribe",
     "filter",
     "consumer_group",
@@ -26,6 +32,8 @@ const MESSAGES: [&str; 27] = [
     "admin",
     "copy",
     "cluster",
+    "zones",
+    "balance",
     "access",
     "revocation",
     "quota",
@@ -36,6 +44,7 @@ const MESSAGES: [&str; 27] = [
     "peer/hello",
     "peer/heartbeat",
     "peer/request",
+    "peer/clients",
     "peer/snapshot",
 ];
 
@@ -62,7 +71,8 @@ fn kinds() -> String {
     for kind in (0..=u8::MAX).map(Kind::new) {
         let Some(name) = kind.name() else { continue };
         let max = match (kind, kind.body_len_max(&limits) / 1024) {
-            (Kind::PUBLISH | Kind::RECORDS, extra) => format!("batch limit + {extra} KiB"),
+            (Kind::PUBLISH | Kind::COPY_BATCH, extra) => format!("`max_frame` + {extra} KiB"),
+            (Kind::RECORDS, extra) => format!("8 MiB + {extra} KiB"),
             (Kind::ENVELOPE, kib) => format!("8 MiB + {} KiB", kib - 8 * 1024),
             (Kind::SNAPSHOT_CHUNK, _) => "1 MiB + 64 bytes".to_owned(),
             (_, kib) if kib % 1024 == 0 => format!("{} MiB", kib / 1024),
@@ -77,7 +87,7 @@ fn kinds() -> String {
 fn messages() -> String {
     let mut table = String::from("| message or part | fields |\n|---|---|\n");
     for module in MESSAGES {
-        let text = source(module);
+        let text = source(module).replace("#[non_exhaustive]\n", "");
         for item in text.split("Serialize, Deserialize)]\npub struct ").skip(1) {
             let (name, rest) = item.split_once(" {").unwrap();
             let body = rest.split_once("\n}").unwrap().0;
@@ -87,6 +97,23 @@ fn messages() -> String {
             let fields = fields.map(|field| format!("`{}`", field.trim_end_matches(',')));
             let fields: Vec<_> = fields.collect();
             writeln!(table, "| {name} | {} |", fields.join(", ")).unwrap();
+        }
+    }
+    with_values_of_constants(table)
+}
+
+/// Replaces the constants in the bounds of types with their values.
+fn with_values_of_constants(mut table: String) -> String {
+    for text in MESSAGES.map(source) {
+        for (head, value) in text
+            .lines()
+            .filter_map(|line| line.split_once(": usize = "))
+        {
+            let name = head.rsplit(' ').next().unwrap();
+            let value = value.trim_end_matches(';');
+            for before in ['<', ' '] {
+                table = table.replace(&format!("{before}{name}>"), &format!("{before}{value}>"));
+            }
         }
     }
     table
@@ -113,19 +140,29 @@ fn codes() -> String {
     table
 }
 
+/// The types of the request and the reply of an operation, from the source text.
+fn bodies(code: u16) -> [String; 2] {
+    let text = source("operation/table");
+    let rest = text.split_once(&format!(" = {code}: ")).unwrap().1;
+    let row = rest.split_once(',').unwrap().0;
+    let (request, reply) = row.split_once(") -> ").unwrap();
+    [request, reply].map(|path| path.rsplit(':').next().unwrap().to_owned())
+}
+
 fn operations() -> String {
     let mut table = String::from(
-        "| op | name | effect | permission | in the audit log |\n|---:|---|---|---|---|\n",
+        "| op | name | request | reply | effect | permission | in the audit log |\n|---:|---|---|---|---|---|---|\n",
     );
     for op in (0..=u16::from(u8::MAX)).map(Op::new) {
         let Some(name) = op.name() else { continue };
         let spec = rpc::ALL.iter().find(|spec| spec.code == op.get());
         let rest = spec.map_or_else(
-            || " | | ".to_owned(),
+            || " | | | | ".to_owned(),
             |spec| {
                 let effect = format!("{:?}", spec.effect).to_lowercase();
+                let [request, reply] = bodies(spec.code);
                 format!(
-                    "{effect} | `{}` | `{}`",
+                    "{request} | {reply} | {effect} | `{}` | `{}`",
                     spec.permission.name(),
                     spec.audit_name
                 )
@@ -180,4 +217,78 @@ fn protocol_page_is_fresh() {
         stored == expected,
         "docs/reference/protocol.md is stale: run cargo xtask generate protocol"
     );
+}
+
+#[test]
+fn protocol_page_defines_each_type_and_tag() {
+    let page = fs::read_to_string(document()).unwrap();
+    let section = page.split_once("## 3. Bodies").unwrap().1;
+    let basic = section.split_once("Rules:").unwrap().0;
+    let is_separator = |letter: char| !letter.is_alphanumeric() && letter != '_';
+    let (messages, codes) = (messages(), codes());
+    let of_operations: Vec<_> = rpc::ALL.iter().flat_map(|spec| bodies(spec.code)).collect();
+    let used = format!("{messages} {}", of_operations.join(" "));
+    let words = used.split(is_separator);
+    for name in words.filter(|word| word.starts_with(char::is_uppercase)) {
+        let is_defined = basic.split(is_separator).any(|word| word == name)
+            || messages.contains(&format!("| {name} |"))
+            || codes.contains(&format!("`{name}("));
+        assert!(is_defined, "the page does not define {name}");
+    }
+    let tags = section.split_once("### Messages").unwrap().0;
+    let tags = tags.split_once("| tag |").unwrap().1;
+    for rest in source("tagged_reply").split("const TAG: u16 = ").skip(1) {
+        let tag = rest.split_once(';').unwrap().0;
+        assert!(tags.contains(&format!("\n| {tag} |")), "tag {tag}");
+    }
+}
+
+fn spaced_hex(bytes: &[u8]) -> String {
+    let pairs: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    pairs.join(" ")
+}
+
+#[test]
+fn worked_bytes_are_those_of_the_golden_files() {
+    let page = fs::read_to_string(document()).unwrap();
+    let examples: Vec<_> = page.split("```text\nfile ").skip(1).collect();
+    assert_eq!(examples.len(), 4);
+    for example in examples {
+        let mut lines = example.lines().take_while(|line| *line != "```");
+        let name = lines.next().unwrap();
+        let golden = fs::read(crate_dir().join("tests/wire").join(name)).unwrap();
+        let shown: Vec<_> = lines.map(|line| line.split("  ").next().unwrap()).collect();
+        assert_eq!(shown.join(" "), spaced_hex(&golden), "{name}");
+    }
+}
+
+#[test]
+fn worked_values_are_those_of_the_code() {
+    let (key, id) = (b"order-1", MessageId::hash("order-1"));
+    let topic = TopicId::new(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
+    let mut builder = BatchBuilder::new(0);
+    let record = RecordDraft {
+        key: Some(key),
+        value: Some(b"hi"),
+        headers: &[],
+        timestamp_us: 0,
+        id: Some(id),
+    };
+    builder.push(&record).unwrap();
+    let identity = BatchIdentity {
+        topic_hash: topic.hash32(),
+        ..BatchIdentity::default()
+    };
+    let batch = builder.finish(identity).into_bytes();
+    let page = fs::read_to_string(document()).unwrap();
+    for row in [
+        format!("`{topic}`, in a batch | `{}` |", spaced_hex(&batch[92..96])),
+        format!("name `order-1` | `{id}` |"),
+        format!("id in a batch | `{}` |", spaced_hex(&batch[96..112])),
+        format!("value `hi` | `{}` |", spaced_hex(&batch[112..])),
+        format!("key `order-1` | `{:#010x}` |", crc32c(key)),
+        format!("of 1,000 | {} |", partition_of_key(key, 1_000)),
+    ] {
+        assert!(page.contains(&row), "the page lacks: {row}");
+    }
 }

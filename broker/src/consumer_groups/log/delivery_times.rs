@@ -49,3 +49,18 @@ fn add_times(times: &mut Vec<(Offset, u64)>, from: Offset, batch: &RecordBatch) 
         times.extend(time.filter(|_| offset >= from).map(|time| (offset, time)));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::undecodable;
+
+    #[test]
+    fn undecodable_record_is_not_delayed() {
+        let mut times = Vec::new();
+        for batch in undecodable::batches() {
+            add_times(&mut times, Offset::ZERO, &batch);
+        }
+        assert!(times.is_empty());
+    }
+}

@@ -236,3 +236,30 @@ fn hash(key: &[u8]) -> NonZeroU64 {
     key.hash(&mut hasher);
     NonZeroU64::new(hasher.finish()).unwrap_or(NonZeroU64::MIN)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::undecodable;
+
+    #[test]
+    fn undecodable_record_is_leased_in_a_valid_batch() {
+        for batch in undecodable::batches() {
+            for offset in (0..3).map(Offset::new) {
+                let sent = parts(&batch, &[(offset, offset.next())]);
+                assert_eq!(sent.len(), 1);
+                let part = RecordBatch::parse(sent[0].bytes().clone()).unwrap();
+                assert!((part.base_offset()..part.next_offset()).contains(&offset));
+            }
+        }
+    }
+
+    #[test]
+    fn key_order_gets_an_entry_for_each_undecodable_record() {
+        for batch in undecodable::batches() {
+            let (mut keys, mut at) = (Vec::new(), Offset::ZERO);
+            add_keys(&mut keys, &mut at, &batch);
+            assert_eq!((keys.len(), at), (3, Offset::new(3)));
+        }
+    }
+}

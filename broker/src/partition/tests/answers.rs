@@ -213,6 +213,70 @@ fn expected_offset_is_ignored_for_a_duplicate() {
     assert!(receipt(&publish(&with_ids(0, &[1]), 0)).duplicate);
 }
 
+fn publish_at(pair: &mut Pair, producer: u64, ids: &[u128], offset: u64) -> Answer {
+    let batch = Batch {
+        producer,
+        ..with_ids(0, ids)
+    };
+    pair.propose(Proposal::Publish {
+        draft: batch.draft(),
+        condition: Some(Condition::End(Offset::new(offset))),
+        early: false,
+    })
+}
+
+/// The message ids of each entry that has some.
+fn stored_ids(pair: &Pair) -> Vec<Vec<u128>> {
+    let batches = pair.log.iter().map(|entry| &entry.batch);
+    batches
+        .filter(|batch| batch.attributes().has_ids)
+        .map(|batch| batch.message_ids().map(|id| id.get()).collect())
+        .collect()
+}
+
+#[test]
+fn racing_batches_are_stored_whole_or_not_at_all() {
+    let mut pair = Pair::new(TopicSettings::default());
+    publish_at(&mut pair, 1, &[1, 2, 3], 0);
+    for offset in [0, 1, 2, 4] {
+        let late = publish_at(&mut pair, 2, &[4, 5], offset);
+        assert_eq!(refusal(&late), Some(ErrorCode::PRECONDITION_FAILED));
+    }
+    assert_eq!(stored_ids(&pair), [[1, 2, 3]]);
+    // The refusals have used up neither sequences nor ids.
+    let again = receipt(&publish_at(&mut pair, 2, &[4, 5], 3));
+    assert_eq!(again.base_offset, Some(Offset::new(3)));
+    assert_eq!(stored_ids(&pair), [vec![1, 2, 3], vec![4, 5]]);
+}
+
+#[test]
+fn batch_with_a_known_id_stores_nothing_at_any_offset() {
+    // The condition fails at 0, and holds at 4.
+    for offset in [0, 4] {
+        let mut pair = Pair::new(TopicSettings::default());
+        pair.publish(&with_ids(0, &[1, 2]));
+        pair.publish(&with_ids(2, &[3, 4]));
+        pair.commit_all();
+        let adjacent = receipt(&publish_at(&mut pair, 2, &[2, 3], offset));
+        assert!(adjacent.duplicate);
+        assert_eq!(adjacent.base_offset, Some(Offset::new(1)));
+        let at = Offset::new;
+        for (ids, known) in [
+            ([1, 4], vec![(0, at(0)), (1, at(3))]),
+            ([2, 1], vec![(0, at(1)), (1, at(0))]),
+            ([9, 4], vec![(1, at(3))]),
+        ] {
+            let answer = publish_at(&mut pair, 3, &ids, offset);
+            let Answer::Now(Reply::Refused(refusal)) = answer else {
+                panic!("{answer:?}")
+            };
+            assert_eq!(refusal.code, ErrorCode::PARTIAL_DUPLICATE);
+            assert_eq!(refusal.duplicates, known);
+        }
+        assert_eq!(stored_ids(&pair), [[1, 2], [3, 4]]);
+    }
+}
+
 #[test]
 fn producer_with_the_oldest_batch_is_evicted_first() {
     let mut pair = Pair::new(TopicSettings::default());
