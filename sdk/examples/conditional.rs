@@ -1,7 +1,7 @@
 //! Reserves a seat unless another program was faster: `cargo run --example conditional -- TOPIC`.
 //!
 //! The program decides by what it has read, and its message is stored only if nothing was appended
-//! since. Otherwise it reads what is new and decides again.
+//! since. Otherwise it reads and decides again.
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
@@ -15,9 +15,13 @@ async fn main() -> quorate::Result<()> {
     let client = Client::from_env().await?;
     client.admin().create_topic(&topic).if_not_exists().await?;
     loop {
-        let taken = client.read(&topic).limit(10_000).await?;
-        let seat = taken.records.len() + 1;
-        let end = taken.tail.get();
+        let mut page = client.read(&topic).await?;
+        let mut seat = page.records.len() + 1;
+        let end = page.tail.get();
+        while let Some(next) = page.next {
+            page = client.read(&topic).after(next).await?;
+            seat += page.records.len();
+        }
         let reservation = client.publish(&topic, format!("seat {seat}"));
         match reservation.expect_end(end).await {
             Ok(_) => {

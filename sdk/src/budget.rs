@@ -1,10 +1,16 @@
 //! Limits on the memory of messages that are accepted and not yet answered.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use quorate_net::memory::MemoryPermit;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::error::{Error, Result};
+
+/// See [`Client::admit_pages_with`](crate::Client::admit_pages_with).
+type AdmitPage = dyn Fn(Option<&str>, bool, u64) -> Option<MemoryPermit> + Send + Sync;
+/// Empty in every client but that of a gateway.
+pub(crate) type PageAdmission = Arc<OnceLock<Box<AdmitPage>>>;
 
 /// A limit in bytes, shared by all producers of a client.
 #[derive(Debug)]

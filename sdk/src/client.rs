@@ -1,5 +1,6 @@
 //! The client: connects to a cluster, and opens producers, subscriptions and readers.
 
+use std::fmt;
 use std::future::IntoFuture;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::memory::MemoryPermit;
 
 use crate::admin::Admin;
 use crate::broker_link::BrokerLink;
@@ -40,7 +42,8 @@ use crate::timers::Timers;
 /// ends. Each message that is lost is reported by an [`Event::DeliveryFailed`] and in the log.
 ///
 /// The runtime in which the client was connected runs its tasks. When that runtime ends, the client
-/// is closed.
+/// is closed. While the program blocks the runtime, a thread that its clients share continues with
+/// heartbeats, acknowledgements and retries.
 ///
 /// ```no_run
 /// # async fn start() -> quorate::Result<()> {
@@ -50,9 +53,15 @@ use crate::timers::Timers;
 /// println!("{}/{} {:?}", receipt.topic, receipt.partition, receipt.offset);
 /// # Ok(()) }
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Client {
     handle: Arc<ClientHandle>,
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.handle, f)
+    }
 }
 
 impl Client {
@@ -185,6 +194,22 @@ impl Client {
         Self { handle }
     }
 
+    /// Makes subscriptions and members ask for memory at the header of each page. `admit` gets the
+    /// caller, whether the subscription is ordered, and the bytes. Without a permit,
+    /// ordered subscriptions and members of work queues fail, and others read the page again later.
+    ///
+    /// The first call applies, to all clients on these connections. Only for the HTTP gateway.
+    #[doc(hidden)]
+    pub fn admit_pages_with(
+        &self,
+        admit: impl Fn(Option<&str>, bool, u64) -> Option<MemoryPermit> + Send + Sync + 'static,
+    ) {
+        self.handle
+            .core
+            .page_admission
+            .get_or_init(|| Box::new(admit));
+    }
+
     /// Joins a consumer group. Name its topics with [`JoinGroup::topics`], and await the builder.
     pub fn group(&self, name: &str) -> JoinGroup {
         JoinGroup::new(&self.handle, name)
@@ -295,19 +320,35 @@ impl Client {
     /// message of a [`publish`](Self::publish) that has begun counts as accepted. Up to two
     /// seconds of `timeout` go to a renewal of the certificate, if one is due.
     ///
-    /// If this future is dropped, the producers stay closed, and the connections stay open until
-    /// the client is dropped.
+    /// Members of groups first store their acknowledgements and leave. Their dead letters need
+    /// producers, so messages are accepted until then, for at most half of `timeout`. With a
+    /// `timeout` of zero they do not leave, and their sessions time out.
+    ///
+    /// If this future is dropped, the members still leave, producers that were closed stay closed,
+    /// and the connections stay open until the client is dropped.
     ///
     /// # Errors
     /// None at present. The report counts the messages that failed.
     pub async fn close(&self, timeout: Duration) -> Result<CloseReport> {
         let core = &self.handle.core;
         let producers = &self.handle.producers;
+        let began = core.clock.monotonic();
+        if !timeout.is_zero() {
+            // The wait for members that need longer continues below.
+            let _ = core
+                .executor
+                .timeout(timeout / 2, core.leave_groups())
+                .await;
+        }
+        let timeout = timeout.saturating_sub(core.clock.monotonic().saturating_sub(began));
         let mut unanswered = Unanswered::close(producers);
         let answering = async {
             unanswered.wait_for_calls().await;
             unanswered.close_rest(producers);
             unanswered.wait(&core.executor).await;
+            if core.closing.is_cancelled() {
+                core.members.wait().await;
+            }
             core.renewer.finish().await;
         };
         if core.executor.timeout(timeout, answering).await.is_err() {
@@ -463,6 +504,14 @@ impl ClientBuilder {
     #[doc(hidden)]
     pub fn environment(mut self, environment: Environment) -> Self {
         self.environment = environment;
+        self
+    }
+
+    /// Declares that no application code runs on the client's runtime. The client then has no
+    /// standby thread, and its consumers do not yield. Not part of the stable interface.
+    #[doc(hidden)]
+    pub fn on_dedicated_runtime(mut self) -> Self {
+        self.options.client.has_dedicated_runtime = true;
         self
     }
 

@@ -1,6 +1,7 @@
 //! What keeps a client running: the clones of a client, its producers and subscriptions share one
 //! handle.
 
+use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -14,7 +15,6 @@ use crate::pool::PoolMaintainer;
 use crate::producer::{ProducerOwner, ProducerRegistry, Unanswered};
 
 /// Ends the client's tasks when it is dropped.
-#[derive(Debug)]
 pub(crate) struct ClientHandle {
     pub(crate) core: Arc<Core>,
     pub(crate) producers: Mutex<ProducerRegistry>,
@@ -74,6 +74,12 @@ impl ClientHandle {
     }
 }
 
+impl fmt::Debug for ClientHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.core, f)
+    }
+}
+
 impl ProducerOwner for ClientHandle {
     fn core(&self) -> &Arc<Core> {
         &self.core
@@ -95,9 +101,10 @@ impl Drop for ClientHandle {
         }
         let unanswered = Unanswered::close(&self.producers);
         let owner = self.owner.take();
-        self.core.executor.spawn(async move {
+        self.core.spawner.spawn(async move {
             unanswered.wait(&core.executor).await;
             if owner.is_none() {
+                core.leave_groups().await;
                 core.renewer.finish().await;
                 core.end().await;
             }

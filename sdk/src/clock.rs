@@ -1,7 +1,11 @@
 //! The clocks of a client. No other file of this crate reads a clock.
 
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use pin_project_lite::pin_project;
+use quorate_net::standby::is_standby_thread;
 use quorate_protocol::internal::micros_of;
 
 /// The longest sleep before the wall clock is read again.
@@ -65,13 +69,55 @@ impl Clock {
             if left.is_zero() {
                 return;
             }
-            tokio::time::sleep(left.min(WALL_CHECK)).await;
+            sleep(left.min(WALL_CHECK)).await;
         }
     }
 
     /// Sleeps until `moment`, which is a time of [`Self::monotonic`].
     pub(crate) async fn sleep_until(&self, moment: Duration) {
-        tokio::time::sleep_until(self.start + moment).await;
+        let timer = tokio::time::sleep_until(self.start + moment);
+        TaskSleep { timer }.await;
+    }
+}
+
+/// Whether the time of the current runtime is that of the machine. Tests can pause it.
+#[expect(clippy::disallowed_methods, reason = "this is the clock")]
+pub(crate) fn is_real_time() -> bool {
+    let before = std::time::Instant::now();
+    let of_runtime = tokio::time::Instant::now().into_std();
+    (before..=std::time::Instant::now()).contains(&of_runtime)
+}
+
+/// Sleeps in a task of the client.
+pub(crate) fn sleep(time: Duration) -> TaskSleep {
+    let timer = tokio::time::sleep(time);
+    TaskSleep { timer }
+}
+
+pin_project! {
+    /// A timer of the current runtime that also fires on the standby thread.
+    #[derive(Debug)]
+    pub(crate) struct TaskSleep {
+        #[pin]
+        timer: tokio::time::Sleep,
+    }
+}
+
+impl TaskSleep {
+    pub(crate) fn deadline(&self) -> tokio::time::Instant {
+        self.timer.deadline()
+    }
+}
+
+impl Future for TaskSleep {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        // Late by tokio's resolution, so that a loop that sleeps for no time still yields.
+        if is_standby_thread() && self.deadline().elapsed() >= Duration::from_millis(1) {
+            return Poll::Ready(());
+        }
+        self.project().timer.poll(cx)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The state that all tasks and handles of one client share.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::budget::MemoryBudget;
+use crate::budget::{MemoryBudget, PageAdmission};
 use crate::clock::Clock;
 use crate::config::Options;
 use crate::connection::{Dialer, Environment, Link};
@@ -27,6 +28,7 @@ use crate::keyed_semaphore::KeyedSemaphore;
 use crate::pool::Pool;
 use crate::random::{random, random_id};
 use crate::renewal::CertificateRenewer;
+use crate::standby::TaskSpawner;
 use crate::stats::Counters;
 use crate::throttling::Throttling;
 use crate::timers::Timers;
@@ -49,7 +51,7 @@ const _: () = assert!(
 );
 
 /// The options, connections, topology and tasks of one client.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct Core {
     /// The caller of the HTTP gateway that brokers authorize streams and requests for.
     pub(crate) caller: Option<Arc<Text<256>>>,
@@ -64,8 +66,14 @@ pub(crate) struct Core {
     pub(crate) tracker: TaskTracker,
     /// Runs the client's tasks.
     pub(crate) executor: Handle,
+    pub(crate) spawner: TaskSpawner,
+    /// One task for each member of a group, until it has left.
+    pub(crate) members: TaskTracker,
+    /// Tells the members to leave.
+    pub(crate) closing: CancellationToken,
     pub(crate) cancel: CancellationToken,
     pub(crate) budget: Arc<MemoryBudget>,
+    pub(crate) page_admission: PageAdmission,
     /// Allows one metadata request per topic at a time. The other callers wait for its answer.
     asking: KeyedSemaphore<String>,
     /// Lookups of keys at a time: brokers limit the requests of a connection.
@@ -79,6 +87,16 @@ pub(crate) struct Core {
     pub(crate) failed_followers: Arc<Mutex<BTreeMap<BrokerId, Duration>>>,
     /// Warns that `client.zone` has no replica.
     pub(crate) zone_warning: Arc<Once>,
+}
+
+impl fmt::Debug for Core {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client")
+            .field("servers", &self.options.client.seeds())
+            .field("client_id", &self.options.client.client_id)
+            .field("state", &self.pool.state())
+            .finish_non_exhaustive()
+    }
 }
 
 /// Limits the calls of the same kind that are in progress. The others wait, within their timeouts.
@@ -151,6 +169,7 @@ impl Core {
             Arc::clone(&topology),
             events.clone(),
         );
+        let spawner = dialer.spawner.clone();
         let pool = Arc::new(Pool::new(
             dialer,
             options.client.clone(),
@@ -162,6 +181,7 @@ impl Core {
         Arc::new(Self {
             renewer: Arc::new(CertificateRenewer::new(&pool, clock, &events)),
             budget: MemoryBudget::new(options.client.in_flight_bytes_max),
+            page_admission: Arc::default(),
             caller: None,
             options: Arc::new(options),
             clock,
@@ -172,6 +192,9 @@ impl Core {
             pool,
             tracker,
             executor: Handle::current(),
+            spawner,
+            members: TaskTracker::new(),
+            closing: CancellationToken::new(),
             cancel,
             asking: KeyedSemaphore::new(1),
             lookups: KeyedSemaphore::new(LOOKUPS_MAX),
@@ -210,6 +233,13 @@ impl Core {
             caller: None,
             ..self.clone()
         }
+    }
+
+    /// Makes the members of groups store their answers and leave, and waits for that. Cancel-safe.
+    pub(crate) async fn leave_groups(&self) {
+        self.closing.cancel();
+        self.members.close();
+        self.members.wait().await;
     }
 
     /// Ends every task and closes the connections. Takes at most one second.
@@ -356,7 +386,7 @@ impl Core {
 
     /// Runs a task on the client's runtime. Works from any thread.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tracker.spawn_on(task, &self.executor);
+        self.spawner.spawn(self.tracker.track_future(task));
     }
 
     /// Like [`spawn`](Self::spawn). If the runtime ends before the task, `abandoned` gets the error
@@ -511,7 +541,8 @@ impl Core {
         let limit = self.options.client.request_timeout;
         let asked = self.request(link, op, request, limit);
         tokio::pin!(asked);
-        match self.executor.timeout(ANSWER_WAIT, &mut asked).await {
+        let patience = self.pool.patience(ANSWER_WAIT);
+        match self.executor.timeout(patience, &mut asked).await {
             Ok(answer) => return answer,
             Err(_) => self.pool.suspect(link.broker),
         }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::{ErrorCode, Offset, Outcome};
+use quorate_protocol::{ErrorCode, Offset, Outcome, PartitionId};
 
 use crate::record::Gap;
 
@@ -21,7 +21,7 @@ pub struct Error {
     inner: Arc<Inner>,
 }
 
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 struct Inner {
     code: ErrorCode,
     message: String,
@@ -31,7 +31,28 @@ struct Inner {
     retry_after: Option<Duration>,
     gap: Option<Gap>,
     range: Option<(Offset, Offset)>,
+    undecodable: Option<(PartitionId, Offset, Offset)>,
 }
+
+impl Inner {
+    fn help(&self) -> Option<&str> {
+        self.help.as_deref().or_else(|| {
+            let known = ErrorCode::ALL.iter().find(|info| info.code == self.code);
+            known.map(|info| info.fix)
+        })
+    }
+}
+
+impl fmt::Display for Inner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.help() {
+            Some(help) => write!(f, "{}; help: {help}", self.code),
+            None => write!(f, "{}", self.code),
+        }
+    }
+}
+
+impl std::error::Error for Inner {}
 
 impl Error {
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
@@ -45,6 +66,7 @@ impl Error {
                 retry_after: None,
                 gap: None,
                 range: None,
+                undecodable: None,
             }),
         }
     }
@@ -102,6 +124,23 @@ impl Error {
 
     pub(crate) fn with_range(self, range: Option<(Offset, Offset)>) -> Self {
         self.change(|inner| inner.range = range)
+    }
+
+    pub(crate) fn with_undecodable(self, partition: PartitionId, from: Offset, to: Offset) -> Self {
+        self.change(|inner| inner.undecodable = Some((partition, from, to)))
+    }
+
+    /// The half-open range of records that this error replaces, because they cannot be decoded.
+    pub(crate) fn undecodable(&self) -> Option<(Offset, Offset)> {
+        self.inner.undecodable.map(|(_, from, to)| (from, to))
+    }
+
+    /// The first of the missing or undecodable records that this error replaces.
+    pub(crate) fn first_replaced(&self) -> Option<(PartitionId, Offset)> {
+        match self.inner.undecodable {
+            Some((partition, from, _)) => Some((partition, from)),
+            None => self.gap().map(|gap| (gap.partition, gap.from)),
+        }
     }
 
     /// Notes the topic that the operation was about.
@@ -183,14 +222,7 @@ impl Error {
     /// What the caller can do.
     #[must_use]
     pub fn help(&self) -> Option<&str> {
-        let known = || {
-            let known = ErrorCode::ALL;
-            known.iter().find(|info| info.code == self.inner.code)
-        };
-        match &self.inner.help {
-            Some(help) => Some(help),
-            None => known().map(|info| info.fix),
-        }
+        self.inner.help()
     }
 
     /// The missing records, if this is an [`ErrorKind::Gap`].
@@ -223,15 +255,21 @@ impl fmt::Display for Error {
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Error")
-            .field("code", &self.inner.code)
+            .field("code", &format_args!("{}", self.inner.code))
             .field("kind", &self.kind())
             .field("message", &self.inner.message)
             .field("outcome", &self.inner.outcome)
+            .field("help", &self.help().unwrap_or_default())
             .finish_non_exhaustive()
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for Error {
+    /// The code and the help, for reporters such as `anyhow` that print only messages and sources.
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(&*self.inner)
+    }
+}
 
 macro_rules! kinds {
     ($($(#[doc = $doc:literal])* $kind:ident = $code:ident,)*) => {
@@ -428,5 +466,17 @@ mod tests {
         let placed = original.clone().at("orders/1");
         assert_eq!(original.to_string(), "late");
         assert_eq!(placed.to_string(), "orders/1: late");
+    }
+
+    #[test]
+    fn debug_and_source_have_the_code_and_the_help() {
+        let error = Error::new(ErrorCode::CORRUPT_BATCH, "damaged").with_help("skip it");
+        let source = std::error::Error::source(&error).unwrap();
+        for text in [format!("{error:?}"), source.to_string()] {
+            assert!(
+                text.contains("QRT-0601") && text.contains("skip it"),
+                "{text}"
+            );
+        }
     }
 }

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::SystemTime;
 
@@ -177,24 +178,32 @@ const EVENTS_MAX: usize = 256;
 #[derive(Debug, Clone)]
 pub(crate) struct EventBus {
     sender: broadcast::Sender<Event>,
+    is_closed: Arc<AtomicBool>,
 }
 
 impl EventBus {
     pub(crate) fn new() -> Self {
         Self {
             sender: broadcast::Sender::new(EVENTS_MAX),
+            is_closed: Arc::default(),
         }
     }
 
     /// Sends an event to all readers, if there are any.
     pub(crate) fn publish(&self, event: Event) {
         tracing::debug!(?event, "client event");
+        if matches!(event, Event::Closed) {
+            self.is_closed.store(true, Ordering::SeqCst);
+        }
         let _ = self.sender.send(event);
     }
 
     pub(crate) fn subscribe(&self) -> Events {
+        // In this order, a reader either gets `Closed` or sees the flag.
+        let receiver = self.sender.subscribe();
+        let is_open = !self.is_closed.load(Ordering::SeqCst);
         Events {
-            next: Box::pin(next_event(self.sender.subscribe())),
+            next: Box::pin(next_event(is_open.then_some(receiver))),
         }
     }
 }
@@ -208,7 +217,8 @@ pub struct Events {
 }
 
 impl Events {
-    /// Waits for the next event. Returns `None` after the client has ended.
+    /// Waits for the next event. Returns `None` after [`Event::Closed`], or if the client has
+    /// ended.
     ///
     /// Cancel-safe: no event is lost if this future is dropped.
     pub async fn next(&mut self) -> Option<Event> {
@@ -217,8 +227,9 @@ impl Events {
 }
 
 async fn next_event(
-    mut receiver: broadcast::Receiver<Event>,
+    receiver: Option<broadcast::Receiver<Event>>,
 ) -> Option<(Event, broadcast::Receiver<Event>)> {
+    let mut receiver = receiver?;
     loop {
         match receiver.recv().await {
             Ok(event) => return Some((event, receiver)),
@@ -237,7 +248,8 @@ impl Stream for Events {
             self.next = Box::pin(std::future::ready(None));
             return Poll::Ready(None);
         };
-        self.next = Box::pin(next_event(receiver));
+        let is_open = !matches!(event, Event::Closed);
+        self.next = Box::pin(next_event(is_open.then_some(receiver)));
         Poll::Ready(Some(event))
     }
 }
@@ -245,5 +257,26 @@ impl Stream for Events {
 impl std::fmt::Debug for Events {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Events").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn events_end_after_closed() {
+        let bus = EventBus::new();
+        let mut early = bus.subscribe();
+        bus.publish(Event::Closed);
+        assert!(matches!(
+            early.next().now_or_never(),
+            Some(Some(Event::Closed))
+        ));
+        for mut events in [early, bus.subscribe()] {
+            assert!(matches!(events.next().now_or_never(), Some(None)));
+        }
     }
 }

@@ -14,6 +14,10 @@ use crate::retry::Retry;
 use crate::timers::Timers;
 use crate::topology::{PartitionRef, Redirect, TriedLeader};
 
+/// After a probe, the next one waits this many times as long as it took. Brokers that are late
+/// because they are busy would otherwise get three more requests a second from every client.
+const PROBE_PAUSE_FACTOR: u32 = 8;
+
 /// A series of attempts to reach the leader of a partition. Each attempt calls [`Self::leader`].
 /// The caller decides which errors are final, and calls [`Self::wait`] after the others.
 #[derive(Debug)]
@@ -156,7 +160,7 @@ impl Core {
     ) -> Result<T, Rejected> {
         let probing = async {
             loop {
-                self.executor.sleep(ANSWER_WAIT).await;
+                self.executor.sleep(self.pool.patience(ANSWER_WAIT)).await;
                 self.probe(partition_ref.name, leader);
             }
         };
@@ -179,12 +183,18 @@ impl Core {
         let name = name.to_owned();
         self.spawn(async move {
             let cancel = core.cancel.clone();
-            let asked = core
-                .executor
-                .timeout(PROBE_LIMIT, core.ask_another(&name, broker));
-            // If no broker answers, the next call asks again.
+            let asked = async {
+                let began = core.clock.monotonic();
+                // If no broker answers, the next call asks again.
+                let _ = core
+                    .executor
+                    .timeout(PROBE_LIMIT, core.ask_another(&name, broker))
+                    .await;
+                let took = core.clock.monotonic().saturating_sub(began);
+                core.executor.sleep(took * PROBE_PAUSE_FACTOR).await;
+            };
             tokio::select! {
-                _ = asked => {}
+                () = asked => {}
                 () = cancel.cancelled() => {}
             }
             core.probing.lock().remove(&name);

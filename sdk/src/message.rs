@@ -138,20 +138,9 @@ impl Message {
         self
     }
 
-    /// Sets [`Record::derived_id`]: for an application that handles records and publishes messages
-    /// about them. If it handles a record again, the topic has its messages already, within the
-    /// deduplication window. `number` distinguishes the messages about one record.
-    ///
-    /// Acknowledge the record after the receipts of its messages: then each record's messages are
-    /// stored exactly once.
-    ///
-    /// ```no_run
-    /// # async fn bill(client: quorate::Client, order: quorate::GroupRecord) -> quorate::Result<()> {
-    /// let invoice = quorate::Message::new("3.20").derived(&order, 0);
-    /// client.publish("invoices", invoice).await?;
-    /// order.ack();
-    /// # Ok(()) }
-    /// ```
+    /// Sets [`Record::derived_id`], which all readers of the record share: if two services publish
+    /// to one topic with it, the messages of one are dropped as duplicates. New programs pass
+    /// [`GroupRecord::result_id`](crate::GroupRecord::result_id) to [`Self::id`].
     #[must_use]
     pub fn derived(self, record: &Record, number: u32) -> Self {
         self.id(record.derived_id(number))
@@ -199,7 +188,8 @@ impl Message {
     /// [`PreconditionFailed`](crate::ErrorKind::PreconditionFailed), and its retries do not change
     /// that. So several writers can add to a partition without overwriting each other's decisions.
     ///
-    /// In a topic with several partitions the message must name its partition.
+    /// In a topic with several partitions the message must name its partition or have a key: see
+    /// [`Producer::partition_of`](crate::Producer::partition_of).
     #[must_use]
     pub fn expect_end(mut self, offset: u64) -> Self {
         self.condition = Some(Condition::End(Offset::new(offset)));

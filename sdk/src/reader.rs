@@ -1,18 +1,22 @@
 //! Reads pages of a partition's history.
 
-use std::future::IntoFuture;
+use std::fmt;
+use std::future::{IntoFuture, poll_fn};
 use std::ops::{Bound, RangeBounds};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use futures_core::Stream;
 use parking_lot::Mutex;
 use quorate_protocol::{
     Blob, Body, BrokerId, COMPACTED_KEY_BYTES_MAX, ErrorCode, Kind, NewestParams, Offset,
     PartitionId, ReadEnd, ReadParams, RecordBatch, StreamAccept, StreamOpen, StreamType, TopicId,
     Until,
 };
+use tokio::sync::oneshot;
 
 use crate::client_handle::ClientHandle;
 use crate::config::{Options, ReadOptions};
@@ -191,6 +195,7 @@ impl Read {
     pub fn stream(self) -> ReadStream {
         ReadStream {
             next: Some(self),
+            reading: None,
             records: Vec::new().into_iter(),
         }
     }
@@ -200,6 +205,25 @@ impl Read {
         self.spent = spent;
         self.key = Some(key);
         self.from(Start::Earliest).until(End::Tail).limit(1)
+    }
+
+    /// Reads the page in a task, until the receiver is dropped. A stored future that nobody polls
+    /// would keep its turn from other reads, and run into its timeout.
+    fn spawn_page(&self) -> oneshot::Receiver<Result<Page>> {
+        let (mut sender, receiver) = oneshot::channel();
+        let reading = self.clone().into_future();
+        let cancel = self.handle.core.cancel.clone();
+        self.handle.core.spawn(async move {
+            let page = tokio::select! {
+                biased;
+                page = reading => page,
+                () = sender.closed() => return,
+                () = cancel.cancelled() => return,
+            };
+            // The stream may have been dropped.
+            let _ = sender.send(page);
+        });
+        receiver
     }
 
     async fn page(self) -> Result<Page> {
@@ -516,10 +540,11 @@ fn until_us(read: &Read) -> u64 {
     }
 }
 
-/// The records of consecutive pages.
-#[derive(Debug)]
+/// The records of consecutive pages. A `Stream`.
 pub struct ReadStream {
     next: Option<Read>,
+    /// The result of `next`, once that read has begun.
+    reading: Option<oneshot::Receiver<Result<Page>>>,
     records: std::vec::IntoIter<Record>,
 }
 
@@ -527,25 +552,47 @@ impl ReadStream {
     /// Returns the next record, and reads another page if it must. Returns `None` at the end, and
     /// after an error.
     ///
-    /// Cancel-safe: if this future is dropped while it reads a page, the next call reads that page
-    /// again.
+    /// Cancel-safe: if this future is dropped while it reads a page, the read continues, and the
+    /// next call gets that page.
     ///
     /// # Errors
     /// An item is an error if a page could not be read.
     pub async fn next(&mut self) -> Option<Result<Record>> {
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    }
+}
+
+impl Stream for ReadStream {
+    type Item = Result<Record>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
         loop {
-            if let Some(record) = self.records.next() {
-                return Some(Ok(record));
+            if let Some(record) = this.records.next() {
+                return Poll::Ready(Some(Ok(record)));
             }
-            let page = self.next.clone()?.await;
-            let read = self.next.take()?;
-            match page {
+            let Some(read) = &this.next else {
+                return Poll::Ready(None);
+            };
+            let reading = this.reading.get_or_insert_with(|| read.spawn_page());
+            let page = ready!(Pin::new(reading).poll(cx));
+            this.reading = None;
+            let read = this.next.take();
+            match page.unwrap_or_else(|_| Err(Error::closed("client"))) {
                 Ok(page) => {
-                    self.next = page.next.map(|cursor| read.after(cursor));
-                    self.records = page.records.into_iter();
+                    this.next = read.zip(page.next).map(|(read, cursor)| read.after(cursor));
+                    this.records = page.records.into_iter();
                 }
-                Err(error) => return Some(Err(error)),
+                Err(error) => return Poll::Ready(Some(Err(error))),
             }
         }
+    }
+}
+
+impl fmt::Debug for ReadStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReadStream")
+            .field("buffered", &self.records.len())
+            .finish_non_exhaustive()
     }
 }

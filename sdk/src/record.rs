@@ -64,6 +64,43 @@ pub struct Record {
 }
 
 impl Record {
+    /// A record for the unit test of a handler, at offset 0 of partition 0. Assign to its fields to
+    /// change the rest.
+    ///
+    /// ```
+    /// let mut order = quorate::Record::new("orders", "3 apples").with_header("origin", "till-7");
+    /// order.key = Some("customer-1".into());
+    /// assert_eq!(order.text(), Some("3 apples"));
+    /// assert_eq!(order.headers.get("origin"), Some(b"till-7".as_slice()));
+    /// ```
+    #[must_use]
+    pub fn new(topic: &str, value: impl Into<Bytes>) -> Self {
+        Self {
+            topic: Arc::from(topic),
+            partition: PartitionId::new(0),
+            offset: Offset::ZERO,
+            term: Term::new(1),
+            timestamp: SystemTime::UNIX_EPOCH,
+            hlc: HybridTime::ZERO,
+            producer_timestamp: SystemTime::UNIX_EPOCH,
+            id: None,
+            key: None,
+            value: Some(value.into()),
+            headers: Headers::default(),
+            broker: Arc::from(""),
+            late: false,
+        }
+    }
+
+    /// Adds a header to a record from [`Record::new`].
+    #[must_use]
+    pub fn with_header(mut self, name: &str, value: impl Into<Bytes>) -> Self {
+        self.headers
+            .entries
+            .push((name.to_owned(), Some(value.into())));
+        self
+    }
+
     /// The value. Empty if there is none.
     #[must_use]
     pub fn value_bytes(&self) -> &[u8] {
@@ -76,14 +113,27 @@ impl Record {
         std::str::from_utf8(self.value_bytes()).ok()
     }
 
-    /// An id made from this record and a number. It is the same whenever and wherever the record is
-    /// delivered, and no other record has it, even if the topic is deleted and recreated.
+    /// The id of result `number` that `author` makes from this record. It is the same whenever and
+    /// wherever the record is delivered. No other record or author has it, even if the topic is
+    /// deleted and recreated.
     ///
-    /// An application that writes its result to a database stores this id in the same transaction,
-    /// as a unique key: then a record that is redelivered changes nothing.
-    /// [`Message::derived`](crate::Message::derived) does the same for messages.
+    /// `author` names the service, and must not change between deliveries. Members of a group use
+    /// [`GroupRecord::result_id`](crate::GroupRecord::result_id), whose author is the group.
+    #[must_use]
+    pub fn derived_id_for(&self, author: &str, number: u32) -> MessageId {
+        // The author is last, because it alone may contain a line break.
+        MessageId::hash(format!("{}\n{number}\n{author}", self.identity()))
+    }
+
+    /// Like [`Record::derived_id_for`], without an author: all readers of the record get the same
+    /// id. If two services publish to one topic with it, the messages of one are dropped as
+    /// duplicates of the other's.
     #[must_use]
     pub fn derived_id(&self, number: u32) -> MessageId {
+        MessageId::hash(format!("{}\n{number}", self.identity()))
+    }
+
+    fn identity(&self) -> String {
         let Self {
             topic,
             partition,
@@ -92,7 +142,7 @@ impl Record {
             hlc,
             ..
         } = self;
-        MessageId::hash(format!("{topic}\n{partition}\n{offset}\n{hlc}\n{number}"))
+        format!("{topic}\n{partition}\n{offset}\n{hlc}")
     }
 }
 
@@ -287,19 +337,9 @@ mod tests {
     impl Record {
         pub(crate) fn sample(offset: u64) -> Self {
             Self {
-                topic: Arc::from("t"),
-                partition: PartitionId::new(0),
                 offset: Offset::new(offset),
-                term: Term::new(1),
-                timestamp: SystemTime::UNIX_EPOCH,
-                hlc: HybridTime::ZERO,
-                producer_timestamp: SystemTime::UNIX_EPOCH,
-                id: None,
-                key: None,
                 value: None,
-                headers: Headers::default(),
-                broker: Arc::from("b"),
-                late: false,
+                ..Self::new("t", "")
             }
         }
     }
@@ -314,5 +354,7 @@ mod tests {
         };
         let id = record.derived_id(2).to_string();
         assert_eq!(id, "c3dde4b0-7d10-569c-91f4-f6c6ad04b621");
+        let id = record.derived_id_for("billing", 2).to_string();
+        assert_eq!(id, "b27cda9e-9df8-5430-9a13-321996267d27");
     }
 }

@@ -11,7 +11,7 @@ use quorate_protocol::internal::{micros, micros_of};
 use quorate_protocol::{ErrorCode, rpc};
 use tokio::sync::Mutex;
 
-use crate::clock::{Clock, time_of};
+use crate::clock::{Clock, sleep, time_of};
 use crate::connection::Link;
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
@@ -155,7 +155,7 @@ impl CertificateRenewer {
             // back.
             tokio::select! {
                 () = self.clock.wall_reaches(self.wall_after(pause)) => {}
-                () = tokio::time::sleep(pause) => {}
+                () = sleep(pause) => {}
             }
         }
     }

@@ -53,7 +53,8 @@ pub struct LinkStats {
 pub struct CloseReport {
     /// Messages that got their receipt.
     pub flushed: u64,
-    /// Messages that failed or whose outcome is unknown.
+    /// Messages that failed or whose outcome is unknown. Includes earlier ones whose error no
+    /// delivery and no `flush` has returned. Closing again counts those again.
     pub abandoned: u64,
 }
 

@@ -14,11 +14,13 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::client_handle::ClientHandle;
+use crate::clock::sleep;
 use crate::config::OnTruncated;
 use crate::consumer::{Subscribe, Subscription};
 use crate::error::{Error, Result, in_topic};
 use crate::position::Start;
 use crate::record::Record;
+use crate::timers::timeout;
 
 /// How often the table checks whether compaction has removed records that it had not read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -273,7 +275,7 @@ impl Follower {
     async fn follow(&mut self) -> Result<()> {
         let TableSource { subscription, next } = &mut self.source;
         loop {
-            let received = tokio::time::timeout(CHECK_INTERVAL, subscription.next()).await;
+            let received = timeout(CHECK_INTERVAL, subscription.next()).await;
             match received {
                 Err(_) if subscription.position() == *next => {}
                 Err(_) => return Ok(()),
@@ -306,7 +308,7 @@ impl Follower {
                     }
                     table.fail(error);
                 }
-                tokio::time::sleep(backoff.next_wait()).await;
+                sleep(backoff.next_wait()).await;
                 table.handle.core.pool.connected().await;
             }
             match table.load().await {

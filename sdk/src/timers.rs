@@ -10,11 +10,19 @@ use tokio::runtime::Handle;
 use tokio::task::coop;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::clock::{TaskSleep, sleep};
+
+/// Limits the time of `work` in a task of the client.
+pub(crate) fn timeout<F: Future>(limit: Duration, work: F) -> Timeout<F, TaskSleep> {
+    let timer = sleep(limit);
+    Timeout { work, timer }
+}
+
 /// The functions of `tokio::time`, for threads outside the runtime too.
 pub(crate) trait Timers {
     fn sleep(&self, time: Duration) -> Sleep;
 
-    fn timeout<F: IntoFuture>(&self, limit: Duration, future: F) -> Timeout<F::IntoFuture> {
+    fn timeout<F: IntoFuture>(&self, limit: Duration, future: F) -> Timeout<F::IntoFuture, Sleep> {
         Timeout {
             work: future.into_future(),
             timer: self.sleep(limit),
@@ -26,7 +34,7 @@ impl Timers for Handle {
     fn sleep(&self, time: Duration) -> Sleep {
         let _runtime = self.enter();
         Sleep {
-            timer: tokio::time::sleep(time),
+            timer: sleep(time),
             runtime: self.clone(),
             remote: RemoteSleep::NotStarted,
         }
@@ -38,7 +46,7 @@ pin_project! {
     #[derive(Debug)]
     pub(crate) struct Sleep {
         #[pin]
-        timer: tokio::time::Sleep,
+        timer: TaskSleep,
         runtime: Handle,
         remote: RemoteSleep,
     }
@@ -93,15 +101,15 @@ pub(crate) struct TimedOut;
 
 pin_project! {
     /// A future with a time limit.
-    pub(crate) struct Timeout<F> {
+    pub(crate) struct Timeout<F, T> {
         #[pin]
         work: F,
         #[pin]
-        timer: Sleep,
+        timer: T,
     }
 }
 
-impl<F: Future> Future for Timeout<F> {
+impl<F: Future, T: Future<Output = ()>> Future for Timeout<F, T> {
     type Output = Result<F::Output, TimedOut>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {

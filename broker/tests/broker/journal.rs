@@ -1,4 +1,4 @@
-//! Collects the log of a broker for a test.
+//! Collects the log of a broker and of group members for a test.
 
 use std::fmt::{Debug, Write};
 use std::sync::Arc;
@@ -44,7 +44,8 @@ struct Collector(Arc<Mutex<Vec<String>>>);
 
 impl Subscriber for Collector {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().starts_with("quorate_broker")
+        let target = metadata.target();
+        target.starts_with("quorate_broker") || target.starts_with("quorate::group")
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {

@@ -26,6 +26,7 @@ mod faults;
 mod filter;
 mod greeting;
 mod group_admin;
+mod group_answers;
 mod group_limits;
 mod group_settings;
 mod groups;

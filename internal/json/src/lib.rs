@@ -43,7 +43,7 @@ pub use record::{HeadersView, PageView, RecordView};
 pub use spool::{RejectedMessageView, SpoolView};
 pub use time::{parse_time, seconds, timestamp};
 pub use topic::{
-    AlteredView, CreatedView, DeletedRangeView, DeletedRecordsView, DescriptionView, PartitionView,
-    TopicDetailsView, TopicView, TopicsView,
+    AlteredView, CreatedView, DeletedRangeView, DeletedRecordsView, DescriptionView,
+    KeyPartitionView, PartitionView, TopicDetailsView, TopicView, TopicsView,
 };
 pub use zones::{ZoneView, ZonedBrokerView, ZonedClusterView};

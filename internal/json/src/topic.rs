@@ -331,6 +331,17 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// The output of `quorate topic partition --json`.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[doc(hidden)]
+pub struct KeyPartitionView {
+    /// The topic.
+    pub topic: String,
+    /// The partition of the key, until the topic gets more partitions.
+    pub partition: u32,
+}
+
 /// The output of `quorate topic delete-records --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

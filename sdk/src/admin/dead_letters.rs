@@ -31,7 +31,8 @@ use crate::record::Record;
 
 /// How many dead letters are published between two stored positions.
 const PAGE: u32 = 500;
-/// For [`Record::derived_id`]: applications count from 0.
+/// For [`Record::derived_id`]: applications count from 0. The id needs no author, because only
+/// the group that has published a dead letter moves it.
 const ID_NUMBER: u32 = u32::MAX;
 
 /// Decides whether dead letters may be published to a topic, and says why not.

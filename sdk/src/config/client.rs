@@ -73,6 +73,8 @@ pub(crate) struct ClientOptions {
     pub(crate) zone: String,
     /// Whether opening the client returns before a broker has accepted it.
     pub(crate) connects_lazily: bool,
+    /// Whether no application code runs on the client's runtime.
+    pub(crate) has_dedicated_runtime: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) reconnect_min: Duration,
@@ -102,6 +104,7 @@ impl Default for ClientOptions {
             client_id: String::new(),
             zone: String::new(),
             connects_lazily: false,
+            has_dedicated_runtime: false,
             connect_timeout: Duration::from_millis(5000),
             request_timeout: Duration::from_millis(5000),
             reconnect_min: Duration::from_millis(200),

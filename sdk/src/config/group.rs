@@ -25,6 +25,7 @@ pub enum Commit {
     #[default]
     OnAck,
     /// Like `OnAck`. In addition, asking for the next record acknowledges those returned before.
+    /// Polling the group as a `Stream` acknowledges only those that were dropped.
     OnNext,
     /// Only when the application calls [`crate::Group::commit`]. Failures and rejections are stored
     /// at once.

@@ -2,6 +2,7 @@
 //! falls behind.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -59,6 +60,8 @@ pub(crate) struct SubscribeOptions {
     pub(crate) ordered_within: Duration,
     /// How many subscribers the cluster counts for the subscription.
     pub(crate) audience: u32,
+    /// Whose memory its pages take in a gateway, if not that of the client's caller.
+    pub(crate) counted_for: Option<Arc<str>>,
 }
 
 impl Default for SubscribeOptions {
@@ -75,6 +78,7 @@ impl Default for SubscribeOptions {
             when_slow: WhenSlow::Pause,
             ordered_within: Duration::ZERO,
             audience: 1,
+            counted_for: None,
         }
     }
 }

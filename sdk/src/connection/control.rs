@@ -12,7 +12,7 @@ use quorate_protocol::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use crate::clock::Clock;
+use crate::clock::{Clock, TaskSleep, sleep};
 use crate::connection::failure::no_answer;
 use crate::connection::frames::{Frame, FrameReceiver, FrameSender};
 use crate::connection::link::{Call, Link};
@@ -58,8 +58,7 @@ impl Control {
         let mut unanswered = 0;
         let mut ping = pin!(self.until_ping());
         let mut liveness = LivenessCheck::default();
-        let mut check = tokio::time::interval(CHECK_INTERVAL);
-        check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut check = pin!(sleep(Duration::ZERO));
         let activity = Arc::clone(&self.link.activity);
         let end = loop {
             let open = pending.waiting.len() < PENDING_MAX;
@@ -89,7 +88,8 @@ impl Control {
                     Ok(())
                 }
                 // Only a check clears the suspicion.
-                _ = check.tick(), if liveness.is_running() || self.link.is_suspect() => {
+                () = &mut check, if liveness.is_running() || self.link.is_suspect() => {
+                    check.set(sleep(CHECK_INTERVAL));
                     self.check_liveness(&mut liveness)
                 }
                 () = self.link.ended.cancelled() => Err(self.link.end_error()),
@@ -107,9 +107,9 @@ impl Control {
         end
     }
 
-    fn until_ping(&self) -> tokio::time::Sleep {
+    fn until_ping(&self) -> TaskSleep {
         let now = Duration::from_micros(self.clock.wall_micros());
-        tokio::time::sleep(ping_wait(now, self.keepalive))
+        sleep(ping_wait(now, self.keepalive))
     }
 
     /// Checks whether anything was received since the last check.

@@ -16,7 +16,7 @@ use rustls::crypto::CryptoProvider;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, is_real_time};
 use crate::config::{ClientOptions, PemSource};
 use crate::connection::cluster_pin::ClusterPin;
 use crate::connection::control::Control;
@@ -33,6 +33,8 @@ use crate::connection::tunnel::{OpenTunnel, Tunnels, udp_or_tunnel};
 use crate::connection::validity::renewal_help;
 use crate::error::{Error, Result};
 use crate::event::EventBus;
+use crate::standby::TaskSpawner;
+use crate::timers::timeout;
 use crate::topology::Topology;
 
 const SDK: &str = concat!("quorate-rust/", env!("CARGO_PKG_VERSION"));
@@ -78,6 +80,7 @@ pub(crate) struct Dialer {
     routes: NameDialer,
     tunnels: Option<Tunnels>,
     executor: Handle,
+    pub(crate) spawner: TaskSpawner,
     instance: InstanceId,
     cluster: ClusterPin,
     topology: Arc<Topology>,
@@ -118,14 +121,22 @@ impl Dialer {
         };
         let routes = NameDialer::new(environment.has_machine_sockets());
         let routes = routes.with_resolver(Arc::new(resolver));
+        let is_real =
+            environment.has_machine_sockets() && environment.wall.is_none() && is_real_time();
+        let spawner = if is_real && !options.has_dedicated_runtime {
+            TaskSpawner::with_standby()
+        } else {
+            TaskSpawner::without_standby()
+        };
         Self {
             cluster: ClusterPin::new(&options),
-            tunnels: Tunnels::new(&options, &environment),
+            tunnels: Tunnels::new(&options, &environment, &spawner),
             options,
             crypto: Arc::clone(&environment.crypto),
             clock: Clock::start(environment.wall),
             routes,
-            endpoints: Endpoints::new(environment),
+            endpoints: Endpoints::new(environment, spawner.clone()),
+            spawner,
             executor: Handle::current(),
             instance,
             topology,
@@ -273,13 +284,11 @@ impl Dialer {
                 .await
         };
         let limit = self.options.connect_timeout;
-        let greeted = tokio::time::timeout(limit, greeting)
-            .await
-            .unwrap_or_else(|_| {
-                let gateway = tunnels.address();
-                let message = format!("{server}: no answer through {gateway} within {limit:?}");
-                Err(Error::new(ErrorCode::CONNECT, message))
-            });
+        let greeted = timeout(limit, greeting).await.unwrap_or_else(|_| {
+            let gateway = tunnels.address();
+            let message = format!("{server}: no answer through {gateway} within {limit:?}");
+            Err(Error::new(ErrorCode::CONNECT, message))
+        });
         let dialled = greeted.map_err(|error| socket.explain(error))?;
         dialled.link.set_tunnel(socket);
         Ok(dialled)
@@ -454,6 +463,30 @@ fn hello_rejected(server: &str, reject: &HelloReject) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn has_standby(has_dedicated_runtime: bool, wall: Option<fn() -> u64>) -> bool {
+        let options = ClientOptions {
+            has_dedicated_runtime,
+            ..ClientOptions::default()
+        };
+        let environment = Environment {
+            wall,
+            ..Environment::default()
+        };
+        let events = EventBus::new();
+        let topology = Arc::new(Topology::new(events.clone()));
+        let dialer = Dialer::new(options, environment, InstanceId::new(1), topology, events);
+        dialer.spawner.has_standby()
+    }
+
+    #[tokio::test]
+    async fn only_programs_in_real_time_get_a_standby_thread() {
+        assert!(has_standby(false, None));
+        assert!(!has_standby(true, None));
+        assert!(!has_standby(false, Some(|| 0)));
+        tokio::time::pause();
+        assert!(!has_standby(false, None));
+    }
 
     #[tokio::test]
     async fn refused_certificates_name_their_context() {

@@ -5,13 +5,15 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{
-    ClientConfig, Endpoint, EndpointConfig, IdleTimeout, TokioRuntime, TransportConfig, VarInt,
+    AsyncTimer, AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, IdleTimeout, Runtime,
+    TokioRuntime, TransportConfig, VarInt,
 };
 use quorate_net::{
     CappedSocket, Congestion, MTU_NETWORK, SourcePort, mtu_discovery, payload_bytes_max,
@@ -29,6 +31,7 @@ use crate::connection::environment::Environment;
 use crate::connection::identity::Identity;
 use crate::connection::verifier::{BrokerVerifier, NameCheck};
 use crate::error::{Error, Result};
+use crate::standby::TaskSpawner;
 use crate::timers::Timers;
 
 const ALPN: &[u8] = b"quorate/1";
@@ -90,6 +93,7 @@ impl Reach {
 #[derive(Debug)]
 pub(super) struct Endpoints {
     environment: Environment,
+    spawner: TaskSpawner,
     open: Mutex<Vec<OpenEndpoint>>,
 }
 
@@ -126,9 +130,10 @@ impl OpenEndpoint {
 }
 
 impl Endpoints {
-    pub(super) fn new(environment: Environment) -> Self {
+    pub(super) fn new(environment: Environment, spawner: TaskSpawner) -> Self {
         Self {
             environment,
+            spawner,
             open: Mutex::default(),
         }
     }
@@ -189,7 +194,7 @@ impl Endpoints {
             return Ok(idle.begin_attempt(address));
         }
         let mut new = OpenEndpoint {
-            endpoint: Arc::new(endpoint_on(socket, reach).map_err(failed)?),
+            endpoint: Arc::new(endpoint_on(socket, reach, &self.spawner).map_err(failed)?),
             kind,
             dialled: BTreeSet::new(),
         };
@@ -219,13 +224,36 @@ pub(super) fn host_of(server: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-fn endpoint_on(socket: Arc<CappedSocket>, reach: Reach) -> io::Result<Endpoint> {
+fn endpoint_on(
+    socket: Arc<CappedSocket>,
+    reach: Reach,
+    spawner: &TaskSpawner,
+) -> io::Result<Endpoint> {
     let payload_max = payload_bytes_max(reach.mtu());
     let mut config = EndpointConfig::default();
     config
         .max_udp_payload_size(payload_max)
         .map_err(io::Error::other)?;
-    Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
+    Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(spawner.clone()))
+}
+
+impl Runtime for TaskSpawner {
+    /// quinn compares its deadline with the clock in each poll, also on the standby thread.
+    fn new_timer(&self, deadline: Instant) -> Pin<Box<dyn AsyncTimer>> {
+        TokioRuntime.new_timer(deadline)
+    }
+
+    fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        self.spawn_boxed(future);
+    }
+
+    fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        quorate_net::machine_socket(socket)
+    }
+
+    fn now(&self) -> Instant {
+        TokioRuntime.now()
+    }
 }
 
 pub(super) fn client_config(
@@ -309,7 +337,7 @@ mod tests {
 
     #[tokio::test]
     async fn new_ports_reuse_endpoints() {
-        let endpoints = Endpoints::new(Environment::default());
+        let endpoints = Endpoints::new(Environment::default(), TaskSpawner::without_standby());
         let new = |broker| {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, broker));
             endpoints.endpoint(address, SourcePort::New).unwrap()

@@ -330,6 +330,11 @@ impl Link {
             .map_err(|error| Error::new(error.code(), error.to_string()).at(&self.address))
     }
 
+    /// The recent round trip, including the queues of both sides.
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.connection.rtt()
+    }
+
     /// What QUIC has measured on this connection.
     pub(crate) fn stats(&self) -> LinkStats {
         let path = self.connection.stats().path;

@@ -186,6 +186,13 @@ impl Subscribe {
         self
     }
 
+    /// Counts its pages for this caller. Only for the HTTP gateway.
+    #[doc(hidden)]
+    pub fn counted_for(mut self, caller: &str) -> Self {
+        self.options.counted_for = Some(caller.into());
+        self
+    }
+
     /// Orders the records of several partitions by append time, and waits at most this long for a
     /// partition that has no record.
     pub fn ordered_within(mut self, wait: Duration) -> Self {

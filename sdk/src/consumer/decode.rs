@@ -25,6 +25,23 @@ pub(crate) struct RecordOrigin {
     pub(crate) broker: Arc<str>,
 }
 
+impl RecordOrigin {
+    /// The error in place of the records `from..to`.
+    #[cold]
+    fn undecodable(&self, from: Offset, to: Offset, cause: &Error) -> Error {
+        let (topic, partition) = (&self.topic, self.partition);
+        let message =
+            format!("{topic}/{partition}: records {from}..{to} cannot be decoded: {cause}");
+        let help = format!(
+            "to continue after them, ask the subscription for its next record, or start at offset {to} of partition {partition}"
+        );
+        Error::new(cause.code(), message)
+            .with_help(help)
+            .with_undecodable(partition, from, to)
+            .in_topic(topic)
+    }
+}
+
 /// The records of one batch.
 #[derive(Debug)]
 pub(crate) struct BatchReader {
@@ -35,6 +52,7 @@ pub(crate) struct BatchReader {
     left: u32,
     index: u32,
     offset: Offset,
+    from: Offset,
     until: Offset,
     term: Term,
     hlc: HybridTime,
@@ -55,16 +73,18 @@ impl BatchReader {
         until: Offset,
     ) -> Result<Self> {
         let attributes = batch.attributes();
+        let from = from.max(batch.base_offset());
         let payload = decompress(batch.payload(), attributes.codec, batch.uncompressed_len())
             .map_err(|error| {
-                let place = format_args!("{}/{}", origin.topic, origin.partition);
-                Error::new(error.code(), error.to_string()).at(place)
+                let cause = Error::new(error.code(), error.to_string());
+                origin.undecodable(from, until.min(batch.next_offset()), &cause)
             })?;
         let mut reader = Self {
             payload,
             left: batch.record_count(),
             index: 0,
             offset: batch.base_offset(),
+            from,
             until,
             term: batch.term(),
             hlc: batch.append_time(),
@@ -164,10 +184,10 @@ impl BatchReader {
         bytes::Buf::advance(&mut self.payload, read);
         self.left -= 1;
         self.index += 1;
-        self.offset = self.offset.next();
         if self.left == 0 && !self.payload.is_empty() {
             return Err(self.corrupt("bytes follow the last record"));
         }
+        self.offset = self.offset.next();
         Ok(used)
     }
 
@@ -206,12 +226,10 @@ impl BatchReader {
     #[cold]
     fn corrupt(&mut self, why: &str) -> Error {
         self.left = 0;
-        let RecordOrigin {
-            topic, partition, ..
-        } = &self.origin;
-        let offset = self.offset;
-        let message = format!("{topic}/{partition}: damaged batch at offset {offset}: {why}");
-        Error::new(ErrorCode::CORRUPT_BATCH, message).in_topic(topic)
+        let from = self.offset.max(self.from);
+        self.offset = self.until.min(self.batch.next_offset());
+        let cause = Error::new(ErrorCode::CORRUPT_BATCH, why);
+        self.origin.undecodable(from, self.offset, &cause)
     }
 }
 
@@ -306,6 +324,9 @@ mod tests {
         let mut records = Vec::new();
         let error = reader.append_to(&mut records, 9).unwrap_err();
         assert_eq!((records.len(), error.code()), (2, ErrorCode::CORRUPT_BATCH));
+        let end = Offset::new(103);
+        assert_eq!(error.undecodable(), Some((Offset::new(102), end)));
+        assert_eq!(reader.position(), end);
     }
 
     #[test]

@@ -36,6 +36,7 @@ use quorate_protocol::{
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::sleep;
 use crate::config::{OnTruncated, WhenSlow};
 use crate::connection::{Frame, FrameReceiver, PRIORITY_SUBSCRIBE, Rejected, Stream};
 use crate::consumer::feed::backlog::{BacklogEvent, CHECK_INTERVAL};
@@ -43,6 +44,7 @@ use crate::consumer::feed::source::{FeedSource, open_follower};
 use crate::consumer::feed::stream_end::StreamEnd;
 use crate::consumer::feed_progress::{FeedProgress, NEVER};
 use crate::consumer::filter::{ReceivedRecords, push_matching};
+use crate::consumer::page_memory::ArrivingPage;
 use crate::consumer::queue::{PartitionQueue, QueueItem};
 use crate::core::Core;
 use crate::error::{Error, Result};
@@ -70,6 +72,7 @@ pub(super) struct Feed {
     pub(super) filter: Option<RecordFilter>,
     pub(super) on_truncated: OnTruncated,
     pub(super) when_slow: WhenSlow,
+    pub(super) counted_for: Option<Arc<str>>,
     /// How long records wait for this partition if the subscription is ordered by time; zero: it is
     /// not.
     pub(super) marks_within: Duration,
@@ -369,7 +372,7 @@ impl Feed {
         let heard = AtomicBool::new(true);
         let moved = source.change(&core, partition_ref, stream.broker, &heard);
         let time_reached = core.clock.wall_reaches(self.progress.until_us);
-        let check = tokio::time::sleep(CHECK_INTERVAL);
+        let check = sleep(CHECK_INTERVAL);
         tokio::pin!(moved, time_reached, check);
         let mut audience = queue.signals.audience.subscribe();
         // The broker assumes one subscriber until it is told otherwise.
@@ -379,6 +382,7 @@ impl Feed {
         if let Err(error) = self.send_options(&mut stream).await {
             return error.into();
         }
+        let mut page = ArrivingPage::counted_for(self.counted_for.clone());
         loop {
             if self.progress.is_done() {
                 stream.receiver.stop();
@@ -389,7 +393,7 @@ impl Feed {
             let is_watched =
                 self.backlog.is_behind && (has_credit || self.when_slow != WhenSlow::Pause);
             tokio::select! {
-                frame = self.receive(&mut stream.receiver) => {
+                frame = self.receive(&mut stream.receiver, &mut page) => {
                     heard.store(true, Ordering::Relaxed);
                     let taken = frame.and_then(|frame| self.take(frame, &stream.name));
                     if let Err(ended) = taken {
@@ -402,7 +406,7 @@ impl Feed {
                         stream.receiver.stop();
                         return ended;
                     }
-                    check.set(tokio::time::sleep(CHECK_INTERVAL));
+                    check.set(sleep(CHECK_INTERVAL));
                 }
                 () = queue.share.raised.notified() => {
                     // Like a broker, the feed skips only when the application reads again.
@@ -435,18 +439,42 @@ impl Feed {
     }
 
     /// The next frame. Cancel-safe.
-    async fn receive(&mut self, receiver: &mut FrameReceiver) -> Result<Frame, StreamEnd> {
+    async fn receive(
+        &mut self,
+        receiver: &mut FrameReceiver,
+        page: &mut ArrivingPage,
+    ) -> Result<Frame, StreamEnd> {
         // The pages of many streams arrive interleaved, so each counts from its header on. The
         // second check is for a page that follows a skipped frame.
         if let Some(header) = receiver.peek().await? {
             self.admit(&header)?;
+            self.take_memory(&header, page)?;
         }
         let Some(frame) = receiver.next().await? else {
             let message = "the broker ended the subscription";
             return Err(Error::new(ErrorCode::LEADER_UNKNOWN, message).into());
         };
         self.admit(&frame.header)?;
-        Ok(frame)
+        self.take_memory(&frame.header, page)?;
+        Ok(page.attach(frame))
+    }
+
+    /// Ends the stream at a page without memory, which would otherwise wait in QUIC's window.
+    fn take_memory(
+        &mut self,
+        header: &FrameHeader,
+        page: &mut ArrivingPage,
+    ) -> Result<(), StreamEnd> {
+        let is_ordered = !self.marks_within.is_zero();
+        if page.admit(&self.core, header, is_ordered) {
+            return Ok(());
+        }
+        if is_ordered {
+            // It frees no page before it has one of each partition, so waiting could deadlock.
+            return Err(StreamEnd::Final(QueueItem::Failed(ArrivingPage::refusal())));
+        }
+        self.backlog.note_progress(true);
+        Err(ArrivingPage::refusal().into())
     }
 
     /// Ends the stream at a page for which the prefetch has no room. The next stream gets the page

@@ -22,6 +22,7 @@ use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::position::Start;
 use crate::record::Record;
+use crate::time_slice::TimeSlice;
 use crate::timers::{Sleep, Timers};
 
 /// A topic of a subscription.
@@ -38,6 +39,7 @@ pub(super) struct MergedPartitions {
     pub(super) options: SubscribeOptions,
     pub(super) signals: Arc<SubscriptionSignals>,
     pub(super) readers: Vec<PartitionReader>,
+    pub(super) slice: TimeSlice,
     prefetch: Prefetch,
     /// Index of the partition that is being read.
     turn: usize,
@@ -58,6 +60,7 @@ impl MergedPartitions {
             signals: Arc::new(SubscriptionSignals::of(options.audience)),
             readers: Vec::new(),
             prefetch: Prefetch::new(options.prefetch_bytes),
+            slice: TimeSlice::new(core),
             turn: 0,
             errors: VecDeque::new(),
             starting: Vec::new(),
@@ -97,6 +100,7 @@ impl MergedPartitions {
             filter: (!filter.is_empty()).then(|| filter.clone()),
             on_truncated: self.options.on_truncated,
             when_slow: self.options.when_slow,
+            counted_for: self.options.counted_for.clone(),
             marks_within: self.options.ordered_within,
             progress: FeedProgress::default(),
             backlog: BacklogWatch::default(),
@@ -272,6 +276,7 @@ impl MergedPartitions {
                 .caught_up
                 .send_if_modified(|caught_up| !std::mem::replace(caught_up, true));
         }
+        self.slice.end();
         self.order_timer = None;
         if !self.is_ordered() {
             return Poll::Pending;

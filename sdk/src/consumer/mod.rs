@@ -11,6 +11,7 @@ mod filter;
 mod leased_records;
 mod merged;
 mod order;
+mod page_memory;
 mod partition_feed;
 mod partition_reader;
 mod position;
@@ -20,6 +21,7 @@ mod topics;
 
 pub(crate) use decode::{BatchReader, RecordOrigin};
 pub(crate) use leased_records::LeasedRecords;
+pub(crate) use page_memory::ArrivingPage;
 pub(crate) use partition_feed::{FollowedPartition, PartitionFeed};
 pub(crate) use partition_reader::NextRecord;
 pub(crate) use prefetch::Prefetch;
@@ -30,10 +32,11 @@ pub use position::Position;
 pub use topics::{SubscribeTopics, TopicsSubscription};
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 use quorate_protocol::{ErrorCode, Offset, PartitionId, TopicInfo};
@@ -62,7 +65,6 @@ use crate::topology::PartitionRef;
 /// }
 /// # Ok(()) }
 /// ```
-#[derive(Debug)]
 pub struct Subscription {
     handle: Arc<ClientHandle>,
     topic: FollowedTopic,
@@ -196,9 +198,12 @@ impl Subscription {
     ///
     /// # Errors
     /// An item is an error if records are missing at this place ([`crate::ErrorKind::Gap`]; the
-    /// subscription continues), or if a partition cannot be read any further.
+    /// subscription continues), or if a partition cannot be read any further. It also continues
+    /// after the error for records that cannot be decoded.
     pub async fn next(&mut self) -> Option<Result<Record>> {
-        if let Some(item) = self.merged.next_in_batch() {
+        if !self.merged.slice.is_used_up()
+            && let Some(item) = self.merged.next_in_batch()
+        {
             return Some(item);
         }
         poll_fn(|cx| self.poll_record(cx)).await
@@ -235,10 +240,10 @@ impl Subscription {
                     .unwrap_or_else(|| self.requested_start(id)),
             )
         }));
-        // A gap that was not returned yet has not been passed.
-        for gap in self.merged.errors.iter().filter_map(Error::gap) {
-            next.entry(gap.partition)
-                .and_modify(|next| *next = gap.from.min(*next));
+        // An error that was not returned yet has not been passed.
+        for (partition, from) in self.merged.errors.iter().filter_map(Error::first_replaced) {
+            next.entry(partition)
+                .and_modify(|next| *next = from.min(*next));
         }
         let mut issued = self.handle.issued_positions.lock();
         issued.note(&self.topic.name, self.topic.id, next.clone());
@@ -303,6 +308,7 @@ impl Subscription {
     }
 
     fn poll_record(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Record>>> {
+        ready!(self.merged.slice.poll_proceed(cx));
         if let Some(item) = self.merged.try_record() {
             return Poll::Ready(Some(item));
         }
@@ -319,6 +325,15 @@ impl Subscription {
             return Poll::Ready(None);
         }
         self.merged.poll_wait(cx)
+    }
+}
+
+impl fmt::Debug for Subscription {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Subscription")
+            .field("topic", &self.topic.name)
+            .field("lag", &self.merged.lag())
+            .finish_non_exhaustive()
     }
 }
 

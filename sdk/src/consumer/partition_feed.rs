@@ -59,6 +59,7 @@ impl PartitionFeed {
             filter: None,
             on_truncated: OnTruncated::Earliest,
             when_slow: WhenSlow::Pause,
+            counted_for: None,
             marks_within: Duration::ZERO,
             progress: FeedProgress::default(),
             backlog: BacklogWatch::default(),

@@ -387,11 +387,6 @@ impl PrefetchShare {
         let step = (state.bytes / STEPS).min(state.sums.buffered);
         (state.read, state.read + step as u64)
     }
-
-    #[cfg(test)]
-    pub(super) fn buffered(&self) -> usize {
-        self.state.lock().partition(self.id).buffered
-    }
 }
 
 impl Drop for PrefetchShare {

@@ -1,10 +1,11 @@
 //! Subscriptions to several topics, also to those that are created later.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::future::{IntoFuture, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_core::Stream;
@@ -17,7 +18,7 @@ use crate::consumer::merged::{FollowedTopic, MergedPartitions};
 use crate::error::{Error, Result};
 use crate::position::{End, Start};
 use crate::record::Record;
-use crate::timers::Timers;
+use crate::timers::{Timers, timeout};
 use crate::topology::FollowedPatterns;
 
 /// The maximum number of names and patterns of one subscription.
@@ -158,7 +159,6 @@ impl IntoFuture for SubscribeTopics {
 /// }
 /// # Ok(()) }
 /// ```
-#[derive(Debug)]
 pub struct TopicsSubscription {
     handle: Arc<ClientHandle>,
     patterns: TopicPatterns,
@@ -201,7 +201,9 @@ impl TopicsSubscription {
     /// # Errors
     /// As for [`crate::Subscription::next`].
     pub async fn next(&mut self) -> Option<Result<Record>> {
-        if let Some(item) = self.merged.next_in_batch() {
+        if !self.merged.slice.is_used_up()
+            && let Some(item) = self.merged.next_in_batch()
+        {
             return Some(item);
         }
         poll_fn(|cx| self.poll_record(cx)).await
@@ -272,7 +274,7 @@ impl TopicsSubscription {
         self.merged.spawn(async move {
             loop {
                 // A timeout is a reason too, and the sender lives as long as the client.
-                drop(tokio::time::timeout(REFUSED_FOR, changes.changed()).await);
+                drop(timeout(REFUSED_FOR, changes.changed()).await);
                 signals.wake();
             }
         });
@@ -377,6 +379,7 @@ impl TopicsSubscription {
     }
 
     fn poll_record(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Record>>> {
+        ready!(self.merged.slice.poll_proceed(cx));
         if let Some(item) = self.merged.next_in_batch() {
             return Poll::Ready(Some(item));
         }
@@ -390,6 +393,15 @@ impl TopicsSubscription {
             return Poll::Ready(None);
         }
         self.merged.poll_wait(cx)
+    }
+}
+
+impl fmt::Debug for TopicsSubscription {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TopicsSubscription")
+            .field("topics", &self.topics())
+            .field("lag", &self.merged.lag())
+            .finish_non_exhaustive()
     }
 }
 

@@ -6,6 +6,7 @@ mod next;
 mod turns;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -32,7 +33,6 @@ use crate::group::state::{AssignedState, Ending};
 use crate::inherited::InheritedSetting;
 
 /// The partitions of one member.
-#[derive(Debug)]
 pub(super) struct Assigned {
     pub(super) core: Arc<Core>,
     pub(super) name: String,
@@ -52,6 +52,15 @@ pub(super) struct Assigned {
     pub(super) state: Mutex<AssignedState>,
 }
 
+// Public types print this one, and its state holds prefetched records.
+impl fmt::Debug for Assigned {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Assigned")
+            .field("group", &self.name)
+            .finish_non_exhaustive()
+    }
+}
+
 impl Assigned {
     pub(super) fn new(
         handle: &Arc<ClientHandle>,
@@ -62,6 +71,10 @@ impl Assigned {
     ) -> Arc<Self> {
         let bytes = handle.core.options.subscribe.prefetch_bytes;
         let positions = topics.as_slice().len();
+        let state = AssignedState {
+            group: name.clone(),
+            ..AssignedState::new(topics)
+        };
         Arc::new(Self {
             prefetch: Prefetch::new(bytes),
             prefetch_by_position: (0..positions)
@@ -76,7 +89,7 @@ impl Assigned {
             settings: Mutex::default(),
             inherited: Mutex::default(),
             handle: Arc::downgrade(handle),
-            state: Mutex::new(AssignedState::new(topics)),
+            state: Mutex::new(state),
         })
     }
 
@@ -133,7 +146,7 @@ impl Assigned {
     /// The member cannot continue.
     pub(super) fn fail(&self, error: Error) {
         let mut state = self.state.lock();
-        if matches!(state.ending, Ending::No) {
+        if matches!(state.ending, Ending::No | Ending::WithClient) {
             state.ending = Ending::Failed(error);
             let keys: Vec<_> = state.partitions.keys().copied().collect();
             for key in keys {
@@ -145,9 +158,19 @@ impl Assigned {
         self.signals.wake();
     }
 
+    /// Like [`Self::end`], but the application gets the error of a later [`Self::fail`].
+    pub(super) fn end_with_client(&self) {
+        let mut state = self.state.lock();
+        if matches!(state.ending, Ending::No) {
+            state.ending = Ending::WithClient;
+        }
+        drop(state);
+        self.end();
+    }
+
     pub(super) fn failure(&self) -> Option<Error> {
         match &self.state.lock().ending {
-            Ending::No | Ending::Ended(None) => None,
+            Ending::No | Ending::WithClient | Ending::Ended(None) => None,
             Ending::Failed(error) | Ending::Ended(Some(error)) => Some(error.clone()),
         }
     }
@@ -231,7 +254,7 @@ impl Assigned {
             owned.broker = broker;
             owned.suspended_until = None;
         } else {
-            state.remove(key);
+            state.lose(key, now);
             let topic: Arc<str> = Arc::from(assign.name.as_str());
             let source = match state.rules.order {
                 GroupOrder::Partition => {
@@ -320,7 +343,7 @@ impl Assigned {
             return;
         };
         if code == ErrorCode::STALE_GENERATION {
-            state.remove(key);
+            state.lose(key, self.core.clock.monotonic());
         } else {
             state.suspend(key);
         }
@@ -342,6 +365,22 @@ impl Assigned {
         state.brokers.entry(broker).or_default().fetch.disconnect();
         drop(state);
         self.signals.wake();
+    }
+
+    /// The member opens no further stream to a broker, so the answers for it cannot be stored.
+    pub(super) fn give_up(&self, broker: BrokerId) {
+        let mut state = self.state.lock();
+        let mut keys = Vec::new();
+        for (key, owned) in &mut state.partitions {
+            if owned.broker == broker {
+                // Closing the group causes no notices.
+                owned.is_noticed = false;
+                keys.push(*key);
+            }
+        }
+        for key in keys {
+            state.remove(key);
+        }
     }
 
     /// Waits until a partition of the member has lost its leader, unless one has since the last
@@ -366,7 +405,7 @@ impl Assigned {
                 (*key, confirmed.then_some(owned.broker))
             });
         for (key, broker) in expired.collect::<Vec<_>>() {
-            state.remove(key);
+            state.lose(key, now);
             if let Some(broker) = broker {
                 state.brokers.entry(broker).or_default().expired = true;
             }

@@ -1,10 +1,11 @@
 //! Takes several records of a group at once.
 
 use std::future::poll_fn;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use crate::error::Result;
 use crate::group::owned::{BatchWait, Taking};
+use crate::group::record::ImplicitAck;
 use crate::group::{Group, GroupRecord};
 
 impl Group {
@@ -39,10 +40,11 @@ impl Group {
         let is_single = max <= 1 && wait == BatchWait::ForRecords;
         let taking = Taking::InBatch { several: max > 1 };
         let taking = if is_single { Taking::Single } else { taking };
-        if self.acks_earlier(taking) {
-            self.assigned.finish_delivered();
+        if wait == BatchWait::ForRecords {
+            ready!(self.slice.poll_proceed(cx));
         }
         self.assigned.signals.register(cx.waker());
+        self.ack_earlier(taking, ImplicitAck::OnNext);
         if !is_single && let Some(until) = self.assigned.collect(max.max(1), wait) {
             self.wake_at(cx, Some(until));
             return Poll::Pending;

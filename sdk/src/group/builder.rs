@@ -13,14 +13,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::client_handle::ClientHandle;
+use crate::clock::sleep;
 use crate::config::{Commit, GroupOptions, Options};
 use crate::error::{Error, Result};
-use crate::group::Group;
 use crate::group::assigned::Assigned;
 use crate::group::member::{MemberIdentity, MemberStream};
 use crate::group::name::group_name;
+use crate::group::record::ImplicitAck;
+use crate::group::{CLOSE_TIME_MAX, Group};
 use crate::position::Start;
 use crate::random::random_id;
+use crate::time_slice::TimeSlice;
 use crate::timers::Timers;
 
 /// How often the member looks for new brokers.
@@ -200,6 +203,8 @@ impl JoinGroup {
         core.spawn_or(tasks.track_future(streams), move |error| {
             failing.fail(error)
         });
+        let leaving = leave_with_client(Arc::clone(&assigned), cancel.clone(), tasks.clone());
+        core.spawn(core.members.track_future(leaving));
         let group = Group {
             _handle: self.handle,
             commit: assigned.options.commit,
@@ -210,7 +215,9 @@ impl JoinGroup {
                 .collect(),
             assigned,
             timer: None,
+            slice: TimeSlice::new(&core),
             deferred_error: None,
+            implicit_ack: ImplicitAck::OnNext,
             tasks,
             cancel: Some(cancel.drop_guard()),
             leave,
@@ -229,6 +236,23 @@ impl JoinGroup {
         warn_of_missing_topics(&group);
         Ok(group)
     }
+}
+
+/// Makes the member leave when its client closes. Ends when it has left, for whatever reason.
+async fn leave_with_client(assigned: Arc<Assigned>, cancel: CancellationToken, tasks: TaskTracker) {
+    let core = &assigned.core;
+    tokio::select! {
+        biased;
+        // The streams report that the client has ended.
+        () = core.cancel.cancelled() => return,
+        () = cancel.cancelled() => {}
+        () = core.closing.cancelled() => assigned.end_with_client(),
+    }
+    cancel.cancel();
+    tasks.close();
+    // If the member cannot reach its brokers, its sessions time out.
+    let _ = core.executor.timeout(CLOSE_TIME_MAX, tasks.wait()).await;
+    assigned.fail(Error::closed("client"));
 }
 
 /// A misspelled name would otherwise look like a topic without records.
@@ -272,7 +296,7 @@ async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
             return;
         }
         tokio::select! {
-            () = tokio::time::sleep(BROKERS_INTERVAL) => {}
+            () = sleep(BROKERS_INTERVAL) => {}
             // The next leader may be a new broker, which has to hear from the member within its
             // session timeout.
             () = assigned.leader_lost() => {}

@@ -31,13 +31,16 @@ use quorate_protocol::{
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::sleep;
 use crate::config::Commit;
-use crate::connection::{Frame, PRIORITY_GROUP, Stream};
+use crate::connection::{Frame, FrameReceiver, PRIORITY_GROUP, Stream};
+use crate::consumer::ArrivingPage;
 use crate::error::{Error, Result};
 use crate::event::QuotaLimit;
 use crate::group::assigned::Assigned;
 use crate::random::random;
 use crate::retry::Retry;
+use crate::timers::timeout;
 
 /// Heartbeats in one session timeout. Several can go unanswered before the session ends.
 const PINGS_PER_SESSION: u32 = 6;
@@ -124,10 +127,20 @@ impl Schedule {
     }
 }
 
+/// Fails the callers that wait for a broker's confirmation, however the stream's task ends.
+struct GiveUpOnDrop(Arc<Assigned>, BrokerId);
+
+impl Drop for GiveUpOnDrop {
+    fn drop(&mut self) {
+        self.0.give_up(self.1);
+    }
+}
+
 impl MemberStream {
     /// Keeps the stream until the member leaves or cannot continue.
     pub(super) async fn run(mut self) {
         let core = Arc::clone(&self.assigned.core);
+        let _give_up = GiveUpOnDrop(Arc::clone(&self.assigned), self.broker);
         let _user = core.pool.register_user();
         let mut retry = Retry::new(core.options.client.reconnect_max);
         loop {
@@ -161,7 +174,7 @@ impl MemberStream {
             retry.ended(lasted > self.assigned.options.session_timeout, lasted);
             let wait = error.retry_after().unwrap_or_else(|| retry.wait(random()));
             tokio::select! {
-                () = tokio::time::sleep(wait) => self.assigned.expire(),
+                () = sleep(wait) => self.assigned.expire(),
                 () = self.cancel.cancelled() => return,
                 () = core.cancel.cancelled() => {
                     self.assigned.fail(Error::closed("client"));
@@ -249,11 +262,12 @@ impl MemberStream {
             watch_at: None,
             expire_at: self.assigned.expire_handlers(),
         };
+        let mut page = ArrivingPage::default();
         loop {
             tokio::select! {
-                frame = stream.receiver.next() => match frame? {
+                frame = self.receive(&mut stream.receiver, &mut page) => match frame? {
                     Some(frame) => self.take(&frame, &mut schedule)?,
-                    None => return Err(ended_by_broker()),
+                    None => return self.leave_without_memory(stream, &mut schedule).await,
                 },
                 Ok(()) = work.changed() => {
                     let wait = self.assigned.commit_wait(self.broker);
@@ -269,6 +283,38 @@ impl MemberStream {
                 () = self.cancel.cancelled() => return self.leave(stream, &mut schedule).await,
             }
         }
+    }
+
+    /// The next frame, or `None` if there is no memory for it. Cancel-safe.
+    async fn receive(
+        &self,
+        receiver: &mut FrameReceiver,
+        page: &mut ArrivingPage,
+    ) -> Result<Option<Frame>> {
+        let core = &self.assigned.core;
+        if let Some(header) = receiver.peek().await?
+            && !page.admit(core, &header, false)
+        {
+            return Ok(None);
+        }
+        let frame = receiver.next().await?.ok_or_else(ended_by_broker)?;
+        // The first header may have been that of a skipped frame.
+        Ok(page
+            .admit(core, &frame.header, false)
+            .then(|| page.attach(frame)))
+    }
+
+    /// Waiting would hold up the heartbeats behind the page. The member leaves all brokers in
+    /// order, so that its records are leased again without a failed attempt.
+    async fn leave_without_memory(
+        &self,
+        stream: &mut Stream,
+        schedule: &mut Schedule,
+    ) -> Result<()> {
+        self.flush(stream, schedule, false).await?;
+        self.assigned.fail(ArrivingPage::refusal());
+        self.cancel.cancel();
+        self.leave(stream, schedule).await
     }
 
     async fn send_due(&self, stream: &mut Stream, schedule: &mut Schedule) -> Result<()> {
@@ -503,14 +549,14 @@ impl MemberStream {
             }
         };
         // What is not stored in time is redelivered.
-        let finished = tokio::time::timeout(LEAVE_TIME_MAX, finishing).await;
+        let finished = timeout(LEAVE_TIME_MAX, finishing).await;
         if let Ok(Err(error)) = &finished {
             tracing::debug!(group = self.assigned.name, %error, "could not leave the group in order");
         }
         stream.sender.finish();
         let closing = async { while let Ok(Some(_)) = stream.receiver.next().await {} };
         // The broker notices the end of the stream also without this.
-        let _ = tokio::time::timeout(LEAVE_TIME_MAX, closing).await;
+        let _ = timeout(LEAVE_TIME_MAX, closing).await;
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ mod builder;
 mod circuit_breaker;
 mod crash_guard;
 pub(crate) mod dead_letter;
+mod lost_answers;
 mod member;
 mod name;
 mod owned;
@@ -23,6 +24,7 @@ mod queue;
 mod record;
 mod run;
 mod state;
+mod warning_limit;
 
 pub use builder::JoinGroup;
 pub(crate) use name::group_name;
@@ -34,10 +36,11 @@ pub use queue::settle::{SettleRecords, SettledRecords};
 pub use record::{GroupRecord, RecordPlace};
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_core::Stream;
@@ -50,7 +53,9 @@ use crate::config::Commit;
 use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
 use crate::group::owned::{NextDelivery, Taking};
+use crate::group::record::ImplicitAck;
 use crate::inherited::InheritedSetting;
+use crate::time_slice::TimeSlice;
 use crate::timers::{Sleep, Timers};
 
 /// How long a closing member waits for its acknowledgements to be stored.
@@ -79,15 +84,17 @@ pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 /// }
 /// # Ok(()) }
 /// ```
-#[derive(Debug)]
 pub struct Group {
     /// Keeps the client running.
     _handle: Arc<ClientHandle>,
     assigned: Arc<Assigned>,
     commit: Commit,
+    /// With `group.commit = on_next`: follows from how the application last asked for a record.
+    implicit_ack: ImplicitAck,
     /// The member's topics that are not patterns.
     named: Vec<String>,
     timer: Option<Pin<Box<Sleep>>>,
+    slice: TimeSlice,
     /// An error that followed the records of a batch, for the next call.
     deferred_error: Option<Error>,
     tasks: TaskTracker,
@@ -112,7 +119,7 @@ impl Group {
     /// group continues), or if the member cannot continue: another process has taken its name, or
     /// the group was deleted.
     pub async fn next(&mut self) -> Option<Result<GroupRecord>> {
-        poll_fn(|cx| self.poll_record(cx, Taking::Single)).await
+        poll_fn(|cx| self.poll_record(cx, Taking::Single, ImplicitAck::OnNext)).await
     }
 
     /// Like [`Self::next`], for concurrent handlers: unless the group is a work queue, returns no
@@ -124,7 +131,7 @@ impl Group {
     /// # Errors
     /// As for [`Self::next`].
     pub async fn next_independent(&mut self) -> Option<Result<GroupRecord>> {
-        poll_fn(|cx| self.poll_record(cx, Taking::Independent)).await
+        poll_fn(|cx| self.poll_record(cx, Taking::Independent, ImplicitAck::Never)).await
     }
 
     /// The settings that all members share, as the brokers have last sent them.
@@ -182,11 +189,11 @@ impl Group {
         &mut self,
         cx: &mut Context<'_>,
         taking: Taking,
+        implicit_ack: ImplicitAck,
     ) -> Poll<Option<Result<GroupRecord>>> {
-        if self.acks_earlier(taking) {
-            self.assigned.finish_delivered();
-        }
+        ready!(self.slice.poll_proceed(cx));
         self.assigned.signals.register(cx.waker());
+        self.ack_earlier(taking, implicit_ack);
         self.take_record(taking).map_or_else(
             |wake| {
                 self.wake_at(cx, wake);
@@ -194,6 +201,20 @@ impl Group {
             },
             Poll::Ready,
         )
+    }
+
+    /// Applies `group.commit = on_next`. The waker must be registered, because another thread may
+    /// drop a record right after this.
+    fn ack_earlier(&mut self, taking: Taking, implicit_ack: ImplicitAck) {
+        if self.implicit_ack == ImplicitAck::AfterDrop {
+            self.assigned.finish_dropped();
+        }
+        if self.acks_earlier(taking) {
+            let before = std::mem::replace(&mut self.implicit_ack, implicit_ack);
+            if before == ImplicitAck::OnNext || implicit_ack == ImplicitAck::OnNext {
+                self.assigned.finish_delivered();
+            }
+        }
     }
 
     fn acks_earlier(&self, taking: Taking) -> bool {
@@ -209,11 +230,15 @@ impl Group {
         if let Some(error) = self.deferred_error.take() {
             return Ok(Some(Err(error)));
         }
-        let acks_earlier = self.acks_earlier(taking);
+        let implicit_ack = if self.acks_earlier(taking) {
+            self.implicit_ack
+        } else {
+            ImplicitAck::Never
+        };
         match self.assigned.next(taking) {
             NextDelivery::Item(item) => {
                 Ok(Some(item.map(|delivered| {
-                    GroupRecord::new(&self.assigned, delivered, acks_earlier)
+                    GroupRecord::new(&self.assigned, delivered, implicit_ack)
                 })))
             }
             NextDelivery::Ended => Ok(None),
@@ -222,6 +247,7 @@ impl Group {
     }
 
     fn wake_at(&mut self, cx: &mut Context<'_>, wake: Option<Duration>) {
+        self.slice.end();
         let core = &self.assigned.core;
         let now = core.clock.monotonic();
         self.timer = wake.map(|wake| Box::pin(core.executor.sleep(wake.saturating_sub(now))));
@@ -238,10 +264,12 @@ impl Group {
     /// Cancel-safe: the acknowledgements are stored even if this future is dropped.
     ///
     /// # Errors
-    /// A partition was assigned to another member meanwhile.
+    /// An answer was not confirmed, because the member lost the partition or its session, or the
+    /// answer came too late. That may have happened before this call. Each task or thread that
+    /// had answered a record gets the error once, whoever commits first. A later success does not
+    /// store the lost answers: their records are delivered again.
     pub fn commit(&self) -> impl Future<Output = Result<()>> + Send + use<> {
-        let assigned = Arc::clone(&self.assigned);
-        async move { assigned.commit(true).await }
+        self.assigned.commit(true)
     }
 
     /// How many committed records of its partitions the member did not return yet, as far as the
@@ -269,8 +297,23 @@ impl Group {
     /// [`Self::leave`]. Unanswered records are redelivered, and with `group.commit = manual` so are
     /// those acknowledged since the last commit. Takes at most 10 s.
     ///
+    /// Logs a warning if an answer was not stored. To get an error, call [`Self::commit`] first.
+    ///
     /// If this future is dropped, closing continues in the background.
-    pub async fn close(mut self) {
+    pub async fn close(self) {
+        // The failure is logged.
+        let _ = self.close_checked(false).await;
+    }
+
+    /// Like [`Self::close`], or with `leave` like [`Self::leave`], also if the future is dropped.
+    ///
+    /// # Errors
+    /// The last answers were not confirmed.
+    #[doc(hidden)]
+    pub async fn close_checked(mut self, leave: bool) -> Result<()> {
+        if leave {
+            self.leave.cancel();
+        }
         // If a leader fails now, the next one assigns its partitions, and stores what was
         // acknowledged.
         let stored = self
@@ -296,6 +339,16 @@ impl Group {
             .executor
             .timeout(CLOSE_TIME_MAX, self.tasks.wait())
             .await;
+        let code = match stored {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => error.code(),
+            Err(_) => ErrorCode::TIMEOUT,
+        };
+        let message = "the last acknowledgements were not confirmed";
+        Err(Error::new(code, message).with_unknown_outcome(
+            "their records may be delivered again",
+            "`quorate group describe` shows what is stored.",
+        ))
     }
 
     /// Like [`Self::close`], but a named member releases its partitions too.
@@ -310,7 +363,10 @@ impl Group {
     /// has lost its connection to that process, which may have crashed. If this happens twice while
     /// the same record, and no other, is in flight, it counts as a failed attempt.
     pub fn abort(self) {
-        self.assigned.abort();
+        // A member that has failed was not ended by one of its records.
+        if self.assigned.failure().is_none() {
+            self.assigned.abort();
+        }
     }
 
     fn fail_if_ended(&self) -> Result<()> {
@@ -318,6 +374,15 @@ impl Group {
             Some(error) => Err(error),
             None => Ok(()),
         }
+    }
+}
+
+impl fmt::Debug for Group {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Group")
+            .field("name", &self.name())
+            .field("commit", &self.commit)
+            .finish_non_exhaustive()
     }
 }
 
@@ -332,6 +397,6 @@ impl Stream for Group {
     type Item = Result<GroupRecord>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.poll_record(cx, Taking::Single)
+        self.poll_record(cx, Taking::Single, ImplicitAck::AfterDrop)
     }
 }

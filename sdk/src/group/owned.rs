@@ -122,9 +122,11 @@ pub(super) struct OwnedPartition {
     /// When the assignment expires if that broker no longer confirms it. Later heartbeats do not
     /// extend it.
     pub(super) suspended_until: Option<Duration>,
-    /// Whether offsets were skipped because compaction removed them. They count as done, which must
-    /// be reported to the broker.
+    /// Whether offsets were skipped because compaction removed them, or parked because they cannot
+    /// be decoded. That must be reported to the broker.
     pub(super) skipped: bool,
+    /// The half-open range of offsets that are still to be parked, and the reason.
+    pub(super) undecodable: Option<((Offset, Offset), Error)>,
     /// Whether the last notice of the partition says that it is assigned.
     pub(super) is_noticed: bool,
     /// The number of a notice that the application has not dropped, and until when deliveries and
@@ -278,6 +280,33 @@ impl OwnedPartition {
         }
     }
 
+    /// Parks records that cannot be decoded. Returns false if the rest has to wait: a batch may
+    /// have more records than the limit of unsent failures.
+    #[cold]
+    pub(super) fn park_undecodable(&mut self, rules: RetryRules, now: Duration) -> bool {
+        while let Some(((next, end), error)) = &mut self.undecodable
+            && *next < *end
+        {
+            if self.progress.is_congested() || self.progress.recalled {
+                return false;
+            }
+            let is_open = match self.source {
+                PartitionSource::Followed(_) => !self.progress.is_settled(*next),
+                PartitionSource::Leased(_) => self.progress.is_prefetched(*next),
+            };
+            if is_open {
+                let reason = error.to_string();
+                self.progress.deliver(*next, now);
+                self.progress
+                    .answer(*next, Answer::Reject { reason }, rules, now);
+                self.skipped = true;
+            }
+            *next = next.next();
+        }
+        self.undecodable = None;
+        true
+    }
+
     pub(super) fn next(
         &mut self,
         key: PartitionKey,
@@ -322,7 +351,7 @@ impl OwnedPartition {
                 NextRecord::Ready(item) => match item.as_ref() {
                     Ok(record) => record.offset,
                     // A gap has its own range.
-                    Err(_) => expected,
+                    Err(error) => error.undecodable().map_or(expected, |(from, _)| from),
                 },
                 NextRecord::Empty | NextRecord::Done => feed.position(),
             };

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_protocol::{Offset, PartitionId, TopicId};
+use quorate_protocol::{MessageId, Offset, PartitionId, TopicId};
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
 use crate::group::owned::Delivered;
 use crate::group::progress::Answer;
@@ -27,32 +27,45 @@ pub struct RecordPlace {
     pub offset: Offset,
 }
 
+/// What acknowledges a record that gets no answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ImplicitAck {
+    Never,
+    /// Asking for the next record.
+    OnNext,
+    /// Polling the `Stream` after the record was dropped. Combinators poll while it is handled.
+    AfterDrop,
+}
+
 /// A record that was delivered to this member of a consumer group. Dereferences to [`Record`].
 ///
 /// Dropping it without an answer counts as a failed attempt, as [`Self::nack`] does. With
-/// `group.commit = on_next`, asking for the next record acknowledges it instead.
-#[derive(Debug)]
+/// `group.commit = on_next`, asking for the next record acknowledges it instead; polling the group
+/// as a `Stream` does so only after the record was dropped.
 #[must_use = "a record that is dropped without an answer is delivered again"]
 pub struct GroupRecord {
     assigned: Arc<Assigned>,
     /// None after the answer.
     delivered: Option<Delivered>,
     record: Record,
-    /// Whether asking for the next record acknowledges this one.
-    acked_by_next: bool,
+    implicit_ack: ImplicitAck,
     topic_id: TopicId,
     /// Set when the `for_each` that has passed the record to its handler is cancelled.
     pub(super) is_cancelled: Option<Arc<AtomicBool>>,
 }
 
 impl GroupRecord {
-    pub(super) fn new(assigned: &Arc<Assigned>, delivered: Delivered, acked_by_next: bool) -> Self {
+    pub(super) fn new(
+        assigned: &Arc<Assigned>,
+        delivered: Delivered,
+        implicit_ack: ImplicitAck,
+    ) -> Self {
         Self {
             assigned: Arc::clone(assigned),
             record: delivered.record.clone(),
             topic_id: delivered.partition.0,
             delivered: Some(delivered),
-            acked_by_next,
+            implicit_ack,
             is_cancelled: None,
         }
     }
@@ -75,7 +88,7 @@ impl GroupRecord {
     /// Where the record is stored. An application whose group keeps the order of partitions writes
     /// this to its database in the same transaction as its result, one row per partition, and skips
     /// records up to that offset. That also skips what a redrive or a reset delivers again. For
-    /// those, and in a work queue, see [`Record::derived_id`].
+    /// those, and in a work queue, see [`Self::result_id`].
     #[must_use]
     pub const fn place(&self) -> RecordPlace {
         RecordPlace {
@@ -83,6 +96,24 @@ impl GroupRecord {
             partition: self.record.partition,
             offset: self.record.offset,
         }
+    }
+
+    /// The id of result `number` that this group makes from the record: [`Record::derived_id_for`]
+    /// with the group's name. It is the same in each delivery, and differs between groups.
+    ///
+    /// Use it as the id of a message, or as a unique key in a database, and acknowledge the record
+    /// once the result is stored. Then a record that is delivered again changes nothing.
+    ///
+    /// ```no_run
+    /// # async fn bill(client: quorate::Client, order: quorate::GroupRecord) -> quorate::Result<()> {
+    /// let invoice = quorate::Message::new("3.20").id(order.result_id(0));
+    /// client.publish("invoices", invoice).await?;
+    /// order.ack();
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn result_id(&self, number: u32) -> MessageId {
+        self.record.derived_id_for(&self.assigned.name, number)
     }
 
     /// Whether this member still owns the partition, and `group.handle_timeout_ms` has not expired.
@@ -131,22 +162,32 @@ impl GroupRecord {
     /// redelivered.
     #[must_use = "if it does not matter, use `ack`"]
     pub fn try_ack(mut self) -> bool {
-        let was_acked = self.acked_by_next && self.is_owned();
+        let was_acked = self.is_acked_by_next() && self.is_owned();
         self.answer(Answer::Done) || was_acked
     }
 
     /// Acknowledges the record, and waits until a majority of brokers has stored the
     /// acknowledgement.
     ///
-    /// If this future is dropped, the record is still acknowledged.
+    /// If this future is dropped, even before its first poll, the record is still acknowledged.
     ///
     /// # Errors
     /// This member no longer owns the partition: the record is redelivered to another member.
-    pub async fn ack_wait(mut self) -> Result<()> {
-        let Some(delivered) = self.delivered.take() else {
-            return Ok(());
+    pub fn ack_wait(mut self) -> impl Future<Output = Result<()>> + Send + use<> {
+        let acked_by_next = self.is_acked_by_next();
+        let settled = match self.delivered.take() {
+            Some(delivered) => self.assigned.settle(&delivered, acked_by_next),
+            None => Ok(None),
         };
-        self.assigned.settle_and_wait(delivered).await
+        if settled.is_err() {
+            self.assigned.note_late_answer(&self.record, acked_by_next);
+        }
+        async move {
+            match settled? {
+                Some(confirmed) => confirmed.await.map_err(|_| Error::closed("group"))?,
+                None => Ok(()),
+            }
+        }
     }
 
     /// Reports a failed attempt: the record is redelivered after `delay`, or after the group's
@@ -179,9 +220,44 @@ impl GroupRecord {
         self.answer(Answer::Requeue { record });
     }
 
+    /// Logs the failure of a handler, and reports it as a failed attempt.
+    #[doc(hidden)]
+    pub fn fail(self, reason: &str) {
+        let now = self.assigned.core.clock.monotonic();
+        let admitted = self.assigned.state.lock().warnings.handler.admit(now);
+        if let Some(suppressed) = admitted {
+            let (group, attempt) = (self.assigned.name.as_str(), self.attempt());
+            tracing::warn!(group, record = %self, attempt, error = reason, suppressed, "the handler failed");
+        }
+        self.nack_because(reason, None);
+    }
+
+    fn is_acked_by_next(&self) -> bool {
+        self.implicit_ack == ImplicitAck::OnNext
+    }
+
     fn answer(&mut self, answer: Answer) -> bool {
-        let delivered = self.delivered.take();
-        delivered.is_some_and(|delivered| self.assigned.take_answer(delivered, answer))
+        let Some(delivered) = self.delivered.take() else {
+            return false;
+        };
+        // The other answers ask for another delivery, which a late one gets too.
+        let is_final = matches!(answer, Answer::Done | Answer::Reject { .. });
+        let counts = self.assigned.take_answer(delivered, answer);
+        if is_final && !counts {
+            self.assigned
+                .note_late_answer(&self.record, self.is_acked_by_next());
+        }
+        counts
+    }
+}
+
+impl fmt::Debug for GroupRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GroupRecord")
+            .field("group", &self.assigned.name)
+            .field("attempt", &self.attempt())
+            .field("record", &self.record)
+            .finish_non_exhaustive()
     }
 }
 
@@ -208,7 +284,14 @@ impl fmt::Display for GroupRecord {
 impl Drop for GroupRecord {
     fn drop(&mut self) {
         let has_panicked = std::thread::panicking();
-        if self.delivered.is_none() || (self.acked_by_next && !has_panicked) {
+        if self.delivered.is_none() || (self.is_acked_by_next() && !has_panicked) {
+            return;
+        }
+        if self.implicit_ack == ImplicitAck::AfterDrop
+            && !has_panicked
+            && let Some(delivered) = self.delivered.take()
+        {
+            self.assigned.add_dropped(delivered);
             return;
         }
         let record = Box::new(self.record.clone());

@@ -1,6 +1,7 @@
 //! Runs an application's handler for the records of a group.
 
 use std::any::Any;
+use std::error::Error;
 use std::fmt::Display;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use tokio::task::JoinSet;
+use tracing::Instrument;
 
 use crate::error::Result;
 use crate::group::{Group, GroupRecord};
@@ -18,7 +20,10 @@ use crate::record::Record;
 impl Group {
     /// Calls `handler` for each record, for up to `parallel` records at a time, until `stop` is
     /// ready. `Ok` acknowledges a record; an error or a panic counts as a failed attempt, after
-    /// which the record is handled again.
+    /// which the record is handled again. The error is formatted with `{:#}`, which includes the
+    /// causes of an `anyhow` error, stored as the reason, and logged at most once a second.
+    /// The sources of an `io::Error` or a `Box<dyn Error + Send + Sync>` are added.
+    /// Handlers run in the caller's `tracing` span.
     ///
     /// Unless the group is a work queue, the records of a partition are handled sequentially.
     ///
@@ -42,8 +47,8 @@ impl Group {
         E: Display + Send + 'static,
     {
         let handler = |record: GroupRecord| {
-            let handled = handler((*record).clone());
-            handle(record, handled)
+            let started = catch_unwind(AssertUnwindSafe(|| handler((*record).clone())));
+            handle(record, started.map_err(|panic| panic_reason(&*panic)))
         };
         self.for_each(parallel, stop, handler).await
     }
@@ -76,7 +81,10 @@ impl Group {
                 next = self.next_independent(), if has_capacity => match next {
                     Some(Ok(mut record)) => {
                         record.is_cancelled = Some(Arc::clone(&handlers.is_cancelled));
-                        handlers.tasks.spawn_on(handler(record), &core.executor);
+                        // A panic drops the record, which counts as a failed attempt.
+                        if let Ok(handled) = catch_unwind(AssertUnwindSafe(|| handler(record))) {
+                            handlers.tasks.spawn_on(handled.in_current_span(), &core.executor);
+                        }
                     }
                     // Missing records count as done.
                     Some(Err(error)) if error.gap().is_some() => {
@@ -108,22 +116,45 @@ impl Drop for RunningHandlers {
     }
 }
 
-async fn handle<E: Display>(
+async fn handle<E: Display + 'static>(
     record: GroupRecord,
-    handled: impl Future<Output = std::result::Result<(), E>>,
+    started: Result<impl Future<Output = Result<(), E>>, String>,
 ) {
+    let handled = match started {
+        Ok(handled) => handled,
+        Err(reason) => return record.fail(&reason),
+    };
     let mut handled = pin!(handled);
     let caught = poll_fn(|cx| {
         // The handler is not polled again after a panic.
         match catch_unwind(AssertUnwindSafe(|| handled.as_mut().poll(cx))) {
-            Ok(polled) => polled.map_err(|error| error.to_string()),
+            Ok(polled) => polled.map_err(|error| error_reason(&error)),
             Err(panic) => Poll::Ready(Err(panic_reason(&*panic))),
         }
     });
     match caught.await {
         Ok(()) => record.ack(),
-        Err(reason) => record.nack_because(&reason, None),
+        Err(reason) => record.fail(&reason),
     }
+}
+
+/// `Display` gives no access to sources, so only those of known types are added.
+fn error_reason<E: Display + 'static>(error: &E) -> String {
+    let mut reason = format!("{error:#}");
+    let any: &dyn Any = error;
+    let mut source = match any.downcast_ref::<Box<dyn Error + Send + Sync>>() {
+        Some(boxed) => boxed.source(),
+        None => any.downcast_ref::<std::io::Error>().and_then(Error::source),
+    };
+    while let Some(cause) = source {
+        let text = cause.to_string();
+        if !reason.contains(&text) {
+            reason.push_str(": ");
+            reason.push_str(&text);
+        }
+        source = cause.source();
+    }
+    reason
 }
 
 fn panic_reason(panic: &(dyn Any + Send)) -> String {
@@ -131,5 +162,22 @@ fn panic_reason(panic: &(dyn Any + Send)) -> String {
     match formatted.or_else(|| panic.downcast_ref::<&str>().copied()) {
         Some(message) => format!("the handler panicked: {message}"),
         None => "the handler panicked".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reason_has_the_sources_of_boxed_and_io_errors() {
+        let error = std::ffi::CString::new([0xff_u8])
+            .unwrap()
+            .into_string()
+            .unwrap_err();
+        let expected = format!("{error}: {}", error.utf8_error());
+        let boxed: Box<dyn Error + Send + Sync> = Box::new(error);
+        assert_eq!(error_reason(&boxed), expected);
+        assert_eq!(error_reason(&std::io::Error::other(boxed)), expected);
     }
 }

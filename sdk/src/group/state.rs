@@ -27,6 +27,7 @@ use tokio::sync::Notify;
 use crate::error::{Error, Result};
 use crate::group::circuit_breaker::{CircuitBreaker, FAILURES_MAX};
 use crate::group::crash_guard::{CrashGuard, GuardedRecord};
+use crate::group::lost_answers::LostAnswers;
 use crate::group::owned::{
     BrokerSession, Delivered, NextDelivery, OwnedPartition, PartitionKey, PartitionSource, Taking,
     Wanted, lost,
@@ -36,10 +37,13 @@ use crate::group::priority::TopicPriority;
 use crate::group::progress::{Answer, PartitionProgress, RetryRules};
 use crate::group::queue::fetch_round::BatchFetch;
 use crate::group::queue::rate::RateMeter;
+use crate::group::warning_limit::WarningLimit;
 
 /// The partitions of one member, and its sessions with the brokers.
 #[derive(Debug)]
 pub(super) struct AssignedState {
+    /// The name of the group, for warnings.
+    pub(super) group: String,
     pub(super) partitions: BTreeMap<PartitionKey, OwnedPartition>,
     pub(super) brokers: BTreeMap<BrokerId, BrokerSession>,
     pub(super) rules: RetryRules,
@@ -73,6 +77,19 @@ pub(super) struct AssignedState {
     pub(super) ending: Ending,
     /// Notified when a partition has lost its leader.
     pub(super) leader_lost: Arc<Notify>,
+    pub(super) lost: LostAnswers,
+    /// With `group.commit = on_next`: the records that the next poll of the `Stream` acknowledges.
+    pub(super) dropped: Vec<Delivered>,
+    pub(super) warnings: MemberWarnings,
+}
+
+/// Each kind of warning has its own limit, so that a frequent one hides no other.
+#[derive(Debug, Default)]
+pub(super) struct MemberWarnings {
+    pub(super) session: WarningLimit,
+    undecodable: WarningLimit,
+    pub(super) late_answer: WarningLimit,
+    pub(super) handler: WarningLimit,
 }
 
 /// Whether the application waits for a record of a work queue.
@@ -90,6 +107,8 @@ pub(super) enum Interest {
 #[derive(Debug)]
 pub(super) enum Ending {
     No,
+    /// The client is closing. The member leaves, and then fails.
+    WithClient,
     /// The error was not returned to the application yet.
     Failed(Error),
     /// The application has ended the member, or has got this error.
@@ -99,6 +118,7 @@ pub(super) enum Ending {
 impl AssignedState {
     pub(super) fn new(topics: TopicPatterns) -> Self {
         Self {
+            group: String::new(),
             partitions: BTreeMap::new(),
             brokers: BTreeMap::new(),
             rules: RetryRules {
@@ -125,6 +145,9 @@ impl AssignedState {
             periods: 0,
             ending: Ending::No,
             leader_lost: Arc::default(),
+            lost: LostAnswers::default(),
+            dropped: Vec::new(),
+            warnings: MemberWarnings::default(),
         }
     }
 
@@ -161,7 +184,7 @@ impl AssignedState {
     pub(super) fn remove_if_lapsed(&mut self, key: PartitionKey, now: Duration) {
         let owned = self.partitions.get(&key).filter(|_| self.is_work_queue());
         if owned.is_some_and(|owned| owned.valid_until(self.brokers.get(&owned.broker)) <= now) {
-            self.remove(key);
+            self.lose(key, now);
         }
     }
 
@@ -186,6 +209,7 @@ impl AssignedState {
             term,
             suspended_until: None,
             skipped: false,
+            undecodable: None,
             is_noticed: false,
             notice: None,
             commit_by: Duration::ZERO,
@@ -272,7 +296,20 @@ impl AssignedState {
             owned.source.block();
             return NextDelivery::Wait(None);
         }
-        let step = owned.next(key, now, wanted);
+        let step = loop {
+            if owned.undecodable.is_some() && !owned.park_undecodable(self.rules, now) {
+                break NextDelivery::Wait(None);
+            }
+            match owned.next(key, now, wanted) {
+                NextDelivery::Item(Err(error)) if error.undecodable().is_some() => {
+                    if let Some(suppressed) = self.warnings.undecodable.admit(now) {
+                        tracing::warn!(group = self.group, %error, suppressed, "parking records that cannot be decoded");
+                    }
+                    owned.undecodable = error.undecodable().map(|offsets| (offsets, error));
+                }
+                step => break step,
+            }
+        };
         if matches!(step, NextDelivery::Wait(_)) {
             owned.source.block();
         }
@@ -414,6 +451,21 @@ impl AssignedState {
         }
     }
 
+    /// Removes a partition that the member has not released, and warns if its session has ended.
+    pub(super) fn lose(&mut self, key: PartitionKey, now: Duration) {
+        if let Some(owned) = self.partitions.get(&key)
+            && owned.valid_until(self.brokers.get(&owned.broker)) <= now
+            && let Some(suppressed) = self.warnings.session.admit(now)
+        {
+            let (topic, partition) = (&owned.topic, key.1);
+            tracing::warn!(
+                group = self.group, %topic, %partition, suppressed,
+                "session lost: no leader confirmed the partition within group.session_timeout_ms; unfinished records are delivered again"
+            );
+        }
+        self.remove(key);
+    }
+
     pub(super) fn remove(&mut self, key: PartitionKey) {
         let Some(owned) = self.partitions.remove(&key) else {
             return;
@@ -426,6 +478,18 @@ impl AssignedState {
             notices.push(key, &owned.topic, PartitionChange::Lost);
         }
         let place = format!("{}/{}", owned.topic, key.1);
-        owned.progress.lose(&lost(&place));
+        let error = lost(&place);
+        if owned.progress.has_unstored_answers() {
+            tracing::warn!(
+                group = self.group,
+                partition = place,
+                "answers were not confirmed; their records may be delivered again"
+            );
+            self.lost.add(error.clone());
+        }
+        if owned.progress.delivered() > 0 {
+            self.lost.withdraw(error.clone());
+        }
+        owned.progress.lose(&error);
     }
 }

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use quorate_protocol::{BrokerId, ErrorCode};
-use tokio::task::JoinSet;
+use tokio::sync::oneshot;
 
 use crate::connection::{Dialled, Identity, Link};
 use crate::error::{Error, Result};
@@ -223,9 +225,20 @@ impl Pool {
     }
 
     /// Connects to a broker that has no connection yet.
-    pub(super) async fn connect_another(self: &Arc<Self>) -> Result<Arc<Link>> {
+    async fn connect_another(self: &Arc<Self>) -> Result<Arc<Link>> {
         let destinations = self.links.lock().destinations_elsewhere();
         self.race(destinations).await
+    }
+
+    /// The same, but leaves out the brokers that calls are connecting to.
+    pub(super) async fn connect_spare(self: &Arc<Self>) -> Result<()> {
+        let mut destinations = self.links.lock().destinations_elsewhere();
+        let is_dialling = |broker| self.links.lock().is_dialling(broker);
+        destinations.retain(|destination| !destination.broker.is_some_and(is_dialling));
+        if !destinations.is_empty() {
+            self.race(destinations).await?;
+        }
+        Ok(())
     }
 
     /// Connects to the addresses in this order. While one does not answer, the next one is tried
@@ -239,23 +252,31 @@ impl Pool {
         }
         let identity = Arc::new(self.dialer.identity().await?);
         let mut destinations = destinations.into_iter();
-        let mut dials = JoinSet::new();
+        // Not a `JoinSet`, whose results would wait for a blocked runtime.
+        let mut dials = FuturesUnordered::new();
         let mut failures = DialFailures::default();
         let mut more = true;
         loop {
             if let Some(destination) = destinations.next().filter(|_| more) {
                 let pool = Arc::clone(self);
                 let identity = Arc::clone(&identity);
-                dials.spawn_on(
-                    async move { pool.dial(&destination, &identity).await },
-                    &self.executor,
-                );
+                let (mut report, result) = oneshot::channel();
+                self.dialer.spawner.spawn(async move {
+                    let dialled = tokio::select! {
+                        biased;
+                        () = report.closed() => return,
+                        dialled = pool.dial(&destination, &identity) => dialled,
+                    };
+                    // A connection that is not needed any more is dropped.
+                    drop(report.send(dialled));
+                });
+                dials.push(result);
             } else {
                 more = false;
             }
             let finished = tokio::select! {
-                finished = dials.join_next() => finished,
-                () = self.executor.sleep(STAGGER), if more => continue,
+                finished = dials.next() => finished,
+                () = self.executor.sleep(self.patience(STAGGER)), if more => continue,
                 () = self.executor.sleep(REVOKED_WAIT), if failures.is_revoked() => None,
                 () = self.cancel.cancelled() => return Err(self.closed()),
             };
@@ -303,10 +324,7 @@ impl Pool {
             address: Arc::clone(&link.address),
             broker: link.broker,
         });
-        self.tracker.spawn_on(
-            Arc::clone(self).run(Arc::clone(&link), dialled),
-            &self.executor,
-        );
+        self.spawn(Arc::clone(self).run(Arc::clone(&link), dialled));
         self.wake_maintainer();
         link
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_protocol::internal::Backoff;
 use quorate_protocol::{Bounded, MetadataRequest, Text, rpc};
 
+use crate::clock::sleep;
 use crate::connection::Link;
 use crate::pool::refusals::REFUSAL_KEPT;
 use crate::pool::{BROKERS_KEPT, Pool};
@@ -59,7 +60,7 @@ impl PoolMaintainer {
                 if !std::mem::replace(&mut refused, true) {
                     tracing::warn!(%error, "no broker accepts this client; will retry");
                 }
-                tokio::time::sleep(REFUSAL_KEPT).await;
+                sleep(REFUSAL_KEPT).await;
             }
             self.request_topics();
             if !self.wants_another() {
@@ -72,7 +73,6 @@ impl PoolMaintainer {
                 backoff.next_wait();
                 let seeking = Arc::clone(&self.seeking);
                 self.pool
-                    .tracker
                     .spawn(seek(Arc::clone(&self.pool), seeking, after));
             }
         }
@@ -109,7 +109,7 @@ impl PoolMaintainer {
                     Arc::clone(&link),
                     names.to_vec(),
                 );
-                self.pool.tracker.spawn(asking);
+                self.pool.spawn(asking);
             }
         }
     }
@@ -119,8 +119,8 @@ impl PoolMaintainer {
 async fn seek(pool: Arc<Pool>, seeking: Arc<AtomicBool>, after: Duration) {
     let cancel = pool.cancel.clone();
     let sought = async {
-        tokio::time::sleep(after).await;
-        pool.connect_another().await
+        sleep(after).await;
+        pool.connect_spare().await
     };
     tokio::select! {
         sought = sought => if let Err(error) = sought {

@@ -36,6 +36,8 @@ use crate::timers::Timers;
 /// A client with producers or subscriptions keeps connections to this many brokers, if the cluster
 /// has them.
 const BROKERS_KEPT: usize = 2;
+/// The round trips of a new connection: a retry, the handshake and the Hello.
+const DIAL_ROUND_TRIPS: u32 = 3;
 
 /// The state of a client's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +102,12 @@ impl PoolState {
     fn responsive(&self) -> BTreeSet<BrokerId> {
         let responsive = self.usable().filter(|link| !link.is_suspect());
         responsive.map(|link| link.broker).collect()
+    }
+
+    /// Whether a call is connecting to this broker.
+    fn is_dialling(&self, broker: BrokerId) -> bool {
+        let dial = self.dials.get(&broker);
+        dial.is_some_and(|dial| dial.try_lock().is_err())
     }
 
     /// Whether there is a broker without a connection.
@@ -193,6 +201,10 @@ impl Pool {
         }
     }
 
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.dialer.spawner.spawn(self.tracker.track_future(task));
+    }
+
     /// The runtime of the client.
     pub(crate) const fn executor(&self) -> &Handle {
         &self.executor
@@ -266,6 +278,15 @@ impl Pool {
         PoolUser {
             pool: Arc::clone(self),
         }
+    }
+
+    /// How long an answer may take before the same is tried elsewhere: `least`, or more if even the
+    /// quickest connection is slow. When a whole fleet starts, such attempts would multiply the
+    /// work that makes the brokers late.
+    pub(crate) fn patience(&self, least: Duration) -> Duration {
+        let links = self.links.lock();
+        let quickest = links.usable().map(|link| link.round_trip()).min();
+        least.max(quickest.unwrap_or_default() * DIAL_ROUND_TRIPS)
     }
 
     /// Lets the maintenance task check for missing connections and topics.

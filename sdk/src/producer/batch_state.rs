@@ -13,6 +13,7 @@ use quorate_protocol::{ErrorCode, HybridTime, Offset, PartitionId, Term};
 use crate::clock::time_of;
 use crate::error::{Error, Result};
 use crate::level::AckLevel;
+use crate::producer::failures::{BatchCallers, BatchFailure};
 use crate::record::Receipt;
 
 /// Receives the results of messages that were sent with a tag, in one report per batch.
@@ -172,6 +173,8 @@ struct BatchProgress {
     /// What the acknowledgement of those copies promises.
     known_level: Option<AckLevel>,
     wakers: Vec<Option<Waker>>,
+    callers: BatchCallers,
+    failure: Option<Box<BatchFailure>>,
 }
 
 impl BatchState {
@@ -182,11 +185,21 @@ impl BatchState {
         })
     }
 
-    /// Notes the size and the tags of a batch that takes no more messages.
-    pub(super) fn seal(&self, messages: u32, tags: Vec<Option<NonZeroU64>>) {
+    /// Notes the size, the tags and the callers of a batch that takes no more messages.
+    pub(super) fn seal(&self, messages: u32, tags: Vec<Option<NonZeroU64>>, callers: BatchCallers) {
         let mut progress = self.progress.lock();
         progress.messages = messages;
         progress.tags = tags;
+        progress.callers = callers;
+    }
+
+    pub(super) fn take_callers(&self) -> BatchCallers {
+        std::mem::take(&mut self.progress.lock().callers)
+    }
+
+    /// Must precede [`Self::settle`], so that no error is read without being noted.
+    pub(super) fn set_failure(&self, failure: BatchFailure) {
+        self.progress.lock().failure = Some(Box::new(failure));
     }
 
     /// Stores the result, wakes the deliveries, and reports to the sink. Later results are ignored.
@@ -254,6 +267,11 @@ impl BatchState {
 
     /// The result of one message, if there is one.
     pub(super) fn receipt_of(&self, index: u32) -> Option<Result<Receipt>> {
+        self.read(&mut self.progress.lock(), index)
+    }
+
+    /// The same, but a failure does not count as read.
+    pub(super) fn peek(&self, index: u32) -> Option<Result<Receipt>> {
         self.receipt(&self.progress.lock(), index)
     }
 
@@ -266,7 +284,7 @@ impl BatchState {
         waker: &Waker,
     ) -> Poll<Result<Receipt>> {
         let mut progress = self.progress.lock();
-        if let Some(receipt) = self.receipt(&progress, index) {
+        if let Some(receipt) = self.read(&mut progress, index) {
             return Poll::Ready(receipt);
         }
         let at = slot.unwrap_or(progress.wakers.len());
@@ -284,6 +302,18 @@ impl BatchState {
         if let Some(waker) = self.progress.lock().wakers.get_mut(slot) {
             *waker = None;
         }
+    }
+
+    #[inline]
+    fn read(&self, progress: &mut BatchProgress, index: u32) -> Option<Result<Receipt>> {
+        let result = self.receipt(progress, index);
+        if matches!(result, Some(Err(_)))
+            && index < progress.messages
+            && let Some(failure) = &mut progress.failure
+        {
+            failure.mark_read(index as usize);
+        }
+        result
     }
 
     fn receipt(&self, progress: &BatchProgress, index: u32) -> Option<Result<Receipt>> {

@@ -19,6 +19,7 @@ use crate::budget::ProducerBudget;
 use crate::error::Error;
 use crate::message::{Condition, MessageRef};
 use crate::producer::batch_state::{BatchState, Destination};
+use crate::producer::failures::{BatchCallers, CallerId};
 
 /// A batch takes no more messages after this time, because all its messages share one deadline.
 const OPEN_US_MAX: u64 = 100_000;
@@ -64,6 +65,9 @@ pub(super) struct PendingBatch {
     expected: usize,
     /// The precondition of its message.
     pub(super) condition: Option<Condition>,
+    /// It is stored whole or not at all.
+    pub(super) atomic: bool,
+    callers: BatchCallers,
 }
 
 /// What the queue needs to know about a message besides its content.
@@ -73,6 +77,9 @@ pub(super) struct PushOptions {
     pub(super) cost: usize,
     /// The caller has reserved the cost.
     pub(super) prepaid: bool,
+    /// The message is accepted even if the budget is used up.
+    pub(super) overdraft: bool,
+    pub(super) caller: CallerId,
     /// The wall clock, at most some milliseconds late.
     pub(super) wall_us: u64,
     pub(super) timeout: Duration,
@@ -187,7 +194,10 @@ impl BatchQueue {
         }
         let opened = self.open.is_none();
         if opened {
-            self.open = Some(self.new_batch(message, options, now()));
+            let builder = BatchBuilder::new(self.capacity.max(options.cost));
+            let mut batch = self.new_batch(builder, options, now());
+            batch.has_ids = message.id.is_some();
+            self.open = Some(batch);
         }
         let Some(open) = self.open.as_mut() else {
             return Err(PushError::Closed(Error::closed("producer")));
@@ -222,6 +232,30 @@ impl BatchQueue {
         })
     }
 
+    /// Appends a complete batch, which no other message joins.
+    pub(super) fn push_atomic(
+        &mut self,
+        builder: BatchBuilder,
+        options: PushOptions,
+        now: Now,
+    ) -> Result<Arc<BatchState>, PushError> {
+        if let Some(closed) = &self.closed {
+            return Err(PushError::Closed(closed.clone()));
+        }
+        if !options.prepaid && !self.budget.try_take(options.cost) {
+            return Err(PushError::Full);
+        }
+        self.seal();
+        self.accepted += u64::from(builder.record_count());
+        let mut batch = self.new_batch(builder, options, now);
+        batch.atomic = true;
+        batch.reserved = options.cost;
+        let state = Arc::clone(&batch.state);
+        self.open = Some(batch);
+        self.seal();
+        Ok(state)
+    }
+
     #[inline]
     fn fits(&self, open: &PendingBatch, message: &MessageRef<'_>, options: PushOptions) -> bool {
         let records_max = if open.has_ids {
@@ -245,14 +279,14 @@ impl BatchQueue {
 
     fn new_batch(
         &mut self,
-        message: &MessageRef<'_>,
+        builder: BatchBuilder,
         options: PushOptions,
         now: Now,
     ) -> Box<PendingBatch> {
         let number = self.next_number;
         self.next_number += 1;
         Box::new(PendingBatch {
-            builder: BatchBuilder::new(self.capacity.max(options.cost)),
+            builder,
             state: BatchState::new(&self.destination),
             reserved: 0,
             used: 0,
@@ -262,10 +296,12 @@ impl BatchQueue {
             opened_us: now.wall_us,
             timeout: options.timeout,
             ids: HashSet::new(),
-            has_ids: message.id.is_some(),
+            has_ids: false,
             tags: Vec::new(),
             expected: self.expected,
             condition: options.condition,
+            atomic: false,
+            callers: BatchCallers::of(options.caller),
         })
     }
 
@@ -274,6 +310,8 @@ impl BatchQueue {
     fn discard_open(&mut self) {
         if let Some(open) = self.open.take() {
             self.budget.give_back(open.reserved);
+            // A flush would wait for the result of this number.
+            self.next_number = open.number;
         }
     }
 
@@ -282,7 +320,9 @@ impl BatchQueue {
             self.note_size(open.builder.len());
             let messages = open.builder.record_count();
             self.expected = usize::try_from(messages).unwrap_or_default();
-            open.state.seal(messages, std::mem::take(&mut open.tags));
+            let callers = std::mem::take(&mut open.callers);
+            open.state
+                .seal(messages, std::mem::take(&mut open.tags), callers);
             self.full.push_back(open);
         }
     }
@@ -425,7 +465,7 @@ impl PendingBatch {
         let taken = match (budget.try_take(piece), piece > needed) {
             (true, _) => piece,
             (false, true) if budget.try_take(needed) => needed,
-            (false, _) => return false,
+            (false, _) => return options.overdraft,
         };
         self.reserved += taken;
         true
@@ -444,6 +484,7 @@ impl PendingBatch {
             id: message.id,
         })?;
         self.used += options.cost;
+        self.callers.add(options.caller);
         if let Some(id) = message.id {
             self.ids.insert(id);
         }

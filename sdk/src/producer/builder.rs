@@ -1,5 +1,6 @@
 //! Opens producers.
 
+use std::fmt;
 use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -17,6 +18,7 @@ use crate::level::AckLevel;
 use crate::producer::Producer;
 use crate::producer::batch_state::ReportSink;
 use crate::producer::batcher::Limits;
+use crate::producer::failures::FailureLog;
 use crate::producer::lane::LaneContext;
 use crate::producer::message_limit::MessageLimit;
 use crate::producer::partitioner::PartitionChooser;
@@ -31,7 +33,7 @@ use crate::random::random;
 /// invalid, the topic does not exist, or no broker answers within `client.request_timeout_ms`.
 ///
 /// If the future is dropped, there is no producer; the topic may be created.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct ProducerBuilder {
     owner: Arc<dyn ProducerOwner>,
@@ -41,6 +43,15 @@ pub struct ProducerBuilder {
     keeps_client: bool,
     sink: Option<Arc<dyn ReportSink>>,
     error: Option<Error>,
+}
+
+impl fmt::Debug for ProducerBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProducerBuilder")
+            .field("topic", &self.topic)
+            .field("options", &self.options)
+            .finish_non_exhaustive()
+    }
 }
 
 impl ProducerBuilder {
@@ -159,7 +170,9 @@ impl ProducerBuilder {
         let budget = ProducerBudget::new(self.options.in_flight_bytes_max, &core.budget);
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         let compacted = topic.settings.is_compacted();
+        let all_lanes = Arc::clone(&self.owner.producers().lock().lanes);
         let context = LaneContext {
+            failures: FailureLog::new(Arc::clone(&all_lanes.failures), self.keeps_client),
             topic_id: topic.id,
             level: match self.options.ack {
                 Some(level) => level,
@@ -182,24 +195,23 @@ impl ProducerBuilder {
         let in_flight = context.budget.total();
         let message_limit = MessageLimit::new(&topic.settings, link.batch_bytes_max(), in_flight);
         let growth = context.cancel.child_token();
-        let opened = Producer {
-            shared: Arc::new(Shared {
-                topic: Arc::from(self.topic),
-                identity,
-                all_lanes: Arc::clone(&self.owner.producers().lock().lanes),
-                lanes: topic.partitions.iter().map(|_| OnceLock::new()).collect(),
-                later_lanes: OnceLock::new(),
-                _growth: growth.clone().drop_guard(),
-                chooser: PartitionChooser::new(self.options.partitioner, count, random())
-                    .compacted(compacted),
-                timeout: self.options.delivery_timeout,
-                message_limit,
-                bytes_since_yield: AtomicUsize::new(0),
-                closed: AtomicBool::new(false),
-                context,
-                client: self.keeps_client.then(|| Arc::clone(&self.owner)),
-            }),
-        };
+        let opened = Producer::new(Arc::new(Shared {
+            topic: Arc::from(self.topic),
+            identity,
+            all_lanes,
+            lanes: topic.partitions.iter().map(|_| OnceLock::new()).collect(),
+            later_lanes: OnceLock::new(),
+            _growth: growth.clone().drop_guard(),
+            chooser: PartitionChooser::new(self.options.partitioner, count, random())
+                .compacted(compacted),
+            timeout: self.options.delivery_timeout,
+            message_limit,
+            bytes_since_yield: AtomicUsize::new(0),
+            overdraft: AtomicUsize::new(0),
+            closed: AtomicBool::new(false),
+            context,
+            client: self.keeps_client.then(|| Arc::clone(&self.owner)),
+        }));
         self.owner.producers().lock().add(&opened.shared);
         follow_growth(&*self.owner, &opened, growth);
         Ok(opened)

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::producer::batch_state::{BatchState, Destination, Settled};
+use crate::producer::failures::{BatchCallers, BatchFailure};
 use crate::record::Receipt;
 
 /// A future of the receipt of one accepted message. Dropping it does not cancel the message.
@@ -32,13 +33,20 @@ impl Delivery {
     }
 
     /// A delivery that has failed already.
-    pub(super) fn failed(destination: &Arc<Destination>, error: Error) -> Self {
+    pub(super) fn failed(
+        destination: &Arc<Destination>,
+        error: Error,
+        failure: BatchFailure,
+    ) -> Self {
         let state = BatchState::new(destination);
+        state.seal(1, Vec::new(), BatchCallers::default());
+        state.set_failure(failure);
         state.settle(Settled::Failed(error));
         Self::new(state, 0)
     }
 
-    /// Drops the receipt. The message is still sent; a failure is published as
+    /// Drops the receipt. The message is still sent; a failure is returned by `flush` or counted by
+    /// `close`, and is published as
     /// [`Event::DeliveryFailed`](crate::Event::DeliveryFailed).
     pub fn detach(self) {
         drop(self);
@@ -109,8 +117,9 @@ impl Drop for Delivery {
 impl fmt::Debug for Delivery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Delivery")
-            .field("destination", self.state.destination())
-            .field("receipt", &self.try_receipt())
+            .field("topic", &self.state.destination().topic)
+            .field("partition", &self.state.destination().partition)
+            .field("receipt", &self.state.peek(self.index))
             .finish_non_exhaustive()
     }
 }
@@ -199,7 +208,7 @@ mod tests {
         let sink: Arc<dyn ReportSink> = Arc::<StoringSink>::clone(&stored);
         let orders = Destination::new(Arc::from("orders"), PartitionId::new(1), Some(&sink));
         let state = BatchState::new(&orders);
-        state.seal(1, vec![NonZeroU64::new(7)]);
+        state.seal(1, vec![NonZeroU64::new(7)], BatchCallers::default());
         state.settle(acked(1));
         assert_eq!(stored.0.lock().len(), 1);
         let left = Arc::downgrade(&stored);

@@ -10,17 +10,19 @@
 //!   once, but stays there; `SentBatch::settled` keeps it from being counted again.
 //! * The memory of a batch returns to the budget once, when the lane no longer has its bytes.
 //! * A batch that may be in the log fails with the outcome `Unknown`.
+//! * A failure is recorded before a delivery or a flush, perhaps on another thread, is woken.
 //! * Nothing is sent from a window that fails its check: the lane fails all messages and ends.
 //! * `window` is locked before `queue`, and neither is held while a batch is settled, because that
 //!   can call the application.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_protocol::{
-    Ack, Codec, ErrorCode, Outcome, ProducerGranted, Rewind, Text, Throttled, TopicId,
+    Ack, BatchBuilder, Codec, ErrorCode, Outcome, ProducerGranted, Rewind, Text, Throttled, TopicId,
 };
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -35,9 +37,9 @@ use crate::producer::batch_state::{BatchState, Destination, ReportSink, Settled}
 use crate::producer::batcher::{
     BatchQueue, Limits, NextBatch, Now, PendingBatch, PushError, PushOptions, Pushed,
 };
+use crate::producer::failures::FailureLog;
 use crate::producer::rebuild::finish;
-use crate::producer::window::{SentBatch, Window};
-use crate::stats::CloseReport;
+use crate::producer::window::{SentBatch, SettledBatch, Window};
 use crate::throttling::ThrottledTime;
 use crate::topology::PartitionRef;
 
@@ -46,6 +48,7 @@ use crate::topology::PartitionRef;
 pub(super) struct LaneContext {
     pub(super) core: Arc<Core>,
     pub(super) budget: ProducerBudget,
+    pub(super) failures: Arc<FailureLog>,
     /// The producer's name, if it has one.
     pub(super) name: Option<Text<128>>,
     /// The newest id and epoch of a named producer, unless the answer to its last request for an
@@ -78,27 +81,9 @@ pub(super) struct Lane {
     pub(super) last_failure: Mutex<Option<Error>>,
     /// Batches with a lower number have a result.
     answered_below: watch::Sender<u64>,
-    /// The first failure since the last `flush`.
-    failed: Mutex<Option<Error>>,
-    counts: Mutex<AnswerCounts>,
+    /// How many messages have a receipt.
+    acked: AtomicU64,
     throttled: Mutex<ThrottledTime>,
-}
-
-/// How many messages have a result, by kind.
-#[derive(Debug, Default, Clone, Copy)]
-pub(super) struct AnswerCounts {
-    pub(super) acked: u64,
-    pub(super) failed: u64,
-}
-
-impl AnswerCounts {
-    /// The results since `before` was read.
-    pub(super) fn since(self, before: Self) -> CloseReport {
-        CloseReport {
-            flushed: self.acked - before.acked,
-            abandoned: self.failed - before.failed,
-        }
-    }
 }
 
 /// What the sender has to do next.
@@ -137,14 +122,37 @@ impl Lane {
             wake: Notify::new(),
             last_failure: Mutex::default(),
             answered_below: watch::Sender::new(0),
-            failed: Mutex::default(),
-            counts: Mutex::default(),
+            acked: AtomicU64::new(0),
             throttled: Mutex::default(),
         }
     }
 
-    pub(super) fn counts(&self) -> AnswerCounts {
-        *self.counts.lock()
+    pub(super) fn acked(&self) -> u64 {
+        self.acked.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn accepted(&self) -> u64 {
+        self.queue.lock().accepted()
+    }
+
+    fn now(&self) -> Now {
+        let clock = &self.context.core.clock;
+        Now {
+            monotonic: clock.monotonic(),
+            wall_us: clock.wall_micros(),
+        }
+    }
+
+    /// Accepts a complete batch, which is stored whole or not at all.
+    pub(super) fn push_atomic(
+        &self,
+        builder: BatchBuilder,
+        options: PushOptions,
+    ) -> Result<Arc<BatchState>, PushError> {
+        let now = self.now();
+        let pushed = self.queue.lock().push_atomic(builder, options, now);
+        self.wake.notify_one();
+        pushed
     }
 
     /// Accepts a message.
@@ -154,12 +162,7 @@ impl Lane {
         message: &MessageRef<'_>,
         options: PushOptions,
     ) -> Result<Pushed, PushError> {
-        let clock = &self.context.core.clock;
-        let now = || Now {
-            monotonic: clock.monotonic(),
-            wall_us: clock.wall_micros(),
-        };
-        let pushed = self.queue.lock().push(message, options, now);
+        let pushed = self.queue.lock().push(message, options, || self.now());
         if pushed.as_ref().map_or(true, |pushed| pushed.wake) {
             self.wake.notify_one();
         }
@@ -250,6 +253,7 @@ impl Lane {
             deadline: pending.deadline,
             number: pending.number,
             condition: pending.condition,
+            atomic: pending.atomic,
             maybe_applied: true,
             maybe_applied_before: false,
             settled: false,
@@ -271,7 +275,7 @@ impl Lane {
 
     /// How many accepted messages have no result yet.
     pub(super) fn in_flight(&self) -> u64 {
-        let accepted = self.queue.lock().accepted();
+        let accepted = self.accepted();
         // The two are not read at the same instant, so later messages may have a result already.
         accepted.saturating_sub(self.destination.answered())
     }
@@ -290,7 +294,8 @@ impl Lane {
             // A batch that has expired was counted as failed, and that result stands.
             if !sent.settled {
                 counters.messages_acked.add(u64::from(sent.count));
-                self.counts.lock().acked += u64::from(sent.count);
+                self.acked
+                    .fetch_add(u64::from(sent.count), Ordering::Relaxed);
             }
             if ack.duplicate {
                 counters.duplicates.add(u64::from(sent.count));
@@ -314,7 +319,7 @@ impl Lane {
         let sent = self.window.lock().expire(Duration::MAX);
         for (state, count) in sent {
             state.settle(Settled::Sent);
-            self.counts.lock().acked += u64::from(count);
+            self.acked.fetch_add(u64::from(count), Ordering::Relaxed);
         }
         self.note_answered();
     }
@@ -350,9 +355,7 @@ impl Lane {
         };
         // Refused batches come first: the next step would report their outcome as unknown.
         let refused = self.window.lock().take_refused(now);
-        for (sent, with) in refused {
-            self.settle_without_ack(&sent, with);
-        }
+        self.settle_refused(refused);
         let in_flight = self.window.lock().expire(now);
         for (state, count) in in_flight {
             let error = maybe_stored(late("the broker did not answer"));
@@ -379,8 +382,15 @@ impl Lane {
         Some(first.max(self.throttled_until()))
     }
 
-    /// Settles a batch that left the window without an ack.
-    pub(super) fn settle_without_ack(&self, sent: &SentBatch, with: Settled) {
+    /// Settles batches that left the window without an ack.
+    pub(super) fn settle_refused(&self, refused: Vec<SettledBatch>) {
+        for (sent, with) in refused {
+            self.settle_without_ack(&sent, with);
+        }
+        self.note_answered();
+    }
+
+    fn settle_without_ack(&self, sent: &SentBatch, with: Settled) {
         self.context.budget.give_back(sent.reserved);
         match with {
             _ if sent.settled => {}
@@ -392,11 +402,11 @@ impl Lane {
                 let counters = &self.context.core.counters;
                 counters.messages_acked.add(u64::from(sent.count));
                 counters.duplicates.add(u64::from(sent.count));
-                self.counts.lock().acked += u64::from(sent.count);
+                self.acked
+                    .fetch_add(u64::from(sent.count), Ordering::Relaxed);
                 sent.state.settle(settled);
             }
         }
-        self.note_answered();
     }
 
     /// Refuses new messages, and fails those without a result.
@@ -458,15 +468,18 @@ impl Lane {
             messages,
             error: error.clone(),
         });
-        state.settle(Settled::Failed(error.clone()));
-        self.counts.lock().failed += messages;
-        self.failed.lock().get_or_insert_with(|| error.clone());
+        let in_topic = error.clone().in_topic(&self.destination.topic);
+        let (failures, now) = (&self.context.failures, core.clock.monotonic());
+        let mut failure = failures.record(state.take_callers(), messages, in_topic, now);
         if self.queue.lock().is_closed_by_application() {
             // The application may have dropped every handle that could report the failure.
             let topic = &*self.destination.topic;
             let partition = self.destination.partition.get();
             tracing::warn!(topic, partition, messages, %error, "accepted messages were not delivered");
+            failure.is_logged = true;
         }
+        state.set_failure(failure);
+        state.settle(Settled::Failed(error.clone()));
     }
 
     /// Refuses new messages. Accepted ones are still sent.
@@ -475,18 +488,18 @@ impl Lane {
         self.wake.notify_one();
     }
 
-    /// Sends the queued messages without lingering, and waits until all of them have a result.
-    /// Returns the first failure since the last `flush`. Cancel-safe.
-    pub(super) async fn flush(&self) -> Result<()> {
+    /// Sends the queued batches now. Returns a number above all of theirs.
+    pub(super) fn stop_lingering(&self) -> u64 {
         let number = self.queue.lock().stop_lingering();
         self.wake.notify_one();
+        number
+    }
+
+    /// Waits until the batches with a lower number have a result. Cancel-safe.
+    pub(super) async fn wait_below(&self, number: u64) {
         let mut answered = self.answered_below.subscribe();
         // The wait cannot fail: `self` holds the sender of the watch channel.
         let _ = answered.wait_for(|answered| *answered >= number).await;
-        match self.failed.lock().take() {
-            Some(error) => Err(error),
-            None => Ok(()),
-        }
     }
 
     /// Level `none`: waits until the broker has received what was sent. Cancel-safe.
@@ -534,6 +547,7 @@ mod tests {
     use crate::connection::Environment;
     use crate::message::Message;
     use crate::producer::delivery::Delivery;
+    use crate::producer::failures::CallerId;
 
     fn lane(level: AckLevel) -> Lane {
         let core = Core::new(Options::default(), Environment::default());
@@ -542,6 +556,7 @@ mod tests {
             cancel: core.cancel.child_token(),
             core,
             name: None,
+            failures: FailureLog::new(Arc::default(), true),
             named_epoch: Arc::default(),
             topic_id: TopicId::new(1),
             level,
@@ -570,6 +585,8 @@ mod tests {
         let options = PushOptions {
             cost: 100,
             prepaid: false,
+            overdraft: false,
+            caller: CallerId::current(),
             wall_us: 0,
             timeout: Duration::from_secs(30),
             tag: None,
@@ -619,7 +636,8 @@ mod tests {
         assert_eq!(error.outcome(), Outcome::Unknown);
         assert!(unsent.try_receipt().is_none() && lane.has_work());
         lane.fail_all(&Error::closed("client"));
-        assert!(lane.flush().await.is_err());
+        lane.wait_below(lane.stop_lingering()).await;
+        assert_eq!(lane.context.failures.failed(), 2);
         assert_eq!(lane.context.core.budget.used(), 0);
     }
 }

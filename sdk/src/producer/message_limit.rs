@@ -44,6 +44,21 @@ impl MessageLimit {
         fits(cost, record) && cost <= self.in_flight
     }
 
+    /// Refuses an atomic batch of too many bytes, which are counted before compression.
+    pub(super) fn check_atomic(&self, topic: &str, bytes: usize) -> Result<(), Error> {
+        let (name, limit) = if self.in_flight < self.batch {
+            ("in_flight_bytes_max", self.in_flight)
+        } else {
+            ("limits.batch_bytes_max of the brokers", self.batch)
+        };
+        if bytes <= limit {
+            return Ok(());
+        }
+        let message = format!("{topic}: the atomic batch exceeds {name}, {limit} bytes");
+        Err(Error::new(ErrorCode::BATCH_TOO_LARGE, message)
+            .with_help("send fewer or smaller messages together, or raise that limit"))
+    }
+
     /// The error for a larger message. Its text names the setting that refuses the message, and its
     /// help all that limit one.
     #[cold]
@@ -148,6 +163,19 @@ mod tests {
         }
         for step in [BROKERS, TOPIC, CLIENT, PARTS] {
             assert_eq!(help.contains(step), steps.contains(&step), "{step}: {help}");
+        }
+    }
+
+    #[test]
+    fn atomic_batch_is_refused_above_the_lower_limit() {
+        for (batch, in_flight) in [(MIB, 2 * MIB), (2 * MIB, MIB)] {
+            let limit = MessageLimit {
+                topic: AtomicUsize::new(1),
+                batch,
+                in_flight,
+            };
+            assert!(limit.check_atomic("files", MIB).is_ok());
+            assert!(limit.check_atomic("files", MIB + 1).is_err());
         }
     }
 

@@ -2,10 +2,12 @@
 //!
 //! Invariant: per producer and partition, offsets follow the order of `send`, through retries.
 
+mod atomic;
 mod batch_state;
 mod batcher;
 mod builder;
 mod delivery;
+pub(crate) mod failures;
 mod kept;
 mod lane;
 mod message_limit;
@@ -33,13 +35,18 @@ pub use permit::Permit;
 pub use publish::Publish;
 pub use send_all::BatchReceipt;
 
+use std::fmt;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use quorate_protocol::PartitionId;
+
 use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef};
 use crate::producer::batcher::{PushError, PushOptions, Pushed};
+use crate::producer::failures::{CallerId, FlushMark};
 use crate::producer::shared::{Shared, push_error};
 use crate::stats::CloseReport;
 use crate::timers::Timers;
@@ -58,9 +65,27 @@ use crate::timers::Timers;
 /// println!("{:?}", receipt.offset);
 /// # Ok(()) }
 /// ```
-#[derive(Debug, Clone)]
 pub struct Producer {
     shared: Arc<Shared>,
+    mark: Arc<Mutex<FlushMark>>,
+    /// Replaces the current task or thread.
+    caller: Option<CallerId>,
+}
+
+impl Clone for Producer {
+    fn clone(&self) -> Self {
+        Self::new(Arc::clone(&self.shared))
+    }
+}
+
+impl fmt::Debug for Producer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Producer")
+            .field("topic", &self.topic())
+            .field("in_flight", &self.in_flight())
+            .field("is_closed", &self.is_closed())
+            .finish_non_exhaustive()
+    }
 }
 
 /// Why [`Producer::try_send`] did not accept a message. The message is given back.
@@ -79,6 +104,43 @@ pub enum TrySendError {
 }
 
 impl Producer {
+    fn new(shared: Arc<Shared>) -> Self {
+        Self {
+            mark: Arc::new(Mutex::new(shared.context.failures.new_mark())),
+            shared,
+            caller: None,
+        }
+    }
+
+    /// The same handle, whose calls count as those of the current task or thread wherever they run.
+    /// For the C library.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_current_caller(&self) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            mark: Arc::clone(&self.mark),
+            caller: Some(self.caller()),
+        }
+    }
+
+    #[inline]
+    fn caller(&self) -> CallerId {
+        self.caller.unwrap_or_else(CallerId::current)
+    }
+
+    #[inline]
+    fn push_options(&self, timeout: Duration) -> PushOptions {
+        self.shared.push_options(timeout, self.caller())
+    }
+
+    /// The partition of a key under the default partitioner. It can change when the topic gets more
+    /// partitions.
+    #[must_use]
+    pub fn partition_of(&self, key: impl AsRef<[u8]>) -> PartitionId {
+        PartitionId::new(self.shared.chooser.hashed(key.as_ref()))
+    }
+
     /// The name of the topic.
     #[must_use]
     pub fn topic(&self) -> &str {
@@ -103,16 +165,17 @@ impl Producer {
     /// The message is too large or names a partition that does not exist, or the producer is closed
     /// or fenced. The message was not accepted.
     pub async fn send(&self, message: impl Into<Message>) -> Result<Delivery> {
-        let sent = self.send_within(message.into(), self.shared.timeout).await;
+        let message: Message = message.into();
+        let sent = self.send_within(&message, self.shared.timeout).await;
         sent.map_err(|error| error.in_topic(&self.shared.topic))
     }
 
     #[inline]
-    async fn send_within(&self, message: Message, timeout: Duration) -> Result<Delivery> {
+    async fn send_within(&self, message: &Message, timeout: Duration) -> Result<Delivery> {
         let shared = &*self.shared;
         if !shared.should_yield() {
-            let options = shared.push_options(timeout);
-            match shared.accept_message(&message, options) {
+            let options = self.push_options(timeout);
+            match shared.accept_message(message, options) {
                 Err(PushError::Full) => {}
                 pushed => return delivery(pushed),
             }
@@ -122,11 +185,11 @@ impl Producer {
 
     /// Yields to other tasks and tries again; if the buffers are still full, waits for space.
     #[cold]
-    async fn wait_and_send(&self, message: Message, timeout: Duration) -> Result<Delivery> {
+    async fn wait_and_send(&self, message: &Message, timeout: Duration) -> Result<Delivery> {
         let shared = &*self.shared;
         shared.yield_now().await;
-        let options = shared.push_options(timeout);
-        match shared.accept_message(&message, options) {
+        let options = self.push_options(timeout);
+        match shared.accept_message(message, options) {
             Err(PushError::Full) => {}
             pushed => return delivery(pushed),
         }
@@ -134,9 +197,9 @@ impl Producer {
         let reservation = shared.context.budget.reserve(cost).await?;
         let options = PushOptions {
             prepaid: true,
-            ..shared.push_options(timeout)
+            ..self.push_options(timeout)
         };
-        let pushed = shared.accept_message(&message, options);
+        let pushed = shared.accept_message(message, options);
         let delivery = delivery(pushed)?;
         reservation.keep();
         Ok(delivery)
@@ -156,7 +219,7 @@ impl Producer {
         if self.shared.is_closed() {
             return Err(TrySendError::Closed(message));
         }
-        let options = self.shared.push_options(self.shared.timeout);
+        let options = self.push_options(self.shared.timeout);
         match self.shared.accept_message(&message, options) {
             Ok(pushed) => Ok(Delivery::new(pushed.state, pushed.index)),
             Err(PushError::Full) => Err(TrySendError::Full(message)),
@@ -178,7 +241,7 @@ impl Producer {
         let shared = &*self.shared;
         let options = PushOptions {
             tag,
-            ..shared.push_options(shared.timeout)
+            ..self.push_options(shared.timeout)
         };
         shared.accept(message, options).map_err(push_error)?;
         Ok(())
@@ -199,7 +262,7 @@ impl Producer {
         let options = PushOptions {
             tag,
             prepaid: true,
-            ..shared.push_options(shared.timeout)
+            ..self.push_options(shared.timeout)
         };
         shared.accept(message, options).map_err(push_error)?;
         reservation.keep();
@@ -215,16 +278,22 @@ impl Producer {
     /// Sends unfinished batches now, and waits until every message accepted before this call has a
     /// result.
     ///
-    /// Cancel-safe: if this future is dropped, the messages are still sent.
+    /// A failure is returned to the task or thread that sent the message, whoever flushes first,
+    /// and by each clone that exists when it happens. Futures within one task should therefore have
+    /// a clone each. Repeating the call does not return the same failure again.
+    ///
+    /// Cancel-safe: if this future is dropped, the messages are still sent, and the next `flush`
+    /// returns their failures.
     ///
     /// # Errors
-    /// A message accepted since the last `flush` failed. The error is that of the first failure.
+    /// A message of this producer has failed. The error is that of the caller's first failed
+    /// message, or else that of another caller's.
     pub async fn flush(&self) -> Result<()> {
-        let mut first = Ok(());
-        for lane in self.shared.lanes() {
-            first = first.and(lane.flush().await);
-        }
-        first
+        let shared = &*self.shared;
+        let failures = &shared.context.failures;
+        let start = failures.begin_flush(self.caller(), &self.mark.lock());
+        shared.wait_for_results().await;
+        failures.end_flush(start, &mut self.mark.lock())
     }
 
     /// Closes the producer like [`Self::close`], but waits at most `limit`. Messages without a
@@ -235,7 +304,7 @@ impl Producer {
     /// # Errors
     /// None at present. The report counts the messages that failed.
     pub async fn close_within(&self, limit: Duration) -> Result<CloseReport> {
-        let before = self.shared.counts();
+        let before = self.known_results();
         if self
             .shared
             .context
@@ -248,7 +317,7 @@ impl Producer {
             self.shared.context.cancel.cancel();
             self.close().await?;
         }
-        Ok(self.shared.counts().since(before))
+        Ok(self.results_since(before))
     }
 
     /// Refuses new messages, and waits until every accepted message has a result. May be called
@@ -259,13 +328,27 @@ impl Producer {
     /// # Errors
     /// None at present. The report counts the messages that failed.
     pub async fn close(&self) -> Result<CloseReport> {
-        let before = self.shared.counts();
+        let before = self.known_results();
         self.shared.close();
-        for lane in self.shared.lanes() {
-            // The report counts the failures.
-            let _ = lane.flush().await;
+        self.shared.wait_for_results().await;
+        Ok(self.results_since(before))
+    }
+
+    /// The results that a `close` which begins now leaves out.
+    fn known_results(&self) -> CloseReport {
+        let failures = &self.shared.context.failures;
+        let abandoned = failures.known_to(self.caller(), &self.mark.lock());
+        CloseReport {
+            flushed: self.shared.acked(),
+            abandoned,
         }
-        Ok(self.shared.counts().since(before))
+    }
+
+    fn results_since(&self, before: CloseReport) -> CloseReport {
+        CloseReport {
+            flushed: self.shared.acked() - before.flushed,
+            abandoned: self.shared.context.failures.failed() - before.abandoned,
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use quorate_protocol::partition_of_key;
 
 use crate::config::Partitioner;
 use crate::error::{Error, Result};
-use crate::message::MessageRef;
+use crate::message::{Message, MessageRef};
 
 /// Chooses partitions of one topic.
 #[derive(Debug)]
@@ -80,7 +80,15 @@ impl PartitionChooser {
         })
     }
 
-    fn hashed(&self, bytes: &[u8]) -> u32 {
+    /// Whether the application can know the partition of a message.
+    pub(super) fn is_determined(&self, message: &Message) -> bool {
+        let uses_keys = self.compacted || matches!(self.kind, Partitioner::Hash);
+        message.partition.is_some()
+            || (uses_keys && message.key.is_some())
+            || self.partitions() == 1
+    }
+
+    pub(super) fn hashed(&self, bytes: &[u8]) -> u32 {
         partition_of_key(bytes, self.partitions())
     }
 
@@ -111,7 +119,6 @@ mod tests {
     use quorate_protocol::MessageId;
 
     use super::*;
-    use crate::message::Message;
 
     fn choose(chooser: &PartitionChooser, message: &Message) -> Result<u32> {
         message.with_ref(|message| chooser.choose(message))

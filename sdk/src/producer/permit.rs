@@ -1,5 +1,6 @@
 //! Buffer space that is reserved before the message exists.
 
+use std::fmt;
 use std::sync::Arc;
 
 use quorate_protocol::PartitionId;
@@ -8,14 +9,14 @@ use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef};
 use crate::producer::batch_state::Destination;
 use crate::producer::batcher::PushOptions;
-use crate::producer::shared::push_error;
+use crate::producer::failures::CallerId;
+use crate::producer::shared::{Shared, push_error};
 use crate::producer::{Delivery, Producer};
 
 /// Buffer space for one message. Dropping the permit gives the space back.
-#[derive(Debug)]
 #[must_use = "a permit holds space in the producer's buffers"]
 pub struct Permit {
-    producer: Producer,
+    shared: Arc<Shared>,
     bytes: usize,
 }
 
@@ -33,7 +34,7 @@ impl Producer {
         shared.check_cost(cost)?;
         shared.context.budget.reserve(cost).await?.keep();
         Ok(Permit {
-            producer: self.clone(),
+            shared: Arc::clone(shared),
             bytes: cost,
         })
     }
@@ -46,7 +47,7 @@ impl Permit {
     pub fn send(mut self, message: impl Into<Message>) -> Delivery {
         let message = message.into();
         let reserved = self.bytes;
-        let shared = Arc::clone(&self.producer.shared);
+        let shared = Arc::clone(&self.shared);
         let mut send = || {
             let cost = message.with_ref(|message| message.cost());
             if cost > reserved {
@@ -56,7 +57,7 @@ impl Permit {
             }
             let options = PushOptions {
                 prepaid: true,
-                ..shared.push_options(shared.timeout)
+                ..shared.push_options(shared.timeout, CallerId::current())
             };
             let pushed = shared
                 .accept_message(&message, options)
@@ -67,13 +68,24 @@ impl Permit {
         send().unwrap_or_else(|error| {
             let partition = PartitionId::new(message.partition.unwrap_or_default());
             let destination = Destination::new(Arc::clone(&shared.topic), partition, None);
-            Delivery::failed(&destination, error)
+            // The delivery may be detached, so a flush has to report this too.
+            let failure = shared.record_refusal(CallerId::current(), &error);
+            Delivery::failed(&destination, error, failure)
         })
+    }
+}
+
+impl fmt::Debug for Permit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Permit")
+            .field("topic", &self.shared.topic)
+            .field("bytes", &self.bytes)
+            .finish_non_exhaustive()
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.producer.shared.context.budget.give_back(self.bytes);
+        self.shared.context.budget.give_back(self.bytes);
     }
 }

@@ -1,5 +1,6 @@
 //! Publishes single messages through producers that the client keeps.
 
+use std::fmt;
 use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ const TOPICS_MAX: usize = 3;
 ///
 /// Waits until the message is acknowledged or the timeout has passed. If the future is dropped, the
 /// message may or may not be sent.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct Publish {
     owner: Arc<dyn ProducerOwner>,
@@ -34,6 +35,17 @@ pub struct Publish {
     message: Message,
     ack: Option<AckLevel>,
     timeout: Option<Duration>,
+}
+
+impl fmt::Debug for Publish {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Publish")
+            .field("topic", &self.topic)
+            .field("message", &self.message)
+            .field("ack", &self.ack)
+            .field("timeout", &self.timeout)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Publish {
@@ -147,7 +159,7 @@ impl Publish {
             let turn = self.turn().await.map_err(not_applied)?;
             let producer = kept(&self.owner, &self.topic, self.ack).await;
             let producer = producer.map_err(not_applied)?;
-            let sent = producer.send_within(self.message.clone(), timeout).await;
+            let sent = producer.send_within(&self.message, timeout).await;
             drop(turn);
             *accepted = sent.is_ok();
             if *accepted {
@@ -200,7 +212,7 @@ async fn kept(
     let key = (topic.to_owned(), ack);
     let found = owner.producers().lock().kept(&key);
     if let Some(shared) = found {
-        return Ok(Producer { shared });
+        return Ok(Producer::new(shared));
     }
     let mut builder = ProducerBuilder::new(Arc::clone(owner), topic).kept_by_client();
     if let Some(ack) = ack {

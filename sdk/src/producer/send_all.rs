@@ -3,11 +3,14 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 
 use futures_core::Stream;
 
 use crate::error::Result;
 use crate::message::Message;
+use crate::producer::batcher::PushOptions;
+use crate::producer::shared::push_error;
 use crate::producer::{Delivery, Producer};
 use crate::record::Receipt;
 
@@ -33,10 +36,37 @@ struct BatchRun {
     messages: u64,
 }
 
+/// A message that has left its stream. If `send_all` is dropped, nobody else can send it.
+struct TakenMessage<'a> {
+    producer: &'a Producer,
+    waiting: Option<&'a Message>,
+}
+
+impl Drop for TakenMessage<'_> {
+    fn drop(&mut self) {
+        let Some(message) = self.waiting else {
+            return;
+        };
+        let shared = &self.producer.shared;
+        let options = PushOptions {
+            overdraft: true,
+            ..self.producer.push_options(shared.timeout)
+        };
+        match shared.accept_message(message, options) {
+            Ok(_) => {
+                let cost = message.with_ref(|message| message.cost());
+                shared.overdraft.fetch_max(cost, Ordering::Relaxed);
+            }
+            Err(refused) => drop(shared.record_refusal(options.caller, &push_error(refused))),
+        }
+    }
+}
+
 impl Producer {
     /// Sends every message of a stream in order, and waits for all receipts.
     ///
-    /// If this future is dropped, the messages taken from the stream so far are still sent.
+    /// If this future is dropped, the messages taken from the stream so far are still sent. The
+    /// last one may exceed the limit of the buffers. [`Self::flush`] returns their failures.
     ///
     /// # Errors
     /// A message was refused or failed. Messages taken from the stream before are still sent.
@@ -45,11 +75,26 @@ impl Producer {
         S: Stream,
         S::Item: Into<Message>,
     {
+        let shared = &*self.shared;
+        // Without this wait, each dropped call would add a message to the full buffers.
+        let overdraft = shared.overdraft.load(Ordering::Relaxed);
+        if overdraft > 0 {
+            drop(shared.context.budget.reserve(overdraft).await?);
+            shared.overdraft.store(0, Ordering::Relaxed);
+        }
+        let producer = self.for_current_caller();
         let mut messages = pin!(messages);
         let mut runs: VecDeque<BatchRun> = VecDeque::new();
         let mut report = BatchReceipt::default();
         while let Some(message) = poll_fn(|cx| messages.as_mut().poll_next(cx)).await {
-            let delivery = self.send(message).await?;
+            let message: Message = message.into();
+            let mut taken = TakenMessage {
+                producer: &producer,
+                waiting: Some(&message),
+            };
+            let sent = producer.send_within(&message, shared.timeout).await;
+            taken.waiting.take();
+            let delivery = sent.map_err(|error| error.in_topic(&shared.topic))?;
             match runs.back_mut() {
                 Some(run) if run.first.is_in_batch_of(&delivery) => {
                     run.last = Some(delivery);

@@ -136,10 +136,12 @@ fn is_final(error: &Error) -> bool {
 async fn wait_for_work(lane: &Lane) -> bool {
     loop {
         let woken = lane.wake.notified();
+        // Read first: another thread can send a message and close between the two checks.
+        let is_closed = lane.is_closed();
         if lane.has_work() {
             return true;
         }
-        if lane.is_closed() {
+        if is_closed {
             return false;
         }
         woken.await;

@@ -1,6 +1,6 @@
 //! The state that all clones of a producer share: its settings, and one lane per partition.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::error::{Error, Result};
 use crate::message::{Condition, Message, MessageRef};
 use crate::producer::batch_state::Destination;
 use crate::producer::batcher::{PushError, PushOptions, Pushed};
-use crate::producer::lane::{AnswerCounts, Lane, LaneContext};
+use crate::producer::failures::{BatchCallers, BatchFailure, CallerId, FailureTotals};
+use crate::producer::lane::{Lane, LaneContext};
 use crate::producer::message_limit::MessageLimit;
 use crate::producer::partitioner::PartitionChooser;
 use crate::producer::registry::ProducerOwner;
@@ -43,6 +44,9 @@ pub(crate) struct Shared {
     pub(super) timeout: Duration,
     pub(super) message_limit: MessageLimit,
     pub(super) bytes_since_yield: AtomicUsize,
+    /// The cost of the message that a dropped `send_all` has left, until the buffers have had space
+    /// for it.
+    pub(super) overdraft: AtomicUsize,
     pub(super) closed: AtomicBool,
     /// The client's handle: a client lives as long as the producers that an application holds.
     pub(super) client: Option<Arc<dyn ProducerOwner>>,
@@ -90,9 +94,9 @@ impl Shared {
         options: PushOptions,
     ) -> Result<Pushed, PushError> {
         let condition = message.condition;
-        if let Some(problem) = condition.and_then(|condition| self.problem(condition, message)) {
-            let refusal = Error::invalid(format!("{}: {problem}", self.topic));
-            return Err(PushError::Invalid(refusal));
+        if condition.is_some() {
+            self.check_condition(message, self.chooser.is_determined(message))
+                .map_err(PushError::Invalid)?;
         }
         let options = PushOptions {
             condition,
@@ -101,30 +105,33 @@ impl Shared {
         message.with_ref(|message| self.accept(message, options))
     }
 
-    /// Why the topic cannot check the condition of a message.
+    /// Refuses a condition that the topic cannot check. `is_determined`: the application knows the
+    /// partition.
     #[cold]
-    fn problem(&self, condition: Condition, message: &Message) -> Option<&'static str> {
-        let has_key = message.key.is_some();
-        match condition {
-            Condition::End(_) if message.partition.is_none() && self.chooser.partitions() > 1 => {
-                Some("a message that expects an offset must name its partition")
+    pub(super) fn check_condition(&self, message: &Message, is_determined: bool) -> Result<()> {
+        let problem = match message.condition {
+            Some(Condition::End(_)) if !is_determined => {
+                "a message that expects an offset must name its partition, or have a key that determines it"
             }
-            Condition::Newest(_) if !self.context.compacted => Some(
-                "the topic is not compacted, so no message can expect the newest one of its key",
-            ),
-            Condition::Newest(_) if !has_key => {
-                Some("a message that expects the newest one of its key needs a key")
+            Some(Condition::Newest(_)) if !self.context.compacted => {
+                "the topic is not compacted, so no message can expect the newest one of its key"
             }
-            _ => None,
-        }
+            Some(Condition::Newest(_)) if message.key.is_none() => {
+                "a message that expects the newest one of its key needs a key"
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::invalid(format!("{}: {problem}", self.topic)))
     }
 
     /// Options for a message; [`Self::accept`] sets its cost.
     #[inline]
-    pub(super) fn push_options(&self, timeout: Duration) -> PushOptions {
+    pub(super) fn push_options(&self, timeout: Duration, caller: CallerId) -> PushOptions {
         PushOptions {
             cost: 0,
             prepaid: false,
+            overdraft: false,
+            caller,
             wall_us: self.context.core.clock.wall_micros_coarse(),
             timeout,
             tag: None,
@@ -163,12 +170,21 @@ impl Shared {
     }
 
     #[inline]
-    fn lane(&self, partition: u32) -> Result<&Arc<Lane>> {
+    pub(super) fn lane(&self, partition: u32) -> Result<&Arc<Lane>> {
         let slot = usize::try_from(partition).ok();
         let slot = slot
             .and_then(|slot| self.lanes.get(slot).or_else(|| self.later_slot(slot)))
             .ok_or_else(|| Error::invalid("no such partition"))?;
-        Ok(slot.get_or_init(|| self.open_lane(partition)))
+        if let Some(lane) = slot.get() {
+            return Ok(lane);
+        }
+        let lane = slot.get_or_init(|| self.open_lane(partition));
+        // With the fence in `close`: either that finds the new lane, or this finds the flag.
+        fence(Ordering::SeqCst);
+        if self.is_closed() {
+            lane.close(Error::closed("producer"));
+        }
+        Ok(lane)
     }
 
     #[cold]
@@ -219,7 +235,7 @@ impl Shared {
         // `send` may be called from a thread outside the client's executor.
         let core = &self.context.core;
         let serving = sender::run(SenderGuard(Arc::clone(&lane)));
-        core.tracker.spawn_on(serving, &core.executor);
+        core.spawn(serving);
         lane
     }
 
@@ -243,16 +259,32 @@ impl Shared {
         self.is_closed() || self.lanes().any(|lane| lane.is_closed())
     }
 
-    pub(super) fn counts(&self) -> AnswerCounts {
-        let all = self.lanes().map(|lane| lane.counts());
-        all.fold(AnswerCounts::default(), |sum, lane| AnswerCounts {
-            acked: sum.acked + lane.acked,
-            failed: sum.failed + lane.failed,
-        })
+    /// Counts a refused message as failed, because no call returns its error.
+    pub(super) fn record_refusal(&self, caller: CallerId, error: &Error) -> BatchFailure {
+        let LaneContext { core, failures, .. } = &self.context;
+        core.counters.messages_failed.add(1);
+        let error = error.clone().in_topic(&self.topic);
+        failures.record(BatchCallers::of(caller), 1, error, core.clock.monotonic())
+    }
+
+    pub(super) fn acked(&self) -> u64 {
+        self.lanes().map(|lane| lane.acked()).sum()
+    }
+
+    /// Sends the queued messages of all partitions now, and waits for their results. Cancel-safe.
+    pub(super) async fn wait_for_results(&self) {
+        let mut ends = Vec::new();
+        for lane in self.lanes() {
+            ends.push((lane, lane.stop_lingering()));
+        }
+        for (lane, end) in ends {
+            lane.wait_below(end).await;
+        }
     }
 
     pub(super) fn close(&self) {
         self.closed.store(true, Ordering::Relaxed);
+        fence(Ordering::SeqCst);
         for lane in self.lanes() {
             lane.close(Error::closed("producer"));
         }
@@ -271,6 +303,7 @@ impl Drop for Shared {
 #[derive(Debug, Default)]
 pub(crate) struct LaneRegistry {
     lanes: Mutex<WeakList<Lane>>,
+    pub(super) failures: Arc<FailureTotals>,
 }
 
 impl LaneRegistry {

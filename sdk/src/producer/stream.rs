@@ -15,6 +15,7 @@ use crate::error::{Error, Result};
 use crate::level::AckLevel;
 use crate::producer::lane::{Lane, NextStep};
 use crate::producer::window::NackEffect;
+use crate::timers::timeout;
 
 /// How long to wait for answers of a leader that was replaced.
 const LATE_ACKS_WAIT: Duration = Duration::from_millis(20);
@@ -44,7 +45,7 @@ pub(super) async fn run_stream(lane: &Lane, stream: Stream) -> Result<(), Reject
         ended = reading.run() => Err(ended),
         leader = core.topology.other_leader(lane.partition_ref(), Some(broker)) => {
             // A batch that the old leader still acknowledges need not be sent to the new one.
-            let late_acks = tokio::time::timeout(LATE_ACKS_WAIT, reading.finish());
+            let late_acks = timeout(LATE_ACKS_WAIT, reading.finish());
             let _ = late_acks.await;
             Err(Rejected::moved(leader))
         }
@@ -194,9 +195,7 @@ fn take_nack(lane: &Lane, nack: &Nack) -> Option<Rejected> {
     let effect = lane.window.lock().nack(nack, now);
     match effect {
         NackEffect::Continue(answered) => {
-            for (sent, with) in answered {
-                lane.settle_without_ack(&sent, with);
-            }
+            lane.settle_refused(answered);
             lane.wake.notify_one();
             None
         }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use crate::producer::lane::{AnswerCounts, Lane};
+use crate::producer::failures::FailureTotals;
+use crate::producer::lane::Lane;
 use crate::producer::registry::ProducerRegistry;
 use crate::producer::unaccepted::Unaccepted;
 use crate::stats::CloseReport;
@@ -19,7 +20,11 @@ const RECEIVED_WITHIN: Duration = Duration::from_secs(1);
 /// The lanes of a client's producers, with what was answered before the client was closed.
 #[derive(Debug)]
 pub(crate) struct Unanswered {
-    lanes: Vec<(Arc<Lane>, AnswerCounts)>,
+    /// Each with the number of its receipts.
+    lanes: Vec<(Arc<Lane>, u64)>,
+    failures: Arc<FailureTotals>,
+    /// The failures that the application had read.
+    read: u64,
     unaccepted: Unaccepted,
 }
 
@@ -30,10 +35,13 @@ impl Unanswered {
         let unaccepted = producers.lock().unaccepted.clone();
         let lanes = producers.lock().lanes.live().into_iter();
         let counted = lanes.map(|lane| {
-            let counts = lane.counts();
-            (lane, counts)
+            let acked = lane.acked();
+            (lane, acked)
         });
+        let failures = Arc::clone(&producers.lock().lanes.failures);
         let mut unanswered = Self {
+            read: failures.read(),
+            failures,
             lanes: counted.collect(),
             unaccepted,
         };
@@ -66,7 +74,7 @@ impl Unanswered {
         let known: BTreeSet<_> = known.collect();
         for lane in lanes {
             if !known.contains(&Arc::as_ptr(&lane)) {
-                self.lanes.push((lane, AnswerCounts::default()));
+                self.lanes.push((lane, 0));
             }
         }
     }
@@ -74,8 +82,7 @@ impl Unanswered {
     /// Waits until each message is answered or its delivery timeout has passed. Cancel-safe.
     pub(crate) async fn wait(&self, executor: &Handle) {
         for (lane, _) in &self.lanes {
-            // The report counts the failures.
-            let _ = lane.flush().await;
+            lane.wait_below(lane.stop_lingering()).await;
         }
         let receiving = async {
             for (lane, _) in &self.lanes {
@@ -86,15 +93,15 @@ impl Unanswered {
         let _ = executor.timeout(RECEIVED_WITHIN, receiving).await;
     }
 
-    /// The results of the messages since the producers were closed.
+    /// The results of the messages since the producers were closed, and earlier unread failures.
     pub(crate) fn report(&self) -> CloseReport {
-        let mut report = CloseReport::default();
-        for (lane, before) in &self.lanes {
-            let lane = lane.counts().since(*before);
-            report.flushed += lane.flushed;
-            report.abandoned += lane.abandoned;
+        let acked = self
+            .lanes
+            .iter()
+            .map(|(lane, before)| lane.acked() - before);
+        CloseReport {
+            flushed: acked.sum(),
+            abandoned: self.failures.failed() - self.read + self.unaccepted.abandoned(),
         }
-        report.abandoned += self.unaccepted.abandoned();
-        report
     }
 }

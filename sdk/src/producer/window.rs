@@ -60,6 +60,8 @@ pub(super) struct SentBatch {
     pub(super) number: u64,
     /// The precondition of its message.
     pub(super) condition: Option<Condition>,
+    /// No record may be removed from it.
+    pub(super) atomic: bool,
     /// Whether it may be in the log.
     pub(super) maybe_applied: bool,
     /// Whether an earlier attempt may have written it. A refusal applies only to the attempt that
@@ -110,7 +112,7 @@ impl SentBatch {
     }
 
     /// Removes the records whose ids the log already has, so that only the others are sent again.
-    /// Returns the result of the batch if none is left.
+    /// Returns the result of the batch if none is left, or if it is atomic.
     fn drop_known(
         &mut self,
         nack: &Nack,
@@ -121,6 +123,17 @@ impl SentBatch {
         let mut known = nack.duplicates.to_vec();
         known.sort_unstable();
         known.retain(|(index, _)| *index < self.count);
+        known.dedup_by_key(|(index, _)| *index);
+        if self.atomic && u32::try_from(known.len()) != Ok(self.count) {
+            // The broker looks at ids only after it has found that no earlier attempt is stored.
+            let (known, count) = (known.len(), self.count);
+            let message = format!(
+                "the topic has {known} of the {count} ids of an atomic batch already; nothing was stored"
+            );
+            let error = Error::new(ErrorCode::PARTIAL_DUPLICATE, message)
+                .with_help("repeat a batch unchanged, and use its ids in no other message");
+            return Ok(Some(Settled::Failed(error)));
+        }
         let indexes: Vec<u32> = known.iter().map(|(index, _)| *index).collect();
         let rebuilt = rebuild(&self.bytes, identity, &indexes)?;
         self.state.remove_known(&known, committed);

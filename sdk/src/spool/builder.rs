@@ -1,5 +1,6 @@
 //! Opens a spool.
 
+use std::fmt;
 use std::future::IntoFuture;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -22,7 +23,6 @@ use crate::spool::store::SpoolStore;
 /// directory cannot be written, is open already, or belongs to another topic.
 ///
 /// If the future is dropped, there is no spool; the directory may be created.
-#[derive(Debug)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct OpenSpool {
     /// Without one, the spool gets a client of its own.
@@ -32,6 +32,15 @@ pub struct OpenSpool {
     directory: Directory,
     topic: String,
     error: Option<Error>,
+}
+
+impl fmt::Debug for OpenSpool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OpenSpool")
+            .field("path", &self.directory.path)
+            .field("topic", &self.topic)
+            .finish_non_exhaustive()
+    }
 }
 
 impl OpenSpool {

@@ -22,6 +22,7 @@ use crate::spool::router::{KnownRefusals, SpoolRouter};
 use crate::spool::shared::SpoolShared;
 use crate::spool::store::SpoolStore;
 use crate::spool::stream::{ForwardStop, TriedPartition, with_leader};
+use crate::timers::timeout;
 use crate::topology::PartitionRef;
 
 /// The first wait of a blocked spool between two attempts.
@@ -145,7 +146,7 @@ impl<'a> SpoolForwarder<'a> {
         let mut backoff = Backoff::new(OFFLINE_WAIT_MIN, OFFLINE_WAIT_MAX);
         let mut wait = backoff.next_wait();
         loop {
-            if let Ok(link) = tokio::time::timeout(wait, &mut connecting).await {
+            if let Ok(link) = timeout(wait, &mut connecting).await {
                 return link;
             }
             // A refusal is noted when `any` returns it.
@@ -288,7 +289,7 @@ impl<'a> SpoolForwarder<'a> {
         }
         if blocks(&error) {
             let woken = shared.retry_now.notified();
-            let _ = tokio::time::timeout(self.blocked.next_wait(), woken).await;
+            let _ = timeout(self.blocked.next_wait(), woken).await;
         } else if let Some(tried) = tried {
             let place = PartitionRef {
                 name: &shared.topic,

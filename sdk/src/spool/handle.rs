@@ -1,8 +1,10 @@
 //! [`Spool`]: what an application does with a spool.
 
+use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_protocol::{ErrorCode, Outcome};
@@ -43,12 +45,24 @@ use crate::timers::Timers;
 /// spool.close().await
 /// # }
 /// ```
-#[derive(Debug, Clone)]
 pub struct Spool {
     inner: Arc<SpoolHandle>,
+    /// The lost messages that `drain` has reported through this clone, or before it was made.
+    reported_lost: AtomicU64,
 }
 
-#[derive(Debug)]
+impl Clone for Spool {
+    fn clone(&self) -> Self {
+        Self::new(Arc::clone(&self.inner))
+    }
+}
+
+impl fmt::Debug for Spool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.inner.shared, f)
+    }
+}
+
 struct SpoolHandle {
     shared: Arc<SpoolShared>,
     /// The lock is fair, so calls keep their order while the channel is full.
@@ -62,6 +76,14 @@ struct SpoolHandle {
 }
 
 impl Spool {
+    fn new(inner: Arc<SpoolHandle>) -> Self {
+        let reported_lost = AtomicU64::new(inner.shared.ledger.borrow().reported_lost);
+        Self {
+            inner,
+            reported_lost,
+        }
+    }
+
     pub(super) fn start(
         client: (Arc<ClientHandle>, bool),
         topic: String,
@@ -109,9 +131,7 @@ impl Spool {
             }
             report.send_replace(Some(closed));
         });
-        Self {
-            inner: Arc::new(inner),
-        }
+        Self::new(Arc::new(inner))
     }
 
     /// Writes a message to the disk, and returns its number in the spool. The first message of a
@@ -201,7 +221,7 @@ impl Spool {
     /// # Errors
     /// The time has passed, the spool is blocked, or it is closed: the messages stay in the spool.
     /// `SpoolLost`: nothing waits, but [`SpoolStatus::lost_by_cluster`] has grown since the spool
-    /// was opened or this error was last returned.
+    /// was opened or this error was last returned. Each clone that exists by then returns it.
     pub async fn drain(&self, timeout: Duration) -> Result<()> {
         let shared = &self.inner.shared;
         let _pending = shared.core.pool.begin_request();
@@ -210,9 +230,10 @@ impl Spool {
             ledger.request_check(PositionCheck::Wanted);
             ledger.check != before
         });
-        let (end, attempts, reported_lost) = {
+        let reported_lost = self.reported_lost.load(Ordering::Relaxed);
+        let (end, attempts) = {
             let ledger = shared.ledger.borrow();
-            (ledger.accepted, ledger.attempts, ledger.reported_lost)
+            (ledger.accepted, ledger.attempts)
         };
         let flushed = shared.with_store(SpoolStore::flush).await;
         if shared.ledger.borrow().state.flushed < end {
@@ -263,6 +284,7 @@ impl Spool {
         shared
             .ledger
             .send_modify(|ledger| ledger.reported_lost = lost.max(ledger.reported_lost));
+        self.reported_lost.fetch_max(lost, Ordering::Relaxed);
         let message = format!(
             "nothing waits in the spool, but the cluster lacks messages that were forwarded earlier: {}",
             lost - reported

@@ -9,6 +9,7 @@ use quorate_protocol::{ErrorCode, Outcome};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::sleep;
 use crate::config::Flush;
 use crate::error::{Error, Result};
 use crate::spool::frame::FrameBody;
@@ -139,7 +140,7 @@ pub(super) async fn flush_regularly(shared: &SpoolShared) {
         shared
             .until(|ledger| ledger.state.flushed < ledger.accepted)
             .await;
-        tokio::time::sleep(interval).await;
+        sleep(interval).await;
         // The store reports its failure to every later call.
         if shared.with_store(SpoolStore::flush).await.is_err() {
             break;
@@ -156,7 +157,7 @@ pub(super) async fn save_regularly(shared: &SpoolShared) {
     }
     let (mut saved_at, mut has_failed) = (shared.core.clock.monotonic(), false);
     while changes.changed().await.is_ok() {
-        tokio::time::sleep(SAVE_WAIT).await;
+        sleep(SAVE_WAIT).await;
         changes.mark_unchanged();
         let now = shared.core.clock.monotonic();
         let is_due = now >= saved_at + OFFLINE_SAVE_WAIT;

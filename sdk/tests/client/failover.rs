@@ -304,3 +304,21 @@ async fn client_with_a_producer_keeps_two_connections() {
     two_brokers_connected(&fakes, &client).await;
     assert_eq!(distinct(&fakes), 2);
 }
+
+#[quorate_tests::test]
+async fn atomic_batch_is_stored_once_across_a_failover() {
+    for behavior in [LeaderBehavior::Drop, LeaderBehavior::StoreSilently] {
+        let fakes = FakeCluster::start(3).await;
+        fakes.set_behavior(1, behavior);
+        let client = fakes.client().await;
+        let producer = producer(&client).await;
+        let part = || quorate::Message::new(vec![0_u8; 3_000]);
+        let batch = [part().expect_end(0), part(), part()];
+        let deliveries = producer.send_atomic(batch).await.unwrap();
+        fakes.until(|fakes| !fakes.received(1).is_empty()).await;
+        two_brokers_connected(&fakes, &client).await;
+        fakes.lead(2);
+        receipts(deliveries, 0).await;
+        assert_eq!((fakes.end(), client.stats().batches_sent), (3, 1));
+    }
+}

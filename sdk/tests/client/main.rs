@@ -9,11 +9,13 @@
 )]
 
 mod admin;
+mod atomic;
 mod dropping;
 mod failover;
 mod fake;
 mod faults;
 mod filter;
+mod flush;
 mod hosting;
 mod identity;
 mod members;
@@ -23,6 +25,7 @@ mod reading;
 mod recovery;
 mod refusal;
 mod requests;
+mod scheduling;
 mod send_futures;
 mod setup;
 mod subscribe;

@@ -148,3 +148,16 @@ async fn pages_are_not_limited_by_the_rate_of_streams() {
         assert!(!matches!(event, Event::Disconnected { .. }), "{event:?}");
     }
 }
+
+#[quorate_tests::test]
+async fn read_stream_advances_when_each_call_is_cancelled() {
+    use futures_util::{FutureExt, StreamExt};
+
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    publish(&client, 0..5).await;
+    let mut records = client.read("orders").limit(2).stream();
+    let first = quorate_tests::eventually("a record", async || records.next().now_or_never()).await;
+    assert_eq!(first.unwrap().unwrap().text(), Some("0"));
+    let rest = records.map(|record| record.unwrap().offset.get());
+    assert_eq!(rest.collect::<Vec<_>>().await, [1, 2, 3, 4]);
+}

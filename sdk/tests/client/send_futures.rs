@@ -79,6 +79,7 @@ fn futures_of_clients_are_send() {
         is_send(Delivery::or_message(any(), any()));
         is_send(Events::next(any()));
         is_send(Group::close(any()));
+        is_send(Group::close_checked(any(), any()));
         is_send(Group::for_each(any(), 1, async {}, |_| async {}));
         is_send(Group::leave(any()));
         is_send(Group::next(any()));
@@ -90,6 +91,8 @@ fn futures_of_clients_are_send() {
         is_send(PartitionNotices::next(any()));
         is_send(Producer::close(any()));
         is_send(Producer::close_within(any(), any()));
+        is_send(Producer::send_atomic(any(), Vec::new()));
+        is_send(Producer::publish_atomic(any(), Vec::new()));
         is_send(Producer::flush(any()));
         is_send(Producer::reserve(any(), any()));
         is_send(Producer::send(any(), ""));

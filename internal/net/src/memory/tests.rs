@@ -1,3 +1,5 @@
+//! Who gets memory, and in which order.
+
 use std::collections::VecDeque;
 use std::iter::from_fn;
 

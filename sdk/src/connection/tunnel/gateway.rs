@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::standby::StandbyTcpStream;
 use quorate_net::tunnel::{ALPN, TunnelAnswer, TunnelRequest, limit_delay};
 use quorate_net::{Congestion, DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{BrokerId, ErrorCode};
@@ -23,6 +24,7 @@ use crate::connection::identity::Identity;
 use crate::connection::tunnel::proxy;
 use crate::connection::verifier::NameCheck;
 use crate::error::{Error, Result};
+use crate::timers::timeout;
 
 /// Encrypted bytes that may wait for the kernel. A small message waits behind them.
 const TLS_BUFFER_BYTES: usize = 32 << 10;
@@ -46,7 +48,7 @@ pub(super) struct TunnelGateway {
 
 /// A stream whose frames the relay passes to a broker.
 pub(in crate::connection) struct OpenTunnel {
-    pub(super) stream: TlsStream<TcpStream>,
+    pub(super) stream: TlsStream<StandbyTcpStream>,
     pub(super) tls: TlsConnector,
     /// The other end of the TCP connection.
     pub(super) peer: SocketAddr,
@@ -88,7 +90,7 @@ impl TunnelGateway {
                 Ok::<_, Error>(self.ask(stream, tls.clone(), request).await)
             };
             let late = |_| self.error(&format!("no answer within {:?}", self.limit));
-            let opened = tokio::time::timeout(self.limit, opening).await;
+            let opened = timeout(self.limit, opening).await;
             asked += 1;
             match opened.map_err(late)?? {
                 Ok(answer) => return answer,
@@ -134,6 +136,7 @@ impl TunnelGateway {
         limit_delay(&stream, self.congestion)?;
         let peer = stream.peer_addr()?;
         let name = ServerName::try_from(host_of(&self.address).to_owned());
+        let stream = StandbyTcpStream(stream);
         let mut stream = tls.connect(name.map_err(io::Error::other)?, stream).await?;
         let session = stream.get_mut().1;
         if session.alpn_protocol() != Some(ALPN) {

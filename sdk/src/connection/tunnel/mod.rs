@@ -9,7 +9,7 @@ mod socket;
 
 use std::sync::Arc;
 
-use quinn::{Endpoint, EndpointConfig, TokioRuntime};
+use quinn::{Endpoint, EndpointConfig};
 use quorate_net::tunnel::TunnelRequest;
 use quorate_protocol::{BrokerId, ErrorCode};
 use tokio::runtime::Handle;
@@ -21,6 +21,7 @@ use crate::connection::environment::Environment;
 use crate::connection::identity::Identity;
 use crate::connection::tunnel::gateway::TunnelGateway;
 use crate::error::{Error, Result};
+use crate::standby::TaskSpawner;
 use crate::timers::Timers;
 
 pub(super) use gateway::OpenTunnel;
@@ -32,15 +33,21 @@ pub(super) use socket::TunnelSocket;
 pub(super) struct Tunnels {
     gateway: Arc<TunnelGateway>,
     environment: Environment,
+    spawner: TaskSpawner,
     tasks: TaskTracker,
 }
 
 impl Tunnels {
     /// `None` without `client.tunnel`.
-    pub(super) fn new(options: &ClientOptions, environment: &Environment) -> Option<Self> {
+    pub(super) fn new(
+        options: &ClientOptions,
+        environment: &Environment,
+        spawner: &TaskSpawner,
+    ) -> Option<Self> {
         Some(Self {
             gateway: Arc::new(TunnelGateway::new(options)?),
             environment: environment.clone(),
+            spawner: spawner.clone(),
             tasks: TaskTracker::new(),
         })
     }
@@ -80,13 +87,14 @@ impl Tunnels {
         let mtu = quorate_net::MTU_NETWORK.min(options.datagram_bytes_max);
         let config = client_config(identity, &self.environment, mtu, options.congestion)?;
         let socket = Arc::new(TunnelSocket::new(Arc::clone(&self.gateway), tunnel.peer));
-        let (defaults, runtime) = (EndpointConfig::default(), Arc::new(TokioRuntime));
+        let (defaults, runtime) = (EndpointConfig::default(), Arc::new(self.spawner.clone()));
         let endpoint = Endpoint::new_with_abstract_socket(defaults, None, socket.clone(), runtime)
             .map_err(|error| failed(&error))?;
         let connecting = endpoint
             .connect_with(config, tunnel.peer, host_of(&tunnel.advertised))
             .map_err(|error| failed(&error))?;
-        self.tasks.spawn(Arc::clone(&socket).run(endpoint, tunnel));
+        let relaying = Arc::clone(&socket).run(endpoint, tunnel);
+        self.spawner.spawn(self.tasks.track_future(relaying));
         Ok((connecting, socket))
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_protocol::{ErrorClass, ErrorCode};
 
 use crate::error::{Error, Result};
+use crate::timers::timeout;
 
 /// How long UDP is tried alone.
 const HEAD_START: Duration = Duration::from_millis(300);
@@ -16,7 +17,7 @@ pub(in crate::connection) async fn udp_or_tunnel<T>(
     tunnel: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let (mut udp, mut tunnel) = (pin!(udp), pin!(tunnel));
-    let direct = match tokio::time::timeout(HEAD_START, &mut udp).await {
+    let direct = match timeout(HEAD_START, &mut udp).await {
         Ok(ended) => ended,
         Err(_) => tokio::select! {
             biased;

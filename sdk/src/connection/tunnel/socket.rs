@@ -24,6 +24,7 @@ use quorate_protocol::{ErrorClass, ErrorCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 
+use crate::clock::sleep;
 use crate::connection::tunnel::gateway::{OpenTunnel, TunnelGateway};
 use crate::error::Error;
 use crate::random::random;
@@ -123,7 +124,7 @@ impl TunnelSocket {
             if is_final {
                 return;
             }
-            tokio::time::sleep(backoff.full_jitter(random())).await;
+            sleep(backoff.full_jitter(random())).await;
             let next = Box::pin(self.gateway.open(tunnel.tls.clone(), request)).await;
             opened = next.map(|next| next.stream);
             if opened.is_ok() {

@@ -26,7 +26,7 @@ pub(super) enum BacklogEvent {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::consumer) struct BacklogWatch {
+pub(crate) struct BacklogWatch {
     /// Whether the broker has records that it has not sent.
     pub(super) is_behind: bool,
     /// Whether the application was slow, and the next stream starts at the latest offset.

@@ -30,6 +30,7 @@ fn feed() -> Feed {
         filter: None,
         on_truncated: OnTruncated::Error,
         when_slow: WhenSlow::Pause,
+        counted_for: None,
         marks_within: Duration::ZERO,
         backlog: BacklogWatch::default(),
         progress: FeedProgress {

@@ -4,6 +4,12 @@ use super::*;
 
 const MIB: usize = 1 << 20;
 
+impl PrefetchShare {
+    pub(in crate::consumer) fn buffered(&self) -> usize {
+        self.state.lock().partition(self.id).buffered
+    }
+}
+
 fn open(
     prefetch: &Prefetch,
     count: usize,

@@ -1,11 +1,18 @@
 //! Applies the application's answers for its records, and waits until they are stored.
 
+use std::sync::Arc;
+
+use quorate_protocol::{ErrorCode, RangeSet};
+use tokio::sync::oneshot;
+
 use crate::config::Commit;
 use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
 use crate::group::owned::{Delivered, late, lost};
 use crate::group::progress::Answer;
-use crate::group::state::AssignedState;
+use crate::group::state::{AssignedState, Ending};
+use crate::producer::failures::CallerId;
+use crate::record::Record;
 
 impl Assigned {
     /// Whether an answer for a record would count.
@@ -57,6 +64,7 @@ impl Assigned {
         let rules = state.rules;
         let was_open = state.breaker.is_open();
         if by_application {
+            state.lost.note_caller(CallerId::current());
             state.note_outcome(delivered, &answer, now, &self.name);
         }
         let counts = matches!(answer, Answer::Retry { .. } | Answer::Reject { .. });
@@ -68,6 +76,7 @@ impl Assigned {
         let recalled = owned.progress.recalled;
         let has_next = owned.progress.has_turn() || state.guard.waiting.is_some();
         state.rate.add(now);
+        state.lost.is_recent &= failed;
         let full = state.in_flight >= self.options.in_flight_max();
         state.in_flight = state.in_flight.saturating_sub(1);
         state.finished(now, delivered.partition, Some(offset), counts);
@@ -85,6 +94,8 @@ impl Assigned {
     /// Acknowledges all records in flight.
     pub(in crate::group) fn finish_delivered(&self) {
         let mut state = self.state.lock();
+        state.lost.note_caller(CallerId::current());
+        state.lost.ack_withdrawn();
         if state.in_flight == 0 {
             return;
         }
@@ -99,64 +110,139 @@ impl Assigned {
         {
             state.in_flight = state.in_flight.saturating_sub(records);
             state.rate.add_many(now, records);
+            state.lost.is_recent = false;
             state.breaker.succeeded();
             state.finished(now, key, None, false);
             state.add_work(broker);
         }
     }
 
-    /// Acknowledges the record, and waits until that is stored.
-    pub(in crate::group) async fn settle_and_wait(&self, delivered: Delivered) -> Result<()> {
-        let confirmed = {
-            let mut state = self.state.lock();
-            let (had, _) = self.answer_in(&mut state, &delivered, Answer::Done, true);
-            let offset = delivered.record.offset;
-            let place = || format!("{}/{}", delivered.record.topic, delivered.record.partition);
-            let owned = state.kept(&delivered).ok_or_else(|| lost(&place()))?;
-            let is_unconfirmed = owned.progress.is_unconfirmed(offset);
-            // It was overdue, or asking for the next record has acknowledged it.
-            if !had
-                && self.options.handle_timeout.is_some()
-                && !(is_unconfirmed && self.options.commit == Commit::OnNext)
-            {
-                return Err(late(&place()));
-            }
-            if !is_unconfirmed {
-                return Ok(());
-            }
-            let confirmed = owned.progress.wait_for(offset);
-            let broker = owned.broker;
-            state.hurry(broker);
-            confirmed
-        };
+    /// Leaves a record for [`Self::finish_dropped`]. It is not acknowledged at once, because a
+    /// program that leaves its loop with an error drops its record too.
+    pub(in crate::group) fn add_dropped(&self, delivered: Delivered) {
+        self.state.lock().dropped.push(delivered);
         self.signals.wake();
-        confirmed.await.map_err(|_| Error::closed("group"))?
     }
 
-    /// Stores all answers, and waits for it. Without `staged`, leaves out the acknowledgements that
-    /// wait for a manual commit.
-    pub(in crate::group) async fn commit(&self, staged: bool) -> Result<()> {
-        let waiting = {
-            let mut state = self.state.lock();
-            let mut waiting = Vec::new();
-            let mut brokers = Vec::new();
-            for owned in state.partitions.values_mut() {
-                if let Some(dropped) = owned.progress.staged.as_mut().filter(|_| !staged) {
-                    *dropped = quorate_protocol::RangeSet::default();
-                }
-                for last in owned.progress.commit() {
-                    waiting.push(owned.progress.wait_for(last));
-                    brokers.push(owned.broker);
-                }
+    /// Acknowledges the records of the `Stream` that were dropped without an answer.
+    pub(in crate::group) fn finish_dropped(&self) {
+        let mut state = self.state.lock();
+        while let Some(delivered) = state.dropped.pop() {
+            let (had, _) = self.answer_in(&mut state, &delivered, Answer::Done, true);
+            if !had {
+                state.lost.ack_withdrawn();
             }
-            for broker in brokers {
-                state.hurry(broker);
-            }
-            waiting
-        };
-        for confirmed in waiting {
-            confirmed.await.map_err(|_| Error::closed("group"))??;
         }
-        Ok(())
     }
+
+    /// An acknowledgement or a rejection came when its record was no longer in flight.
+    /// `acked_by_next`: asking for the next record may be the reason, which is no loss.
+    pub(in crate::group) fn note_late_answer(&self, record: &Record, acked_by_next: bool) {
+        let mut state = self.state.lock();
+        state.lost.note_caller(CallerId::current());
+        if acked_by_next {
+            state.lost.ack_withdrawn();
+            return;
+        }
+        let error = not_held(record);
+        if let Some(suppressed) = state
+            .warnings
+            .late_answer
+            .admit(self.core.clock.monotonic())
+        {
+            tracing::warn!(group = self.name, %error, suppressed, "an answer was not stored");
+        }
+        state.lost.add(error);
+    }
+
+    /// Acknowledges the record. Returns the channel of the confirmation, unless it has come.
+    pub(in crate::group) fn settle(
+        &self,
+        delivered: &Delivered,
+        acked_by_next: bool,
+    ) -> Result<Option<oneshot::Receiver<Result<()>>>> {
+        let mut state = self.state.lock();
+        let (had, _) = self.answer_in(&mut state, delivered, Answer::Done, true);
+        let has_ended = !matches!(state.ending, Ending::No);
+        let offset = delivered.record.offset;
+        let place = || format!("{}/{}", delivered.record.topic, delivered.record.partition);
+        let owned = state.kept(delivered).ok_or_else(|| lost(&place()))?;
+        let is_pending = had || (acked_by_next && owned.progress.is_unconfirmed(offset));
+        if !is_pending {
+            return if has_ended {
+                Err(not_held(&delivered.record))
+            } else if self.options.handle_timeout.is_some() {
+                Err(late(&place()))
+            } else if acked_by_next {
+                Ok(None)
+            } else {
+                Err(not_held(&delivered.record))
+            };
+        }
+        let confirmed = owned.progress.wait_for(offset);
+        let broker = owned.broker;
+        state.hurry(broker);
+        drop(state);
+        self.signals.wake();
+        Ok(Some(confirmed))
+    }
+
+    /// Begins to store all answers; the future waits for it. Without `staged`, leaves out the
+    /// acknowledgements that wait for a manual commit, and losses that other acknowledgements
+    /// have followed.
+    pub(in crate::group) fn commit(
+        self: &Arc<Self>,
+        staged: bool,
+    ) -> impl Future<Output = Result<()>> + Send + use<> {
+        let mut state = self.state.lock();
+        let mut waiting = Vec::new();
+        let mut brokers = Vec::new();
+        for owned in state.partitions.values_mut() {
+            if let Some(dropped) = owned.progress.staged.as_mut().filter(|_| !staged) {
+                *dropped = RangeSet::default();
+            }
+            for last in owned.progress.commit() {
+                waiting.push(owned.progress.wait_for(last));
+                brokers.push(owned.broker);
+            }
+        }
+        for broker in brokers {
+            state.hurry(broker);
+        }
+        let (caller, number) = (CallerId::current(), state.lost.last());
+        let earlier = if staged || state.lost.is_recent {
+            state.lost.check(caller)
+        } else {
+            Ok(())
+        };
+        drop(state);
+        let assigned = Arc::clone(self);
+        async move {
+            let mut stored = Ok(());
+            // The other partitions are awaited after a failure too, because `close` follows.
+            for confirmed in waiting {
+                let outcome = confirmed
+                    .await
+                    .unwrap_or_else(|_| Err(Error::closed("group")));
+                stored = stored.and(outcome);
+            }
+            let mut state = assigned.state.lock();
+            let number = if stored.is_ok() {
+                number
+            } else {
+                state.lost.last()
+            };
+            if staged {
+                state.lost.mark_reported(caller, number);
+            }
+            earlier.and(stored)
+        }
+    }
+}
+
+fn not_held(record: &Record) -> Error {
+    let place = format!("{}/{}@{}", record.topic, record.partition, record.offset);
+    let message =
+        format!("{place} was answered when the member no longer held it; it is delivered again");
+    Error::new(ErrorCode::STALE_GENERATION, message)
 }

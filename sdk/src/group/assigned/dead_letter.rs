@@ -12,6 +12,7 @@ use crate::group::assigned::Assigned;
 use crate::group::dead_letter::{FailedDelivery, without_dead_letter};
 use crate::group::owned::Delivered;
 use crate::group::progress::Answer;
+use crate::producer::failures::CallerId;
 
 /// Where records go after their last attempt.
 #[derive(Debug, Clone)]
@@ -74,9 +75,10 @@ impl Assigned {
             return self.answer(&delivered, answer, true);
         };
         let now = self.core.clock.monotonic();
-        self.state
-            .lock()
-            .note_outcome(&delivered, &answer, now, &self.name);
+        let mut state = self.state.lock();
+        state.lost.note_caller(CallerId::current());
+        state.note_outcome(&delivered, &answer, now, &self.name);
+        drop(state);
         self.publish_dead_letter(delivered, topic, reason)
     }
 

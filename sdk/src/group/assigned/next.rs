@@ -79,6 +79,9 @@ impl Assigned {
             state.ending = Ending::Ended(Some(error.clone()));
             return NextDelivery::Item(Err(error));
         }
+        if matches!(state.ending, Ending::WithClient) {
+            return NextDelivery::Wait(None);
+        }
         if matches!(state.ending, Ending::Ended(_)) {
             return NextDelivery::Ended;
         }

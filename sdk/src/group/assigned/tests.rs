@@ -170,3 +170,20 @@ fn program_that_collects_records_gets_some_in_advance() {
     assert!(take(500) > 400);
     assert_eq!(state.speed(now * 2), 0);
 }
+
+#[test]
+fn lost_session_is_a_warning_and_fails_the_next_commit() {
+    let end = Duration::from_secs(10);
+    for (now, warns) in [(end / 2, false), (end, true)] {
+        let mut state = AssignedState::new(TopicPatterns::default());
+        state.brokers.entry(BROKER).or_default().valid_until = end;
+        own(&mut state);
+        let progress = &mut state.partitions.get_mut(&PARTITION).unwrap().progress;
+        progress.deliver(Offset::ZERO, now);
+        progress.finish_delivered();
+        state.lose(PARTITION, now);
+        assert_eq!(state.warnings.session.admit(now).is_none(), warns);
+        let caller = crate::producer::failures::CallerId::current();
+        assert!(state.lost.check(caller).is_err());
+    }
+}

@@ -36,7 +36,7 @@ impl PartitionProgress {
     }
 
     /// Whether a record is leased and not yet delivered.
-    fn is_prefetched(&self, offset: Offset) -> bool {
+    pub(in crate::group) fn is_prefetched(&self, offset: Offset) -> bool {
         let leases = self.leases.as_ref();
         leases.is_some_and(|leases| leases.open.contains(offset))
             && !self.delivered.contains_key(&offset)

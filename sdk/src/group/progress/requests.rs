@@ -66,6 +66,16 @@ impl PartitionProgress {
         self.settled.is_empty() && self.failed.is_empty() && self.sent.is_none()
     }
 
+    /// Whether the application has given answers that no broker has confirmed.
+    pub(in crate::group) fn has_unstored_answers(&self) -> bool {
+        let has_answers = |sent: &Unconfirmed| !sent.settled.is_empty() || !sent.failed.is_empty();
+        !self.settled.is_empty()
+            || !self.failed.is_empty()
+            || self.sent.as_ref().is_some_and(has_answers)
+            || self.staged.as_ref().is_some_and(|set| !set.is_empty())
+            || self.delivered.values().any(|held| held.is_dead_lettering)
+    }
+
     /// The next request to the broker, if there is anything to send and no other request is
     /// outstanding. `release`: the member releases the partition as soon as none of its records is
     /// in flight.

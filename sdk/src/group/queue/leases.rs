@@ -9,7 +9,7 @@ use quorate_protocol::{BrokerId, Claim, GroupOrder, Lend, Missed, Suspects, offs
 
 use crate::error::Result;
 use crate::group::assigned::Assigned;
-use crate::group::owned::PartitionSource;
+use crate::group::owned::{self, PartitionSource};
 use crate::group::progress::Answer;
 use crate::group::state::AssignedState;
 
@@ -59,6 +59,9 @@ impl Assigned {
                 let topic = &owned.topic;
                 let rules = state.rules;
                 tracing::warn!(%topic, %offset, ?timeout, "no answer for a record within group.handle_timeout_ms");
+                state
+                    .lost
+                    .withdraw(owned::late(&format!("{topic}/{}", key.1)));
                 owned.answer(offset, Answer::Overdue, rules, now);
                 state.in_flight = state.in_flight.saturating_sub(1);
                 late.push((owned.broker, *key, offset));

@@ -41,6 +41,8 @@ fn options(cost: usize, now: Duration) -> PushOptions {
     PushOptions {
         cost,
         prepaid: false,
+        overdraft: false,
+        caller: CallerId::current(),
         wall_us: exact(now).wall_us,
         timeout: 30 * SECOND,
         tag: None,

@@ -46,6 +46,7 @@ fn send(window: &mut Window, count: u32) -> Arc<BatchState> {
         deadline: Duration::from_secs(30),
         number: 0,
         condition: None,
+        atomic: false,
         maybe_applied: true,
         maybe_applied_before: false,
         settled: false,

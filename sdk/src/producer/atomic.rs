@@ -1,0 +1,193 @@
+//! Messages that are stored together or not at all.
+//!
+//! A broker appends a batch as one entry of its log. So these messages are a batch of their own,
+//! which is complete and checked before the producer accepts it.
+
+use std::borrow::Borrow;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use quorate_protocol::{BatchBuilder, BatchError, RecordDraft};
+
+use crate::error::{Error, Result};
+use crate::level::AckLevel;
+use crate::message::{Condition, Message, MessageRef};
+use crate::producer::batcher::{PushError, PushOptions};
+use crate::producer::shared::{Shared, push_error};
+use crate::producer::{Delivery, Producer};
+use crate::record::Receipt;
+
+/// A complete batch that is not accepted yet.
+struct AtomicBatch {
+    builder: BatchBuilder,
+    partition: u32,
+    condition: Option<Condition>,
+}
+
+impl Producer {
+    /// Accepts messages that one partition stores next to each other, or not at all. Waits only
+    /// while the buffers are full. Returns a delivery for each message; all succeed or all fail.
+    ///
+    /// Messages without a key and a partition follow the others. [`Message::expect_end`] on the
+    /// first message is the condition of the batch. If the topic knows all ids, the receipts are
+    /// those of duplicates. If it knows only some, nothing is stored, and the deliveries fail with
+    /// [`PartialDuplicate`](crate::ErrorKind::PartialDuplicate).
+    ///
+    /// Cancel-safe: if this future is dropped before it is ready, no message is sent.
+    ///
+    /// # Errors
+    /// As for [`Self::send`]; or the batch is empty, is too large, spans partitions, repeats an id,
+    /// has ids for only some messages, or has another condition. No message was accepted.
+    pub async fn send_atomic(
+        &self,
+        messages: impl IntoIterator<Item = Message>,
+    ) -> Result<Vec<Delivery>> {
+        let shared = &*self.shared;
+        let in_topic = |error: Error| error.in_topic(&shared.topic);
+        let batch = AtomicBatch::build(shared, messages).map_err(in_topic)?;
+        let bytes = batch.builder.len();
+        let reservation = shared.context.budget.reserve(bytes).await?;
+        let deliveries = self.accept_atomic(batch, true).map_err(in_topic)?;
+        reservation.keep();
+        Ok(deliveries)
+    }
+
+    /// As [`Self::send_atomic`], but does not wait. For the C library.
+    ///
+    /// # Errors
+    /// As for `send_atomic`; or the buffers are full (`WOULD_BLOCK`).
+    #[doc(hidden)]
+    pub fn try_send_atomic(&self, messages: &[Message]) -> Result<Vec<Delivery>> {
+        AtomicBatch::build(&self.shared, messages)
+            .and_then(|batch| self.accept_atomic(batch, false))
+            .map_err(|error| error.in_topic(&self.shared.topic))
+    }
+
+    /// Sends messages like [`Self::send_atomic`], and waits for their receipts.
+    ///
+    /// If this future is dropped, all messages are sent or none.
+    ///
+    /// ```no_run
+    /// # async fn order(events: quorate::Producer, end: u64) -> quorate::Result<()> {
+    /// use quorate::Message;
+    /// let placed = Message::new("placed").key("order-1").expect_end(end);
+    /// let paid = Message::new("paid").key("order-1");
+    /// events.publish_atomic([placed, paid]).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The batch was refused or has failed. [`Error::outcome`] applies to all its messages.
+    pub async fn publish_atomic(
+        &self,
+        messages: impl IntoIterator<Item = Message>,
+    ) -> Result<Vec<Receipt>> {
+        let deliveries = self.send_atomic(messages).await?;
+        let mut results = Vec::with_capacity(deliveries.len());
+        // Each result is read, or `close` would count the later messages of a failed batch.
+        for delivery in deliveries {
+            results.push(delivery.await);
+        }
+        results.into_iter().collect()
+    }
+
+    fn accept_atomic(&self, batch: AtomicBatch, prepaid: bool) -> Result<Vec<Delivery>> {
+        let shared = &*self.shared;
+        let count = batch.builder.record_count();
+        let options = PushOptions {
+            cost: batch.builder.len(),
+            prepaid,
+            condition: batch.condition,
+            ..self.push_options(shared.timeout)
+        };
+        let lane = shared.lane(batch.partition)?;
+        let state = lane
+            .push_atomic(batch.builder, options)
+            .map_err(push_error)?;
+        shared.chooser.batch_is_full(batch.partition);
+        let deliveries = (0..count).map(|index| Delivery::new(Arc::clone(&state), index));
+        Ok(deliveries.collect())
+    }
+}
+
+impl AtomicBatch {
+    fn build<M: Borrow<Message>>(
+        shared: &Shared,
+        messages: impl IntoIterator<Item = M>,
+    ) -> Result<Self> {
+        let now_us = shared.context.core.clock.wall_micros();
+        let mut builder = BatchBuilder::new(0);
+        let mut ids = HashSet::new();
+        let mut first: Option<(M, u32)> = None;
+        let mut required: Option<u32> = None;
+        for item in messages {
+            let message: &Message = item.borrow();
+            let (partition, _) = message.with_ref(|message| shared.check(message))?;
+            if shared.chooser.is_determined(message) {
+                let earlier = *required.get_or_insert(partition);
+                if earlier != partition {
+                    let problem = format!("spans the partitions {earlier} and {partition}");
+                    let help = "give its messages the same key or the same partition";
+                    return Err(refusal(shared, &problem).with_help(help));
+                }
+            }
+            if first.is_some() && message.condition.is_some() {
+                return Err(refusal(shared, "has a condition after its first message"));
+            }
+            if message.id.is_some_and(|id| !ids.insert(id)) {
+                return Err(refusal(shared, "has the same id in two messages"));
+            }
+            message.with_ref(|message| append(shared, &mut builder, message, now_us))?;
+            if first.is_none() {
+                first = Some((item, partition));
+            }
+        }
+        let Some((first, chosen)) = first else {
+            return Err(refusal(shared, "has no message"));
+        };
+        let first: &Message = first.borrow();
+        if matches!(first.condition, Some(Condition::Newest(_))) && builder.record_count() > 1 {
+            let error = refusal(shared, "cannot expect the newest message of a key");
+            return Err(error.with_help("expect the end of the partition instead"));
+        }
+        if first.condition.is_some() && shared.context.level == AckLevel::None {
+            let error = refusal(
+                shared,
+                "has a condition, whose failure the ack level `none` hides",
+            );
+            return Err(error.with_help("use another ack level"));
+        }
+        shared.check_condition(first, required.is_some())?;
+        Ok(Self {
+            builder,
+            partition: required.unwrap_or(chosen),
+            condition: first.condition,
+        })
+    }
+}
+
+fn append(
+    shared: &Shared,
+    builder: &mut BatchBuilder,
+    message: &MessageRef<'_>,
+    now_us: u64,
+) -> Result<()> {
+    let record = RecordDraft {
+        key: message.key,
+        value: message.value,
+        headers: message.headers,
+        timestamp_us: message.timestamp_us.unwrap_or(now_us),
+        id: message.id,
+    };
+    match builder.push(&record) {
+        Ok(()) => shared
+            .message_limit
+            .check_atomic(&shared.topic, builder.len()),
+        Err(BatchError::MixedIds) => Err(refusal(shared, "has ids for only some messages")),
+        Err(error) => Err(push_error(PushError::Batch(error)).at(&shared.topic)),
+    }
+}
+
+fn refusal(shared: &Shared, problem: &str) -> Error {
+    Error::invalid(format!("{}: the atomic batch {problem}", shared.topic))
+}

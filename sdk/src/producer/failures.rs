@@ -1,0 +1,372 @@
+//! The failed messages of a producer, and who has been told of them.
+//!
+//! Failed messages are numbered, so "told of all up to here" is a count. A flush fails for two
+//! reasons: a message of its caller has failed, which only a flush of that caller clears; or any
+//! message has failed that its handle has not cleared, which covers messages sent by other tasks.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::error::{Error, Result};
+
+/// At least this many callers with a failure are remembered, and at most twice as many. A task can
+/// end without a flush, and nothing reports that.
+pub(crate) const CALLERS_MAX: usize = 16_384;
+/// The time between two warnings of one producer.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The task that calls a producer or a member, or outside a task the thread.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum CallerId {
+    Task(tokio::task::Id),
+    Thread(u64),
+}
+
+impl CallerId {
+    #[inline]
+    pub(crate) fn current() -> Self {
+        static THREADS: AtomicU64 = AtomicU64::new(0);
+        thread_local! {
+            // Without a destructor, so that a thread can still use it while it exits.
+            static THREAD: u64 = THREADS.fetch_add(1, Ordering::Relaxed);
+        }
+        match tokio::task::try_id() {
+            Some(task) => Self::Task(task),
+            None => Self::Thread(THREAD.with(|thread| *thread)),
+        }
+    }
+}
+
+/// The callers whose messages are in one batch. A single one needs no allocation.
+#[derive(Debug, Default)]
+pub(super) struct BatchCallers {
+    last: Option<CallerId>,
+    earlier: Vec<CallerId>,
+}
+
+impl BatchCallers {
+    pub(super) fn of(caller: CallerId) -> Self {
+        Self {
+            last: Some(caller),
+            earlier: Vec::new(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn add(&mut self, caller: CallerId) {
+        if self.last != Some(caller) {
+            self.earlier.extend(self.last.replace(caller));
+        }
+    }
+}
+
+/// The failed messages of all producers of a client, including dropped ones.
+#[derive(Debug, Default)]
+pub(super) struct FailureTotals {
+    failed: AtomicU64,
+    read: AtomicU64,
+}
+
+impl FailureTotals {
+    pub(super) fn failed(&self) -> u64 {
+        self.failed.load(Ordering::SeqCst)
+    }
+
+    /// How many of them a delivery, a report or a flush has returned.
+    pub(super) fn read(&self) -> u64 {
+        self.read.load(Ordering::SeqCst)
+    }
+}
+
+/// What the flushes of one handle have returned.
+#[derive(Debug)]
+pub(super) struct FlushMark {
+    /// This many failures make no flush fail any more.
+    returned: u64,
+}
+
+/// What a flush has to return even if another flush returns it first.
+#[derive(Debug)]
+pub(super) struct FlushStart {
+    caller: CallerId,
+    cleared: u64,
+    own: Option<Error>,
+}
+
+/// The failed messages of one producer.
+#[derive(Debug)]
+pub(super) struct FailureLog {
+    totals: Arc<FailureTotals>,
+    /// False for the producers behind `Client::publish`, which nobody can flush.
+    remembers_callers: bool,
+    state: Mutex<FailureState>,
+}
+
+#[derive(Debug, Default)]
+struct FailureState {
+    failed: u64,
+    /// How many had failed when a flush last returned an error.
+    returned: u64,
+    /// Those, and the later ones that a delivery or a report has returned.
+    read: u64,
+    /// The first error since a flush returned one; if there is none, the one that it returned.
+    first: Option<Error>,
+    callers: HashMap<CallerId, OwnFailure>,
+    /// Takes the entries of `callers` when that is full.
+    older_callers: HashMap<CallerId, OwnFailure>,
+    next_warning: Duration,
+    /// The messages for the next warning, and the last error among them.
+    unlogged: Option<(u64, Error)>,
+}
+
+/// The first failure of a caller since its last flush.
+#[derive(Debug)]
+struct OwnFailure {
+    number: u64,
+    error: Error,
+}
+
+impl FailureState {
+    fn own(&self, caller: CallerId) -> Option<&OwnFailure> {
+        let recent = self.callers.get(&caller);
+        recent.or_else(|| self.older_callers.get(&caller))
+    }
+
+    fn remember(&mut self, caller: CallerId, failure: OwnFailure) {
+        let first = self.older_callers.remove(&caller).unwrap_or(failure);
+        self.callers.entry(caller).or_insert(first);
+        if self.callers.len() >= CALLERS_MAX {
+            self.older_callers = std::mem::take(&mut self.callers);
+        }
+    }
+
+    fn take_own(&mut self, caller: CallerId) -> Option<Error> {
+        let recent = self.callers.remove(&caller);
+        let own = recent.or_else(|| self.older_callers.remove(&caller));
+        own.map(|own| own.error)
+    }
+}
+
+impl FailureLog {
+    pub(super) fn new(totals: Arc<FailureTotals>, remembers_callers: bool) -> Arc<Self> {
+        Arc::new(Self {
+            totals,
+            remembers_callers,
+            state: Mutex::default(),
+        })
+    }
+
+    pub(super) fn failed(&self) -> u64 {
+        self.state.lock().failed
+    }
+
+    /// Notes the failure of a batch.
+    pub(super) fn record(
+        self: &Arc<Self>,
+        callers: BatchCallers,
+        messages: u64,
+        error: Error,
+        now: Duration,
+    ) -> BatchFailure {
+        let mut state = self.state.lock();
+        let number = state.failed;
+        state.failed += messages;
+        self.totals.failed.fetch_add(messages, Ordering::SeqCst);
+        if number == state.returned {
+            state.first = Some(error.clone());
+        }
+        if self.remembers_callers {
+            for caller in callers.earlier.into_iter().chain(callers.last) {
+                let error = error.clone();
+                state.remember(caller, OwnFailure { number, error });
+            }
+        }
+        BatchFailure {
+            log: Arc::clone(self),
+            number,
+            error,
+            time: now,
+            unread: messages,
+            is_read: Vec::new(),
+            is_logged: false,
+        }
+    }
+
+    /// The mark of a new handle: it reports what no flush has returned yet.
+    pub(super) fn new_mark(&self) -> FlushMark {
+        let returned = self.state.lock().returned;
+        FlushMark { returned }
+    }
+
+    pub(super) fn begin_flush(&self, caller: CallerId, mark: &FlushMark) -> FlushStart {
+        let own = self.state.lock().own(caller).map(|own| own.error.clone());
+        FlushStart {
+            caller,
+            cleared: mark.returned,
+            own,
+        }
+    }
+
+    /// The result of a flush, which must return it without another await.
+    pub(super) fn end_flush(&self, start: FlushStart, mark: &mut FlushMark) -> Result<()> {
+        let mut state = self.state.lock();
+        let own = state.take_own(start.caller);
+        let any = state.first.clone().filter(|_| state.failed > start.cleared);
+        let Some(error) = start.own.or(own).or(any) else {
+            return Ok(());
+        };
+        let failed = state.failed;
+        let unread = failed - state.read;
+        self.totals.read.fetch_add(unread, Ordering::SeqCst);
+        state.read = failed;
+        state.returned = failed;
+        mark.returned = failed;
+        Err(error)
+    }
+
+    /// How many failures the report of a `close` leaves out. The flush of another caller or handle
+    /// does not add to them.
+    pub(super) fn known_to(&self, caller: CallerId, mark: &FlushMark) -> u64 {
+        let state = self.state.lock();
+        let own = state.own(caller);
+        let told = own.map_or(mark.returned, |own| own.number.min(mark.returned));
+        if told < state.returned {
+            told
+        } else {
+            state.read
+        }
+    }
+}
+
+impl Drop for FailureLog {
+    fn drop(&mut self) {
+        if let Some((messages, error)) = &self.state.get_mut().unlogged {
+            warn(*messages, error);
+        }
+    }
+}
+
+/// The failure of one batch. Once it is dropped nobody can read it, so it logs the unread messages.
+#[derive(Debug)]
+pub(super) struct BatchFailure {
+    log: Arc<FailureLog>,
+    /// How many messages of the producer had failed before.
+    number: u64,
+    error: Error,
+    time: Duration,
+    unread: u64,
+    is_read: Vec<bool>,
+    pub(super) is_logged: bool,
+}
+
+impl BatchFailure {
+    /// Notes that the application has got the error of the message at `index`.
+    #[expect(clippy::indexing_slicing, reason = "the list is extended first")]
+    pub(super) fn mark_read(&mut self, index: usize) {
+        if self.is_read.len() <= index {
+            self.is_read.resize(index + 1, false);
+        }
+        if std::mem::replace(&mut self.is_read[index], true) {
+            return;
+        }
+        self.unread -= 1;
+        let mut state = self.log.state.lock();
+        if self.number >= state.returned {
+            state.read += 1;
+            self.log.totals.read.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+}
+
+impl Drop for BatchFailure {
+    fn drop(&mut self) {
+        let mut state = self.log.state.lock();
+        if self.is_logged || self.unread == 0 || self.number < state.returned {
+            return;
+        }
+        let earlier = state.unlogged.take().map_or(0, |(messages, _)| messages);
+        let messages = earlier + self.unread;
+        if self.time < state.next_warning {
+            state.unlogged = Some((messages, self.error.clone()));
+            return;
+        }
+        state.next_warning = self.time + WARNING_INTERVAL;
+        // A subscriber of the log may use the producer.
+        drop(state);
+        warn(messages, &self.error);
+    }
+}
+
+fn warn(messages: u64, error: &Error) {
+    let topic = error.topic();
+    tracing::warn!(topic, messages, %error, "accepted messages were not delivered");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fail(log: &Arc<FailureLog>, thread: u64, now: Duration) {
+        let callers = BatchCallers::of(CallerId::Thread(thread));
+        drop(log.record(callers, 1, Error::closed("client"), now));
+    }
+
+    fn flush(log: &FailureLog, thread: u64) -> Result<()> {
+        let mut mark = log.new_mark();
+        let start = log.begin_flush(CallerId::Thread(thread), &mark);
+        log.end_flush(start, &mut mark)
+    }
+
+    #[test]
+    fn every_caller_of_a_batch_is_told_once() {
+        let log = FailureLog::new(Arc::default(), true);
+        let mut callers = BatchCallers::default();
+        for thread in [0, 1, 0, 2] {
+            callers.add(CallerId::Thread(thread));
+        }
+        drop(log.record(callers, 4, Error::closed("client"), Duration::ZERO));
+        assert!((0..3).all(|thread| flush(&log, thread).is_err()));
+        assert!((0..4).all(|thread| flush(&log, thread).is_ok()));
+    }
+
+    #[test]
+    fn only_the_oldest_callers_are_forgotten() {
+        let log = FailureLog::new(Arc::default(), true);
+        let limit = u64::try_from(CALLERS_MAX).unwrap();
+        for thread in 0..2 * limit {
+            fail(&log, thread, Duration::ZERO);
+        }
+        assert!((limit..2 * limit).all(|thread| flush(&log, thread).is_err()));
+        assert!(flush(&log, limit - 1).is_ok());
+    }
+
+    #[test]
+    fn failures_between_warnings_wait_for_the_next_one() {
+        let log = FailureLog::new(Arc::default(), true);
+        let early = WARNING_INTERVAL - Duration::from_millis(1);
+        let times = [Duration::ZERO, early, early, WARNING_INTERVAL];
+        let waiting = times.map(|now| {
+            fail(&log, 0, now);
+            let state = log.state.lock();
+            state.unlogged.as_ref().map(|(messages, _)| *messages)
+        });
+        assert_eq!(waiting, [None, Some(1), Some(2), None]);
+    }
+
+    #[test]
+    fn overlapping_flushes_fail_and_the_next_succeeds() {
+        let log = FailureLog::new(Arc::default(), true);
+        let (caller, mut mark) = (CallerId::Thread(1), log.new_mark());
+        fail(&log, 0, Duration::ZERO);
+        let starts = [(); 2].map(|()| log.begin_flush(caller, &mark));
+        for start in starts {
+            log.end_flush(start, &mut mark).unwrap_err();
+        }
+        let start = log.begin_flush(caller, &mark);
+        log.end_flush(start, &mut mark).unwrap();
+    }
+}

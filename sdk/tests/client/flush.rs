@@ -1,0 +1,151 @@
+//! `flush` and `close` report a failed message to every caller that it concerns.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use quorate::{ErrorKind, Message, Producer};
+use quorate_tests::PATIENCE;
+
+use crate::setup::{BrokerFiles, broker_and_client};
+
+fn failing() -> Message {
+    Message::new("lost").partition(0).expect_end(1_000)
+}
+
+/// Returns when a detached message has failed: the receipt of the next one comes later.
+async fn lose_one(producer: &Producer) {
+    producer.send(failing()).await.unwrap().detach();
+    let next = Message::new("stored").partition(0);
+    producer.send(next).await.unwrap().await.unwrap();
+}
+
+async fn send_and_flush(producer: &Producer) -> quorate::Result<()> {
+    producer.send("stored").await?.detach();
+    producer.flush().await
+}
+
+fn poll_and_drop<T>(future: impl Future<Output = T>) -> Poll<T> {
+    pin!(future).poll(&mut Context::from_waker(Waker::noop()))
+}
+
+#[quorate_tests::test]
+async fn each_clone_reports_a_failure_and_recovers() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    let producer = client.producer("orders").await.unwrap();
+    let clones = [producer.clone(), producer.clone()];
+    lose_one(&producer).await;
+    for clone in &clones {
+        let error = clone.flush().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::PreconditionFailed);
+        clone.flush().await.unwrap();
+        send_and_flush(clone).await.unwrap();
+    }
+    send_and_flush(&producer.clone()).await.unwrap();
+    assert_eq!(producer.close().await.unwrap().abandoned, 1);
+}
+
+#[quorate_tests::test]
+async fn other_task_on_the_same_handle_hides_no_failure() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    let producer = Arc::new(client.producer("orders").await.unwrap());
+    lose_one(&producer).await;
+    let same = Arc::clone(&producer);
+    let other = tokio::spawn(async move {
+        same.flush().await.unwrap_err();
+        send_and_flush(&same).await.unwrap();
+    });
+    other.await.unwrap();
+    producer.flush().await.unwrap_err();
+    send_and_flush(&producer).await.unwrap();
+}
+
+#[quorate_tests::test]
+async fn cancelled_flush_clears_no_failure() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    client
+        .admin()
+        .create_topic("orders")
+        .partitions(2)
+        .await
+        .unwrap();
+    let producer = client.producer("orders").await.unwrap();
+    lose_one(&producer).await;
+    let second = Message::new("stored").partition(1);
+    producer.send(second).await.unwrap().detach();
+    let flushed = match poll_and_drop(producer.flush()) {
+        Poll::Ready(flushed) => flushed,
+        Poll::Pending => send_and_flush(&producer).await,
+    };
+    flushed.unwrap_err();
+}
+
+#[quorate_tests::test]
+async fn close_counts_the_failures_that_nobody_has_read() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    let producer = client.producer("orders").await.unwrap();
+    lose_one(&producer).await;
+    producer.flush().await.unwrap_err();
+    producer.send(failing()).await.unwrap().await.unwrap_err();
+    lose_one(&producer).await;
+    let permit = producer.reserve(1).await.unwrap();
+    permit.send("more than one byte").detach();
+    for _ in 0..2 {
+        assert_eq!(producer.close().await.unwrap().abandoned, 2);
+    }
+    drop(producer);
+    assert_eq!(client.close(PATIENCE).await.unwrap().abandoned, 2);
+}
+
+/// Counts the messages that are taken from it.
+struct CountingStream(u64);
+
+impl futures_core::Stream for CountingStream {
+    type Item = Vec<u8>;
+
+    fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Vec<u8>>> {
+        self.0 += 1;
+        Poll::Ready(Some(vec![0; 1_000]))
+    }
+}
+
+#[quorate_tests::test]
+async fn cancelled_send_all_sends_what_it_took() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    let builder = client.producer("orders").in_flight_bytes_max(1 << 16);
+    let producer = builder.await.unwrap();
+    let permit = producer.reserve(65_000).await.unwrap();
+    let mut stream = CountingStream(0);
+    for _ in 0..5 {
+        assert!(poll_and_drop(producer.send_all(&mut stream)).is_pending());
+    }
+    drop(permit);
+    producer.flush().await.unwrap();
+    let stats = client.stats();
+    assert_eq!((stream.0, stats.messages_acked), (1, 1));
+    assert_eq!(stats.in_flight_bytes, 0);
+}
+
+#[quorate_tests::test]
+async fn flush_does_not_wait_for_a_refused_message() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    let builder = client.producer("orders").in_flight_bytes_max(1 << 16);
+    let producer = builder.await.unwrap();
+    let _permit = producer.reserve(65_000).await.unwrap();
+    producer.try_send(vec![0; 1_000]).unwrap_err();
+    producer.flush().await.unwrap();
+}
+
+#[quorate_tests::test]
+async fn debug_of_a_producer_omits_the_client() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    let producer = client.producer("orders").await.unwrap();
+    for text in [
+        format!("{producer:?}"),
+        format!("{:?}", client.producer("orders")),
+        format!("{:?}", client.publish("orders", "x")),
+        format!("{:?}", producer.try_send("x")),
+    ] {
+        assert!(text.contains("orders") && text.len() < 1_000, "{text}");
+    }
+}
