@@ -68,6 +68,9 @@
 /** For `quorate_publish_after`: the key has no message. */
 #define QUORATE_NO_MESSAGE UINT64_MAX
 
+/** For `quorate_producer_publish_atomic`: the partition may end at any offset. */
+#define QUORATE_ANY_END UINT64_MAX
+
 /** `quorate_message_t.flags`: send the message to `partition`, whatever its key is. */
 #define QUORATE_MSG_HAS_PARTITION 1
 
@@ -167,9 +170,12 @@ typedef int32_t quorate_status_t;
 
 /** The result of closing a client or producer. */
 typedef struct quorate_close_report_t {
-  /** Messages that got a receipt or an error while closing. */
+  /** Messages that got a receipt while closing. */
   uint64_t flushed;
-  /** Messages that were abandoned without a result. */
+  /**
+   * Messages that failed or were given up while closing, and earlier failures that no flush or
+   * report has returned. They may have been stored.
+   */
   uint64_t abandoned;
 } quorate_close_report_t;
 
@@ -663,8 +669,8 @@ quorate_status_t quorate_connect(const struct quorate_config_t *config,
  * Refuses new requests, waits at most `timeout_ms` for the results of accepted messages, closes
  * the connections, which takes up to a second more, and frees the client. The client's producers
  * and consumers are closed too, but their handles must still be freed with their own close
- * functions. Close members of consumer groups first: otherwise their latest acknowledgements may
- * not be stored, and other members get their partitions only after "group.session_timeout_ms".
+ * functions. Members of consumer groups first store their acknowledgements and leave, unless
+ * `timeout_ms` is 0.
  * It waits for members whose closing was deferred with `quorate_defer`.
  * Calls that are waiting in other threads return `QUORATE_E_CLOSED`. `report` may be NULL. Does
  * nothing if `client` is NULL.
@@ -983,8 +989,11 @@ quorate_status_t quorate_producer_set_callback(struct quorate_producer_t *produc
  * reports remain to be taken.
  * Call it from any thread; from a callback only with `timeout_ms` 0.
  *
- * Errors: that of the first message that has failed since the last flush. `QUORATE_E_WOULD_BLOCK`,
- * `QUORATE_E_WAIT_TIMEOUT`: some messages have no result yet; they are still being sent.
+ * Errors: that of a failed message. A thread learns of its own messages, whichever threads have
+ * flushed meanwhile. Any other failure is returned until a flush has returned it.
+ * A call that times out or is cancelled leaves failures for the next one.
+ * `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: some messages have no result yet; they are
+ * still being sent.
  */
 quorate_status_t quorate_producer_flush(struct quorate_producer_t *producer, int32_t timeout_ms);
 
@@ -1005,6 +1014,50 @@ quorate_status_t quorate_producer_flush(struct quorate_producer_t *producer, int
 quorate_status_t quorate_producer_close(struct quorate_producer_t *producer,
                                         int32_t timeout_ms,
                                         struct quorate_close_report_t *report);
+
+/**
+ * Stores `n` messages next to each other in one partition, or none of them. Messages without key
+ * and partition follow the others. Unless `expect_end` is `QUORATE_ANY_END`, they are stored only
+ * if the first one gets that offset. All have an id or none has; if the topic knows all ids, the
+ * receipts have `QUORATE_DUPLICATE`. `out` may be NULL; otherwise it receives `n` receipts if the
+ * call succeeds.
+ * Waits at most `timeout_ms` for buffer space, as `quorate_producer_send` does, and then at most
+ * `producer.delivery_timeout_ms` for the receipts. With `timeout_ms` 0, a deferred call that
+ * returns `QUORATE_PENDING` has accepted the batch, which is sent even if the call is cancelled.
+ * Call it from any thread, but not from a callback.
+ *
+ * Errors before anything is sent: those of `quorate_producer_send`. `QUORATE_E_BATCH_TOO_LARGE`:
+ * the messages do not fit one batch. `QUORATE_E_INVALID_ARGUMENT`: there are none, they belong to
+ * several partitions, or their ids are repeated or incomplete.
+ * Later errors: those of a delivery; `quorate_last_error_outcome()` holds for all messages.
+ * `QUORATE_E_PRECONDITION_FAILED`: the partition ends elsewhere. `QUORATE_E_PARTIAL_DUPLICATE`:
+ * the topic knows only some of the ids.
+ *
+ * Preconditions:
+ * `messages` is NULL or an array of `n` messages as for `quorate_producer_send_batch`. `out` is
+ * NULL or an array of `n` reports.
+ */
+quorate_status_t quorate_producer_publish_atomic(struct quorate_producer_t *producer,
+                                                 const struct quorate_message_t *messages,
+                                                 size_t n,
+                                                 uint64_t expect_end,
+                                                 int32_t timeout_ms,
+                                                 struct quorate_delivery_t *out);
+
+/**
+ * Writes the partition to which the producer sends messages with this key to `partition`.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_INVALID_ARGUMENT`: `key` or `partition` is NULL. `QUORATE_E_CLOSED`.
+ *
+ * Preconditions:
+ * `key` is NULL or points to `key_len` bytes. `partition` is NULL or points to memory for a
+ * number.
+ */
+quorate_status_t quorate_producer_partition_of(struct quorate_producer_t *producer,
+                                               const void *key,
+                                               size_t key_len,
+                                               uint32_t *partition);
 
 /**
  * Opens the spool of a topic in `directory`, which is created if it is missing, and starts its
@@ -1151,7 +1204,9 @@ quorate_status_t quorate_consumer_seek(struct quorate_consumer_t *consumer, cons
  * Call it from any thread, also while another one waits for records; from a callback only with
  * `timeout_ms` 0.
  *
- * Errors: `QUORATE_E_STALE_GENERATION`: a partition was assigned to another member.
+ * Errors: `QUORATE_E_STALE_GENERATION`: acknowledgements were lost with their partition or
+ * session, also before the call, so their records are delivered again. Each thread that had
+ * answered a record gets this error once, whichever thread commits first.
  * `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: the acknowledgements are still being stored.
  * `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
  */
@@ -1200,6 +1255,8 @@ quorate_status_t quorate_consumer_position(struct quorate_consumer_t *consumer, 
  * unanswered records; for a named member see `quorate_consumer_leave`. It waits for that at most
  * `timeout_ms`, and never more than 10 s; then the member leaves in the background while the
  * client is open. Call it from any thread; in a callback it does not wait.
+ * Acknowledgements that are not stored are logged; to get an error, call
+ * `quorate_consumer_close_checked` instead.
  *
  * Errors: `QUORATE_E_CLOSED`: the consumer was closed before.
  */
@@ -1339,18 +1396,62 @@ quorate_status_t quorate_consumer_assignment(struct quorate_consumer_t *consumer
 quorate_status_t quorate_consumer_leave(struct quorate_consumer_t *consumer, int32_t timeout_ms);
 
 /**
+ * As `quorate_consumer_close`, or as `quorate_consumer_leave` if `leave` is not 0, but fails if
+ * the last acknowledgements are not confirmed. The consumer is freed then too.
+ * Waits as `quorate_consumer_close` does. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_STALE_GENERATION`, `QUORATE_E_TIMEOUT`: records may be delivered again.
+ * `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: closing continues in the background.
+ * `QUORATE_E_CLOSED`: the consumer was closed before.
+ */
+quorate_status_t quorate_consumer_close_checked(struct quorate_consumer_t *consumer,
+                                                int32_t leave,
+                                                int32_t timeout_ms);
+
+/**
  * Returns the number of records, or 0 if the handle is invalid.
  * Does not block. Use a batch from one thread at a time.
  */
 size_t quorate_batch_len(const struct quorate_batch_t *batch);
 
 /**
- * Writes an id made from the record at `index`, counted from 0, and `number` to the 16 bytes at
- * `id`. It is the same whenever and wherever the record is delivered, and no other record has it.
+ * Writes an id made from the record at `index`, counted from 0, its consumer group and `number` to
+ * the 16 bytes at `id`. It is the same in every delivery, and no other record or group has it.
  *
  * A program that publishes messages about a record gives them this id, and one that writes to a
  * database stores it there as a unique key: then a record that is delivered again changes nothing.
  * `number` distinguishes the messages about one record.
+ * Does not block. Use a batch from one thread at a time.
+ *
+ * Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, the batch is not from a consumer
+ * group, or `id` is NULL.
+ *
+ * Preconditions:
+ * `id` is NULL or points to 16 bytes.
+ */
+quorate_status_t quorate_batch_result_id_at(const struct quorate_batch_t *batch,
+                                            size_t index,
+                                            uint32_t number,
+                                            uint8_t *id);
+
+/**
+ * As `quorate_batch_result_id_at`, for any batch: `author` names the service in place of a group.
+ * Does not block. Use a batch from one thread at a time.
+ *
+ * Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, or `author` or `id` is NULL.
+ *
+ * Preconditions:
+ * `author` is NULL or NUL-terminated. `id` is NULL or points to 16 bytes.
+ */
+quorate_status_t quorate_batch_derived_id_for_at(const struct quorate_batch_t *batch,
+                                                 size_t index,
+                                                 const char *author,
+                                                 uint32_t number,
+                                                 uint8_t *id);
+
+/**
+ * As `quorate_batch_derived_id_for_at`, without an author: all readers of the record get the same
+ * id. If two services publish to one topic with it, the messages of one are dropped as duplicates.
  * Does not block. Use a batch from one thread at a time.
  *
  * Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, or `id` is NULL.
@@ -1483,7 +1584,7 @@ quorate_status_t quorate_batch_nack_at(struct quorate_batch_t *batch,
 
 /**
  * As `quorate_batch_nack_at`. `why` is the reason, which is stored with the failure, and which a
- * dead letter carries.
+ * dead letter carries. With `delay_ms` -1 it is also logged, at most once a second.
  * Does not block. Use a batch from one thread at a time.
  *
  * Errors: those of `quorate_batch_ack_at`.

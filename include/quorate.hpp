@@ -132,6 +132,22 @@ inline std::string taken(char *text) {
   return text == nullptr ? std::string() : std::string(text);
 }
 
+// The text of an exception, followed by those that std::throw_with_nested has put into it.
+inline std::string with_causes(const std::exception &failure) {
+  std::string text = failure.what();
+#if defined(__cpp_rtti)
+  const auto *nested = dynamic_cast<const std::nested_exception *>(&failure);
+  try {
+    if (nested != nullptr && nested->nested_ptr()) nested->rethrow_nested();
+  } catch (const std::exception &cause) {
+    text += ": " + with_causes(cause);
+  } catch (...) {
+    text += ": an exception of an unknown type";
+  }
+#endif
+  return text;
+}
+
 }  // namespace detail
 
 // A set of options: text values under `section.key`.
@@ -188,7 +204,7 @@ class message {
     id_.reset();
     return *this;
   }
-  // Copies a message_id, so it may be a temporary such as `record.derived_id()`. It is a template
+  // Copies a message_id, so it may be a temporary such as `record.result_id()`. It is a template
   // so that a list in braces still selects the array above.
   template <typename Id, std::enable_if_t<std::is_same_v<Id, message_id>, int> = 0>
   message &id(const Id &bytes) {
@@ -267,8 +283,20 @@ class record {
   std::uint32_t attempt() const { return raw_->attempt; }
   // With "subscribe.ordered_within_ms": a later record of another partition was returned before.
   bool late() const { return (raw_->flags & QUORATE_RECORD_LATE) != 0; }
-  // An id for a message about this record, the same whenever the record is delivered. `number`
-  // distinguishes several such messages.
+  // An id for a group's message about this record: the same in every delivery, and another one in
+  // each group. `number` distinguishes several such messages.
+  message_id result_id(std::uint32_t number = 0) const {
+    message_id id{};
+    detail::check(quorate_batch_result_id_at(batch_, index_, number, id.data()));
+    return id;
+  }
+  // The same for any record: `author` names the service in place of a group.
+  message_id derived_id_for(const char *author, std::uint32_t number = 0) const {
+    message_id id{};
+    detail::check(quorate_batch_derived_id_for_at(batch_, index_, author, number, id.data()));
+    return id;
+  }
+  // The same without an author, so the ids of two services that publish to one topic collide.
   message_id derived_id(std::uint32_t number = 0) const {
     message_id id{};
     detail::check(quorate_batch_derived_id_at(batch_, index_, number, id.data()));
@@ -343,6 +371,28 @@ class producer {
     if (detail::nothing_yet(status)) return false;
     detail::check(status);
     return true;
+  }
+  // Stores the messages next to each other in one partition, or none of them, and returns their
+  // receipts. With `expect_end`, the first one must get that offset. `timeout` limits the wait for
+  // buffer space.
+  std::vector<quorate_delivery_t> publish_atomic(
+      const std::vector<message> &messages, std::optional<std::uint64_t> expect_end = std::nullopt,
+      milliseconds timeout = for_ever) {
+    std::vector<quorate_message_t> raw;
+    raw.reserve(messages.size());
+    for (const auto &one : messages) raw.push_back(one.get());
+    std::vector<quorate_delivery_t> receipts(raw.size());
+    detail::check(quorate_producer_publish_atomic(get(), raw.data(), raw.size(),
+                                                  expect_end.value_or(QUORATE_ANY_END),
+                                                  detail::count(timeout), receipts.data()));
+    return receipts;
+  }
+  // The partition of messages with this key.
+  std::uint32_t partition_of(std::string_view key) const {
+    std::uint32_t partition = 0;
+    const char *bytes = key.data() == nullptr ? "" : key.data();
+    detail::check(quorate_producer_partition_of(get(), bytes, key.size(), &partition));
+    return partition;
   }
   // Returns the reports of messages with user data; none if no report arrives in time.
   std::vector<quorate_delivery_t> poll(std::size_t most = 256, milliseconds timeout = {}) {
@@ -479,9 +529,9 @@ class group {
                       "a handler returns nothing; it fails by throwing an exception");
         handler(one[0]);
       } catch (const reject &why) {
-        one.reject(0, why.what());
+        one.reject(0, detail::with_causes(why).c_str());
       } catch (const std::exception &why) {
-        one.nack(0, why.what());
+        one.nack(0, detail::with_causes(why).c_str());
       }
       one.ack();
     }

@@ -45,6 +45,8 @@ pub const QUORATE_NO_TIMESTAMP: u8 = 4;
 pub const QUORATE_NO_PARTITION: u32 = 0xFFFF_FFFF;
 /// For `quorate_publish_after`: the key has no message.
 pub const QUORATE_NO_MESSAGE: u64 = u64::MAX;
+/// For `quorate_producer_publish_atomic`: the partition may end at any offset.
+pub const QUORATE_ANY_END: u64 = u64::MAX;
 /// `quorate_message_t.flags`: send the message to `partition`, whatever its key is.
 pub const QUORATE_MSG_HAS_PARTITION: u32 = 1;
 /// `quorate_record_t.flags`: with "subscribe.ordered_within_ms", a later record of another
@@ -279,8 +281,9 @@ pub struct quorate_record_t {
 #[repr(C)]
 #[derive(Debug, Clone, Copy)]
 pub struct quorate_close_report_t {
-    /// Messages that got a receipt or an error while closing.
+    /// Messages that got a receipt while closing.
     pub flushed: u64,
-    /// Messages that were abandoned without a result.
+    /// Messages that failed or were given up while closing, and earlier failures that no flush or
+    /// report has returned. They may have been stored.
     pub abandoned: u64,
 }

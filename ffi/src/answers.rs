@@ -62,7 +62,7 @@ pub extern "C" fn quorate_batch_ack_at(
     batch: *mut quorate_batch_t,
     index: usize,
 ) -> quorate_status_t {
-    boundary::guard_status(|| ack(pending_records(batch)?.take(index)?))
+    boundary::guard_status(|| ack(pending_records(batch)?.take_for_ack(index)?))
 }
 
 /// Acknowledges the record at `index`, and waits as `quorate_batch_ack_wait` does. Use a batch from
@@ -102,7 +102,7 @@ pub extern "C" fn quorate_batch_nack_at(
 }
 
 /// As `quorate_batch_nack_at`. `why` is the reason, which is stored with the failure, and which a
-/// dead letter carries.
+/// dead letter carries. With `delay_ms` -1 it is also logged, at most once a second.
 /// Does not block. Use a batch from one thread at a time.
 ///
 /// Errors: those of `quorate_batch_ack_at`.
@@ -120,9 +120,11 @@ pub unsafe extern "C" fn quorate_batch_nack_because_at(
         // SAFETY: guaranteed by the caller.
         let why = unsafe { boundary::reason(why) }?;
         let delay = delay(delay_ms)?;
-        pending_records(batch)?
-            .take(index)?
-            .nack_because(&why, delay);
+        let record = pending_records(batch)?.take(index)?;
+        match delay {
+            None => record.fail(&why),
+            Some(_) => record.nack_because(&why, delay),
+        }
         Ok(())
     })
 }

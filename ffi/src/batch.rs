@@ -28,6 +28,8 @@ pub(crate) struct Batch {
     contents: Mutex<BatchContents>,
     /// None if the records are not from a consumer group.
     pending_records: Option<Arc<PendingRecords>>,
+    /// The name of that group.
+    group: Option<Arc<str>>,
     /// Where `quorate_batch_advance` takes the next record from, if it may.
     source: Weak<GroupReader>,
     notice: Option<Box<PendingNotice>>,
@@ -121,6 +123,7 @@ impl Batch {
         Self {
             contents: Mutex::new(contents),
             pending_records: None,
+            group: None,
             source: Weak::new(),
             notice: None,
         }
@@ -128,6 +131,7 @@ impl Batch {
 
     /// A batch of a consumer group, whose records the program has to answer.
     pub(crate) fn to_answer(
+        group: &Arc<str>,
         pending_records: Arc<PendingRecords>,
         source: Weak<GroupReader>,
     ) -> Self {
@@ -136,6 +140,7 @@ impl Batch {
         Self {
             contents: Mutex::new(contents),
             pending_records: Some(pending_records),
+            group: Some(Arc::clone(group)),
             source,
             notice: None,
         }
@@ -266,12 +271,61 @@ pub extern "C" fn quorate_batch_len(batch: *const quorate_batch_t) -> usize {
     guard(|| Ok(BATCHES.get(batch)?.contents.lock().len())).unwrap_or(0)
 }
 
-/// Writes an id made from the record at `index`, counted from 0, and `number` to the 16 bytes at
-/// `id`. It is the same whenever and wherever the record is delivered, and no other record has it.
+/// Writes an id made from the record at `index`, counted from 0, its consumer group and `number` to
+/// the 16 bytes at `id`. It is the same in every delivery, and no other record or group has it.
 ///
 /// A program that publishes messages about a record gives them this id, and one that writes to a
 /// database stores it there as a unique key: then a record that is delivered again changes nothing.
 /// `number` distinguishes the messages about one record.
+/// Does not block. Use a batch from one thread at a time.
+///
+/// Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, the batch is not from a consumer
+/// group, or `id` is NULL.
+///
+/// # Safety
+/// `id` is NULL or points to 16 bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_batch_result_id_at(
+    batch: *const quorate_batch_t,
+    index: usize,
+    number: u32,
+    id: *mut u8,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        let batch = BATCHES.get(batch)?;
+        let group = batch.group.as_deref().ok_or_else(not_of_a_group)?;
+        let record = batch.record(index)?;
+        // SAFETY: guaranteed by the caller.
+        unsafe { write_id(id, record.derived_id_for(group, number).get()) }
+    })
+}
+
+/// As `quorate_batch_result_id_at`, for any batch: `author` names the service in place of a group.
+/// Does not block. Use a batch from one thread at a time.
+///
+/// Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, or `author` or `id` is NULL.
+///
+/// # Safety
+/// `author` is NULL or NUL-terminated. `id` is NULL or points to 16 bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_batch_derived_id_for_at(
+    batch: *const quorate_batch_t,
+    index: usize,
+    author: *const c_char,
+    number: u32,
+    id: *mut u8,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        let record = BATCHES.get(batch)?.record(index)?;
+        // SAFETY: guaranteed by the caller.
+        let author = unsafe { boundary::text(author, "author") }?;
+        // SAFETY: guaranteed by the caller.
+        unsafe { write_id(id, record.derived_id_for(author, number).get()) }
+    })
+}
+
+/// As `quorate_batch_derived_id_for_at`, without an author: all readers of the record get the same
+/// id. If two services publish to one topic with it, the messages of one are dropped as duplicates.
 /// Does not block. Use a batch from one thread at a time.
 ///
 /// Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, or `id` is NULL.

@@ -182,8 +182,8 @@ pub unsafe extern "C" fn quorate_connect(
 /// Refuses new requests, waits at most `timeout_ms` for the results of accepted messages, closes
 /// the connections, which takes up to a second more, and frees the client. The client's producers
 /// and consumers are closed too, but their handles must still be freed with their own close
-/// functions. Close members of consumer groups first: otherwise their latest acknowledgements may
-/// not be stored, and other members get their partitions only after "group.session_timeout_ms".
+/// functions. Members of consumer groups first store their acknowledgements and leave, unless
+/// `timeout_ms` is 0.
 /// It waits for members whose closing was deferred with `quorate_defer`.
 /// Calls that are waiting in other threads return `QUORATE_E_CLOSED`. `report` may be NULL. Does
 /// nothing if `client` is NULL.

@@ -21,6 +21,7 @@ use crate::group_reader::{Demand, Fetched, GroupReader};
 use crate::handle::{Kind, Table};
 use crate::pending_records::PendingRecords;
 use crate::topic_reader::TopicReader;
+use crate::unseen_failures::{UnseenFailures, UnseenResult};
 use crate::{boundary, call, message, settings, strings};
 
 pub(crate) static CONSUMERS: Table<quorate_consumer_t, Consumer> = Table::new(Kind::Consumer);
@@ -33,6 +34,7 @@ pub(crate) const RECORDS_MAX: usize = 100_000;
 pub(crate) struct Consumer {
     source: RecordSource,
     event: OnceLock<Arc<EventFd>>,
+    unseen: UnseenFailures,
     /// Cancelled when the consumer or its client is closed.
     closed: CancellationToken,
     client: Arc<Client>,
@@ -50,6 +52,7 @@ impl Consumer {
         Self {
             source,
             event: OnceLock::new(),
+            unseen: UnseenFailures::default(),
             closed: client.closed.child_token(),
             client,
         }
@@ -110,7 +113,8 @@ impl Consumer {
         Ok(match taken? {
             // So a loop that acknowledges every batch needs no special case for a notice.
             Fetched::Notice(notice) => {
-                Batch::to_answer(open(Vec::new(), None), Weak::new()).with_notice(notice)
+                Batch::to_answer(&member.name, open(Vec::new(), None), Weak::new())
+                    .with_notice(notice)
             }
             Fetched::Records(records, permit) => {
                 let records = open(records, permit);
@@ -119,7 +123,7 @@ impl Consumer {
                     Demand::Independent => Weak::new(),
                     Demand::Records(_) | Demand::Waiting(_) => Arc::downgrade(member),
                 };
-                Batch::to_answer(records, source)
+                Batch::to_answer(&member.name, records, source)
             }
         })
     }
@@ -180,6 +184,7 @@ impl Consumer {
         caller: Caller,
         leave: bool,
         wait: Wait,
+        finish: fn(Result<(), Failure>) -> Result<(), Failure>,
     ) -> Result<quorate_status_t, Failure> {
         self.closed.cancel();
         let group = match &self.source {
@@ -197,17 +202,12 @@ impl Consumer {
         let leaving = caller.is_deferred().then(|| self.client.leaving.token());
         let closing = async move {
             let _leaving = leaving;
-            if leave {
-                group.leave().await;
-            } else {
-                group.close().await;
-            }
-            Ok::<_, Failure>(())
+            group.close_checked(leave).await
         };
         let open = CancellationToken::new();
         caller
             .uncancellable()
-            .wait(executor, wait, &open, closing, |_in_time| Ok(()))
+            .wait(executor, wait, &open, closing, finish)
     }
 }
 
@@ -352,7 +352,9 @@ pub unsafe extern "C" fn quorate_consumer_seek(
 /// Call it from any thread, also while another one waits for records; from a callback only with
 /// `timeout_ms` 0.
 ///
-/// Errors: `QUORATE_E_STALE_GENERATION`: a partition was assigned to another member.
+/// Errors: `QUORATE_E_STALE_GENERATION`: acknowledgements were lost with their partition or
+/// session, also before the call, so their records are delivered again. Each thread that had
+/// answered a record gets this error once, whichever thread commits first.
 /// `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: the acknowledgements are still being stored.
 /// `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
 #[unsafe(no_mangle)]
@@ -365,12 +367,14 @@ pub extern "C" fn quorate_consumer_commit(
         let consumer = CONSUMERS.get(consumer)?;
         let member = Arc::clone(&consumer);
         let storing = async move { member.member()?.commit().await };
+        let storing = consumer.unseen.watch(&caller, storing);
         caller.wait(
             &consumer.client.executor,
             wait,
             &consumer.closed,
             storing,
             |stored| {
+                let stored = stored.and_then(UnseenResult::report);
                 stored.map_err(|failure| match failure.code() {
                     ErrorCode::WAIT_TIMEOUT | ErrorCode::WOULD_BLOCK => {
                         failure.with_unknown_outcome("the acknowledgements are still being stored")
@@ -447,6 +451,8 @@ pub unsafe extern "C" fn quorate_consumer_position(
 /// unanswered records; for a named member see `quorate_consumer_leave`. It waits for that at most
 /// `timeout_ms`, and never more than 10 s; then the member leaves in the background while the
 /// client is open. Call it from any thread; in a callback it does not wait.
+/// Acknowledgements that are not stored are logged; to get an error, call
+/// `quorate_consumer_close_checked` instead.
 ///
 /// Errors: `QUORATE_E_CLOSED`: the consumer was closed before.
 #[unsafe(no_mangle)]
@@ -459,7 +465,9 @@ pub extern "C" fn quorate_consumer_close(
             return Ok(QUORATE_OK);
         }
         let wait = Wait::new(timeout_ms)?;
-        CONSUMERS.remove(consumer)?.close(caller, false, wait)
+        CONSUMERS
+            .remove(consumer)?
+            .close(caller, false, wait, |_logged| Ok(()))
     })
 }
 

@@ -16,7 +16,7 @@ use crate::status;
 const TEXT_BYTES: usize = 512;
 
 /// A failed call.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Failure {
     code: ErrorCode,
     text: String,

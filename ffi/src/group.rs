@@ -206,6 +206,32 @@ pub extern "C" fn quorate_consumer_leave(
             return Ok(QUORATE_OK);
         }
         let wait = Wait::new(timeout_ms)?;
-        CONSUMERS.remove(consumer)?.close(caller, true, wait)
+        CONSUMERS
+            .remove(consumer)?
+            .close(caller, true, wait, |_logged| Ok(()))
+    })
+}
+
+/// As `quorate_consumer_close`, or as `quorate_consumer_leave` if `leave` is not 0, but fails if
+/// the last acknowledgements are not confirmed. The consumer is freed then too.
+/// Waits as `quorate_consumer_close` does. Call it from any thread.
+///
+/// Errors: `QUORATE_E_STALE_GENERATION`, `QUORATE_E_TIMEOUT`: records may be delivered again.
+/// `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: closing continues in the background.
+/// `QUORATE_E_CLOSED`: the consumer was closed before.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorate_consumer_close_checked(
+    consumer: *mut quorate_consumer_t,
+    leave: i32,
+    timeout_ms: i32,
+) -> quorate_status_t {
+    call::guard(|caller| {
+        if consumer.is_null() {
+            return Ok(QUORATE_OK);
+        }
+        let wait = Wait::new(timeout_ms)?;
+        CONSUMERS
+            .remove(consumer)?
+            .close(caller, leave != 0, wait, |stored| stored)
     })
 }

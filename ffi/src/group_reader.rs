@@ -45,6 +45,8 @@ pub(crate) enum Fetched {
 /// A member that several threads may use.
 #[derive(Debug)]
 pub(crate) struct GroupReader {
+    /// The name of the group.
+    pub(crate) name: Arc<str>,
     /// Held by the call that waits for records, because a group wakes only one task.
     waiter: tokio::sync::Mutex<()>,
     /// Never held while a call waits, so that other threads can commit meanwhile.
@@ -127,6 +129,7 @@ impl MemberState {
 impl GroupReader {
     pub(crate) fn new(group: Group, acks_on_next: bool) -> Self {
         Self {
+            name: Arc::from(group.name()),
             waiter: tokio::sync::Mutex::new(()),
             state: Mutex::new(MemberState {
                 group: Some(group),

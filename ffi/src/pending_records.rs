@@ -3,9 +3,7 @@
 //! Invariant: each record gets one answer. One without an answer fails when this value is dropped.
 
 use std::fmt::Display;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 use quorate::{ErrorCode, GroupRecord};
@@ -102,13 +100,18 @@ impl PendingRecords {
 
     /// The record at `index`, for its answer.
     pub(crate) fn take(&self, index: usize) -> Result<GroupRecord, Failure> {
-        self.refuse_if_closed()?;
-        let record = self.records.lock().take(index)?;
+        let record = self.take_for_ack(index)?;
         if record.is_owned() {
             Ok(record)
         } else {
             Err(lost(&record))
         }
+    }
+
+    /// Also returns a record that is no longer owned: its late ack must fail the next commit.
+    pub(crate) fn take_for_ack(&self, index: usize) -> Result<GroupRecord, Failure> {
+        self.refuse_if_closed()?;
+        self.records.lock().take(index)
     }
 
     /// Whether an answer for the record at `index` would count.
@@ -151,7 +154,7 @@ impl PendingRecords {
         // Checked first, because a later failure would drop the records without an answer.
         caller.refuse_in_callback(&self.executor)?;
         let storing = ack_and_wait(match index {
-            Some(index) => vec![self.take(index)?],
+            Some(index) => vec![self.take_for_ack(index)?],
             None => self.take_all(),
         });
         caller.wait(&self.executor, wait, &self.closed, storing, |stored| {
@@ -190,30 +193,16 @@ pub(crate) fn ack(record: GroupRecord) -> Result<(), Failure> {
     }
 }
 
-/// Acknowledges all records at once, then waits for each.
-async fn ack_and_wait(records: Vec<GroupRecord>) -> quorate::Result<()> {
-    let mut result = Ok(());
-    let storing = records
-        .into_iter()
-        .map(|record| Box::pin(record.ack_wait()));
-    let mut storing: Vec<Pin<Box<_>>> = storing.collect();
-    storing.retain_mut(|pending| {
-        // The first poll acknowledges the record, so one request covers all.
-        match pending
-            .as_mut()
-            .poll(&mut Context::from_waker(Waker::noop()))
-        {
-            Poll::Ready(stored) => {
-                result = std::mem::replace(&mut result, Ok(())).and(stored);
-                false
-            }
-            Poll::Pending => true,
+/// Acknowledges all records in the call, so that one request covers them. The future waits for all.
+fn ack_and_wait(records: Vec<GroupRecord>) -> impl Future<Output = quorate::Result<()>> {
+    let storing: Vec<_> = records.into_iter().map(GroupRecord::ack_wait).collect();
+    async move {
+        let mut result = Ok(());
+        for one in storing {
+            result = result.and(one.await);
         }
-    });
-    for one in storing {
-        result = result.and(one.await);
+        result
     }
-    result
 }
 
 fn answered(index: usize) -> Failure {

@@ -16,6 +16,7 @@ use crate::client::{CLIENTS, Client, write_close_report};
 use crate::delivery_reports::{DeliveryReports, Function};
 use crate::failure::Failure;
 use crate::handle::{Kind, Table};
+use crate::unseen_failures::{UnseenFailures, UnseenResult};
 use crate::{boundary, call, message, settings};
 
 pub(crate) static PRODUCERS: Table<quorate_producer_t, Producer> = Table::new(Kind::Producer);
@@ -23,10 +24,11 @@ pub(crate) static PRODUCERS: Table<quorate_producer_t, Producer> = Table::new(Ki
 /// An open producer.
 #[derive(Debug)]
 pub(crate) struct Producer {
-    sdk: quorate::Producer,
+    pub(crate) sdk: quorate::Producer,
     reports: Arc<DeliveryReports>,
-    closed: CancellationToken,
-    client: Arc<Client>,
+    unseen: UnseenFailures,
+    pub(crate) closed: CancellationToken,
+    pub(crate) client: Arc<Client>,
 }
 
 impl Producer {
@@ -116,7 +118,7 @@ enum SendStep {
 }
 
 /// The size of a message in bytes, without the fixed overhead of every message.
-fn size(message: &MessageRef<'_>) -> usize {
+pub(crate) fn size(message: &MessageRef<'_>) -> usize {
     let length = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
     let headers = message.headers.iter();
     let headers: usize = headers
@@ -165,6 +167,7 @@ pub unsafe extern "C" fn quorate_producer_open(
             out.set(PRODUCERS.insert(Producer {
                 sdk: sdk?,
                 reports,
+                unseen: UnseenFailures::default(),
                 closed: owner.closed.child_token(),
                 client: owner,
             })?);
@@ -355,8 +358,11 @@ pub unsafe extern "C" fn quorate_producer_set_callback(
 /// reports remain to be taken.
 /// Call it from any thread; from a callback only with `timeout_ms` 0.
 ///
-/// Errors: that of the first message that has failed since the last flush. `QUORATE_E_WOULD_BLOCK`,
-/// `QUORATE_E_WAIT_TIMEOUT`: some messages have no result yet; they are still being sent.
+/// Errors: that of a failed message. A thread learns of its own messages, whichever threads have
+/// flushed meanwhile. Any other failure is returned until a flush has returned it.
+/// A call that times out or is cancelled leaves failures for the next one.
+/// `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: some messages have no result yet; they are
+/// still being sent.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_producer_flush(
     producer: *mut quorate_producer_t,
@@ -365,10 +371,12 @@ pub extern "C" fn quorate_producer_flush(
     call::guard(|caller| {
         let wait = Wait::new(timeout_ms)?;
         let producer = PRODUCERS.get(producer)?;
-        let flushed = Arc::clone(&producer);
-        let flushing = async move { flushed.sdk.flush().await };
+        let sdk = producer.sdk.for_current_caller();
+        let flushing = async move { sdk.flush().await.map_err(Failure::from) };
+        let flushing = producer.unseen.watch(&caller, flushing);
         let executor = &producer.client.executor;
         caller.wait(executor, wait, &producer.closed, flushing, |flushed| {
+            let flushed = flushed.and_then(UnseenResult::report);
             flushed.map_err(|failure| match failure.code() {
                 ErrorCode::WAIT_TIMEOUT => {
                     failure.with_unknown_outcome("the messages are still being sent")
@@ -407,8 +415,9 @@ pub unsafe extern "C" fn quorate_producer_close(
         let executor = Arc::clone(&PRODUCERS.get(producer)?.client.executor);
         caller.refuse_in_callback(&executor)?;
         let producer = PRODUCERS.remove(producer)?;
+        let sdk = producer.sdk.for_current_caller();
         let closing = async move {
-            let closed = producer.sdk.close_within(wait.limit()).await;
+            let closed = sdk.close_within(wait.limit()).await;
             producer.closed.cancel();
             closed
         };

@@ -23,7 +23,9 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn new() -> Self {
         Self {
-            builder: quorate::Client::builder().open_lock_files_with(fork::open_lock_file),
+            builder: quorate::Client::builder()
+                .on_dedicated_runtime()
+                .open_lock_files_with(fork::open_lock_file),
             options: Vec::new(),
         }
     }

@@ -151,6 +151,7 @@ def test_each_coroutine_can_be_cancelled(topic: str, tmp_path: Path, when_comple
     async def of_producer(client: quorate.Client) -> None:
         producer = await client.producer(topic)
         await cancel(producer.send_many, (quorate.Message("a", key="k") for _ in range(3)))
+        await cancel(producer.publish_atomic, [quorate.Message("a", key="k")])
         await cancel(producer.drain)
         await cancel(producer.flush)
         sent = producer.send("b", key="k")

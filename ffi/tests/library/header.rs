@@ -7,7 +7,7 @@ use crate::compilers::{C_STANDARDS, CPP_STANDARDS, Language, compilers};
 use crate::support;
 
 /// The source files, in the order of the header.
-const SOURCES: [&str; 24] = [
+const SOURCES: [&str; 25] = [
     "abi.rs",
     "status.rs",
     "failure.rs",
@@ -20,6 +20,7 @@ const SOURCES: [&str; 24] = [
     "events.rs",
     "health.rs",
     "producer.rs",
+    "atomic_batch.rs",
     "spool.rs",
     "consumer.rs",
     "group.rs",

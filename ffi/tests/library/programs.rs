@@ -44,6 +44,11 @@ fn each_function_works_as_documented() {
 }
 
 #[quorate_tests::test]
+fn failed_atomic_batch_reaches_the_flush_of_its_thread() {
+    run_sanitized("atomic");
+}
+
+#[quorate_tests::test]
 fn misuse_returns_errors() {
     run_sanitized("misuse");
 }

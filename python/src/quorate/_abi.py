@@ -31,6 +31,7 @@ NO_OFFSET = 2
 NO_TIMESTAMP = 4
 NO_PARTITION = 4294967295
 NO_MESSAGE = 2**64 - 1
+ANY_END = 2**64 - 1
 MSG_HAS_PARTITION = 1
 RECORD_LATE = 1
 PARTITION_ASSIGNED = 1
@@ -238,6 +239,10 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_batch_advance": (c_void_p, [c_void_p]),
     "quorate_batch_at": (c_void_p, [c_void_p, c_size_t]),
     "quorate_batch_derived_id_at": (c_int32, [c_void_p, c_size_t, c_uint32, c_void_p]),
+    "quorate_batch_derived_id_for_at": (
+        c_int32,
+        [c_void_p, c_size_t, c_char_p, c_uint32, c_void_p],
+    ),
     "quorate_batch_extend_at": (c_int32, [c_void_p, c_size_t]),
     "quorate_batch_free": (None, [c_void_p]),
     "quorate_batch_is_owned_at": (c_uint8, [c_void_p, c_size_t]),
@@ -247,6 +252,7 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_batch_notice": (c_void_p, [c_void_p]),
     "quorate_batch_reject_at": (c_int32, [c_void_p, c_size_t, c_char_p]),
     "quorate_batch_requeue_at": (c_int32, [c_void_p, c_size_t]),
+    "quorate_batch_result_id_at": (c_int32, [c_void_p, c_size_t, c_uint32, c_void_p]),
     "quorate_batch_topic_id_at": (c_int32, [c_void_p, c_size_t, c_void_p]),
     "quorate_client_state": (c_int32, [c_void_p, c_void_p]),
     "quorate_close": (c_int32, [c_void_p, c_int32, c_void_p]),
@@ -264,6 +270,7 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_connect": (c_int32, [c_void_p, c_int32, POINTER(c_void_p)]),
     "quorate_consumer_assignment": (c_int32, [c_void_p, POINTER(c_void_p)]),
     "quorate_consumer_close": (c_int32, [c_void_p, c_int32]),
+    "quorate_consumer_close_checked": (c_int32, [c_void_p, c_int32, c_int32]),
     "quorate_consumer_commit": (c_int32, [c_void_p, c_int32]),
     "quorate_consumer_enable_notices": (c_int32, [c_void_p]),
     "quorate_consumer_event_fd": (c_int32, [c_void_p]),
@@ -314,7 +321,12 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
     "quorate_producer_flush": (c_int32, [c_void_p, c_int32]),
     "quorate_producer_in_flight": (c_uint64, [c_void_p]),
     "quorate_producer_open": (c_int32, [c_void_p, c_char_p, c_void_p, POINTER(c_void_p)]),
+    "quorate_producer_partition_of": (c_int32, [c_void_p, c_void_p, c_size_t, c_void_p]),
     "quorate_producer_poll": (c_ssize_t, [c_void_p, c_void_p, c_size_t, c_int32]),
+    "quorate_producer_publish_atomic": (
+        c_int32,
+        [c_void_p, c_void_p, c_size_t, c_uint64, c_int32, c_void_p],
+    ),
     "quorate_producer_send": (c_int32, [c_void_p, c_void_p, c_void_p, c_int32]),
     "quorate_producer_send_batch": (
         c_int32,

@@ -25,13 +25,15 @@ class Call:
     last one is cancelled, so is the call, and the library closes whatever it has opened.
     """
 
-    __slots__ = ("_arguments", "_error", "_id", "_is_complete", "_queue", "_waiters")
+    __slots__ = ("_arguments", "_error", "_id", "_is_complete", "_queue", "_waiters", "notify")
 
     def __init__(self, function: Callable[..., int], *arguments: object) -> None:
         # Keeps the out-parameters alive.
         self._arguments = arguments
         self._error: _errors.Error | None = None
         self._is_complete = False
+        # For a call that no task awaits: called once `finish` can give the result.
+        self.notify: Callable[[], object] | None = None
         # In the order of their arrival.
         self._waiters: dict[asyncio.Future[None], None] = {}
         queue = _Queue.of(asyncio.get_running_loop())
@@ -64,6 +66,10 @@ class Call:
             del self._waiters[waiter]
         # The task does not pause between this and its use of the result, so no cancellation can
         # lose a handle.
+        self.finish()
+
+    def finish(self) -> None:
+        """Sets the out-parameters of a complete call, or raises its error."""
         if self._queue is not None:
             if quick.quorate_completions_finish(self._queue.handle, self._id) < 0:
                 self._error = _errors.last_error()
@@ -83,6 +89,9 @@ class Call:
         for waiter in self._waiters:
             if not waiter.done():
                 waiter.set_result(None)
+        notify, self.notify = self.notify, None
+        if notify is not None:
+            notify()
 
     def _cancel(self) -> None:
         if self._queue is not None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import sys
+import threading
 import time
 import weakref
 from collections import defaultdict, deque
@@ -79,6 +80,8 @@ class Group(ClientResource):
         self._dropped: deque[int] = deque()
         self._release_dropped_on_close = False
         self._topic_check: asyncio.Future[None] | None = None
+        # The tasks and threads whose next commit raises a loss that another one has got.
+        self._untold: weakref.WeakKeyDictionary[object, _errors.Error] = weakref.WeakKeyDictionary()
 
     def _name(self) -> str:
         return repr(self.name)
@@ -346,10 +349,24 @@ class Group(ClientResource):
     async def commit(self) -> None:
         """Waits until a majority of the brokers has stored which records were acknowledged.
 
-        Needed only with the option `commit="manual"`, or to be certain.
+        Needed only with the option `commit="manual"`, or to be certain. Raises if an
+        acknowledgement was lost with its partition or session, also before this call: once in
+        each task or thread, whichever commits first.
         """
+        await self._commit(asyncio.current_task())
+
+    async def _commit(self, caller: object) -> None:
         await self._ensure_open()
-        await Call(quick.quorate_consumer_commit, self._check(), -1)
+        try:
+            await Call(quick.quorate_consumer_commit, self._check(), -1)
+        except _errors.Error as error:
+            # The library sees one thread. Noting who answers would slow down every `ack`.
+            for other in (caller, *asyncio.all_tasks(), *threading.enumerate()):
+                self._untold[other] = error.copy(error.outcome)
+            del self._untold[caller]
+            raise
+        if caller in self._untold:
+            raise self._untold.pop(caller)
 
     @property
     def lag(self) -> int:
@@ -398,17 +415,23 @@ class Group(ClientResource):
 
         With `commit="manual"` it stores nothing. A named member keeps its partitions until its
         session times out. Takes at most 5 seconds. Records without an answer are delivered again.
+        Logs a warning if the last acknowledgements are not confirmed. To get an error,
+        call `commit` first.
         """
-        await self._end(quick.quorate_consumer_close)
+        await self._end(leave=False)
 
     async def leave(self) -> None:
         """As `close`, but a named member also releases its partitions."""
-        await self._end(quick.quorate_consumer_leave)
+        await self._end(leave=True)
 
-    async def _end(self, end: Callable[..., int]) -> None:
+    async def _end(self, *, leave: bool) -> None:
         with self._ending() as handle:
             if handle is not None:
-                await Call(end, handle, _CLOSE_MS)
+                try:
+                    await Call(quick.quorate_consumer_close_checked, handle, leave, _CLOSE_MS)
+                except _errors.Error as error:
+                    text = "group %s: closed, but acknowledgements may not be stored: %s"
+                    logger.warning(text, self.name, error)
 
     def _release(self) -> None:
         with self._ending() as handle:

@@ -6,6 +6,7 @@ import ctypes
 import math
 from contextlib import suppress
 from typing import Any, Callable, Literal, NamedTuple, Protocol, TypeVar
+from uuid import UUID
 
 from quorate import _abi, _arguments, _errors
 from quorate._arguments import Duration
@@ -42,6 +43,8 @@ class PartitionNotice(NamedTuple):
 
 class BatchOwner(Protocol):
     """What a batch needs from the `Group` that returned it."""
+
+    name: str
 
     def _drop(self, batch: int) -> None: ...
 
@@ -145,13 +148,23 @@ def _is_in_time(status: int) -> bool:
     return status != _abi.E_STALE_GENERATION and _errors.check(status) == _abi.OK
 
 
-def _reason(why: str | BaseException) -> bytes:
-    if isinstance(why, BaseException):
+def _with_causes(error: BaseException | None) -> str:
+    """The type and text of an exception, and of those that it was raised from."""
+    # By identity, because causes can form a cycle.
+    texts: dict[int, str] = {}
+    while error is not None and id(error) not in texts:
         try:
-            text = str(why)
+            text = str(error)
         except Exception:
             text = "(its text cannot be made)"
-        why = f"{type(why).__name__}: {text}" if text else type(why).__name__
+        texts[id(error)] = f"{type(error).__name__}: {text}" if text else type(error).__name__
+        error = error.__cause__
+    return ": ".join(texts.values())
+
+
+def _reason(why: str | BaseException) -> bytes:
+    if isinstance(why, BaseException):
+        why = _with_causes(why)
     elif not isinstance(why, str):
         raise _arguments.wrong_type("why", "str or an exception", why)
     return why.replace("\0", " ").encode(errors="backslashreplace")
@@ -169,6 +182,15 @@ class GroupRecord(Record):
     _index: int
     _is_acking = False
     _has_copies = False
+
+    def result_id(self, number: int = 0) -> UUID:
+        """An id made from this record, its group and a number: the same in every delivery.
+
+        A message about the record gets it as its `id`, and a row in a database as a unique key:
+        then a record that is delivered again changes nothing. `number` distinguishes the messages
+        about one record.
+        """
+        return self.derived_id_for(self._batch.group.name, number)
 
     def ack(self) -> bool:
         """Acknowledges the record.
@@ -220,8 +242,8 @@ class GroupRecord(Record):
     async def ack_wait(self) -> None:
         """As `ack`, and waits until a majority of the brokers has stored it.
 
-        Raises an error where `ack` returns False. If the task is cancelled, the record is still
-        acknowledged.
+        Raises an error where `ack` returns False. If the task is cancelled while it waits, the
+        record is still acknowledged. A task that is cancelled before its start gives no answer.
         """
         batch = self._open()
         # `run` must not answer it meanwhile.

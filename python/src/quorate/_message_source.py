@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Callable
 
-from quorate import _arguments
+from quorate import _abi, _arguments, _errors
 from quorate._message import Columns, Data, Encoded, Message, encode
 from quorate._send_batch import BYTES_MAX, MESSAGES_MAX, OVERHEAD_BYTES, BulkSend, Chunk
 
@@ -72,6 +72,15 @@ class MessageSource:
             return None
         columns = Columns(*map(list, zip(*messages)))
         return Chunk(columns, columns.size() + OVERHEAD_BYTES * len(messages))
+
+    def take_all(self) -> Chunk:
+        """Takes the whole iterable, for an atomic batch."""
+        while self.fill():
+            pass
+        if (chunk := self.take()) is None:
+            message = "an atomic batch needs at least one message"
+            raise _errors.error(_abi.E_INVALID_ARGUMENT, message)
+        return chunk
 
     @contextmanager
     def watched(self, send: Callable[[], object]) -> Iterator[None]:

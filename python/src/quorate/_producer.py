@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import logging
 import math
 import struct
 import threading
@@ -18,12 +19,21 @@ from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
 from quorate._calls import Call, close_in_background
 from quorate._errors import Error, Outcome
+from quorate._failures import Caller, Failures, current_caller
 from quorate._library import quick
-from quorate._message import Data, Headers, Id, Message, encode, encode_common
+from quorate._message import Data, Headers, Id, Message, as_bytes, encode, encode_common
 from quorate._message_source import MessageSource
 from quorate._records import LEVELS, Receipt, receipt
 from quorate._resource import CLOSE_SECONDS, INTERRUPTED_SECONDS
-from quorate._send_batch import MESSAGES_MAX, BulkSend, Result, SendBatch, SingleSends
+from quorate._send_batch import (
+    MESSAGES_MAX,
+    AtomicSend,
+    BulkSend,
+    Chunk,
+    Result,
+    SendBatch,
+    SingleSends,
+)
 
 _REPORTS_MAX = 2048
 _REPORT = struct.Struct(_abi.DELIVERY_FORMAT)
@@ -40,9 +50,10 @@ class CloseReport(NamedTuple):
     """The result of closing a producer."""
 
     flushed: int
-    """Messages that got a receipt or an error while closing."""
+    """Messages that got a receipt while closing."""
     abandoned: int
-    """Messages without a result. They may have been stored."""
+    """Messages that failed or were given up while closing, and earlier failures that no call was
+    waiting for and no `flush` has raised. They may have been stored."""
 
 
 class Producer(ClientResource):
@@ -69,7 +80,9 @@ class Producer(ClientResource):
         self._since_pause = 0
         self._space: asyncio.Future[None] | None = None
         self._retry: asyncio.TimerHandle | None = None
-        self._failure: Error | None = None
+        self._failures = Failures()
+        # Whether the reports that are being processed have an error.
+        self._reports_have_error = False
         self._reports = ctypes.create_string_buffer(_REPORTS_MAX * _REPORT.size)
         self._reports_at = ctypes.addressof(self._reports)
         self._event_fd = -1
@@ -143,6 +156,9 @@ class Producer(ClientResource):
                 self._enqueue(singles)
                 # Messages that are sent before the loop continues go to the library together.
                 loop.call_soon(self._submit_singles, singles)
+            if (task := asyncio.current_task(loop)) is not singles.latest_task:
+                singles.latest_task = task
+                singles.callers.add(current_caller())
             future: asyncio.Future[Receipt] = loop.create_future()
             if singles.add(message, future) == MESSAGES_MAX:
                 self._submit()
@@ -177,36 +193,93 @@ class Producer(ClientResource):
         """
         source = MessageSource(messages)
         self._check()
+        caller = current_caller(Producer.send_many.__code__)
 
         def send_for_blocked_loop() -> None:
             with self._sending:
                 self._singles = None
-                self._enqueue_taken(source)
-                # The loop deals with full buffers and refused messages when it resumes.
-                while self._queue and self._offer() == _abi.OK:
-                    pass
+                self._enqueue_taken(source, caller)
+                # The loop deals with full buffers, refusals and atomic batches when it resumes.
+                while self._queue and not isinstance(self._queue[0][1], AtomicSend):
+                    if self._offer() != _abi.OK:
+                        break
 
-        with source.watched(send_for_blocked_loop):
-            more = True
-            while more:
-                try:
-                    more = source.fill()
-                finally:
-                    self._send_taken(source)
-                await self.drain()
-        results = await self._results(source.batches)
+        try:
+            with source.watched(send_for_blocked_loop):
+                more = True
+                while more:
+                    try:
+                        more = source.fill()
+                    finally:
+                        self._send_taken(source, caller)
+                    await self.drain()
+            results = await self._results(source.batches)
+        except BaseException:
+            self._detach(source.batches)
+            raise
         return results if return_exceptions else receipts(results)
 
-    def _send_taken(self, source: MessageSource) -> None:
+    async def publish_atomic(
+        self, messages: Iterable[Message | Data], *, expect_end: int | None = None
+    ) -> list[Receipt]:
+        """Stores messages next to each other in one partition, or none, and returns the receipts.
+
+        Messages without key and partition follow the others. All have an id or none has. If the
+        topic knows all ids, the receipts are duplicates; if only some, the batch fails with the
+        kind `PartialDuplicate`. If the task is cancelled, the batch is still sent.
+
+        Args:
+            messages: values, or a `Message` for each that has more than that.
+            expect_end: stores the batch only if its first message gets this offset.
+
+        Raises:
+            InvalidArgumentError: the batch is empty or spans partitions. Nothing was sent.
+            MessageTooLargeError: the messages do not fit one batch. Nothing was sent.
+            PreconditionFailedError: the partition does not end at `expect_end`.
+        """
+        return await self._publish_atomic(MessageSource(messages).take_all(), expect_end)
+
+    async def _publish_atomic(self, chunk: Chunk, expect_end: int | None) -> list[Receipt]:
+        end = _abi.ANY_END
+        if expect_end is not None:
+            end = _arguments.integer(expect_end, "expect_end", 0, _arguments.OFFSET_MAX)
         self._check()
-        self._enqueue_taken(source)
+        self._refuse_if_full()
+        caller = current_caller(Producer.publish_atomic.__code__)
+        batch = AtomicSend(asyncio.get_running_loop(), chunk, caller, end)
+        self._enqueue(batch)
+        self._submit()
+        try:
+            results = await self._results([batch])
+        except BaseException:
+            self._detach([batch])
+            raise
+        return receipts(results)
+
+    def partition_of(self, key: Data) -> int:
+        """The partition of messages with this key."""
+        handle, data, out = self._open_handle(), as_bytes(key, "key"), ctypes.c_uint32()
+        status = quick.quorate_producer_partition_of(handle, data, len(data), ctypes.byref(out))
+        _errors.check(status)
+        return out.value
+
+    def _send_taken(self, source: MessageSource, caller: Caller) -> None:
+        self._check()
+        self._enqueue_taken(source, caller)
         self._submit()
 
-    def _enqueue_taken(self, source: MessageSource) -> None:
+    def _enqueue_taken(self, source: MessageSource, caller: Caller) -> None:
         assert self._loop is not None
         if (chunk := source.take()) is not None:
-            source.batches.append(BulkSend(self._loop, chunk))
+            source.batches.append(BulkSend(self._loop, chunk, caller))
             self._enqueue(source.batches[-1])
+
+    def _detach(self, batches: Iterable[BulkSend]) -> None:
+        """Leaves the failures of a call that returns no results to `flush` and `close`."""
+        for batch in batches:
+            batch.is_detached = True
+            failed = sum(isinstance(result, Error) for result in batch.results)
+            self._failures.add_unread(failed, batch.callers)
 
     async def _results(self, batches: Iterable[BulkSend]) -> list[Receipt | Error]:
         results: list[Receipt | Error] = []
@@ -238,18 +311,24 @@ class Producer(ClientResource):
     async def flush(self) -> None:
         """Waits until all messages that were sent have a result.
 
-        Raises the error of the first message that has failed since the last flush.
+        Raises the error of a failed message. A task or thread learns of its own messages, whoever
+        has flushed meanwhile. Any other failure is raised until a flush has raised it.
+        A cancelled flush leaves the failures for the next one.
         """
         handle = self._check()
+        failures, caller = self._failures, current_caller(Producer.flush.__code__)
+        failure, failed_before = failures.pending(caller), failures.count
         self._submit()
         await self._wait_for_space()
         # Makes the library send its incomplete batches now, if `producer.linger_us` is set.
         quick.quorate_producer_flush(handle, 0)
         for batch in list(self._batches.values()):
             await asyncio.shield(batch.done)
-        failure, self._failure = self._failure, None
+        if failure is None and failures.count > failed_before:
+            failure = failures.pending(caller) or failures.latest
         if failure is not None:
-            raise failure
+            failures.note_raised(caller)
+            raise failure.copy(failure.outcome)
 
     @property
     def in_flight(self) -> int:
@@ -287,18 +366,21 @@ class Producer(ClientResource):
             self._retry.cancel()
             self._retry = None
         while self._queue and self._handle is not None:
-            status = self._offer()
+            number, batch = self._queue[0]
+            if isinstance(batch, AtomicSend):
+                status = self._offer_atomic(number, batch)
+            else:
+                status = self._offer()
             if status == _abi.E_WOULD_BLOCK:
                 assert self._loop is not None
                 self._retry = self._loop.call_later(_SPACE_RETRY_SECONDS, self._submit)
                 return
             if status < 0:
                 # The message was refused; those after it may be accepted.
-                number, batch = self._queue[0]
                 refused, error = batch.accepted, _errors.last_error()
                 if batch.advance(1):
                     self._queue.popleft()
-                self._failure = self._failure or error
+                self._record_errors(batch, refused, [error])
                 self._settle(number, refused, [error])
         if self._space is not None and not self._space.done():
             self._space.set_result(None)
@@ -319,6 +401,39 @@ class Producer(ClientResource):
             self._queue.popleft()
         return status
 
+    def _offer_atomic(self, number: int, batch: AtomicSend) -> int:
+        """As `_offer`, but settles a batch that is refused."""
+
+        def fail(error: Error, *, is_recorded: bool) -> None:
+            errors: list[Result] = [error.copy(error.outcome)] * batch.count
+            if is_recorded:
+                self._record_errors(batch, 0, errors)
+            self._settle(number, 0, errors)
+
+        def finish() -> None:
+            try:
+                self._settle(number, 0, batch.finish(self.topic))
+            except Error as error:
+                fail(error, is_recorded=True)
+
+        assert self._handle is not None
+        try:
+            batch.start(self._handle, finish)
+        except _errors.BufferFullError:
+            return _abi.E_WOULD_BLOCK
+        except Error as error:
+            # The batch was never accepted, so it fails no flush if its call raises the refusal.
+            fail(error, is_recorded=batch.is_detached or self._closed)
+        self._queue.popleft()
+        return _abi.OK
+
+    def _record_errors(self, batch: SendBatch, index: int, results: list[Result]) -> None:
+        """Must precede `_settle`, which ends the waiting for these results."""
+        errors = {at: one for at, one in enumerate(results, index) if isinstance(one, Error)}
+        if errors:
+            self._failures.add(errors[min(errors)], len(errors), batch.callers)
+            self._failures.add_unread(sum(not batch.is_awaited(at) for at in errors), batch.callers)
+
     def _settle(self, number: int, index: int, results: list[Result]) -> None:
         batch = self._batches[number]
         batch.settle(index, results)
@@ -333,6 +448,7 @@ class Producer(ClientResource):
                 error = _errors.last_error()
                 self._stop(lambda outcome: error.copy(outcome))
             return
+        self._reports_have_error = False
         topic, new = self.topic, tuple.__new__
         reports = memoryview(self._reports)[: count * _REPORT.size]
         results: list[Result] = [
@@ -354,6 +470,8 @@ class Producer(ClientResource):
                 end = at + 1
                 while end < count and tags[end] - tag == end - at:
                     end += 1
+            if self._reports_have_error:
+                self._record_errors(self._batches[number], index, results[at:end])
             self._settle(number, index, results[at:end])
             at = end
         if self._queue:
@@ -374,9 +492,8 @@ class Producer(ClientResource):
         if status == _abi.OK:
             return receipt(self.topic, partition, offset, term, time, level, flags)
         ended = _errors.OUTCOMES[outcome]
-        error = self._client._delivery_error(self.topic, partition, status, ended)
-        self._failure = self._failure or error
-        return error
+        self._reports_have_error = True
+        return self._client._delivery_error(self.topic, partition, status, ended)
 
     # Closing
 
@@ -387,17 +504,21 @@ class Producer(ClientResource):
     async def close(self, timeout: float = CLOSE_SECONDS) -> CloseReport:
         """Waits at most `timeout` seconds for the results of all messages, then frees the producer.
 
-        Messages without a result fail with the outcome `unknown`. Closing again does nothing.
+        Messages without a result fail with the outcome `unknown`. Abandoned messages are logged,
+        and every further call counts them again.
         """
         limit = _arguments.time_limit(timeout)
-        if self._closed:
-            return CloseReport(0, 0)
         if self._handle is None or self._is_inherited():
             self._take_handle()
-            return CloseReport(0, 0)
-        handle = self._check()
+            return self._closed_report()
+        # Another task may be closing it already. This one waits for the same results.
+        handle = self._handle
+        if asyncio.get_running_loop() is not self._loop:
+            raise self._other_loop()
         self._singles = None
-        before = self.in_flight
+        failures = self._failures
+        failures.note_close(current_caller(Producer.close.__code__))
+        before, failed_before = self.in_flight, failures.count
         # New messages are refused from here on.
         self._closed = True
         waiting_for = [batch.done for batch in self._batches.values()]
@@ -409,9 +530,11 @@ class Producer(ClientResource):
         except BaseException:
             self._release()
             raise
-        abandoned = self.in_flight
         await Call(quick.quorate_producer_close, self._abandon(), 0, None)
-        return CloseReport(before - abandoned, abandoned)
+        return CloseReport(before - (failures.count - failed_before), failures.abandoned)
+
+    def _closed_report(self) -> CloseReport:
+        return CloseReport(0, 0 if self._is_inherited() else self._failures.abandoned)
 
     def _release(self) -> None:
         if (handle := self._abandon()) is not None:
@@ -421,6 +544,13 @@ class Producer(ClientResource):
         """Fails the messages without a result. Returns the handle, unless it is closed."""
         handle = self._take_handle()
         self._stop(lambda outcome: _errors.closed(self._kind).copy(outcome))
+        if handle is not None and self._failures.abandoned:
+            logging.getLogger("quorate").warning(
+                "the producer for %s was closed with %d messages that have no receipt: %s",
+                self.topic,
+                self._failures.abandoned,
+                self._failures.latest,
+            )
         return handle
 
     def _stop(self, failure: Callable[[Outcome], Error]) -> None:
@@ -435,7 +565,10 @@ class Producer(ClientResource):
         self._handle = None
         self._queue.clear()
         batches, self._batches = self._batches, {}
+        self._failures.note_close()
         for batch in batches.values():
+            error = failure("unknown" if batch.accepted else "not_applied")
+            self._failures.add(error, batch.unsettled, batch.callers)
             batch.fail(lambda accepted: failure("unknown" if accepted else "not_applied"))
         if self._space is not None and not self._space.done():
             self._space.set_result(None)

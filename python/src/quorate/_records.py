@@ -101,15 +101,22 @@ class Record(NamedTuple):
         """The record's name in messages, such as `orders/1@42`."""
         return f"{self.topic}/{self.partition}@{self.offset}"
 
-    def derived_id(self, number: int = 0) -> UUID:
-        """An id made from this record and a number: the same whenever and wherever it is delivered.
+    def derived_id_for(self, author: str, number: int = 0) -> UUID:
+        """As `GroupRecord.result_id`, with the name of the service in place of a group's."""
+        if not isinstance(author, str):
+            raise _arguments.wrong_type("author", "str", author)
+        return self._derived_id(number, author)
 
-        A message about the record gets it as its `id`, and a row in a database as a unique key:
-        then a record that is delivered again changes nothing. `number` distinguishes the messages
-        about one record.
+    def derived_id(self, number: int = 0) -> UUID:
+        """As `derived_id_for`, without an author: all readers of the record get the same id.
+
+        If two services publish to one topic with it, the messages of one are dropped as duplicates.
         """
+        return self._derived_id(number)
+
+    def _derived_id(self, number: int, *author: str) -> UUID:
         number = _arguments.integer(number, "number", 0, 2**32 - 1)
-        place = (self.topic, self.partition, self.offset, self.hlc, number)
+        place = (self.topic, self.partition, self.offset, self.hlc, number, *author)
         return message_id("\n".join(map(str, place)))
 
     @property

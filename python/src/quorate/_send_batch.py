@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
+import struct
 from typing import Callable, NamedTuple, Union
 
+from quorate import _abi
+from quorate._calls import Call
 from quorate._errors import Error
+from quorate._failures import Caller
+from quorate._library import quick
 from quorate._message import Columns, Encoded, Packed
-from quorate._records import Receipt
+from quorate._records import Receipt, receipt
 
 Result = Union[Receipt, Error]
 
@@ -32,7 +38,16 @@ class Chunk(NamedTuple):
 class SendBatch:
     """Messages that were sent together. Their results arrive in any order."""
 
-    __slots__ = ("_messages", "_packed", "_packed_from", "accepted", "bytes", "done", "unsettled")
+    __slots__ = (
+        "_messages",
+        "_packed",
+        "_packed_from",
+        "accepted",
+        "bytes",
+        "callers",
+        "done",
+        "unsettled",
+    )
 
     def __init__(self, loop: asyncio.AbstractEventLoop, chunk: Chunk) -> None:
         self._messages, self.bytes = chunk
@@ -42,6 +57,8 @@ class SendBatch:
         self.accepted = 0
         # How many have no result.
         self.unsettled = len(chunk.messages.values)
+        # Those that have sent the messages.
+        self.callers: set[Caller] = set()
         # Set when all have a result.
         self.done: asyncio.Future[None] = loop.create_future()
 
@@ -88,6 +105,13 @@ class SendBatch:
         accepted the message."""
         for index in self._without_result():
             self.settle(index, [error(index < self.accepted)])
+        # Messages whose futures were cancelled are still counted.
+        self.unsettled = 0
+        self.settle(0, [])
+
+    def is_awaited(self, index: int) -> bool:
+        """Whether a call waits for the result of a message."""
+        raise NotImplementedError
 
     def _without_result(self) -> list[int]:
         raise NotImplementedError
@@ -96,11 +120,17 @@ class SendBatch:
 class SingleSends(SendBatch):
     """Messages of `Producer.send`, with a future for each."""
 
-    __slots__ = ("futures",)
+    __slots__ = ("futures", "latest_task")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(loop, Chunk(Columns.empty(), 0))
         self.futures: list[asyncio.Future[Receipt]] = []
+        # The task that has added the last message, or None for a callback. At first it is neither.
+        self.latest_task: object = loop
+
+    def is_awaited(self, index: int) -> bool:
+        # asyncio has no public way to ask. Without the attribute, `close` counts too many.
+        return bool(getattr(self.futures[index], "_callbacks", None))
 
     @property
     def count(self) -> int:
@@ -130,18 +160,62 @@ class SingleSends(SendBatch):
 class BulkSend(SendBatch):
     """Messages of `Producer.send_many`."""
 
-    __slots__ = ("results",)
+    __slots__ = ("is_detached", "results")
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, chunk: Chunk) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, chunk: Chunk, caller: Caller) -> None:
         super().__init__(loop, chunk)
+        self.callers.add(caller)
+        # Whether the call has ended without returning the results.
+        self.is_detached = False
         self.results: list[Result | None] = [None] * len(chunk.messages.values)
 
     @property
     def count(self) -> int:
         return len(self.results)
 
+    def is_awaited(self, index: int) -> bool:
+        return not self.is_detached
+
     def _settle(self, index: int, results: list[Result]) -> None:
         self.results[index : index + len(results)] = results
 
     def _without_result(self) -> list[int]:
         return [index for index, result in enumerate(self.results) if result is None]
+
+
+class AtomicSend(BulkSend):
+    """Messages of `Producer.publish_atomic`. One call of the library has all their results."""
+
+    __slots__ = ("_call", "_expect_end", "_receipts")
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, chunk: Chunk, caller: Caller, expect_end: int
+    ) -> None:
+        super().__init__(loop, chunk, caller)
+        self._expect_end = expect_end
+        self._receipts = (_abi.Delivery * self.count)()
+        self._call: Call | None = None
+
+    def start(self, producer: int, notify: Callable[[], object]) -> None:
+        """Passes all messages to the library, or raises why it has accepted none."""
+        packed = self._packed = self._packed or Packed(self._messages)
+        publish, out = quick.quorate_producer_publish_atomic, ctypes.byref(self._receipts)
+        call = Call(publish, producer, packed.address(0), self.count, self._expect_end, 0, out)
+        self._call, call.notify = call, notify
+        self.advance(self.count)
+
+    def finish(self, topic: str) -> list[Result]:
+        """Returns the receipts after `notify` was called, or raises the error of all messages."""
+        assert self._call is not None
+        self._call.finish()
+        reports = struct.iter_unpack(_abi.DELIVERY_FORMAT, bytes(self._receipts))
+        return [
+            receipt(topic, partition, offset, term, time, level, flags)
+            for _, offset, time, term, _, partition, level, _, flags in reports
+        ]
+
+    def fail(self, error: Callable[[bool], Error]) -> None:
+        if self._call is not None:
+            self._call.notify = None
+            self._call.abort(error(True))
+        super().fail(error)

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
+import threading
 from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
@@ -36,6 +37,7 @@ from quorate import (
 from quorate._arguments import Duration
 from quorate._blocking_resource import _attribute, _Resource, _waiting
 from quorate._errors import Error
+from quorate._failures import Caller, lend
 from quorate._group_record import PartitionNotice, PendingBatch
 from quorate._iterators import Steps
 from quorate._message import Data, Headers, Id, Message
@@ -174,6 +176,14 @@ class Client(_Resource):
         self._portal.join()
 
 
+class _ThreadState(threading.local):
+    def __init__(self) -> None:
+        self.caller = Caller()
+
+
+_this_thread = _ThreadState()
+
+
 class Producer(_Resource):
     """Publishes to one topic, in order; see `quorate.Producer`."""
 
@@ -183,6 +193,12 @@ class Producer(_Resource):
 
     drain = _waiting(_producer.Producer.drain)
     flush = _waiting(_producer.Producer.flush)
+
+    def _call(self, work: Coroutine[Any, Any, T]) -> T:
+        # The call's task starts with a copy of this context.
+        context = copy_context()
+        context.run(lend, _this_thread.caller)
+        return context.run(self._portal.call, work)
 
     def send(
         self,
@@ -231,35 +247,53 @@ class Producer(_Resource):
         self, messages: Iterable[Message | Data], *, return_exceptions: bool = False
     ) -> list[Receipt] | list[Receipt | Error]:
         """Sends messages in order and waits for receipts; see `quorate.Producer.send_many`."""
-        inner = self._inner
+        inner, caller = self._inner, _this_thread.caller
         source = MessageSource(messages)
         inner._open_handle()
 
         async def send() -> None:
-            inner._send_taken(source)
+            inner._send_taken(source, caller)
             await inner.drain()
 
         def send_meanwhile() -> None:
             if not inner._closed:
-                inner._send_taken(source)
+                inner._send_taken(source, caller)
 
-        with source.watched(lambda: self._portal.soon(send_meanwhile)):
-            more = True
-            while more:
-                try:
+        try:
+            with source.watched(lambda: self._portal.soon(send_meanwhile)):
+                more = True
+                while more:
                     # The iterable may wait for something, so it is not used in the loop.
                     more = source.fill()
-                except BaseException:
-                    self._portal.soon(send_meanwhile)
-                    raise
-                self._call(send())
-        results = self._call(inner._results(source.batches))
+                    self._call(send())
+            results = self._call(inner._results(source.batches))
+        except BaseException:
+            # An interrupt may also have cancelled `send` before its start.
+            self._portal.soon(send_meanwhile)
+            self._portal.soon(lambda: inner._detach(source.batches))
+            raise
         return results if return_exceptions else _producer.receipts(results)
+
+    def publish_atomic(
+        self, messages: Iterable[Message | Data], *, expect_end: int | None = None
+    ) -> list[Receipt]:
+        """Stores all messages in one partition, or none; see `quorate.Producer.publish_atomic`."""
+        chunk = MessageSource(messages).take_all()
+        return self._call(self._inner._publish_atomic(chunk, expect_end))
+
+    def partition_of(self, key: Data) -> int:
+        """The partition of messages with this key."""
+        return self._inner.partition_of(key)
+
+    def _needs_close(self) -> bool:
+        # While one thread closes the producer, the others wait for the same results.
+        inner = self._inner
+        return super()._needs_close() or not (inner._handle is None or inner._is_inherited())
 
     def close(self, timeout: float = CLOSE_SECONDS) -> _producer.CloseReport:
         """Waits for receipts and frees the producer; see `quorate.Producer.close`."""
         if not self._needs_close():
-            return _producer.CloseReport(0, 0)
+            return self._inner._closed_report()
         return self._call(self._inner.close(timeout))
 
 
@@ -536,7 +570,9 @@ class Group(_Resource):
         """Ends the iteration, and `run` once its running handlers return. Does not wait."""
         self._inner.stop()
 
-    commit = _waiting(_group.Group.commit)
+    def commit(self) -> None:
+        """Waits until the acknowledgements are stored; see `quorate.Group.commit`."""
+        self._call(self._inner._commit(threading.current_thread()))
 
     def leave(self) -> None:
         """As `close`, but a named member also releases its partitions."""

@@ -25,7 +25,11 @@ static void run_in_threads(quorate::client &client) {
   const auto work = [&] {
     group.run(stop, [&](quorate::record job) {
       if (job.payload() == "bad") throw quorate::reject("no such image");
-      if (job.payload() == "throws") throw std::runtime_error(std::to_string(job.attempt()));
+      try {
+        if (job.payload() == "throws") throw std::runtime_error(std::to_string(job.attempt()));
+      } catch (const std::exception &) {
+        std::throw_with_nested(std::runtime_error("attempt"));
+      }
       CHECK(job.payload() == "good");
       done++;
     });
@@ -41,7 +45,7 @@ static void run_in_threads(quorate::client &client) {
   stop = true;
   one.join();
   other.join();
-  CHECK(done == 1 && reasons["bad"] == "no such image" && reasons["throws"] == "2");
+  CHECK(done == 1 && reasons["bad"] == "no such image" && reasons["throws"] == "attempt: 2");
 }
 
 static void answer_by_hand(quorate::client &client) {
@@ -53,8 +57,11 @@ static void answer_by_hand(quorate::client &client) {
   });
   auto batch = group.next();
   CHECK(assigned == 1 && batch.is_owned(0) && batch.extend(0) && batch.nack(0, "later", 1ms));
+  const auto id = batch[0].result_id();
   batch = group.next();
   CHECK(batch[0].attempt() == 2 && batch.ack(0));
+  CHECK(id == batch[0].result_id() && id == batch[0].derived_id_for("billing"));
+  CHECK(id != batch[0].derived_id_for("shipping") && id != batch[0].result_id(1));
   group.commit();
   CHECK(group.assignment().find("\"offset\":1") != std::string::npos && group.lag() == 0);
   batch = group.next(10, 0ms);
@@ -104,7 +111,9 @@ static void resume_and_repeat(quorate::client &client) {
   CHECK(resumed.next()[0].payload() == "b");
 
   CHECK(batch[0].derived_id() != batch[0].derived_id(1));
-  const auto copy = quorate::message("copy").id(batch[0].derived_id());
+  const auto copy = quorate::message("copy").id(batch[0].derived_id_for("copier"));
+  quorate::message_id id{};
+  IS(quorate_batch_result_id_at(batch.get(), 0, 0, id.data()), QUORATE_E_INVALID_ARGUMENT);
   const auto first = client.publish("copies", copy), again = client.publish("copies", copy);
   CHECK(quorate::offset_of(first) == 0u && quorate::term_of(first) && quorate::timestamp_of(first));
   CHECK((again.flags & QUORATE_DUPLICATE) != 0 && quorate::offset_of(again) == 0u);
@@ -118,6 +127,14 @@ static void resume_and_repeat(quorate::client &client) {
   CHECK(!quorate::offset_of(report) && !quorate::term_of(report) && !quorate::timestamp_of(report));
 }
 
+static void publish_together(quorate::client &client) {
+  client.create_topic("accounts", {{"topic.partitions", "4"}});
+  auto producer = client.producer("accounts");
+  const auto receipts =
+      producer.publish_atomic({quorate::message("a").key("k"), quorate::message("b")}, 0u);
+  CHECK(receipts.at(1).offset == 1 && receipts.at(1).partition == producer.partition_of("k"));
+}
+
 int main() {
   quorate::client client;
   client.ping();
@@ -126,5 +143,6 @@ int main() {
   run_in_threads(client);
   answer_by_hand(client);
   look_up(client);
+  publish_together(client);
   spool_readings(client);
 }

@@ -234,6 +234,7 @@ static void notices(void) {
   /* After a close, the partition would stay with its name for an hour. */
   OK(quorate_consumer_leave(second, WAIT));
   IS(quorate_consumer_leave(second, WAIT), QUORATE_E_CLOSED);
+  IS(quorate_consumer_close_checked(second, 1, WAIT), QUORATE_E_CLOSED);
   quorate_batch_free(notice(first, QUORATE_PARTITION_ASSIGNED));
   OK(quorate_consumer_close(first, WAIT));
 

@@ -25,8 +25,9 @@ from quorate._options import Value
 from quorate._resource import INTERRUPTED_SECONDS
 from quorate.testing import blocking
 from quorate.testing._brokers import BaseCluster, Brokers
+from quorate.testing._fake_record import FakeRecord
 
-__all__ = ["Cluster", "blocking"]
+__all__ = ["Cluster", "FakeRecord", "blocking"]
 
 _T = TypeVar("_T")
 

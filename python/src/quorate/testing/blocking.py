@@ -15,7 +15,17 @@ from types import TracebackType
 import quorate
 from quorate._options import Value
 from quorate._resource import INTERRUPTED_SECONDS
+from quorate.blocking import GroupRecord
+from quorate.testing import _fake_record
 from quorate.testing._brokers import BaseCluster
+
+
+# mypy allows one base that is a tuple, also if both derive from the same one.
+class FakeRecord(_fake_record.FakeRecord, GroupRecord):  # type: ignore[misc]
+    """A record for unit tests of blocking handlers; see `quorate.testing.FakeRecord`."""
+
+    def ack_wait(self) -> None:  # type: ignore[override]
+        self.ack()
 
 
 class Cluster(BaseCluster):

@@ -1,0 +1,113 @@
+"""What `flush` and `close` tell the tasks and threads that share a producer."""
+
+from __future__ import annotations
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import quorate
+from quorate import blocking
+from quorate.testing import Cluster
+
+# The topics have one partition, so a message for this one fails.
+_MISSING = 7
+
+
+@pytest.mark.parametrize("in_own_task", [False, True])
+def test_flush_of_another_task_hides_no_failure(topic: str, in_own_task: bool) -> None:
+    async def flush_and_recover(producer: quorate.Producer) -> None:
+        with pytest.raises(quorate.Error, match="UnknownPartition"):
+            await (asyncio.ensure_future(producer.flush()) if in_own_task else producer.flush())
+        producer.send("stored")
+        await producer.flush()
+
+    async def other(producer: quorate.Producer) -> None:
+        await producer.send("stored")
+        await flush_and_recover(producer)
+
+    async def main() -> None:
+        async with quorate.Client() as client, client.producer(topic) as producer:
+            producer.send("lost", partition=_MISSING).cancel()
+            await asyncio.ensure_future(other(producer))
+            await flush_and_recover(producer)
+            assert await producer.close() == (0, 0)
+
+    asyncio.run(main())
+
+
+def test_task_that_flushes_for_its_creator_gets_its_failure(topic: str) -> None:
+    async def finish(producer: quorate.Producer) -> None:
+        await producer.flush()
+
+    async def main() -> None:
+        async with quorate.Client() as client, client.producer(topic) as producer:
+            unrelated = asyncio.ensure_future(finish(producer))
+            producer.send("lost", partition=_MISSING).cancel()
+            with pytest.raises(quorate.Error, match="UnknownPartition"):
+                await unrelated
+            with pytest.raises(quorate.Error, match="UnknownPartition"):
+                await asyncio.ensure_future(finish(producer))
+            await asyncio.ensure_future(finish(producer))
+
+    asyncio.run(main())
+
+
+def test_flush_of_another_thread_hides_no_failure(topic: str) -> None:
+    def flush_and_recover() -> None:
+        with pytest.raises(quorate.Error, match="UnknownPartition"):
+            producer.flush()
+        producer.send("stored")
+        producer.flush()
+
+    with blocking.Client() as client, client.producer(topic) as producer:
+        producer.send_many([quorate.Message("lost", partition=_MISSING)], return_exceptions=True)
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(flush_and_recover).result()
+        flush_and_recover()
+
+
+def test_cancelled_flush_leaves_its_failure(topic: str) -> None:
+    async def main() -> None:
+        async with quorate.Client() as client, client.producer(topic) as producer:
+            producer.send("lost", partition=_MISSING).cancel()
+            producer.send("stored")
+            flushing = asyncio.ensure_future(producer.flush())
+            await asyncio.sleep(0)
+            assert flushing.cancel()
+            await producer.send("stored")
+            with pytest.raises(quorate.Error, match="UnknownPartition"):
+                await producer.flush()
+
+    asyncio.run(main())
+
+
+def test_close_counts_unread_failures(topic: str, caplog: pytest.LogCaptureFixture) -> None:
+    async def main() -> None:
+        async with quorate.Client() as client, client.producer(topic) as producer:
+            producer.send("unread", partition=_MISSING).cancel()
+            with pytest.raises(quorate.Error, match="UnknownPartition"):
+                await producer.send("read", partition=_MISSING)
+            producer.send("stored")
+            assert await producer.close() == (1, 1)
+            assert await producer.close() == (0, 1)
+
+    asyncio.run(main())
+    assert caplog.text.count("closed with 1 messages that have no receipt") == 1
+
+
+def test_close_fails_all_flushes_that_wait() -> None:
+    async def main() -> None:
+        async with Cluster() as cluster:
+            producer = await (await cluster.client()).producer("orders")
+            await cluster.kill(1)
+            producer.send("lost").cancel()
+            flushes = [asyncio.ensure_future(producer.flush()) for _ in range(3)]
+            reports = await asyncio.gather(producer.close(), producer.close(0))
+            assert list(reports) == [(0, 1), (0, 1)]
+            for flush in flushes:
+                with pytest.raises(quorate.ClosedError):
+                    await flush
+
+    asyncio.run(main())
