@@ -12,7 +12,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::access::{JwtVerifier, LoginCookies, LoginLinks, Logouts, RateLimiter, Tokens};
 use crate::clients::caller_clients::CallerClients;
-use crate::clients::producer_cache::ProducerCache;
+use crate::clients::producer_cache::{Batching, ProducerCache};
 use crate::clients::publication::Publication;
 use crate::clients::publish_backlog::PublishBacklog;
 use crate::clients::queue_members::QueueMembers;
@@ -177,6 +177,7 @@ impl App {
         topic: String,
         ack: Option<AckLevel>,
         messages: Vec<Message>,
+        batching: Batching,
         permit: Arc<MemoryPermit>,
     ) -> Result<Vec<Result<Receipt, Error>>, Problem> {
         let entering = self
@@ -193,7 +194,7 @@ impl App {
         let work = async move {
             let _held = (turn, permit);
             app.producers()
-                .publish(&caller, &topic, ack, &messages, &accepted)
+                .publish(&caller, &topic, ack, &messages, batching, &accepted)
                 .await
         };
         Ok(Publication::new(self.tracker().clone(), is_accepted, work).await?)

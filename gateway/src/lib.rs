@@ -55,7 +55,7 @@ use crate::clients::totals_cache::TotalsCache;
 use crate::clock::GatewayClock;
 use crate::feeds::topic_feeds::TopicFeeds;
 use crate::listener::{Acceptor, ConnectionHandler, GatewayTls, TunnelRelay};
-use crate::memory::OWN_ACCOUNT_BYTES;
+use crate::memory::{CallerMemory, OWN_ACCOUNT_BYTES};
 
 #[doc(hidden)]
 pub use crate::access::{FILE_CHECK_INTERVAL, JwtKeysError, check_jwt_keys};
@@ -157,6 +157,7 @@ impl Gateway {
         let memory = host
             .memory()
             .unwrap_or_else(|| MemoryAccount::new(OWN_ACCOUNT_BYTES));
+        CallerMemory::count_pages(&client, memory.clone());
         let feeds = TopicFeeds::new(
             client.clone(),
             clock,

@@ -2,11 +2,11 @@ import { type ClientOptions, Gateways } from './gateways.js';
 import { type Handler, run, type RunOptions } from './group.js';
 import type { Message } from './message.js';
 import type { OrNull } from './options.js';
-import { Publisher, type PublishOptions } from './publish.js';
+import { type AtomicOptions, Publisher, type PublishOptions } from './publish.js';
 import type { Bytes, StoredRecord } from './records.js';
 import { subscribe, type SubscribedRecord, type SubscribeOptions } from './subscribe.js';
 import type { Receipt } from './topic-queue.js';
-import { type CallOptions, type CreatedTopic, createTopic, describeTopic, get, ping, type TopicDescription, type TopicSettings } from './topics.js';
+import { type CallOptions, type CreatedTopic, createTopic, describeTopic, get, keyPartition, ping, type TopicDescription, type TopicSettings } from './topics.js';
 
 /** A client of a cluster's gateways. It connects when it is used, and needs no closing. */
 export class Client {
@@ -32,6 +32,21 @@ export class Client {
   }
 
   /**
+   * Like `publish`, but stores the messages next to each other in one partition, or stores none.
+   * Those without a key and a partition follow the others. Needs a gateway of version 0.6.
+   *
+   * @throws {PublishError} No message has a receipt.
+   */
+  publishAtomic(topic: string, messages: Message[], options?: OrNull<AtomicOptions>): Promise<Receipt[]> {
+    return this.#publisher.publishAtomic(topic, messages, options) as Promise<Receipt[]>;
+  }
+
+  /** The partition of a key, until the topic gets more partitions. Asks a gateway each time. */
+  async partitionOf(topic: string, key: Bytes, options?: OrNull<CallOptions>): Promise<number> {
+    return keyPartition(this.#gateways, topic, key, this.#signalOf(options));
+  }
+
+  /**
    * The records of a topic. Connects when the iteration begins, and resumes after a lost connection
    * without missing or repeating a record. An abort throws the reason of the signal.
    */
@@ -43,6 +58,8 @@ export class Client {
    * Calls `handler` for the records of a consumer group or work queue. A handler that returns
    * acknowledges its record, and one that throws fails the attempt. Resolves after an abort, once
    * the running handlers have ended and their answers are confirmed.
+   *
+   * @throws {QuorateError} With the code `EUNCONFIRMED` if one of these answers is not.
    */
   run(group: string, topics: string[], handler: Handler, options?: OrNull<RunOptions>): Promise<void> {
     return run(this.#gateways, { group, topics, handler }, options);

@@ -110,6 +110,20 @@ export function textOf(thrown: unknown): string {
   return isError(thrown) ? String(thrown) : inspect(thrown);
 }
 
+/** Causes may form a cycle. */
+const CAUSES_MAX = 8;
+
+/** Appends the causes of an error to its text, except those that the text has already. */
+export function withCauses(text: string, thrown: unknown): string {
+  for (let depth = 0; depth < CAUSES_MAX && isError(thrown) && thrown.cause !== undefined; depth++) {
+    thrown = thrown.cause;
+    // Another object may be a request with its credentials, and the text is stored.
+    const cause = isError(thrown) ? thrown.message : thrown;
+    if (typeof cause === 'string' && !text.includes(cause)) text += `: ${cause}`;
+  }
+  return text;
+}
+
 /** The error for a connection that has failed. Rethrows a mistake in the arguments of a request. */
 export function fromConnection(cause: unknown, outcome: Outcome): QuorateError {
   if (cause instanceof QuorateError) return cause;

@@ -1,7 +1,7 @@
 import { text } from 'node:stream/consumers';
 import { types } from 'node:util';
 import { onAbort } from './aborts.js';
-import { fromProblem, isError, type Outcome, QuorateError, textOf, UnusableGateway } from './errors.js';
+import { fromProblem, isError, type Outcome, QuorateError, textOf, UnusableGateway, withCauses } from './errors.js';
 import type { Call, Gateways } from './gateways.js';
 import { check, type OrNull, pathOf, STRINGS, wholeMs, withoutNulls } from './options.js';
 import { StoredRecord, type WireRecord } from './records.js';
@@ -39,8 +39,13 @@ export interface Job extends StoredRecord {
   /** From 1. */
   readonly attempt: number;
   /**
-   * The same in every delivery: the id of a message that the handler publishes, or a unique key in
-   * a database.
+   * The same in every delivery to this group: the id of a message that the handler publishes, or a
+   * unique key in a database. With a gateway before version 0.6, reading it ends `run`.
+   */
+  readonly resultId: string;
+  /**
+   * Like `resultId`, but the same for all groups: if two of them publish with it to one topic, the
+   * messages of one are dropped as duplicates.
    */
   readonly derivedId: string;
   /** Aborted when the connection is lost: the job is delivered again, whatever the handler does. */
@@ -80,6 +85,7 @@ type Delivery = Omit<WireRecord, 'id' | 'timestamp'> & {
   message: { id: string | null; payload?: string | null; payload_base64?: string };
   attempt: number;
   derived_id: string;
+  result_id?: string;
   receipt: string;
 };
 type Refusal = { type: 'error'; error: { code: string; message: string }; qrt: string; retryable: boolean; outcome: Outcome };
@@ -97,6 +103,7 @@ const THROTTLED_PAUSE_MS = 200;
 /** How often a member looks for a new token. */
 const TOKEN_CHECK_MS = 500;
 const UNKNOWN_GROUP = 'QRT-0410';
+const NO_RESULT_ID = '`job.resultId` needs a gateway of version 0.6 or newer; upgrade the brokers';
 const GENERATOR = 'the handler is a generator, so its body would not run; remove `*` and `yield`';
 
 export async function run(gateways: Gateways, work: Work, options?: OrNull<RunOptions>): Promise<void> {
@@ -145,6 +152,10 @@ export async function run(gateways: Gateways, work: Work, options?: OrNull<RunOp
       const member = new Member(gateways, socket, work, parallel, signal);
       await member.serve(messages, token).catch((cause: unknown) => {
         if (member.mistake) throw member.mistake;
+        if (member.lostAtStop > 0) {
+          const message = `${call.what}: ${unconfirmed(member.lostAtStop)}`;
+          throw new QuorateError(message, { code: 'EUNCONFIRMED', outcome: 'unknown' });
+        }
         return gateways.recover(call, gateway, cause);
       });
     }
@@ -156,7 +167,9 @@ export async function run(gateways: Gateways, work: Work, options?: OrNull<RunOp
 /** The handlers and answers of one connection. */
 class Member {
   /** Set if the handler cannot work. The member stops as after an abort. */
-  mistake: TypeError | undefined;
+  mistake: Error | undefined;
+  /** The answers for which the stopping member has got a refusal, or no reply. */
+  lostAtStop = 0;
   /** The gateway sends more than `parallel` jobs only if it has withdrawn some, as in a reset. */
   readonly #waiting: Delivery[] = [];
   readonly #running = new Map<Promise<void>, AbortController>();
@@ -197,7 +210,8 @@ class Member {
       for (const job of this.#running.values()) job.abort();
       await Promise.all(this.#running.keys());
       const { size } = this.#unconfirmed;
-      if (size > 0) this.#warn(`${size} answers were not confirmed; their jobs may be delivered again`);
+      if (size > 0) this.#warn(unconfirmed(size));
+      if (this.#isStopping) this.lostAtStop += size;
     }
   }
 
@@ -226,7 +240,7 @@ class Member {
     } else {
       const type = this.#requests.get(id)?.type ?? 'settle';
       this.#requests.delete(id);
-      this.#unconfirmed.delete(id);
+      if (this.#unconfirmed.delete(id) && message.type === 'error' && this.#isStopping) this.lostAtStop++;
       // A gateway of version 0.4 knows no `stop`, and gives the jobs back when the member leaves.
       if (message.type !== 'error' || (type === 'stop' && message.error.code === 'BAD_REQUEST')) return;
       const what = type === 'settle' ? 'an answer was not stored' : `the gateway has refused \`${type}\``;
@@ -266,12 +280,14 @@ class Member {
   };
 
   async #handle(delivery: Delivery, signal: AbortSignal): Promise<void> {
-    const { message, ts, receipt, attempt, derived_id: derivedId } = delivery;
+    const { message, ts, receipt, attempt, derived_id: derivedId, result_id: resultId = '' } = delivery;
     const wire = { ...delivery, id: message.id, timestamp: ts, value: message.payload, value_base64: message.payload_base64 };
     const { handler } = this.work;
     let answer: object = { ack: [receipt] };
     try {
-      const result = await handler(Object.assign(new StoredRecord(wire), { attempt, derivedId, signal }));
+      const job = Object.assign(new StoredRecord(wire), { attempt, derivedId, resultId, signal });
+      if (!resultId) Object.defineProperty(job, 'resultId', { enumerable: false, get: () => this.#refuseResultId() });
+      const result = await handler(job);
       if (types.isGeneratorObject(result)) {
         this.mistake = new TypeError(GENERATOR);
         this.#requeue(receipt);
@@ -280,20 +296,26 @@ class Member {
     } catch (error) {
       const place = `${wire.topic}/${wire.partition}@${wire.offset}`;
       // Each library has its own error for a cancellation, and programs wrap them in others.
-      if (signal.aborted || (this.stop?.aborted && !(error instanceof Reject))) {
-        if (!isCancellation(error, [signal, this.stop])) this.#warn(`${place} has failed after an abort: ${textOf(error)}`, error);
+      if (signal.aborted || (this.#isStopping && !(error instanceof Reject))) {
+        if (!isCancellation(error, [signal, this.stop])) this.#warn(`${place} has failed after an abort: ${withCauses(textOf(error), error)}`, error);
         this.#requeue(receipt);
         return;
       }
       const isAnswer = error instanceof Reject || error instanceof Retry;
       // Buffer also replaces unpaired surrogates, which the gateway would refuse.
-      const why = Buffer.from(isAnswer ? error.message : textOf(error)).toString('utf8', 0, REASON_BYTES_MAX) || undefined;
+      const why = Buffer.from(withCauses(isAnswer ? error.message : textOf(error), error)).toString('utf8', 0, REASON_BYTES_MAX) || undefined;
       const delay_ms = error instanceof Retry ? error.delayMs : undefined;
       answer = { [error instanceof Reject ? 'reject' : 'nack']: [{ receipt, why, delay_ms }] };
       if (!isAnswer) this.#warn(`attempt ${attempt} of ${place} has failed: ${why ?? ''}`, error);
     }
     this.#unconfirmed.add(receipt);
     this.#request(receipt, { type: 'settle', ...answer });
+  }
+
+  /** With `undefined` as its id, a result would get a random one, and could be stored twice. */
+  #refuseResultId(): never {
+    this.mistake = new QuorateError(NO_RESULT_ID, { code: 'EPROTO' });
+    throw this.mistake;
   }
 
   /** Gives a job back without an attempt. The end of the connection does that too. */
@@ -314,6 +336,10 @@ class Member {
   #warn(message: string, cause?: unknown): void {
     this.gateways.warn(`group ${this.work.group}: ${message}`, cause);
   }
+}
+
+function unconfirmed(answers: number): string {
+  return `${answers} answers were not confirmed; their jobs may be delivered again`;
 }
 
 /** Whether an error after an abort says nothing new, so that it needs no warning. */

@@ -3,7 +3,7 @@ export { QuorateError, type Outcome } from './errors.js';
 export type { ClientOptions } from './gateways.js';
 export { Reject, Retry, type GroupSettings, type Handler, type Job, type RunOptions } from './group.js';
 export { messageId, type Message } from './message.js';
-export { PublishError, type PublishOptions } from './publish.js';
+export { PublishError, type AtomicOptions, type PublishOptions } from './publish.js';
 export type { Bytes, RecordHeaders, StoredRecord } from './records.js';
 export { GapError, type SubscribedRecord, type SubscribeOptions } from './subscribe.js';
 export type { Receipt } from './topic-queue.js';

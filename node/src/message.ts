@@ -38,6 +38,7 @@ interface WireMessage {
   headers?: Record<string, WireHeader[]>;
   partition?: number;
   ttl_ms?: number;
+  expect_end?: number;
 }
 type WireHeader = string | { base64: string } | null;
 
@@ -61,7 +62,7 @@ export function messageId(name: Bytes): string {
   return hash.toString('hex', 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
 }
 
-export function encode(message: Message): Encoded {
+export function encode(message: Message, expectEnd?: number): Encoded {
   check('a message', message, OBJECT);
   for (const name of Object.keys(message)) {
     if (MESSAGE_FIELDS.has(name)) continue;
@@ -90,6 +91,7 @@ export function encode(message: Message): Encoded {
   }
   if (ttlMs !== undefined && ttlMs !== null) wire.ttl_ms = wholeMs('ttlMs', ttlMs);
   if (partition !== undefined && partition !== null) check('`partition`', (wire.partition = partition), PARTITION);
+  if (expectEnd !== undefined) wire.expect_end = expectEnd;
   return { id: wire.id, json: JSON.stringify(wire) };
 }
 

@@ -36,6 +36,8 @@ export const PARTITION: Kind = {
 };
 const FUNCTION = of('function');
 const URL_OBJECT: Kind = { name: 'a URL', has: (value) => typeOf(value) === 'URL' };
+const OFFSET: Kind = { name: 'a whole number from 0', has: (value) => Number.isSafeInteger(value) && (value as number) >= 0 };
+const ack: Kind = { name: 'quorum, leader or none', has: (value) => ['quorum', 'leader', 'none'].includes(value as string) };
 const signal: Kind = { name: 'an AbortSignal', has: (value) => typeof (value as AbortSignal).throwIfAborted === 'function' };
 
 const OPTIONS = {
@@ -49,7 +51,8 @@ const OPTIONS = {
     timeoutMs: NUMBER,
     onWarning: FUNCTION,
   },
-  publish: { ack: { name: 'quorum, leader or none', has: (value) => ['quorum', 'leader', 'none'].includes(value as string) }, signal },
+  publish: { ack, signal },
+  publishAtomic: { ack, expectEnd: OFFSET, signal },
   subscribe: {
     from: either(STRING, { name: 'a Date', has: types.isDate }),
     after: STRING,
@@ -98,7 +101,7 @@ const OTHER_NAMES: Record<string, string[]> = {
 
 /** Options of other clients. A program that names one relies on something that does not happen. */
 const MISSING = [
-  ...['until', 'onlyKey', 'onlyHeader', 'orderedWithinMs', 'expectEnd', 'expectNewest', 'timestamp', 'context'],
+  ...['until', 'onlyKey', 'onlyHeader', 'orderedWithinMs', 'expectNewest', 'timestamp', 'context'],
   ...['group', 'groupId', 'member', 'commit', 'autoCommit', 'handleTimeoutMs', 'sessionTimeoutMs', 'onAssigned', 'onRevoked'],
 ];
 
@@ -106,6 +109,7 @@ const MISSING = [
 export function adviceFor(name: string): string | undefined {
   const plain = (word: string): string => word.replaceAll('_', '').toLowerCase();
   const isSame = (other: string): boolean => plain(other) === plain(name);
+  if (isSame('atomic')) return 'call `publishAtomic` for an atomic batch';
   if (MISSING.some(isSame)) return 'the Node package has no such option';
   const right =
     PLACES.flatMap(([, names]) => names).find(isSame) ?? Object.keys(OTHER_NAMES).find((own) => OTHER_NAMES[own]?.some(isSame));

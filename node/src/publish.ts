@@ -12,6 +12,11 @@ export interface PublishOptions {
   signal?: AbortSignal;
 }
 
+export interface AtomicOptions extends PublishOptions {
+  /** The batch is stored only if its first message gets this offset; otherwise QRT-040E. */
+  expectEnd?: number;
+}
+
 /**
  * Messages have no receipt. `outcome` is about those, and after `unknown` they can be published
  * again with `ids`.
@@ -40,27 +45,46 @@ export class Publisher {
   publish(topic: string, given: Message | Message[], options: OrNull<PublishOptions> | undefined): Promise<unknown> {
     return new Promise((resolve, reject) => {
       const { ack, signal }: PublishOptions = options === undefined ? {} : this.gateways.options<PublishOptions>('publish', options);
-      const path = `${pathOf('topic', topic)}/records${ack ? `?ack=${ack}` : ''}`;
-      const call = new PublishCall(given, resolve, reject);
-      if (call.entries.length === 0) {
-        resolve([]);
-        return;
-      }
-      signal?.throwIfAborted();
-      let queue = this.#queues.get(path);
-      if (!queue) {
-        queue = new TopicQueue({ gateways: this.gateways, turns: this.#turns, topic, path }, () => this.#queues.delete(path));
-        this.#queues.set(path, queue);
-      }
-      call.start(queue, this.gateways.timeoutMs, signal);
+      this.#start(new PublishCall(given, resolve, reject), topic, ack, signal);
     });
+  }
+
+  publishAtomic(topic: string, messages: Message[], options: OrNull<AtomicOptions> | undefined): Promise<unknown> {
+    return new Promise((resolve, reject) => {
+      const { ack, signal, expectEnd } = this.gateways.options<AtomicOptions>('publishAtomic', options);
+      if (!Array.isArray(messages) || messages.length === 0) throw new TypeError('an atomic batch must be an array of at least one message');
+      const call = new PublishCall(messages, resolve, reject, expectEnd);
+      // With random ids for the others, a repetition would not be a duplicate.
+      if (new Set(messages.map(({ id }) => typeof id === 'string')).size > 1) {
+        throw new TypeError('either all messages of an atomic batch have an `id`, or none');
+      }
+      const placed = messages.findIndex(({ key, partition }) => (key ?? partition ?? null) !== null);
+      call.atomicWith = call.entries[Math.max(placed, 0)];
+      this.#start(call, topic, ack, signal);
+    });
+  }
+
+  #start(call: PublishCall, topic: string, ack: string | undefined, signal: AbortSignal | undefined): void {
+    const path = `${pathOf('topic', topic)}/records${ack ? `?ack=${ack}` : ''}`;
+    if (call.entries.length === 0) {
+      call.resolve([]);
+      return;
+    }
+    signal?.throwIfAborted();
+    let queue = this.#queues.get(path);
+    if (!queue) {
+      queue = new TopicQueue({ gateways: this.gateways, turns: this.#turns, topic, path }, () => this.#queues.delete(path));
+      this.#queues.set(path, queue);
+    }
+    call.start(queue, this.gateways.timeoutMs, signal);
   }
 }
 
-/** One call of `publish`, until it has all receipts or has failed. */
+/** One call of `publish` or `publishAtomic`, until it has all receipts or has failed. */
 class PublishCall implements Sender {
   readonly entries: Entry[];
   hasEnded = false;
+  atomicWith: Entry | undefined;
   readonly #isArray: boolean;
   #missing: number;
   #timer: NodeJS.Timeout | undefined;
@@ -68,15 +92,16 @@ class PublishCall implements Sender {
 
   constructor(
     given: Message | Message[],
-    private readonly resolve: (receipts: unknown) => void,
+    readonly resolve: (receipts: unknown) => void,
     private readonly reject: (error: unknown) => void,
+    expectEnd?: number,
   ) {
-    const entryOf = (message: Message): Entry => {
-      const { id, json } = encode(message);
+    const entryOf = (message: Message, at: number): Entry => {
+      const { id, json } = encode(message, at === 0 ? expectEnd : undefined);
       return { id, json, sender: this, receipt: undefined, undecided: 0 };
     };
     this.#isArray = Array.isArray(given);
-    this.entries = Array.isArray(given) ? Array.from(given, entryOf) : [entryOf(given)];
+    this.entries = Array.isArray(given) ? Array.from(given, entryOf) : [entryOf(given, 0)];
     this.#missing = this.entries.length;
   }
 

@@ -1,9 +1,10 @@
 // Sends the messages of one topic in order. Requests may overtake each other, so only one is in
 // flight, and it has the messages of all calls that have arrived since the last one.
+// An atomic batch has a request of its own.
 
 import { text } from 'node:stream/consumers';
 import { setImmediate } from 'node:timers/promises';
-import { Failures, fromProblem, type Problem, QuorateError, Refusal } from './errors.js';
+import { Failures, fromProblem, type Problem, QuorateError, Refusal, UnusableGateway } from './errors.js';
 import { type Gateways, pause, type Send } from './gateways.js';
 import { type Encoded, partitionOf } from './message.js';
 import { toDate } from './records.js';
@@ -26,6 +27,8 @@ export interface Receipt {
 /** The call that waits for a message. */
 export interface Sender {
   readonly hasEnded: boolean;
+  /** Only in an atomic batch: the message that chooses the partition of all. */
+  readonly atomicWith: Encoded | undefined;
   /** One more of its messages has a receipt. */
   stored(): void;
   fail(error: unknown): void;
@@ -67,6 +70,8 @@ const isOpen = (entry: Entry): boolean => !entry.receipt && !entry.sender.hasEnd
 export class TopicQueue {
   readonly #lanes = new Map<number, Lane>();
   #partitions = 1;
+  /** Spares an atomic batch from parsing the same message for each of its others. */
+  readonly #atomicLanes = new WeakMap<Encoded, number>();
 
   constructor(
     private readonly to: Destination,
@@ -99,7 +104,12 @@ export class TopicQueue {
   }
 
   #laneOf(entry: Entry): number {
-    return this.#partitions === 1 ? 0 : partitionOf(entry, this.#partitions);
+    if (this.#partitions === 1) return 0;
+    const { atomicWith } = entry.sender;
+    if (!atomicWith) return partitionOf(entry, this.#partitions);
+    const lane = this.#atomicLanes.get(atomicWith) ?? partitionOf(atomicWith, this.#partitions);
+    this.#atomicLanes.set(atomicWith, lane);
+    return lane;
   }
 
   /** `signal` is aborted when the request that is late has ended. */
@@ -178,7 +188,9 @@ class Lane {
     for (const entry of this.#waiting) {
       if (isOpen(entry)) {
         characters += entry.json.length + 1;
-        if (batch.length >= this.#messagesMax || (batch.length > 0 && characters > CHARACTERS_MAX)) break;
+        const { atomicWith } = entry.sender;
+        const isFull = !atomicWith && (batch.length >= this.#messagesMax || characters > CHARACTERS_MAX);
+        if (batch[0] && (isFull || batch[0].sender.atomicWith !== atomicWith)) break;
         batch.push(entry);
       }
       taken++;
@@ -220,7 +232,7 @@ class Lane {
     const cause = error instanceof QuorateError ? error.cause : undefined;
     const isAboutAll = !(cause instanceof Refusal) || [401, 403].includes(cause.status) || cause.code === UNKNOWN_TOPIC;
     const isOneCall = open.every(({ sender }) => sender === open[0]?.sender);
-    if (isAboutAll || open.length <= 1 || (isOneCall && cause.status !== 413)) {
+    if (isAboutAll || open.length <= 1 || open[0]?.sender.atomicWith || (isOneCall && cause.status !== 413)) {
       for (const { sender } of open) sender.fail(error);
       return;
     }
@@ -235,7 +247,7 @@ class Lane {
     const body = (): string => {
       open = this.#batch.filter(isOpen);
       for (const entry of open) entry.undecided++;
-      return `{"records":[${open.map(({ json }) => json).join()}]}`;
+      return `{${open[0]?.sender.atomicWith ? '"atomic":true,' : ''}"records":[${open.map(({ json }) => json).join()}]}`;
     };
     let results: Result[] | undefined;
     try {
@@ -243,6 +255,9 @@ class Lane {
       if (results?.length !== open.length) throw new Error('the response has no receipt; is this a Quorate gateway?');
     } catch (error) {
       if (error instanceof QuorateError && error.outcome === 'not_applied') for (const entry of open) entry.undecided--;
+      if (error instanceof Refusal && error.message.includes('unknown field `atomic`')) {
+        throw new UnusableGateway('`publishAtomic` needs a gateway of version 0.6 or newer; upgrade this broker', { code: error.code });
+      }
       throw error;
     }
     const failed: [Entry, QuorateError][] = [];

@@ -3,7 +3,7 @@
 import { json } from 'node:stream/consumers';
 import { Refusal, UnusableGateway } from './errors.js';
 import type { Gateways, Send } from './gateways.js';
-import { toBuffer } from './message.js';
+import { encode, partitionOf, toBuffer } from './message.js';
 import { BYTES, check, OBJECT, pathOf, withoutNulls } from './options.js';
 import { type Bytes, StoredRecord, type WireRecord } from './records.js';
 
@@ -73,6 +73,12 @@ export async function createTopic(gateways: Gateways, topic: string, settings: o
 export async function describeTopic(gateways: Gateways, topic: string, signal?: AbortSignal): Promise<TopicDescription> {
   const request = { method: 'GET', path: pathOf('topic', topic) };
   return (await gateways.ask(`describing ${topic}`, request, signal)) as TopicDescription;
+}
+
+export async function keyPartition(gateways: Gateways, topic: string, key: Bytes, signal?: AbortSignal): Promise<number> {
+  check('the key', key, BYTES);
+  const message = encode({ key, value: null });
+  return partitionOf(message, (await describeTopic(gateways, topic, signal)).partitions);
 }
 
 function escaped(bytes: Buffer): string {

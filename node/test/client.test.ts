@@ -27,6 +27,7 @@ const { frames } = (await import(packageFile('websocket.js').href)) as typeof im
 
 const client = connect();
 const numbers = (count: number): number[] => [...Array(count).keys()];
+const JOB = { type: 'event', message: { payload: '' }, receipt: '1' };
 const RECEIPT = { topic: 't', partition: 0, offset: 0, term: 1, timestamp: null, level: 'quorum', duplicate: false };
 
 async function take<T>(count: number, items: AsyncIterable<T>): Promise<T[]> {
@@ -424,7 +425,12 @@ test('errors name the cause and never the token', async (t) => {
     [() => client.publish('errors', { value: '', ttlMs: NaN }), /ttlMs is NaN/],
     [() => client.publish('errors', message, { id: messageId('1') } as never), /use `id` in the message/],
     [() => client.publish('errors', message, { jobId: '1' } as never), /use `id` in the message/],
-    [() => client.publish('errors', message, { expect_end: 1 } as never), /has no such option/],
+    [() => client.publish('errors', message, { expect_newest: 1 } as never), /has no such option/],
+    [() => client.publish('errors', message, { expect_end: 1 } as never), /in the options of publishAtomic/],
+    [() => client.publish('errors', [message], { atomic: true } as never), /call `publishAtomic`/],
+    [() => client.publishAtomic('errors', []), /at least one message/],
+    [() => client.publishAtomic('errors', [message], { expectEnd: NaN }), /must be a whole number/],
+    [() => client.publishAtomic('errors', [{ value: '' }, { value: '', id: messageId('1') }]), /or none/],
     [() => client.publish('errors', message, { signal: new AbortController() } as never), /must be an AbortSignal/],
     [() => client.publish('errors', 'x' as never), /must be a plain object/],
     [() => client.publish(undefined as never, message), /name of a topic must be a string/],
@@ -613,13 +619,95 @@ test('old gateway is named, and a throttled answer is repeated', async (t) => {
   old.server.on('upgrade', (_, socket) => serveSocket(socket, [refusal('BAD_REQUEST', 'unknown field `one_per_partition`')]));
   await assert.rejects(connect({ gateways: [old.url] }).run('g', ['t'], () => 0), /needs a gateway of version 0.4/);
   const replies = [refusal('THROTTLED', 'too many requests'), { type: 'ack' }];
-  const job = { type: 'event', message: { payload: '' }, receipt: '1' };
   limited.server.on('upgrade', (_, socket) =>
-    serveSocket(socket, [{ type: 'ack' }, job], (write) => write({ ...replies.shift(), request_id: '1' })),
+    serveSocket(socket, [{ type: 'ack' }, JOB], (write) => write({ ...replies.shift(), request_id: '1' })),
   );
   const stop = new AbortController();
   await connect({ gateways: [old.url, limited.url] }).run('g', ['t'], () => stop.abort(), { signal: stop.signal });
   assert.deepEqual(replies, []);
+});
+
+test('atomic batch is stored whole or not at all', async () => {
+  await createTopic('atomic', { partitions: 3 });
+  const partition = await client.partitionOf('atomic', 'ann');
+  const batch = (names: string[], expectEnd?: number): Promise<Receipt[]> =>
+    client.publishAtomic('atomic', names.map((value) => ({ value, partition, id: messageId(value) })), { expectEnd });
+  for (const isKnown of [false, true]) {
+    const receipts = await batch(['a', 'b'], 0);
+    assert.deepEqual(receipts.map(({ offset, duplicate }) => [offset, duplicate]), [[0, isKnown], [1, isKnown]]);
+  }
+  await assert.rejects(batch(['c', 'd'], 1), { code: 'QRT-040E', outcome: 'not_applied' });
+  await assert.rejects(batch(['b', 'c']), { code: 'QRT-0705', outcome: 'not_applied' });
+  const spanning = numbers(3).map((partition) => ({ value: '', partition }));
+  await assert.rejects(client.publishAtomic('atomic', spanning), { outcome: 'not_applied' });
+  assert.equal((await client.publish('atomic', { key: 'ann', value: '' })).offset, 2);
+});
+
+test('atomic batch keeps its order, and is not merged or split', async (t) => {
+  const requests: unknown[] = [];
+  const { url } = await standIn(t, async (request, response) => {
+    const { atomic = false, records } = JSON.parse(await text(request)) as { atomic?: boolean; records: unknown[] };
+    requests.push([atomic, records.length]);
+    response.writeHead(records.length > 2 ? 413 : 200).end(JSON.stringify({ results: records.map(() => RECEIPT) }));
+  });
+  const [sender, small, large] = [connect({ gateways: [url] }), { value: '' }, { value: 'x'.repeat(600_000) }];
+  await Promise.all([
+    sender.publish('t', small),
+    sender.publishAtomic('t', [large, large]),
+    assert.rejects(sender.publishAtomic('t', [small, small, small]), { outcome: 'not_applied' }),
+    sender.publish('t', small),
+  ]);
+  assert.deepEqual(requests, [[false, 1], [true, 2], [true, 3], [false, 1]]);
+});
+
+test('gateway of 0.5 gives no atomic batch and no result id', async (t) => {
+  const problem = { status: 400, code: 'QRT-0401', outcome: 'not_applied', detail: 'unknown field `atomic`, expected `records`' };
+  const { url, server } = await standIn(t, (_, response) =>
+    response.writeHead(400, { 'content-type': 'application/problem+json' }).end(JSON.stringify(problem)),
+  );
+  server.on('upgrade', (_, socket) => serveSocket(socket, [{ type: 'ack' }, JOB], () => socket.end()));
+  const old = connect({ gateways: [url] });
+  await assert.rejects(old.publishAtomic('t', [{ value: '' }]), { message: /version 0.6/, outcome: 'not_applied' });
+  await assert.rejects(old.run('g', ['t'], (job) => job.resultId), /version 0.6/);
+});
+
+test('result id is the same in each attempt of one group only', async () => {
+  await createTopic('results');
+  await client.publish('results', { value: '' });
+  const ids: string[] = [];
+  const failOnce = (job: Job): void => {
+    if (ids.push(job.resultId) === 1) throw new Retry('again', 1);
+  };
+  await consume('results', 1, failOnce);
+  const stop = new AbortController();
+  await client.run('audit', ['results'], (job) => stop.abort(ids.push(job.resultId)), { signal: stop.signal });
+  assert.deepEqual(ids.map((id) => id === ids[0]), [true, true, false]);
+});
+
+test('run fails if its last answer is refused or unconfirmed', async (t) => {
+  const refusal = { type: 'error', request_id: '1', error: { code: 'CONFLICT', message: 'the session is lost' } };
+  for (const isRefused of [true, false]) {
+    const { url, server } = await standIn(t, () => 0);
+    server.on('upgrade', (_, socket) =>
+      serveSocket(socket, [{ type: 'ack' }, JOB], (write) => {
+        if (isRefused) write(refusal);
+        else socket.end();
+      }),
+    );
+    const stop = new AbortController();
+    const running = connect({ gateways: [url] }).run('g', ['t'], () => stop.abort(), { signal: stop.signal });
+    await assert.rejects(running, { code: 'EUNCONFIRMED' });
+  }
+});
+
+test('failure of a handler names up to eight causes', async (t) => {
+  const { url, server } = await standIn(t, () => 0);
+  server.on('upgrade', (_, socket) => serveSocket(socket, [{ type: 'ack' }, JOB], (write) => write({ type: 'ack', request_id: '1' })));
+  const error = numbers(9).reduceRight((cause, at) => new Error(String(at), { cause }), new Error('9'));
+  const stop = new AbortController();
+  const member = connect({ gateways: [url], onWarning: (warning) => stop.abort(warning) });
+  await member.run('g', ['t'], () => Promise.reject(error), { signal: stop.signal });
+  assert.match((stop.signal.reason as Error).message, /Error: 0: 1: 2: 3: 4: 5: 6: 7: 8$/);
 });
 
 test('member does not recreate a group that was deleted meanwhile', async (t) => {

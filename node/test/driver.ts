@@ -3,7 +3,7 @@
 
 import { createInterface } from 'node:readline';
 import { setImmediate } from 'node:timers/promises';
-import { Client, type Job, Reject, Retry } from 'quorate';
+import { Client, type Job, PublishError, QuorateError, Reject, Retry } from 'quorate';
 
 const [group = '', topics = '', ...pairs] = process.argv.slice(2);
 const { in_flight_max, ...settings } = Object.fromEntries(pairs.map((pair) => pair.split('='))) as Record<string, string>;
@@ -11,11 +11,14 @@ const CANCEL_WAIT_MS = 30_000;
 const stop = new AbortController();
 const untaken: string[] = [];
 const answers = new Map<string, (failure?: Error) => void>();
+const resultIds = new Map<string, string>();
+const client = new Client();
 let onArrival: (() => void) | undefined;
 let jobs = 0;
 
 function handle(job: Job): Promise<void> {
   const id = String(jobs++);
+  resultIds.set(id, job.resultId);
   const headers = Object.entries(job.headers).map(([name, value]) => `${name}=${String(value)}`);
   untaken.push(['record', id, job.topic, job.partition, job.offset, job.attempt, job.key, job.text(), ...headers].join('\t'));
   onArrival?.();
@@ -39,7 +42,21 @@ async function take(ms: number): Promise<string> {
   return untaken.shift() ?? 'none';
 }
 
-async function execute([command = '', argument = '', delay, reason]: string[]): Promise<string> {
+async function publishAtomic(topic: string, [letters = '', end, ids]: string[]): Promise<string> {
+  const idOf = (letter: string): string => [4, 2, 2, 2, 6].map((bytes) => Buffer.alloc(bytes, letter).toString('hex')).join('-');
+  const messages = Array.from(letters, (value) => ({ value, id: ids ? idOf(value) : null }));
+  try {
+    await client.publishAtomic(topic, messages, end ? { expectEnd: Number(end) } : {});
+    return 'ok';
+  } catch (error) {
+    if (error instanceof PublishError) return error.code;
+    throw error;
+  }
+}
+
+async function execute([command = '', argument = '', ...rest]: string[]): Promise<string> {
+  if (command === 'atomic') return publishAtomic(argument, rest);
+  if (command === 'result_id') return resultIds.get(argument) ?? '';
   if (command === 'take') return take(Number(argument));
   if (command === 'cancel') {
     const record = await take(CANCEL_WAIT_MS);
@@ -50,6 +67,7 @@ async function execute([command = '', argument = '', delay, reason]: string[]): 
     stop.abort();
     return 'ok';
   }
+  const [delay, reason] = rest;
   const answer = answers.get(argument);
   if (!answer) return 'lost';
   if (command === 'ack') answer();
@@ -78,7 +96,7 @@ async function cancel(): Promise<void> {
 }
 
 let obeying: Promise<void> | undefined;
-const running = new Client().run(group, topics.split(','), handle, {
+const running = client.run(group, topics.split(','), handle, {
   parallel: Number(in_flight_max),
   settings,
   signal: stop.signal,
@@ -86,6 +104,10 @@ const running = new Client().run(group, topics.split(','), handle, {
     if (!obeying) console.log('ok');
     obeying ??= obey();
   },
+}).catch((error: unknown) => {
+  // Scenarios close members that have lost their records, and check what is stored themselves.
+  if (!(error instanceof QuorateError && error.code === 'EUNCONFIRMED')) throw error;
+  console.error(error.message);
 });
 running.catch((error: unknown) => {
   console.error(String(error));

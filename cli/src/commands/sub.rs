@@ -150,8 +150,8 @@ async fn subscribe(
                         result = noting_delays(&client, output, printing) => result.map(|()| false),
                         timed_out = &mut ending => Ok(timed_out),
                     };
-                    group.close().await;
-                    result
+                    let stored = group.close_checked(false).await;
+                    result.and_then(|timed_out| stored.map(|()| timed_out).map_err(Failure::from))
                 }
                 None => tokio::select! {
                     result = noting_delays(&client, output, printer.print_all(&client, arguments)) => {

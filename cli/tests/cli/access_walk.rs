@@ -44,7 +44,7 @@ use Way::*;
 #[rustfmt::skip]
 const ROWS: &[&[Way]] = &[
     &[Ask(Op::LIST_TOPICS), Http("GET /v1/topics", "", ""), Http("GET /topics", "", ""), Http("GET /stats", "", "")],
-    &[Ask(Op::DESCRIBE_TOPIC), Ask(Op::DESCRIBE_DEDUP_WINDOW), Http("GET /v1/topics/{name}", "", "")],
+    &[Ask(Op::DESCRIBE_TOPIC), Ask(Op::DESCRIBE_DEDUP_WINDOW), Http("GET /v1/topics/{name}", "", ""), Http("GET /v1/topics/{name}/partition", "?key=k", "")],
     &[Ask(Op::CREATE_TOPIC), Http("PUT /v1/topics/{name}", "", "{}"), Http("POST /topics", "", r#"{"name":"walk"}"#)],
     &[Ask(Op::ALTER_TOPIC), Http("PATCH /v1/topics/{name}", "", r#"{"retention_bytes":"9999999999"}"#)],
     &[Ask(Op::DELETE_TOPIC), Http("DELETE /v1/topics/{name}", "", ""), Http("DELETE /topics/{name}", "", "")],

@@ -89,3 +89,35 @@ fn no_line_is_stored_after_an_unmet_expected_end() {
     }
     assert_eq!(home.run(&["read", "seats"]).stdout, "other\n");
 }
+
+#[quorate_tests::test]
+fn atomic_lines_are_stored_together_or_not_at_all() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    home.json(&["topic", "create", "seats", "--partitions", "3"]);
+    let first = home.json(&["pub", "seats", "first", "--key", "ann"]);
+    let partition = home.run(&["topic", "partition", "seats", "ann"]).stdout;
+    let partition = partition.trim_end();
+    assert_eq!(partition.parse::<u64>().ok(), first["partition"].as_u64());
+    let publish = |options: &[&str], input: &str| {
+        let command = ["pub", "seats", "--atomic", "--stdin-lines"];
+        home.run_with_input(
+            &[&command[..], &["--partition", partition], options].concat(),
+            input,
+        )
+    };
+    let stale = publish(&["--expect-end", "0"], "a\nb\n");
+    assert_eq!((stale.code, stale.stdout.as_str()), (1, ""), "{stale:?}");
+    let large = format!("{}\n", "x".repeat(700_000)).repeat(2);
+    assert_eq!(publish(&[], &large).code, 1);
+    assert_eq!(publish(&[], "").code, 2);
+    let id = "00000000-0000-4000-8000-000000000001";
+    for duplicates in [0, 2] {
+        let stored = publish(&["--expect-end", "1", "--id", id], "a\nb\n");
+        assert_eq!(stored.code, 0, "{stored:?}");
+        assert_eq!(stored.stdout.matches("duplicate").count(), duplicates);
+    }
+    assert_eq!(publish(&["--id", id], "a\nb\nc\n").code, 1);
+    let read = home.run(&["read", "seats", "--partition", partition]);
+    assert_eq!(read.stdout, "first\na\nb\n");
+}

@@ -1,7 +1,8 @@
 //! `quorate work` and the commands for its group, with a real broker.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
+use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::json;
@@ -11,6 +12,7 @@ use crate::process::{Home, JsonProcess, binary, kill, wait_until_gone};
 /// Refuses one message for good, and fails once with another.
 const SCRIPT: &str = r#"
 [ ${#QUORATE_DERIVED_ID} = 36 ] || exit 65
+[ ${#QUORATE_RESULT_ID} = 36 ] && [ $QUORATE_RESULT_ID != $QUORATE_DERIVED_ID ] || exit 65
 case $(cat) in
   bad) exit 65 ;;
   later) [ "$QUORATE_ATTEMPT" = 2 ] ;;
@@ -345,4 +347,45 @@ fn command_gets_key_and_headers_unless_they_are_too_long() {
         assert_eq!(worker.next(), expected);
         assert_eq!(worker.next()["result"], "done");
     }
+}
+
+#[quorate_tests::test]
+fn members_fail_if_their_last_acks_are_not_stored() {
+    let home = Home::new();
+    let dev = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
+    let mut dev = JsonProcess::start(&mut home.command(&dev));
+    let broker = dev.event("ready")["brokers"][0]["pid"].as_i64().unwrap();
+    let stop_broker = format!("kill -STOP {broker}");
+    // More than a pipe holds, so that `sub` acknowledges it only after the test has read it.
+    home.json(&["pub", "jobs", &"x".repeat(120_000)]);
+    let mut sub = home.command(&["sub", "jobs", "--group", "sub", "--count", "1"]);
+    let mut sub = sub
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    sub.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    let work = [
+        "work",
+        "jobs",
+        "--group",
+        "work",
+        "--json",
+        "--",
+        "sh",
+        "-c",
+        &stop_broker,
+    ];
+    let mut worker = JsonProcess::start(&mut home.command(&work));
+    assert_eq!(worker.next()["result"], "done");
+    kill(worker.pid(), Signal::TERM);
+    let ended = sub.wait_with_output().unwrap();
+    let status = worker.wait();
+    kill(i32::try_from(broker).unwrap(), Signal::CONT);
+    let said = String::from_utf8_lossy(&ended.stderr);
+    assert!(
+        !ended.status.success() && said.contains("not confirmed"),
+        "{said}"
+    );
+    assert!(matches!(status, Some(1..)));
 }

@@ -24,6 +24,15 @@ const TOPICS_MAX: usize = 1_000;
 /// A principal and a topic. Without a principal, the producer that callers share.
 type ProducerKey = (Option<String>, String);
 
+/// How the messages of one request are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Batching {
+    /// Each message has its own outcome.
+    Independent,
+    /// In one batch, so all messages have the same outcome.
+    Atomic,
+}
+
 /// The open producers.
 #[derive(Debug)]
 pub(crate) struct ProducerCache {
@@ -73,27 +82,30 @@ impl ProducerCache {
         topic: &str,
         ack: Option<AckLevel>,
         messages: &[Message],
+        batching: Batching,
         is_accepted: &AtomicBool,
     ) -> Result<Vec<Result<Receipt, Error>>, Error> {
         let key = &self.key(caller, topic);
         let producer = match self.find(key, ack) {
             None => self.open(key, ack).await?,
             Some(producer) => {
-                let results = send(&producer, messages, is_accepted).await;
+                let results = send(&producer, messages, batching, is_accepted).await;
                 if !results.iter().any(was_outdated) {
                     return Ok(results);
                 }
                 // The topic may have been deleted in the meantime, and perhaps created again.
                 self.open.lock().topics.remove(key);
                 return match self.open(key, ack).await {
-                    Ok(producer) => Ok(resend(&producer, messages, is_accepted, results).await),
+                    Ok(producer) => {
+                        Ok(resend(&producer, messages, batching, is_accepted, results).await)
+                    }
                     Err(error) if results.iter().all(was_outdated) => Err(error),
                     // Some messages may be stored, and the others have their own errors.
                     Err(_) => Ok(results),
                 };
             }
         };
-        Ok(send(&producer, messages, is_accepted).await)
+        Ok(send(&producer, messages, batching, is_accepted).await)
     }
 
     /// Accepts one message, which fixes its order. The returned delivery resolves to the receipt.
@@ -213,15 +225,27 @@ fn was_outdated(result: &Result<Receipt, Error>) -> bool {
 async fn send(
     producer: &Producer,
     messages: &[Message],
+    batching: Batching,
     is_accepted: &AtomicBool,
 ) -> Vec<Result<Receipt, Error>> {
     let mut accepted: Vec<Result<Delivery, Error>> = Vec::with_capacity(messages.len());
-    for message in messages {
-        let delivery = producer.send(message.clone()).await;
-        if delivery.is_ok() {
-            is_accepted.store(true, Ordering::Relaxed);
+    match batching {
+        Batching::Independent => {
+            for message in messages {
+                let delivery = producer.send(message.clone()).await;
+                if delivery.is_ok() {
+                    is_accepted.store(true, Ordering::Relaxed);
+                }
+                accepted.push(delivery);
+            }
         }
-        accepted.push(delivery);
+        Batching::Atomic => match producer.send_atomic(messages.to_vec()).await {
+            Ok(deliveries) => {
+                is_accepted.store(true, Ordering::Relaxed);
+                accepted.extend(deliveries.into_iter().map(Ok));
+            }
+            Err(error) => return vec![Err(error); messages.len()],
+        },
     }
     let mut results = Vec::with_capacity(messages.len());
     for delivery in accepted {
@@ -237,6 +261,7 @@ async fn send(
 async fn resend(
     producer: &Producer,
     messages: &[Message],
+    batching: Batching,
     is_accepted: &AtomicBool,
     mut results: Vec<Result<Receipt, Error>>,
 ) -> Vec<Result<Receipt, Error>> {
@@ -245,7 +270,9 @@ async fn resend(
         .filter(|(_, result)| was_outdated(result))
         .map(|(message, _)| message.clone())
         .collect();
-    let mut resent = send(producer, &refused, is_accepted).await.into_iter();
+    let mut resent = send(producer, &refused, batching, is_accepted)
+        .await
+        .into_iter();
     for result in results.iter_mut().filter(|result| was_outdated(result)) {
         if let Some(new_result) = resent.next() {
             *result = new_result;

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::{BatchWait, ErrorCode, Group, GroupRecord, InheritedSetting, LoanReceipt, Record};
+use quorate::{
+    BatchWait, ErrorCode, Group, GroupRecord, InheritedSetting, LoanReceipt, MessageId, Record,
+};
 use quorate_net::memory::{MemoryPermit, Purpose};
 use quorate_protocol::internal::MEMBER_RECORDS_MAX;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, OwnedSemaphorePermit, Semaphore, watch};
@@ -60,6 +62,7 @@ pub(crate) struct MemberKey {
 pub(crate) struct TakenRecord {
     pub(crate) record: Record,
     pub(crate) attempt: u32,
+    pub(crate) result_id: MessageId,
     pub(crate) receipt: LoanReceipt,
 }
 
@@ -200,7 +203,7 @@ impl QueueMembers {
         let estimate = (max * RECORD_BYTES_ESTIMATE).min(RESPONSE_BYTES_MAX);
         let mut permit = memory.take(Purpose::HttpPages, estimate as u64).await?;
         let left = until.saturating_sub(self.clock.monotonic());
-        let taken = next_batch(joined, max, left, &member.is_empty, &mut permit).await;
+        let taken = next_batch(joined, max, left, &member.is_empty, memory, &mut permit).await;
         let inherited = joined.inherited();
         if taken.is_err() {
             *group = None;
@@ -296,42 +299,64 @@ async fn next_batch(
     max: usize,
     wait: Duration,
     is_empty: &watch::Sender<bool>,
+    memory: &CallerMemory,
     permit: &mut MemoryPermit,
 ) -> Result<Vec<TakenRecord>, Problem> {
     let timeout = tokio::time::sleep(wait);
-    let mut taken = next_records(group, max, BatchWait::ForBrokers).await?;
+    let mut taken = next_records(group, max, BatchWait::ForBrokers, memory).await?;
     if taken.is_empty() && !wait.is_zero() {
         // A caller that waits for new records holds no memory for them.
         permit.resize(0);
         is_empty.send_replace(true);
         let waited = tokio::select! {
             biased;
-            taken = next_records(group, max, BatchWait::ForRecords) => Some(taken),
+            taken = next_records(group, max, BatchWait::ForRecords, memory) => Some(taken),
             () = timeout => None,
         };
         is_empty.send_replace(false);
         taken = match waited {
             Some(taken) => taken?,
             // This also withdraws the demand, so that no record waits here for an absent caller.
-            None => next_records(group, max, BatchWait::ForBrokers).await?,
+            None => next_records(group, max, BatchWait::ForBrokers, memory).await?,
         };
     }
-    let bytes: usize = taken.iter().map(|taken| record_bytes(&taken.record)).sum();
-    // The records, and their JSON.
-    permit.resize(2 * bytes as u64);
-    Ok(taken)
+    let bytes: usize = taken.iter().map(|record| record_bytes(record)).sum();
+    // The decompressed records, and their JSON.
+    let bytes = 2 * bytes as u64;
+    let more = bytes.saturating_sub(permit.bytes());
+    if let Err(refusal) = memory.grow(Purpose::HttpPages, permit, more) {
+        // Their leases could expire during a wait, which would count as an attempt.
+        for record in taken {
+            record.requeue();
+        }
+        return Err(refusal);
+    }
+    permit.resize(bytes);
+    Ok(with_receipts(taken))
 }
 
 async fn next_records(
     group: &mut Group,
     max: usize,
     wait: BatchWait,
-) -> Result<Vec<TakenRecord>, Problem> {
+    memory: &CallerMemory,
+) -> Result<Vec<GroupRecord>, Problem> {
     loop {
-        match next_or_gap(group, max, wait).await {
+        let batch = poll_fn(|cx| {
+            // With its JSON, a response takes about half of the room.
+            let room = usize::try_from(memory.account.room(Purpose::HttpPages) / 4);
+            let bytes = room
+                .unwrap_or(usize::MAX)
+                .clamp(RECORD_BYTES_ESTIMATE, RESPONSE_BYTES_MAX);
+            group.poll_batch(cx, max, bytes, wait)
+        });
+        match batch.await {
             None => return Err(Problem::not_found("the consumer group has ended")),
             // Missing records count as done.
             Some(Err(error)) if error.gap().is_some() => {}
+            Some(Err(error)) if error.code() == ErrorCode::OVERLOADED => {
+                return Err(Problem::overloaded(error.to_string()));
+            }
             Some(taken) => return Ok(taken?),
         }
     }
@@ -352,6 +377,7 @@ fn with_receipts(records: Vec<GroupRecord>) -> Vec<TakenRecord> {
         Some(TakenRecord {
             record: (*record).clone(),
             attempt: record.attempt(),
+            result_id: record.result_id(0),
             // Only work queues are joined, whose records have receipts.
             receipt: record.into_receipt().ok()?,
         })

@@ -115,13 +115,14 @@ enum RecordSource {
 
 impl Follower {
     /// Starts to follow a topic. `notifier` is notified when there are new events. With
-    /// `ordered_within`, the events of all partitions come in timestamp order.
+    /// `ordered_within`, the events of all partitions come in timestamp order, and take the memory
+    /// of the given principal.
     pub(crate) async fn start(
         feeds: &Arc<TopicFeeds>,
         topic: &str,
         format: EventFormat,
         start: FollowStart,
-        ordered_within: Option<Duration>,
+        ordered_within: Option<(Duration, &str)>,
         notifier: &Arc<Notifier>,
     ) -> Result<Self, Problem> {
         // Joins the feed first, so that the ring holds all records after the end of the log.
@@ -176,7 +177,7 @@ impl Follower {
         listener: FeedListener,
         format: EventFormat,
         start: FollowStart,
-        wait: Duration,
+        (wait, principal): (Duration, &str),
     ) -> Result<Self, Problem> {
         let topic = &listener.feed.topic;
         let catching_up = !matches!(start, FollowStart::At(Start::Latest, _));
@@ -189,7 +190,7 @@ impl Follower {
                 (resuming(feeds, &listener.feed, &last.next), Some(last.next))
             }
         };
-        let reader = OrderedReader::open(feeds, subscribe, wait).await?;
+        let reader = OrderedReader::open(feeds, subscribe.counted_for(principal), wait).await?;
         Ok(Self {
             feeds: Arc::clone(feeds),
             format,
@@ -256,11 +257,6 @@ impl Follower {
             self.pause();
         }
         is_due
-    }
-
-    /// Whether it has a subscription that [`Self::pause`] does not close.
-    pub(crate) const fn is_ordered(&self) -> bool {
-        matches!(self.source, RecordSource::Ordered(_))
     }
 
     fn write_from_ring(

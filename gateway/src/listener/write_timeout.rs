@@ -25,6 +25,8 @@ pub(super) struct WriteTimeout<S> {
     /// Runs while a write is pending.
     stalled: Option<Pin<Box<Sleep>>>,
     stalled_for: Duration,
+    /// The refusals of connections and pages when `stalled` began.
+    refusals: u64,
     /// Kept with the stream, which a WebSocket takes over.
     memory: Option<Arc<TcpMemory>>,
 }
@@ -35,6 +37,7 @@ impl<S: AsyncWrite + Unpin> WriteTimeout<S> {
             stream,
             stalled: None,
             stalled_for: Duration::ZERO,
+            refusals: 0,
             memory: None,
         }
     }
@@ -54,7 +57,11 @@ impl<S: AsyncWrite + Unpin> WriteTimeout<S> {
             self.stalled_for = Duration::ZERO;
             return Poll::Ready(written);
         }
+        let refusals = |memory: &TcpMemory| memory.account.refusals(Purpose::Connections);
         let error = loop {
+            if self.stalled.is_none() {
+                self.refusals = self.memory.as_deref().map_or(0, refusals);
+            }
             let stalled = self
                 .stalled
                 .get_or_insert_with(|| Box::pin(tokio::time::sleep(CHECK_INTERVAL)));
@@ -66,7 +73,7 @@ impl<S: AsyncWrite + Unpin> WriteTimeout<S> {
             if let Some(memory) = self
                 .memory
                 .as_ref()
-                .filter(|memory| memory.is_output_short())
+                .filter(|memory| memory.is_output_short() || refusals(memory) > self.refusals)
             {
                 memory.account.count_refusal(Purpose::HttpPages);
                 break "the client accepts no data, and others wait for memory";

@@ -26,7 +26,7 @@ use crate::feeds::ordered_reader::order_wait;
 use crate::feeds::positions::Positions;
 use crate::host::Caller;
 use crate::live::reply_writer::GapContent;
-use crate::memory::{CONSUMER_BYTES, FOLLOWER_BYTES, OutputGate, prefetch_bytes};
+use crate::memory::{CONSUMER_BYTES, FOLLOWER_BYTES, OutputGate};
 use crate::problem::Problem;
 use crate::request::read_range::ReadRange;
 use crate::response::sse::{
@@ -61,7 +61,7 @@ pub(crate) async fn events(
         topic,
         EventFormat::Stream,
         start,
-        order,
+        order.map(|wait| (wait, caller.principal())),
         &notifier,
     );
     let follower = tokio::time::timeout(START_TIMEOUT, starting)
@@ -80,9 +80,8 @@ pub(crate) async fn events(
     }
     let last = sender.clone();
     let task = EventStreamTask {
-        prefetch: order.map_or(0, |_| prefetch_bytes(app.account()) as u64),
         gate: OutputGate::new(memory),
-        permit,
+        _permit: permit,
         writer,
         follower,
         notifier,
@@ -138,10 +137,8 @@ pub(super) fn follow_start(headers: &HeaderMap, range: ReadRange) -> Result<Foll
 
 /// Writes the body of a response in chunks.
 struct EventStreamTask {
-    /// What the follower keeps while its reader has stalled.
-    prefetch: u64,
     gate: OutputGate,
-    permit: MemoryPermit,
+    _permit: MemoryPermit,
     writer: SseWriter,
     follower: Follower,
     notifier: Arc<Notifier>,
@@ -150,20 +147,15 @@ struct EventStreamTask {
 
 impl EventStreamTask {
     async fn run(mut self) {
-        let bookkeeping = self.permit.bytes();
         loop {
             // Writes nothing before the reader has taken the previous chunk.
             let slot = loop {
                 match tokio::time::timeout(STALL_TIMEOUT, self.sender.reserve()).await {
                     Ok(Ok(slot)) => break slot,
                     Ok(Err(_gone)) => return,
-                    Err(_) => {
-                        self.follower.pause();
-                        self.permit.resize(bookkeeping + self.prefetch);
-                    }
+                    Err(_) => self.follower.pause(),
                 }
             };
-            self.permit.resize(bookkeeping);
             let gate = &mut self.gate;
             let follower = &mut self.follower;
             let writer = &self.writer;

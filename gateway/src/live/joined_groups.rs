@@ -114,10 +114,6 @@ impl JoinedGroups {
         });
     }
 
-    pub(super) const fn count(&self) -> usize {
-        self.all.len()
-    }
-
     /// The names and patterns of all topics.
     pub(super) fn topics(&self) -> impl Iterator<Item = &String> {
         self.all.iter().flat_map(|joined| &joined.topics)
@@ -275,9 +271,10 @@ fn write_event(out: &mut Vec<u8>, joined: &JoinedGroup, record: &GroupRecord, re
     let group = joined.group.name();
     let attempt = record.attempt();
     let id = record.derived_id(0);
+    let result_id = record.result_id(0);
     let topic_id = record.place().topic_id;
     let end = format!(
-        ",\"group\":\"{group}\",\"attempt\":{attempt},\"derived_id\":\"{id}\",\"topic_id\":\"{topic_id}\",\"receipt\":\"{receipt}\"}}"
+        ",\"group\":\"{group}\",\"attempt\":{attempt},\"derived_id\":\"{id}\",\"result_id\":\"{result_id}\",\"topic_id\":\"{topic_id}\",\"receipt\":\"{receipt}\"}}"
     );
     event.extend_from_slice(end.as_bytes());
     frame::begin(out, Opcode::Text, event.len());

@@ -13,7 +13,7 @@ use quorate_net::memory::{MemoryPermit, Purpose};
 use quorate_protocol::{Access, Permission};
 
 use crate::app::App;
-use crate::clients::producer_cache::is_outdated;
+use crate::clients::producer_cache::{Batching, is_outdated};
 use crate::clients::publication::Publication;
 use crate::feeds::follower::{FollowStart, Follower};
 use crate::feeds::notifier::Notifier;
@@ -163,7 +163,14 @@ impl PendingRequests {
                         .ordered_within
                         .map_or(FOLLOWER_BYTES, |_| CONSUMER_BYTES);
                     let permit = app.memory_for(caller).admit(bytes)?;
-                    Box::pin(subscribe(app.clone(), notifier, request, writer, permit))
+                    Box::pin(subscribe(
+                        app.clone(),
+                        caller.clone(),
+                        notifier,
+                        request,
+                        writer,
+                        permit,
+                    ))
                 }
             }
             Request::Join(request) => {
@@ -278,6 +285,7 @@ impl PendingRequests {
 
 async fn subscribe(
     app: App,
+    caller: Caller,
     notifier: Arc<Notifier>,
     request: Subscribe,
     writer: SocketEventWriter,
@@ -291,7 +299,7 @@ async fn subscribe(
         request.topic.as_str(),
         request.format,
         start,
-        order,
+        order.map(|wait| (wait, caller.principal())),
         &notifier,
     )
     .await?;
@@ -371,7 +379,14 @@ async fn accept(
             Err(error) if is_outdated(&error) => {
                 let again = app
                     .producers()
-                    .publish(&caller, &topic, ack, &[message], &AtomicBool::new(true))
+                    .publish(
+                        &caller,
+                        &topic,
+                        ack,
+                        &[message],
+                        Batching::Independent,
+                        &AtomicBool::new(true),
+                    )
                     .await;
                 again?.pop().unwrap_or(Err(error))
             }

@@ -27,7 +27,7 @@ use crate::live::socket_stream::{SocketInput, SocketStream};
 use crate::live::socket_timer::{SocketTimer, TimerEvent};
 use crate::live::subscribers::Subscribers;
 use crate::live::{close_reason, frame, request};
-use crate::memory::{OutputGate, prefetch_bytes};
+use crate::memory::OutputGate;
 use crate::problem::Problem;
 use crate::routes::quota::StreamPace;
 
@@ -57,8 +57,6 @@ pub(super) struct Session<S> {
     gate: OutputGate,
     /// Counts the output that the client has not accepted.
     unsent: MemoryPermit,
-    /// Counts what its subscriptions receive meanwhile.
-    prefetched: MemoryPermit,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
@@ -81,7 +79,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             large: LargeMessage::None,
             gate: OutputGate::new(app.memory_for(&caller)),
             unsent: app.account().charge(Purpose::HttpPages, 0),
-            prefetched: app.account().charge(Purpose::Connections, 0),
             replies,
             caller,
             app,
@@ -99,7 +96,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         self.requests = PendingRequests::default();
         self.large = LargeMessage::None;
         self.held = None;
-        self.prefetched.resize(0);
         let unpaid = self.delivered.cancel();
         self.app
             .host()
@@ -140,7 +136,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 Poll::Ready(Ok(())) => true,
                 Poll::Pending => false,
             };
-            self.count_output(sent, has_room);
+            self.count_output(has_room);
             if self.stop.as_mut().poll(cx).is_ready() {
                 let out = &mut self.socket.out;
                 self.subscribers.notify_shutdown(out);
@@ -177,15 +173,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     }
 
     /// Counts what waits for the client. Readers of history that cannot write release their memory.
-    fn count_output(&mut self, sent: bool, has_room: bool) {
+    fn count_output(&mut self, has_room: bool) {
         let account = self.app.account();
         self.unsent.resize(self.socket.out.capacity() as u64);
-        let prefetched = if sent {
-            0
-        } else {
-            self.subscribers.prefetching() * prefetch_bytes(account)
-        };
-        self.prefetched.resize(prefetched as u64);
         if !has_room || (self.delivered.is_delayed() && account.is_awaited(Purpose::HttpPages)) {
             self.subscribers.pause();
         }

@@ -109,12 +109,6 @@ impl Subscribers {
         followed.chain(self.groups.topics())
     }
 
-    /// How many subscriptions and groups keep receiving while the client does not read.
-    pub(super) fn prefetching(&self) -> usize {
-        let ordered = self.all.iter().filter(|kept| kept.follower.is_ordered());
-        ordered.count() + self.patterns.names().count() + self.groups.count()
-    }
-
     pub(super) fn clear(&mut self) {
         self.all = Vec::new();
         self.groups.clear();

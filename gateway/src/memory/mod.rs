@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use axum::http::Extensions;
 use bytes::Bytes;
-use quorate::Record;
+use quorate::{Client, Record};
 use quorate_net::memory::{Holder, MemoryAccount, MemoryPermit, PendingPermit, Purpose};
 
 use crate::problem::Problem;
@@ -33,6 +33,8 @@ pub(crate) const BATCH_BYTES: u64 = 1 << 20;
 pub(crate) const FOLLOWER_BYTES: u64 = 1 << 10;
 /// The bookkeeping of a group member, or of a subscription with streams of its own.
 pub(crate) const CONSUMER_BYTES: u64 = 32 << 10;
+/// Received pages leave one of this many parts of their pool to new connections.
+const CONNECTION_RESERVE_PARTS: u64 = 16;
 
 /// The prefetch of a subscription that serves one client, and cannot be closed while it is slow.
 pub(crate) fn prefetch_bytes(account: &MemoryAccount) -> usize {
@@ -94,10 +96,44 @@ impl CallerMemory {
         permit.ok_or_else(|| self.refuse(Purpose::Connections))
     }
 
-    /// Enlarges the permit of a body. Requests that waited here could block each other. A single
-    /// request may have any size.
+    /// Counts the pages that the subscriptions and members of a client receive. They are not in
+    /// `HttpPages`, because only memory for output lets a reader free them.
+    pub(crate) fn count_pages(client: &Client, account: MemoryAccount) {
+        client.admit_pages_with(move |caller, is_ordered, bytes| {
+            Self::new(&account, caller.unwrap_or_default()).admit_page(is_ordered, bytes)
+        });
+    }
+
+    fn admit_page(&self, is_ordered: bool, bytes: u64) -> Option<MemoryPermit> {
+        let (account, purpose) = (&self.account, Purpose::Connections);
+        // As one connection, they get at most as much as they leave. Ordered readers are another
+        // one, so that they cannot stop the shared feeds.
+        let holder = Holder {
+            connection: Some(u64::from(is_ordered)),
+            ..self.holder
+        };
+        let reserve = account.limit(purpose) / CONNECTION_RESERVE_PARTS;
+        let permit = account
+            .try_take(purpose, holder, bytes)
+            .filter(|_| account.room(purpose) >= reserve);
+        if permit.is_none() {
+            account.count_refusal(purpose);
+        }
+        permit
+    }
+
     pub(crate) fn grow_body(&self, permit: &mut MemoryPermit, more: u64) -> Result<(), Problem> {
-        let purpose = Purpose::HttpBodies;
+        self.grow(Purpose::HttpBodies, permit, more)
+    }
+
+    /// Enlarges a permit. Requests that waited here could block each other. A single request may
+    /// have any size.
+    pub(crate) fn grow(
+        &self,
+        purpose: Purpose,
+        permit: &mut MemoryPermit,
+        more: u64,
+    ) -> Result<(), Problem> {
         if more == 0 {
             return Ok(());
         }
@@ -162,6 +198,14 @@ mod tests {
     use std::task::Waker;
 
     use super::*;
+
+    #[test]
+    fn pages_leave_memory_to_new_connections() {
+        let memory = CallerMemory::new(&MemoryAccount::default(), "a");
+        memory.account.set_bytes_max(Purpose::Connections, 1600);
+        assert!(memory.admit_page(false, 1500).is_some());
+        assert!(memory.admit_page(false, 1501).is_none());
+    }
 
     #[test]
     fn output_waits_until_earlier_output_is_sent() {

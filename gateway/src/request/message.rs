@@ -50,6 +50,10 @@ pub(crate) struct RequestDefaults {
 pub(crate) struct PublishRequest {
     #[serde(deserialize_with = "bounded_list")]
     records: Vec<RecordFields>,
+    /// Stores all records next to each other in one partition, or none. Only the first record may
+    /// have expect_end, which is then the condition of all.
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub(crate) atomic: bool,
 }
 
 /// One message.
@@ -127,7 +131,9 @@ impl PublishRequest {
             RecordHeaderValues::Many(values) => values.len() * (HEADER_OVERHEAD + name.len()),
         });
         let further = self.records.len().saturating_sub(1);
-        (further * (MESSAGE_OVERHEAD + traces) + headers.sum::<usize>()) as u64
+        // A producer that waits for space holds a copy of every message of an atomic batch.
+        let copies = if self.atomic { 2 } else { 1 };
+        copies * (further * (MESSAGE_OVERHEAD + traces) + headers.sum::<usize>()) as u64
     }
 
     pub(crate) fn messages(self, defaults: &RequestDefaults) -> Result<Vec<Message>, Problem> {
@@ -286,7 +292,7 @@ pub(crate) fn with_ttl(message: Message, ttl_ms: Option<u64>) -> Result<Message,
     }
 }
 
-fn decode(text: &str) -> Result<Bytes, String> {
+pub(crate) fn decode(text: &str) -> Result<Bytes, String> {
     let bytes = STANDARD.decode(text);
     bytes
         .map(Bytes::from)
@@ -409,6 +415,17 @@ mod tests {
             let problem = messages(text).unwrap_err();
             assert!(problem.contains(part), "{text}: {problem}");
         }
+    }
+
+    #[test]
+    fn atomic_batch_is_charged_for_its_copy() {
+        let overhead = |atomic: &str| {
+            let text = format!(r#"{{"atomic":{atomic},"records":[{{"value":1}},{{"value":2}}]}}"#);
+            let request: PublishRequest = serde_json::from_str(&text).unwrap();
+            request.overhead(&RequestDefaults::default())
+        };
+        assert_eq!(overhead("null"), MESSAGE_OVERHEAD as u64);
+        assert_eq!(overhead("true"), 2 * overhead("false"));
     }
 
     #[test]

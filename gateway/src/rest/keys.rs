@@ -11,6 +11,7 @@ use quorate_net::memory::{MemoryPermit, Purpose};
 use quorate_protocol::{Permission, rpc};
 
 use crate::app::App;
+use crate::clients::producer_cache::Batching;
 use crate::host::Caller;
 use crate::memory::BATCH_BYTES;
 use crate::memory::arrival::body_cost;
@@ -180,6 +181,7 @@ async fn publish(
                 topic.to_owned(),
                 None,
                 vec![message],
+                Batching::Independent,
                 Arc::clone(&permit),
             )
             .await?;

@@ -12,6 +12,7 @@ use quorate_net::memory::Purpose;
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
+use crate::clients::producer_cache::Batching;
 use crate::host::Caller;
 use crate::problem::{Problem, ProblemDetails};
 use crate::request::body::JsonBody;
@@ -60,7 +61,7 @@ enum PublishResult<'a> {
 ///   of its own.
 /// * request header `tracestate`: Added together with traceparent.
 /// * status 200: All messages were published: one receipt per message.
-/// * status 207: Only some were published: one receipt or error per message.
+/// * status 207: Only some were published: one receipt or error per message. Never with `atomic`.
 pub(super) async fn publish(
     State(app): State<App>,
     caller: Caller,
@@ -79,9 +80,14 @@ pub(super) async fn publish(
     let (publication, mut permit) = body.read_messages(bytes_max).await?;
     app.memory_for(&caller)
         .grow_body(&mut permit, publication.overhead(&defaults))?;
+    let batching = if publication.atomic {
+        Batching::Atomic
+    } else {
+        Batching::Independent
+    };
     let messages = publication.messages(&defaults)?;
     let results = app
-        .publish(caller, topic, ack, messages, Arc::new(permit))
+        .publish(caller, topic, ack, messages, batching, Arc::new(permit))
         .await?;
     let results: Vec<Result<Receipt, Problem>> = results
         .into_iter()

@@ -4,14 +4,15 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use quorate::{CreateTopic, ErrorCode, TopicDescription, TopicSettings};
-use quorate_json::{AlteredView, CreatedView, TopicDetailsView, TopicsView};
-use quorate_protocol::rpc;
+use quorate_json::{AlteredView, CreatedView, KeyPartitionView, TopicDetailsView, TopicsView};
+use quorate_protocol::{partition_of_key, rpc};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
+use crate::request::message::decode;
 use crate::request::parameters::{QueryParameters, TopicPath};
 use crate::request::settings::TopicSettingsBody;
 use crate::routes::{Guard, Routes};
@@ -23,6 +24,11 @@ pub(super) fn routes() -> Routes {
             "/v1/topics/{name}",
             Guard::request(rpc::DESCRIBE_TOPIC),
             describe,
+        )
+        .get(
+            "/v1/topics/{name}/partition",
+            Guard::request(rpc::DESCRIBE_TOPIC),
+            partition,
         )
         .put(
             "/v1/topics/{name}",
@@ -56,6 +62,40 @@ async fn describe(
 ) -> Result<Json<TopicDetailsView>, Problem> {
     let details = app.admin_for(&caller).topic_details(&topic).await?;
     Ok(Json(TopicDetailsView::from(details)))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+struct KeyParameters {
+    /// The key, if it is UTF-8.
+    key: Option<String>,
+    /// Any key, in base64.
+    key_base64: Option<String>,
+}
+
+/// Returns the partition to which messages with a key are published.
+///
+/// * status 200: The partition.
+async fn partition(
+    State(app): State<App>,
+    caller: Caller,
+    TopicPath(topic): TopicPath,
+    QueryParameters(parameters): QueryParameters<KeyParameters>,
+) -> Result<Json<KeyPartitionView>, Problem> {
+    let key = match (parameters.key, parameters.key_base64) {
+        (None, Some(encoded)) => decode(&encoded).map_err(Problem::invalid)?,
+        // The parser of the query replaces other bytes than UTF-8, which gives another key.
+        (Some(key), None) if !key.contains(char::REPLACEMENT_CHARACTER) => key.into(),
+        _ => {
+            return Err(Problem::invalid(
+                "give either `key` as UTF-8, or `key_base64`",
+            ));
+        }
+    };
+    let found = app.admin_for(&caller).topic(&topic).await?;
+    let partition = partition_of_key(&key, found.summary.partitions);
+    Ok(Json(KeyPartitionView { topic, partition }))
 }
 
 #[derive(Serialize)]

@@ -134,10 +134,14 @@ pub(super) struct TakenView<'a> {
     /// How many times the record was delivered, this time included.
     #[cfg_attr(test, schemars(range(min = 1)))]
     attempt: u32,
-    /// The same in every delivery of this record, and unique to it: an id for a message about the
-    /// record, or a unique key in a database.
+    /// Like result_id, but the same for all groups: if two of them publish with it to one topic,
+    /// the messages of one are dropped as duplicates.
     #[cfg_attr(test, schemars(extend("format" = "uuid")))]
     derived_id: String,
+    /// The same in every delivery of this record to this group, and unique to both: an id for a
+    /// message about the record, or a unique key in a database.
+    #[cfg_attr(test, schemars(extend("format" = "uuid")))]
+    result_id: String,
     /// With partition and offset, identifies the record. A topic that is created again has another
     /// id.
     #[cfg_attr(test, schemars(extend("format" = "uuid")))]
@@ -152,6 +156,7 @@ impl<'a> From<&'a TakenRecord> for TakenView<'a> {
             record: RecordView(&taken.record),
             attempt: taken.attempt,
             derived_id: taken.record.derived_id(0).to_string(),
+            result_id: taken.result_id.to_string(),
             topic_id: taken.receipt.topic().to_string(),
             receipt: taken.receipt.to_string(),
         }

@@ -1,5 +1,6 @@
 //! A gateway whose account of memory is small or exhausted.
 
+use http_body_util::BodyExt;
 use quorate_net::memory::Purpose;
 use quorate_tests::eventually;
 use serde_json::json;
@@ -115,4 +116,41 @@ async fn operator_is_served_without_memory_for_connections() {
     let identity = Some(&server.files.certificates.admin);
     let refused = Socket::open(&server, "/ws", identity, "").await.err();
     assert!(refused.unwrap().contains("503"));
+}
+
+/// Publishes a record, and leaves `purpose` less room than it needs.
+async fn record_beyond_the_room(server: &TestServer, purpose: Purpose) -> HttpClient {
+    let (mut admin, account) = (topic(server).await, server.broker.memory());
+    let body = json!({"records": [{"value": "x".repeat(900_000)}]});
+    assert_eq!(admin.post(RECORDS, body.to_string()).await.status, 200);
+    account.set_bytes_max(purpose, account.used(purpose) + 800_000);
+    admin
+}
+
+#[quorate_tests::test]
+async fn ordered_stream_without_memory_ends_as_overloaded() {
+    let server = TestServer::start().await;
+    let mut admin = record_beyond_the_room(&server, Purpose::Connections).await;
+    let path = format!("{RECORDS}?from=earliest&ordered_within_ms=500");
+    let events = admin.open(&path, &[("accept", "text/event-stream")]).await;
+    let events = events.collect().await.unwrap().to_bytes();
+    let events = String::from_utf8_lossy(&events);
+    assert!(events.contains("no memory left for records"), "{events}");
+}
+
+#[quorate_tests::test]
+async fn take_without_memory_costs_no_job_and_no_attempt() {
+    const TAKE: &str = "/v1/groups/workers/take";
+    const ONE: &str = r#"{"topics":["orders"],"max":1,"wait_ms":10000}"#;
+    for purpose in [Purpose::Connections, Purpose::HttpPages] {
+        let server = TestServer::start().await;
+        let mut admin = record_beyond_the_room(&server, purpose).await;
+        let account = server.broker.memory();
+        let _others = account.charge(Purpose::HttpPages, 500_000);
+        assert_eq!(admin.post(TAKE, ONE).await.status, 503, "{purpose:?}");
+        assert!(account.refusals(purpose) > 0);
+        account.set_bytes_max(purpose, u64::MAX);
+        let taken = admin.post(TAKE, ONE).await.json();
+        assert_eq!(taken["records"][0]["attempt"], 1, "{purpose:?}");
+    }
 }

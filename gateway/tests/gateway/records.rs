@@ -276,3 +276,53 @@ async fn oldest_records_are_deleted() {
     let page = admin.get(&format!("{RECORDS}?partition=1")).await.json();
     assert_eq!(page["records"].as_array().unwrap().len(), 1);
 }
+
+#[quorate_tests::test]
+async fn atomic_batch_is_stored_whole_or_not_at_all() {
+    let server = TestServer::start().await;
+    let mut admin = topic(&server).await;
+    let id = |number: u8| format!("00000000-0000-4000-8000-{number:012}");
+    let body = |records: Value| json!({"atomic":true,"records":records}).to_string();
+    let pair = |end: u64, first: u8, second: u8| {
+        let first = json!({"value":1,"partition":1,"expect_end":end,"id":id(first)});
+        body(json!([first, {"value":2,"id":id(second)}]))
+    };
+    for duplicate in [false, true] {
+        let stored = admin.post(RECORDS, pair(0, 1, 2)).await.json();
+        assert_eq!(stored["results"][1]["partition"], 1, "{stored}");
+        assert_eq!(stored["results"][1]["offset"], 1);
+        assert_eq!(stored["results"][1]["duplicate"], duplicate);
+    }
+    let spanning = json!([{"value":1,"partition":1}, {"value":2,"partition":0}]);
+    let large = json!({"value":"x".repeat(700_000),"partition":1});
+    for (request, status) in [
+        (pair(1, 3, 4), 409),
+        (pair(2, 3, 2), 400),
+        (body(spanning), 400),
+        (body(json!([large, large])), 413),
+    ] {
+        let refused = admin.post(RECORDS, request).await;
+        assert_eq!(refused.status, status, "{refused:?}");
+        assert_eq!(refused.json()["outcome"], "not_applied");
+    }
+    assert_eq!(admin.post(RECORDS, pair(2, 3, 4)).await.status, 200);
+}
+
+#[quorate_tests::test]
+async fn partition_of_a_key_is_where_it_is_published() {
+    let server = TestServer::start().await;
+    let mut admin = topic(&server).await;
+    let path = |query: &str| format!("/v1/topics/orders/partition?{query}");
+    for field in ["key", "key_base64"] {
+        for key in ["anna", "bert", "carl", "dora"] {
+            let body = format!(r#"{{"records":[{{"value":1,"{field}":"{key}"}}]}}"#);
+            let stored = admin.post(RECORDS, body).await.json();
+            let found = admin.get(&path(&format!("{field}={key}"))).await;
+            assert_eq!(found.status, 200, "{found:?}");
+            assert_eq!(found.json()["partition"], stored["results"][0]["partition"]);
+        }
+    }
+    for query in ["", "key=%FF", "key_base64=a", "key=a&key_base64=anna"] {
+        assert_eq!(admin.get(&path(query)).await.status, 400, "{query}");
+    }
+}

@@ -59,6 +59,11 @@ async fn any_gateway_takes_the_answer_for_a_record() {
         (&again["offset"], &again["attempt"]),
         (&json!(0), &json!(2))
     );
+    assert_eq!(again["result_id"], first["result_id"]);
+    let wanted = r#"{"topics":["jobs"],"wait_ms":30000}"#;
+    let audited = here.post("/v1/groups/audit/take", wanted).await.json();
+    assert_eq!(audited["records"][0]["derived_id"], first["derived_id"]);
+    assert_ne!(audited["records"][0]["result_id"], first["result_id"]);
     let receipt = &again["receipt"];
     let extended = settle(&mut there, json!({"extend":[receipt]})).await;
     assert_eq!(extended, json!({"settled":1,"lost":[]}));

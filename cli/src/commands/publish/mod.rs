@@ -1,5 +1,6 @@
 //! `quorate pub`: publishes one message, or the lines of a file or of standard input.
 
+mod atomic;
 mod lines;
 mod pipeline;
 mod source;
@@ -76,6 +77,10 @@ pub(crate) struct Arguments {
     /// Publish to this partition [default: chosen by the key]
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
+    /// Read all messages first, then store them next to each other in one partition, or store none.
+    /// They must fit one batch. --expect-end is the condition of the whole batch
+    #[arg(long, conflicts_with_all = ["spool", "rate", "expect_newest"])]
+    atomic: bool,
     /// Store the message only if it gets this offset, that is, if no other producer has appended
     /// meanwhile. Further messages must get the next offsets, and each is sent after the receipt of
     /// the previous one
@@ -157,6 +162,7 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let source = arguments.source()?;
     let template = Template {
         single: arguments.is_single(),
+        atomic: arguments.atomic,
         key: arguments.key,
         deletes: arguments.delete,
         headers: arguments.headers,
@@ -213,8 +219,14 @@ async fn publish(
         () = stop.requested() => return Ok(Exit::Interrupted),
     };
     note_created_topic(&mut events, &invocation.output).await;
-    let publishing = pipeline.run(&producer, &invocation.output, &mut stop);
-    let outcomes = noting_delays(&client, &invocation.output, publishing).await;
+    let publishing = async {
+        if pipeline.template.atomic {
+            atomic::publish(pipeline, &producer, &invocation.output, &mut stop).await
+        } else {
+            pipeline.run(&producer, &invocation.output, &mut stop).await
+        }
+    };
+    let outcomes = noting_delays(&client, &invocation.output, Box::pin(publishing)).await;
     settings::disconnect(&client).await;
     let outcomes = outcomes?;
     Ok(report(&outcomes, invocation))

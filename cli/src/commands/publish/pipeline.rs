@@ -117,12 +117,7 @@ impl Pipeline {
                     None
                 }
             };
-            for artifact in self.source.take_artifacts() {
-                output.remark(
-                    &artifact.to_string(),
-                    "add --windows-text to convert the text",
-                );
-            }
+            self.remark_on_artifacts(output);
             let Some(mut sent) = sent else { break };
             let (stored, is_stored) = self.template.is_chained().then(oneshot::channel).unzip();
             sent.stored = stored;
@@ -154,6 +149,15 @@ impl Pipeline {
         Ok(interrupted)
     }
 
+    pub(super) fn remark_on_artifacts(&mut self, output: &Output) {
+        for artifact in self.source.take_artifacts() {
+            output.remark(
+                &artifact.to_string(),
+                "add --windows-text to convert the text",
+            );
+        }
+    }
+
     async fn send_next(
         &mut self,
         producer: &Producer,
@@ -179,7 +183,7 @@ impl Pipeline {
 }
 
 /// The error if the command ends before all receipts arrived.
-fn without_receipts(producer: &Producer) -> Failure {
+pub(super) fn without_receipts(producer: &Producer) -> Failure {
     let messages = producer.in_flight();
     if messages == 0 {
         return Failure::silent(Exit::Interrupted);
@@ -291,7 +295,7 @@ async fn settle(
     Ok(delivery.await)
 }
 
-fn print(receipt: &Receipt, sent: Instant, output: &Output) -> Result<(), Failure> {
+pub(super) fn print(receipt: &Receipt, sent: Instant, output: &Output) -> Result<(), Failure> {
     if output.is_json() {
         return output.object(&ReceiptView::from(receipt));
     }

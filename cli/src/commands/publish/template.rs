@@ -13,6 +13,8 @@ pub(super) struct Template {
     pub(super) headers: Vec<(String, String)>,
     pub(super) id: Option<MessageId>,
     pub(super) single: bool,
+    /// Whether the messages are one atomic batch, whose first message has the condition.
+    pub(super) atomic: bool,
     pub(super) partition: Option<u32>,
     /// The offset that the first message must get; each further one must get the next.
     pub(super) expect_end: Option<u64>,
@@ -26,7 +28,7 @@ impl Template {
     /// Whether each message must wait until the previous one is stored. Otherwise another writer's
     /// message could make one condition fail and the next one hold.
     pub(super) const fn is_chained(&self) -> bool {
-        self.expect_end.is_some() && !self.single
+        self.expect_end.is_some() && !self.single && !self.atomic
     }
 
     /// `now` is the clock from which the delay and the time to live count.
@@ -62,7 +64,7 @@ impl Template {
         if let Some(newest) = self.expect_newest {
             message = message.expect_newest(newest);
         }
-        match self.expect_end {
+        match self.expect_end.filter(|_| index == 0 || !self.atomic) {
             Some(first) => message.expect_end(first.saturating_add(index)),
             None => message,
         }
@@ -89,6 +91,7 @@ mod tests {
             headers: Vec::new(),
             id,
             single,
+            atomic: false,
             partition: None,
             expect_end: None,
             expect_newest: None,

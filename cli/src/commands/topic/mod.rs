@@ -7,6 +7,7 @@ mod describe;
 mod limits;
 mod list;
 mod options;
+mod partition;
 mod promote;
 mod set;
 
@@ -23,6 +24,8 @@ pub(crate) enum Command {
     List(list::Arguments),
     /// Show a topic's settings and partitions
     Describe(describe::Arguments),
+    /// Print the partition of a key
+    Partition(partition::Arguments),
     /// Change a topic's settings, partitions or replicas
     Set(Box<set::Arguments>),
     /// Delete a topic and its records
@@ -40,6 +43,7 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
         Command::Create(arguments) => create::run(*arguments, invocation),
         Command::List(arguments) => list::run(arguments, invocation),
         Command::Describe(arguments) => describe::run(arguments, invocation),
+        Command::Partition(arguments) => partition::run(&arguments, invocation),
         Command::Set(arguments) => set::run(*arguments, invocation),
         Command::Promote(arguments) => promote::run(&arguments, invocation),
         Command::Delete(arguments) => delete::run(arguments, invocation),

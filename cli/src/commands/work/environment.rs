@@ -43,6 +43,7 @@ pub(super) fn describe(record: &GroupRecord, command: &mut Command) {
         .env("QUORATE_PARTITION", record.partition.to_string())
         .env("QUORATE_OFFSET", record.offset.to_string())
         .env("QUORATE_ATTEMPT", record.attempt().to_string())
+        .env("QUORATE_RESULT_ID", record.result_id(0).to_string())
         .env("QUORATE_DERIVED_ID", record.derived_id(0).to_string());
 }
 

@@ -133,9 +133,11 @@ async fn work(
     let working = progress.follow(&mut group, parallel, &runner, &mut stop);
     let working = noting_copies(&client, output, &arguments.topics, Box::pin(working));
     let exit = noting_delays(&client, output, working).await;
-    group.close().await;
+    let stored = group.close_checked(false).await;
     settings::disconnect(&client).await;
-    progress.failure.map_or(exit, Err)
+    let exit = progress.failure.map_or(exit, Err)?;
+    stored?;
+    Ok(exit)
 }
 
 /// Joins the group. Without `--order`, a new group is unordered and an existing one keeps its

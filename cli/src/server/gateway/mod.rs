@@ -169,6 +169,7 @@ fn client(config: &Config, broker: SocketAddr, host: BrokerHost) -> ClientBuilde
     let tls = &config.tls;
     let name = &config.node.name;
     Client::builder()
+        .on_dedicated_runtime()
         .servers(&advertised)
         .resolve(&advertised, local_addresses(broker))
         .ca_file(&tls.peer_ca_file)

@@ -39,6 +39,7 @@ const IDS: &[(&str, &str)] = &[
     ("delete /v1/topics/{name}/keys/{key}", "deleteKey"),
     ("get /v1/topics/{name}/keys/{key}", "getKey"),
     ("put /v1/topics/{name}/keys/{key}", "putKey"),
+    ("get /v1/topics/{name}/partition", "getKeyPartition"),
     ("delete /v1/topics/{name}/records", "deleteRecords"),
     ("get /v1/topics/{name}/records", "readRecords"),
     ("post /v1/topics/{name}/records", "publishRecords"),

@@ -33,6 +33,7 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("ListedGroupView", "Group"),
     ("HeaderView", HEADER_VALUE),
     ("HealthStatus", "Verdict"),
+    ("KeyPartitionView", "KeyPartition"),
     ("KeyValue", "KeyValue"),
     ("NewPosition", "GroupStart"),
     ("NewTopic", "SimpleNewTopic"),

@@ -37,7 +37,7 @@ const MESSAGES: [&str; 11] = [
     "type=info msg=gap topic client_id partition from to reason ts",
     "type=ack request_id? group? status=ok inherited? warnings? ts",
     "type=event topic partition offset key? key_base64? headers? message ts group attempt \
-     derived_id topic_id receipt tombstone?",
+     derived_id result_id topic_id receipt tombstone?",
     "type=info msg=gap topic group partition from to reason ts",
     "type=info msg=draining group ts",
     "type=pong request_id? ts",
@@ -58,7 +58,7 @@ pub(super) fn components(mut schemas: Schemas) -> Map<String, Value> {
     let mut components = schemas.into_components();
     // The fields that are appended to an encoded event are those of a record taken over HTTP.
     let taken = &components["TakenRecord"]["properties"];
-    let appended = ["attempt", "derived_id", "topic_id", "receipt"];
+    let appended = ["attempt", "derived_id", "result_id", "topic_id", "receipt"];
     let appended: Map<_, _> = appended
         .into_iter()
         .map(|name| (name.to_owned(), taken[name].clone()))
