@@ -129,7 +129,7 @@ impl<'a> Probes<'a> {
         let tls = connector(&self.site.admin.identity);
         let mut highest = Gauge::default();
         loop {
-            let last = done.get();
+            let (last, began) = (done.get(), Instant::now());
             let brokers = self
                 .site
                 .gateways
@@ -148,7 +148,11 @@ impl<'a> Probes<'a> {
             if last {
                 return highest;
             }
-            sleep(PROBE_PAUSE * 2).await;
+            // A scrape lists all UDP sockets of the machine, and here each client has one.
+            let next = Instant::now() + (began.elapsed() * 30).max(PROBE_PAUSE * 2);
+            while Instant::now() < next && !done.get() {
+                sleep(SAMPLE_PAUSE).await;
+            }
         }
     }
 

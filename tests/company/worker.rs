@@ -1,12 +1,13 @@
 //! The tasks that stand for applications, and the threads on which they run.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate::Client;
 use quorate_certs::Issued;
 use quorate_tests::client_options;
-use tokio::runtime::{Builder, Runtime};
-use tokio::sync::watch;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -14,6 +15,8 @@ use crate::tally::Tally;
 
 /// Applications close their clients with nothing in flight.
 const CLOSE_LIMIT: Duration = Duration::from_secs(30);
+/// As many as brokers, so that both sides get the same share of a busy machine.
+const THREADS: usize = 3;
 
 /// An identity, whose clients have the default options.
 #[derive(Clone)]
@@ -30,7 +33,8 @@ impl Service {
             let builder = options.fold(Client::builder(), |builder, (name, value)| {
                 builder.set(name, &value)
             });
-            builder.into_future()
+            // Real instances do not share a runtime, whose queue would look like a blocked program.
+            builder.on_dedicated_runtime().into_future()
         };
         self.tally.repeat("connecting", connecting).await
     }
@@ -43,15 +47,25 @@ impl Service {
 }
 
 /// Separate from the test's thread, so that its probes do not wait behind thousands of tasks.
-pub(crate) struct LoadThreads(Option<Runtime>);
+/// Each has a runtime of its own, which polls in order. An overloaded runtime with several threads
+/// leaves some tasks waiting for many seconds.
+pub(crate) struct LoadThreads {
+    runtimes: [(Handle, oneshot::Sender<()>); THREADS],
+    spawned: AtomicUsize,
+}
 
 impl LoadThreads {
     pub(crate) fn new() -> Self {
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(2)
-            .enable_all()
-            .build();
-        Self(Some(runtime.unwrap()))
+        let start = |_| {
+            let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+            let (handle, (alive, dropped)) = (runtime.handle().clone(), oneshot::channel());
+            std::thread::spawn(move || runtime.block_on(dropped));
+            (handle, alive)
+        };
+        Self {
+            runtimes: std::array::from_fn(start),
+            spawned: AtomicUsize::new(0),
+        }
     }
 
     pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(
@@ -60,18 +74,9 @@ impl LoadThreads {
     ) -> Worker {
         let (stop, stopped) = watch::channel(false);
         let (announce, ready) = watch::channel(false);
-        let runtime = self.0.as_ref().expect("only `drop` takes the runtime");
+        let (runtime, _) = &self.runtimes[self.spawned.fetch_add(1, Ordering::Relaxed) % THREADS];
         let task = runtime.spawn(work(Signals { stopped, announce }));
         Worker { stop, ready, task }
-    }
-}
-
-impl Drop for LoadThreads {
-    fn drop(&mut self) {
-        // The usual drop blocks, which tokio forbids inside the test's runtime.
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
     }
 }
 

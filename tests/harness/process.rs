@@ -114,6 +114,8 @@ fn spawn(launch: &Launch) -> Child {
     }
     command
         .env_remove(FIXED_SPACE.0)
+        // A test with thousands of clients sets it for itself.
+        .env_remove("MALLOC_MMAP_THRESHOLD_")
         .args(rest)
         .args(&launch.arguments)
         .envs(launch.variables.iter().map(|(name, value)| (name, value)))

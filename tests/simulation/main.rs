@@ -17,6 +17,8 @@
 )]
 
 #[cfg(simulator)]
+mod atomic;
+#[cfg(simulator)]
 mod balancer;
 #[cfg(simulator)]
 mod batch;

@@ -3,6 +3,7 @@
 //! They are edits of a copy of the source, so that the product does not contain them. One build
 //! contains all of them; the environment variable `PLANTED` activates one.
 
+mod atomic;
 mod balancer;
 mod groups;
 mod lasting;
@@ -374,6 +375,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Planted> {
 /// The bugs that simulated histories detect.
 pub(crate) fn simulated() -> impl Iterator<Item = &'static Planted> {
     CORE.iter()
+        .chain(atomic::ALL)
         .chain(balancer::ALL)
         .chain(groups::ALL)
         .chain(lasting::ALL)
@@ -453,6 +455,7 @@ pub(crate) fn scenario_of(name: &str) -> Option<&'static str> {
         "silent-broker-keeps-idle-partitions" => Some("many-elections"),
         "full-disk-acked" => Some("redpanda-3036"),
         _ if name.starts_with("new-replica-") => Some("damaged-moves"),
+        _ if name.starts_with("atomic-") => Some("atomic-batches"),
         _ if name.starts_with("balancer-") => Some("lost-broker"),
         _ if name.starts_with("journal-") => Some("journal-power-cuts"),
         _ => None,

@@ -512,6 +512,11 @@ impl Run {
                     let checked = crate::fence::check(&mut self.world, &client, faults);
                     checked.map_err(|what| self.violated(&what)).ok()?;
                 }
+                Step::AtomicBatches(faults) => {
+                    let (client, seed) = (self.serve()?, self.plan.seed);
+                    let checked = crate::atomic::check(&mut self.world, &client, seed, faults);
+                    checked.map_err(|what| self.violated(&what)).ok()?;
+                }
                 Step::HopelessElections => {
                     let client = self.serve()?;
                     let checked = lasting::check_elections(&mut self.world, &client);

@@ -80,6 +80,8 @@ pub(crate) enum Step {
     Balanced,
     /// Fence the cluster while its disks are slow and these faults occur, and lift the fence.
     Fenced(&'static [Self]),
+    /// Check atomic batches that race for one partition while these faults occur.
+    AtomicBatches(&'static [Self]),
 }
 
 impl Step {
@@ -119,6 +121,7 @@ impl Step {
             | Self::Refused
             | Self::Balanced
             | Self::Fenced(_)
+            | Self::AtomicBatches(_)
             | Self::LargeTopic
             | Self::IdleElections
             | Self::HopelessElections

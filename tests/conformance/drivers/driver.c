@@ -2,13 +2,14 @@
  * commands. */
 #define _DEFAULT_SOURCE /* strsep */
 #include <inttypes.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include <quorate.h>
 
-enum { RECORDS_MAX = 65536, TOPICS_MAX = 64, LINE_BYTES_MAX = 4096 };
+enum { RECORDS_MAX = 65536, TOPICS_MAX = 64, LINE_BYTES_MAX = 4096, ATOMIC_MAX = 8, FLUSHES = 4 };
 
 static quorate_consumer_t *member;
 /* The batch of each record without an answer, and its index there, by the record's id. */
@@ -161,6 +162,83 @@ static quorate_status_t answer(const char *name, char *rest) {
   return status;
 }
 
+static void print_result_id(size_t id) {
+  uint8_t bytes[16];
+  if (id >= taken || batches[id] == NULL) {
+    fail("no such record");
+  }
+  check(quorate_batch_result_id_at(batches[id], indexes[id], 0, bytes));
+  for (size_t i = 0; i < sizeof bytes; i++) {
+    printf("%02x", (unsigned)bytes[i]);
+  }
+  puts("");
+}
+
+static void publish_atomic(quorate_client_t *client, char *rest) {
+  const char *topic = field(&rest), *letters = field(&rest), *end = field(&rest);
+  int has_ids = *field(&rest) != '\0';
+  quorate_message_t messages[ATOMIC_MAX];
+  uint8_t ids[ATOMIC_MAX][16];
+  size_t count = strlen(letters);
+  if (count == 0 || count > ATOMIC_MAX) {
+    fail("a wrong number of messages");
+  }
+  for (size_t i = 0; i < count; i++) {
+    quorate_message_t message = QUORATE_MESSAGE_INIT;
+    memset(ids[i], letters[i], sizeof ids[i]);
+    message.payload = &letters[i];
+    message.payload_len = 1;
+    message.id = has_ids ? ids[i] : NULL;
+    messages[i] = message;
+  }
+  uint64_t offset = *end == '\0' ? QUORATE_ANY_END : strtoull(end, NULL, 10);
+  quorate_producer_t *producer;
+  check(quorate_producer_open(client, topic, NULL, &producer));
+  quorate_status_t status =
+      quorate_producer_publish_atomic(producer, messages, count, offset, -1, NULL);
+  check(quorate_producer_close(producer, 5000, NULL));
+  if (status == QUORATE_OK) {
+    puts("ok");
+  } else {
+    printf("QRT-%04X\n", (unsigned)-status);
+  }
+}
+
+static int senders, succeeded;
+
+/* Lets a message expire, and flushes after the next thread has done both. */
+static void *flush_in_thread(void *producer) {
+  quorate_message_t message = QUORATE_MESSAGE_INIT;
+  quorate_delivery_t report;
+  pthread_t next;
+  message.payload = "expires";
+  message.payload_len = strlen("expires");
+  check(quorate_producer_send(producer, &message, &report, -1));
+  if (quorate_producer_poll(producer, &report, 1, -1) != 1 || report.status == QUORATE_OK) {
+    fail("the message has not expired");
+  }
+  if (++senders < FLUSHES && (pthread_create(&next, NULL, flush_in_thread, producer) != 0 ||
+                              pthread_join(next, NULL) != 0)) {
+    fail("a thread does not run");
+  }
+  succeeded += quorate_producer_flush(producer, -1) == QUORATE_OK;
+  check(quorate_producer_flush(producer, -1));
+  return NULL;
+}
+
+static void flush(quorate_client_t *client, const char *topic) {
+  quorate_config_t *config = quorate_config_new();
+  quorate_producer_t *producer;
+  check(quorate_config_set(config, "producer.linger_us", "600000000"));
+  check(quorate_config_set(config, "producer.delivery_timeout_ms", "50"));
+  check(quorate_producer_open(client, topic, config, &producer));
+  quorate_config_free(config);
+  senders = succeeded = 0;
+  flush_in_thread(producer);
+  check(quorate_producer_close(producer, 5000, NULL));
+  printf("%d\n", succeeded);
+}
+
 int main(int argc, char **argv) {
   quorate_client_t *client;
   quorate_status_t (*end)(quorate_consumer_t *, int32_t) = quorate_consumer_close;
@@ -181,6 +259,15 @@ int main(int argc, char **argv) {
     } else if (strcmp(command, "leave") == 0) {
       end = quorate_consumer_leave;
       break;
+    } else if (strcmp(command, "close_client") == 0) {
+      check(quorate_close(client, 20000, NULL));
+      return 0;
+    } else if (strcmp(command, "result_id") == 0) {
+      print_result_id(strtoul(field(&rest), NULL, 10));
+    } else if (strcmp(command, "atomic") == 0) {
+      publish_atomic(client, rest);
+    } else if (strcmp(command, "flush") == 0) {
+      flush(client, field(&rest));
     } else if (strcmp(command, "raise") == 0) {
       fail("the handler has failed");
     } else if (strcmp(command, "take") == 0 || strcmp(command, "notice") == 0) {

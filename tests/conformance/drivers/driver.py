@@ -7,13 +7,20 @@ import asyncio
 import itertools
 import os
 import sys
+import threading
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 import quorate
 import quorate.blocking
 
 Record = TypeVar("Record", bound=quorate.GroupRecord)
+
+# A message of such a producer expires before it is sent.
+EXPIRING = {"linger_us": 600_000_000, "delivery_timeout_ms": 50}
+FLUSHES = 4
 
 notices: list[str] = []
 
@@ -52,6 +59,8 @@ class Records(Generic[Record]):
                 taken = True
             case ["extend", id]:
                 taken = self.held[id].extend()
+            case ["result_id", id]:
+                return str(self.held[id].result_id())
             case ["raise"]:
                 raise RuntimeError("the handler has failed")
             case _:
@@ -91,6 +100,39 @@ async def cancel_run(group: quorate.Group) -> quorate.GroupRecord:
     return record
 
 
+def messages_of(letters: str, ids: str) -> list[quorate.Message]:
+    return [quorate.Message(each, id=each.encode() * 16 if ids else None) for each in letters]
+
+
+async def flush_in_tasks(producer: quorate.Producer) -> str:
+    async def send_and_flush() -> None:
+        with suppress(quorate.Error):
+            await producer.send("expires")
+            raise RuntimeError("the message has not expired")
+        await producer.flush()
+
+    flushes = [send_and_flush() for _ in range(FLUSHES)]
+    results = await asyncio.gather(*flushes, return_exceptions=True)
+    await producer.close()
+    return str(sum(not isinstance(result, quorate.Error) for result in results))
+
+
+def flush_in_threads(producer: quorate.blocking.Producer) -> str:
+    expired = threading.Barrier(FLUSHES, timeout=30)
+
+    def send_and_flush() -> None:
+        with suppress(quorate.Error):
+            producer.send("expires")
+            raise RuntimeError("the message has not expired")
+        expired.wait()
+        producer.flush()
+
+    with ThreadPoolExecutor(FLUSHES) as threads:
+        flushes = [threads.submit(send_and_flush) for _ in range(FLUSHES)]
+    producer.close()
+    return str(sum(not isinstance(flush.exception(), quorate.Error) for flush in flushes))
+
+
 async def with_asyncio(name: str, topics: list[str], options: dict[str, Any]) -> None:
     records = Records[quorate.GroupRecord]()
     async with quorate.Client() as client, client.group(name, topics, **options) as group:
@@ -123,6 +165,20 @@ async def with_asyncio(name: str, topics: list[str], options: dict[str, Any]) ->
                 case ["leave"]:
                     await group.leave()
                     break
+                case ["close_client"]:
+                    await client.close()
+                    break
+                case ["atomic", topic, letters, end, ids]:
+                    messages, offset = messages_of(letters, ids), int(end) if end else None
+                    producer = await client.producer(topic)
+                    try:
+                        await producer.publish_atomic(messages, expect_end=offset)
+                        reply("ok")
+                    except quorate.Error as error:
+                        reply(str(error.code))
+                    await producer.close()
+                case ["flush", topic]:
+                    reply(await flush_in_tasks(await client.producer(topic, **EXPIRING)))
                 case _:
                     reply(records.execute(words))
 
@@ -157,6 +213,20 @@ def with_blocking(name: str, topics: list[str], options: dict[str, Any]) -> None
                 case ["leave"]:
                     group.leave()
                     break
+                case ["close_client"]:
+                    client.close()
+                    break
+                case ["atomic", topic, letters, end, ids]:
+                    messages, offset = messages_of(letters, ids), int(end) if end else None
+                    producer = client.producer(topic)
+                    try:
+                        producer.publish_atomic(messages, expect_end=offset)
+                        reply("ok")
+                    except quorate.Error as error:
+                        reply(str(error.code))
+                    producer.close()
+                case ["flush", topic]:
+                    reply(flush_in_threads(client.producer(topic, **EXPIRING)))
                 case _:
                     reply(records.execute(words))
 

@@ -10,9 +10,10 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::io::Write;
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{Client, Group, GroupRecord, PartitionNotices, Record};
+use quorate::{Client, Group, GroupRecord, Message, MessageId, PartitionNotices, Record};
 use tokio::runtime::Handle;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -22,6 +23,7 @@ struct Driver {
     /// Dropped before the group, as the variable of a program's loop is.
     records: BTreeMap<String, GroupRecord>,
     group: Group,
+    client: Client,
     notices: Option<PartitionNotices>,
     taken: u64,
 }
@@ -46,6 +48,7 @@ fn main() -> Result<()> {
         records: BTreeMap::new(),
         notices: std::env::var_os("CONFORMANCE_NOTICES").map(|_| group.notices()),
         group,
+        client,
         taken: 0,
     };
     writeln!(io::stdout(), "ok")?;
@@ -55,6 +58,10 @@ fn main() -> Result<()> {
         match words.as_slice() {
             ["raise"] => return Err("the handler has failed".into()),
             ["close"] => break,
+            ["close_client"] => {
+                handle.block_on(driver.client.close(Duration::from_secs(20)))?;
+                return Ok(());
+            }
             ["leave"] => {
                 handle.block_on(driver.group.leave());
                 return Ok(());
@@ -78,6 +85,50 @@ async fn join(client: &Client) -> Result<Group> {
     Ok(joining.await?)
 }
 
+async fn publish_atomic(
+    client: &Client,
+    topic: &str,
+    letters: &str,
+    end: &str,
+    has_ids: bool,
+) -> Result<String> {
+    let mut messages = Vec::new();
+    for letter in letters.bytes() {
+        let mut message = Message::new(vec![letter]);
+        if has_ids {
+            message = message.id(MessageId::new(u128::from_be_bytes([letter; 16])));
+        }
+        if messages.is_empty() && !end.is_empty() {
+            message = message.expect_end(end.parse()?);
+        }
+        messages.push(message);
+    }
+    let result = client.producer(topic).await?.publish_atomic(messages).await;
+    Ok(result.map_or_else(|error| error.code().to_string(), |_| "ok".to_owned()))
+}
+
+async fn flush(client: &Client, topic: &str) -> Result<String> {
+    let producer = client.producer(topic).linger(Duration::from_secs(600));
+    let producer = producer.delivery_timeout(Duration::from_millis(50)).await?;
+    let producer = Arc::new(producer);
+    let mut tasks = Vec::new();
+    let expired = Arc::new(tokio::sync::Barrier::new(4));
+    for _ in 0..4 {
+        let (shared, expired) = (Arc::clone(&producer), Arc::clone(&expired));
+        tasks.push(tokio::spawn(async move {
+            let has_expired = shared.send("expires").await?.await.is_err();
+            expired.wait().await;
+            let is_told = has_expired && shared.flush().await.is_err();
+            shared.flush().await.map(|()| is_told)
+        }));
+    }
+    let mut succeeded = 0;
+    for task in tasks {
+        succeeded += u32::from(!task.await??);
+    }
+    Ok(succeeded.to_string())
+}
+
 impl Driver {
     fn execute(&mut self, words: &[&str]) -> Result<String> {
         match *words {
@@ -85,6 +136,15 @@ impl Driver {
             ["batch", most, _] => return self.batch(most.parse()?),
             ["cancel"] => return self.cancel(),
             ["notice", wait] => return self.notice(milliseconds(wait)?),
+            ["result_id", id] => {
+                let record = self.records.get(id).ok_or("no such record")?;
+                return Ok(record.result_id(0).to_string());
+            }
+            ["atomic", topic, letters, end, ids] => {
+                let publishing = publish_atomic(&self.client, topic, letters, end, ids == "ids");
+                return self.runtime.block_on(publishing);
+            }
+            ["flush", topic] => return self.runtime.block_on(flush(&self.client, topic)),
             ["commit"] => self.runtime.block_on(self.group.commit())?,
             // The program only asks for no further record.
             ["stop"] => {}

@@ -4,7 +4,7 @@
 set -eu
 IFS= read -r value || true # The value ends without a newline.
 exec 3<>"/dev/tcp/127.0.0.1/$1"
-printf '%s\t%s\t%s\t%s\t%s\t%s\t%s\n' "$QUORATE_TOPIC" "$QUORATE_PARTITION" "$QUORATE_OFFSET" "$QUORATE_ATTEMPT" \
-  "${QUORATE_KEY-}" "$value" "${QUORATE_HEADERS-}" >&3
+printf '%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n' "$QUORATE_TOPIC" "$QUORATE_PARTITION" "$QUORATE_OFFSET" "$QUORATE_ATTEMPT" \
+  "${QUORATE_KEY-}" "$value" "${QUORATE_HEADERS-}" "$QUORATE_RESULT_ID" >&3
 read -r status <&3
 exit "$status"

@@ -127,7 +127,7 @@ def prepare(client: str, arguments: argparse.Namespace, directory: Path) -> Star
         case "rust":
             return partial(LibraryMember, [built(arguments.rust_driver)], {})
         case "c":
-            driver = compile_driver("driver", arguments, directory)
+            driver = compile_driver("driver", arguments, directory, "-pthread")
             return partial(LibraryMember, [driver], {"LD_LIBRARY_PATH": str(directory)})
         case "asyncio" | "blocking":
             python = [sys.executable, SUITE / "drivers/driver.py", client]

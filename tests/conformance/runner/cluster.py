@@ -61,11 +61,11 @@ class Cluster:
             "QUORATE_CLIENT__CA_FILE": self._ca_file,
         }
 
-    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+    def run(self, *arguments: str, lines: str | None = None) -> subprocess.CompletedProcess[str]:
         """Runs a command of `quorate` with this cluster."""
         command = [str(self._quorate), *arguments]
         return subprocess.run(
-            command, env=self.environment, capture_output=True, text=True, check=False
+            command, env=self.environment, input=lines, capture_output=True, text=True, check=False
         )
 
     def crash(self, broker_id: int) -> None:

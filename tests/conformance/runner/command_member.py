@@ -38,6 +38,13 @@ class CommandMember(Member):
                 raise Failure(f"the command does not join: {self._process.errors()}")
             time.sleep(POLL_S)
 
+    def publish_atomic(self, topic: str, letters: str, expect_end: int | None, ids: bool) -> str:
+        command = ["pub", topic, "--atomic", "--stdin-lines"]
+        if expect_end is not None:
+            command += ["--expect-end", str(expect_end)]
+        done = self._joining.cluster.run(*command, lines="\n".join(letters) + "\n")
+        return "ok" if done.returncode == 0 else done.stderr
+
     def close(self) -> None:
         self._process.terminate()
         self._process.expect_success()
@@ -92,9 +99,10 @@ class WorkMember(CommandMember):
         self._handlers[id] = handler
         with handler.makefile() as lines:
             fields = lines.readline().rstrip("\n").split("\t")
-        topic, partition, offset, attempt, key, value, text = fields
+        topic, partition, offset, attempt, key, value, text, result_id = fields
         headers = json.loads(text or "{}")
-        return Delivery(id, topic, int(partition), int(offset), int(attempt), key, value, headers)
+        place = (topic, int(partition), int(offset))
+        return Delivery(id, *place, int(attempt), key, value, headers, result_id)
 
     def answer(self, delivery: Delivery, answer: Answer) -> bool:
         with self._handlers.pop(delivery.receipt) as handler:

@@ -6,6 +6,7 @@ import time
 from collections import deque
 from contextlib import closing
 from typing import Any
+from uuid import UUID
 
 from runner.cluster import Gateway, Refused
 from runner.member import Answer, Delivery, Joining, Member
@@ -68,6 +69,20 @@ class TakeMember(Member):
     def answer(self, delivery: Delivery, answer: Answer) -> bool:
         path = f"groups/{self._joining.group}/settle"
         return not self._settling.call("POST", path, _settlement(delivery, answer))["lost"]
+
+    def publish_atomic(self, topic: str, letters: str, expect_end: int | None, ids: bool) -> str:
+        records: list[dict[str, object]] = [{"value": letter} for letter in letters]
+        if ids:
+            for record, letter in zip(records, letters, strict=True):
+                record["id"] = str(UUID(bytes=letter.encode() * 16))
+        if expect_end is not None:
+            records[0]["expect_end"] = expect_end
+        body = {"atomic": True, "records": records}
+        try:
+            self._settling.call("POST", f"topics/{topic}/records", body)
+        except Refused as refused:
+            return str(refused)
+        return "ok"
 
     def stop(self) -> None:
         """The caller makes no further call, but the gateway's member stays."""

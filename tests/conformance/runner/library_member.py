@@ -74,6 +74,23 @@ class LibraryMember(Member):
         self._process.write("close")
         self._process.expect_success()
 
+    def result_id(self, delivery: Delivery) -> str:
+        return self._call("result_id", delivery.receipt)[0]
+
+    def publish_atomic(self, topic: str, letters: str, expect_end: int | None, ids: bool) -> str:
+        end = "" if expect_end is None else str(expect_end)
+        return self._call("atomic", topic, letters, end, "ids" if ids else "")[0]
+
+    def flush(self, topic: str) -> int:
+        return int(self._call("flush", topic)[0])
+
+    def close_client(self) -> None:
+        self._process.write("close_client")
+        self._process.expect_success()
+
+    def send_signal(self, number: int) -> None:
+        self._process.send_signal(number)
+
     def leave(self) -> None:
         self._process.write("leave")
         self._process.expect_success()

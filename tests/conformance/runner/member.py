@@ -1,7 +1,7 @@
 """What a scenario can do with a member of a group, in any client."""
 
 from abc import ABC, abstractmethod
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from runner.cluster import Cluster
@@ -37,6 +37,8 @@ class Delivery:
     key: str
     value: str
     headers: dict[str, str]
+    # Empty if the client gives it only on request.
+    result_id: str = field(default="", compare=False)
 
     @staticmethod
     def from_json(record: dict[str, Any]) -> "Delivery":
@@ -49,6 +51,7 @@ class Delivery:
             record.get("key") or "",
             record["value"],
             record.get("headers", {}),
+            record.get("result_id", ""),
         )
 
     def __str__(self) -> str:
@@ -104,6 +107,24 @@ class Member(ABC):
 
     def commit(self) -> None:
         raise NotImplementedError("commit")
+
+    def result_id(self, delivery: Delivery) -> str:
+        return delivery.result_id
+
+    def publish_atomic(self, topic: str, letters: str, expect_end: int | None, ids: bool) -> str:
+        """Each letter is a message, with 16 times its byte as the id. Returns `ok` or the error."""
+        raise NotImplementedError("atomic")
+
+    def flush(self, topic: str) -> int:
+        """Four callers let a message expire. Returns how many of their flushes succeed."""
+        raise NotImplementedError("flush")
+
+    def close_client(self) -> None:
+        """Closes the client without closing the member first."""
+        raise NotImplementedError("close_client")
+
+    def send_signal(self, number: int) -> None:
+        raise NotImplementedError("signal")
 
     def leave(self) -> None:
         raise NotImplementedError("leave")

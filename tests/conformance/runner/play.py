@@ -61,6 +61,7 @@ class Play:
         self._newest = ""
         self._published: dict[str, Delivery] = {}
         self._held: dict[str, tuple[Member, Delivery]] = {}
+        self._result_ids: dict[str, str] = {}
         self._owned: dict[str, set[str]] = {}
         self._stopwatch = time.monotonic()
 
@@ -160,12 +161,13 @@ class Play:
         holds: int = 1,
         broker: int = 0,
         refused_for: str = "",
+        group: str = "",
     ) -> None:
         given = {**self._settings, **(settings or {})}
         texts = {key: json.dumps(value).strip('"') for key, value in given.items()}
         topics = topics or [self._topic]
         self._joinings[name] = Joining(
-            self._cluster, self._group, topics, texts, holds, broker, self._notices
+            self._cluster, group or self._group, topics, texts, holds, broker, self._notices
         )
         try:
             self._join(name)
@@ -290,8 +292,44 @@ class Play:
     def do_stop(self, name: str) -> None:
         self._members[name].stop()
 
-    def do_commit(self, name: str) -> None:
-        self._members[name].commit()
+    def do_commit(self, name: str, fails: bool = False) -> None:
+        try:
+            self._members[name].commit()
+        except Ended:
+            if fails:
+                return
+            raise
+        if fails:
+            raise Failure("the commit has succeeded")
+
+    def do_result_id(self, label: str, named: str) -> None:
+        member, delivery = self._held[label]
+        found, known = member.result_id(delivery), self._result_ids
+        known.setdefault(named, found)
+        if not found or [name for name, id in known.items() if id == found] != [named]:
+            raise Failure(f"it is {found!r}, and the ids so far are {known}")
+
+    def do_atomic(
+        self,
+        letters: str,
+        topic: str,
+        expect_end: int | None = None,
+        ids: bool = False,
+        result: str = "ok",
+    ) -> None:
+        found = self._member("").publish_atomic(topic, letters, expect_end, ids)
+        if not (found == "ok" if result == "ok" else result in found):
+            raise Failure(f"the result is {found}")
+
+    def do_flush(self, topic: str) -> None:
+        if succeeded := self._member("").flush(topic):
+            raise Failure(f"{succeeded} flushes have succeeded")
+
+    def do_signal(self, name: str, signal_name: str) -> None:
+        self._members[name].send_signal(signal.Signals[signal_name])
+
+    def do_close_client(self, name: str) -> None:
+        self._members[name].close_client()
 
     def do_close(self, name: str) -> None:
         self._members[name].close()

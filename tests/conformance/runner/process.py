@@ -84,6 +84,9 @@ class Process:
         if self.wait() != 0:
             raise Failure(str(self._ended()))
 
+    def send_signal(self, number: int) -> None:
+        self._child.send_signal(number)
+
     def terminate(self) -> None:
         self._child.terminate()
 

@@ -14,6 +14,7 @@ ORDERS = ["partition", "none", "key"]
 ANSWERS = ["ack", "ack_wait", "nack", "reject", "extend", "drop"]
 # Steps, and answers in `serve`, that are a capability by the same name.
 ACTIONS = [*ANSWERS, "commit", "leave", "kill", "raise", "cancel", "notices", "ends", "stop_broker"]
+ACTIONS += ["result_id", "atomic", "flush", "close_client"]
 # Settings whose values are a capability each.
 CHOICES = {"order": ORDERS, "commit": ["on_ack", "on_next", "manual"]}
 OTHER_CAPABILITIES = [
@@ -27,6 +28,7 @@ OTHER_CAPABILITIES = [
     "batch without waiting",
     "close without an answer",
     "first crash counts",
+    "atomic with ids",
 ]
 
 Step = dict[str, Any]
@@ -117,6 +119,8 @@ def _step_needs(step: Step, order: str) -> Iterator[str]:
         yield "hold"
     if verb == "batch":
         yield "batch" if step.get("waits", True) else "batch without waiting"
+    if verb == "atomic" and step.get("ids"):
+        yield "atomic with ids"
     if verb == "join":
         yield from _settings_need(step.get("settings", {}))
         if step.get("holds", 1) > 1 and order == "partition":

@@ -16,9 +16,9 @@ use quorate::AckLevel;
 use crate::operator::Task;
 use crate::scenario::{Scenario, Step};
 use crate::workload::Plan;
-use crate::{balancer, fence, large_topic, lasting, memory};
+use crate::{atomic, balancer, fence, large_topic, lasting, memory};
 
-const FAMILIES: [&[Scenario]; 14] = [
+const FAMILIES: [&[Scenario]; 15] = [
     nats::ALL,
     redpanda::ALL,
     kafka::ALL,
@@ -33,6 +33,7 @@ const FAMILIES: [&[Scenario]; 14] = [
     lasting::SCENARIOS,
     lasting::damaged_move::SCENARIOS,
     memory::SCENARIOS,
+    atomic::SCENARIOS,
 ];
 
 /// All scenarios, and those of failures that Quorate had.
