@@ -123,7 +123,9 @@ impl TimedTopic {
     /// The same for a member, which then acknowledges the record.
     async fn handle(&mut self, payload: &[u8], member: &mut Group) -> Result<(), BenchError> {
         let record = self.deliver(payload, member.next()).await?;
-        Ok(timed(&mut self.confirmations, record.ack_wait()).await?)
+        // The call itself acknowledges, so it belongs to the measured time.
+        let confirmed = async { record.ack_wait().await };
+        Ok(timed(&mut self.confirmations, confirmed).await?)
     }
 }
 

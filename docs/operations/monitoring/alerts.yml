@@ -130,6 +130,13 @@ groups:
         annotations:
           summary: "A {{ $labels.ca }} CA of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: "Replace the CAs as the manual describes. That takes more than a month."
+      - alert: QuorateMemoryFull
+        expr: rate(quorate_memory_refusals_total[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses clients for lack of memory for {{ $labels.pool }}"
+          description: "Give the broker more memory, add brokers, or lower the load."
       - alert: QuorateFlushesSlow
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_fsync_latency_seconds_bucket[5m]))) > 0.1
         for: 5m
