@@ -68,7 +68,7 @@ def test_lost_acks_fail_commits_or_are_logged(
 ) -> None:
     async def fail_once(group: quorate.Group) -> None:
         with pytest.raises(quorate.Error, match="StaleGeneration"):
-            await group.commit()
+            await asyncio.wait_for(group.commit(), 30)
         await group.commit()
 
     async def main() -> None:

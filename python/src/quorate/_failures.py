@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import weakref
 from collections.abc import Iterable
 from contextvars import ContextVar
-from types import CodeType
+from types import CodeType, CoroutineType
 
 from quorate._errors import Error
 
@@ -44,6 +45,21 @@ def current_caller(method: CodeType | None = None) -> Caller:
     caller = Caller(None if acting is None else acting[1])
     _acting.set((weakref.ref(running), caller))
     return caller
+
+
+def waiting_task(task: object, candidates: Iterable[object]) -> object:
+    """The candidate that awaits `task` through `wait_for`, or else `task` itself.
+
+    Before Python 3.12, `wait_for` runs its argument in a new task.
+    """
+    for candidate in candidates if sys.version_info < (3, 12) else ():
+        step = candidate.get_coro() if isinstance(candidate, asyncio.Task) else None
+        while isinstance(step, CoroutineType) and (frame := step.cr_frame) is not None:
+            is_wait = frame.f_code is asyncio.wait_for.__code__
+            if is_wait and any(value is task for value in frame.f_locals.values()):
+                return candidate
+            step = step.cr_await
+    return task
 
 
 class Failures:

@@ -19,6 +19,7 @@ from quorate._admin import Admin, Json, call_json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
 from quorate._calls import Call, close_in_background
+from quorate._failures import waiting_task
 from quorate._group_record import GroupRecord, PartitionNotice, PendingBatch, R
 from quorate._handlers import logger
 from quorate._iterators import AsyncSteps
@@ -363,10 +364,16 @@ class Group(ClientResource):
             # The library sees one thread. Noting who answers would slow down every `ack`.
             for other in (caller, *asyncio.all_tasks(), *threading.enumerate()):
                 self._untold[other] = error.copy(error.outcome)
-            del self._untold[caller]
+            self._tell(caller)
             raise
-        if caller in self._untold:
-            raise self._untold.pop(caller)
+        if (untold := self._tell(caller)) is not None:
+            raise untold
+
+    def _tell(self, caller: object) -> _errors.Error | None:
+        """Removes and returns the loss that a caller has not got yet."""
+        own = self._untold.pop(caller, None)
+        waiter = waiting_task(caller, list(self._untold))
+        return own if waiter is caller else self._tell(waiter)
 
     @property
     def lag(self) -> int:
