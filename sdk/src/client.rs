@@ -18,7 +18,7 @@ use crate::connection::Environment;
 use crate::consumer::{Subscribe, SubscribeTopics};
 use crate::copy::Copies;
 use crate::error::{Error, Result};
-use crate::event::{Event, Events};
+use crate::event::Events;
 use crate::get::Get;
 use crate::group::{JoinGroup, SettleRecords};
 use crate::message::Message;
@@ -39,7 +39,8 @@ use crate::timers::Timers;
 ///
 /// Dropping a client does not block. Messages that `send` accepted are still sent within their
 /// delivery timeout, as long as the tokio runtime runs: await [`Client::close`] before the runtime
-/// ends. Each message that is lost is reported by an [`Event::DeliveryFailed`] and in the log.
+/// ends. Each message that is lost is reported by an
+/// [`Event::DeliveryFailed`](crate::Event::DeliveryFailed) and in the log.
 ///
 /// The runtime in which the client was connected runs its tasks. When that runtime ends, the client
 /// is closed. While the program blocks the runtime, a thread that its clients share continues with
@@ -356,7 +357,7 @@ impl Client {
             unanswered.close_rest(producers);
         }
         core.end().await;
-        core.events.publish(Event::Closed);
+        core.events.close();
         Ok(unanswered.report())
     }
 }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::SystemTime;
 
 use futures_core::Stream;
+use parking_lot::Mutex;
 use quorate_protocol::{BrokerId, PartitionId, Term};
 use tokio::sync::broadcast;
 
@@ -179,6 +180,24 @@ const EVENTS_MAX: usize = 256;
 pub(crate) struct EventBus {
     sender: broadcast::Sender<Event>,
     is_closed: Arc<AtomicBool>,
+    closing: Arc<Mutex<ClosingState>>,
+}
+
+#[derive(Debug, Default)]
+struct ClosingState {
+    is_requested: bool,
+    delays: usize,
+}
+
+/// Delays [`Event::Closed`] until it is dropped. A runtime that shuts down drops its tasks in any
+/// order, and no reader would get the failures that a task reports after that event.
+#[derive(Debug)]
+pub(crate) struct CloseDelay(EventBus);
+
+impl Drop for CloseDelay {
+    fn drop(&mut self) {
+        self.0.update_closing(|closing| closing.delays -= 1);
+    }
 }
 
 impl EventBus {
@@ -186,15 +205,33 @@ impl EventBus {
         Self {
             sender: broadcast::Sender::new(EVENTS_MAX),
             is_closed: Arc::default(),
+            closing: Arc::default(),
+        }
+    }
+
+    pub(crate) fn delay_close(&self) -> CloseDelay {
+        self.closing.lock().delays += 1;
+        CloseDelay(self.clone())
+    }
+
+    /// Sends [`Event::Closed`] as soon as nothing delays it.
+    pub(crate) fn close(&self) {
+        self.update_closing(|closing| closing.is_requested = true);
+    }
+
+    fn update_closing(&self, update: impl FnOnce(&mut ClosingState)) {
+        let mut closing = self.closing.lock();
+        update(&mut closing);
+        let is_due = closing.is_requested && closing.delays == 0;
+        drop(closing);
+        if is_due && !self.is_closed.swap(true, Ordering::SeqCst) {
+            self.publish(Event::Closed);
         }
     }
 
     /// Sends an event to all readers, if there are any.
     pub(crate) fn publish(&self, event: Event) {
         tracing::debug!(?event, "client event");
-        if matches!(event, Event::Closed) {
-            self.is_closed.store(true, Ordering::SeqCst);
-        }
         let _ = self.sender.send(event);
     }
 
@@ -270,7 +307,10 @@ mod tests {
     fn events_end_after_closed() {
         let bus = EventBus::new();
         let mut early = bus.subscribe();
-        bus.publish(Event::Closed);
+        let delay = bus.delay_close();
+        bus.close();
+        assert!(early.next().now_or_never().is_none());
+        drop(delay);
         assert!(matches!(
             early.next().now_or_never(),
             Some(Some(Event::Closed))

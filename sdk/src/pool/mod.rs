@@ -460,7 +460,7 @@ impl Pool {
         self.links.lock().abandoned = Some(error);
         self.cancel.cancel();
         self.close_links();
-        self.events.publish(Event::Closed);
+        self.events.close();
     }
 
     fn close_links(&self) {

@@ -11,7 +11,7 @@ use quorate_protocol::{
 use crate::connection::{PRIORITY_PRODUCE, Rejected, Stream};
 use crate::core::Core;
 use crate::error::{Error, Result};
-use crate::event::Event;
+use crate::event::{CloseDelay, Event};
 use crate::leadership::LeaderAttempts;
 use crate::level::AckLevel;
 use crate::producer::lane::{Lane, LaneContext};
@@ -19,7 +19,7 @@ use crate::producer::stream::{StallDetector, run_stream, while_expiring};
 
 /// Serves a lane until its producer is closed and every message has a result.
 pub(super) async fn run(served: SenderGuard) {
-    let SenderGuard(lane) = &served;
+    let lane = &served.lane;
     let cancel = lane.context.cancel.clone();
     tokio::select! {
         () = serve(lane) => {}
@@ -33,12 +33,24 @@ pub(super) async fn run(served: SenderGuard) {
 /// Fails the messages of a lane when its sender ends. A runtime that shuts down drops the sender at
 /// any point, and then no other task would settle them.
 #[derive(Debug)]
-pub(super) struct SenderGuard(pub(super) Arc<Lane>);
+pub(super) struct SenderGuard {
+    lane: Arc<Lane>,
+    _delay: CloseDelay,
+}
+
+impl SenderGuard {
+    pub(super) fn new(lane: Arc<Lane>) -> Self {
+        Self {
+            _delay: lane.context.core.events.delay_close(),
+            lane,
+        }
+    }
+}
 
 impl Drop for SenderGuard {
     fn drop(&mut self) {
         let message = "the client's tokio runtime has ended; await `Client::close` before it ends";
-        self.0.give_up(&Error::new(ErrorCode::CLOSED, message));
+        self.lane.give_up(&Error::new(ErrorCode::CLOSED, message));
     }
 }
 

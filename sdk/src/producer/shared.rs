@@ -234,7 +234,7 @@ impl Shared {
         }
         // `send` may be called from a thread outside the client's executor.
         let core = &self.context.core;
-        let serving = sender::run(SenderGuard(Arc::clone(&lane)));
+        let serving = sender::run(SenderGuard::new(Arc::clone(&lane)));
         core.spawn(serving);
         lane
     }

@@ -91,6 +91,13 @@ impl Visit for Messages<'_> {
 async fn lost_messages_are_reported_when_the_runtime_ends_first() {
     let fakes = FakeCluster::start(1).await;
     fakes.set_behavior(1, LeaderBehavior::Drop);
+    // The order in which a runtime drops its tasks depends on their ids.
+    for other_tasks in 0..8 {
+        check_end_of_runtime(&fakes, other_tasks).await;
+    }
+}
+
+async fn check_end_of_runtime(fakes: &FakeCluster, other_tasks: usize) {
     let connecting = fakes.builder().into_future();
     // This program ends its runtime without closing the client.
     let program = std::thread::spawn(move || {
@@ -100,6 +107,9 @@ async fn lost_messages_are_reported_when_the_runtime_ends_first() {
             .unwrap();
         let events = runtime.block_on(async {
             let client = connecting.await.unwrap();
+            for _ in 0..other_tasks {
+                tokio::spawn(async {});
+            }
             send_without_closing(&client, MESSAGES).await;
             client.events()
         });
