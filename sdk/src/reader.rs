@@ -207,7 +207,7 @@ impl Read {
         self.from(Start::Earliest).until(End::Tail).limit(1)
     }
 
-    /// Reads the page in a task, until the receiver is dropped. A stored future that nobody polls
+    /// Reads the page in a task, until the receiver is dropped. A stored future that is not polled
     /// would keep its turn from other reads, and run into its timeout.
     fn spawn_page(&self) -> oneshot::Receiver<Result<Page>> {
         let (mut sender, receiver) = oneshot::channel();

@@ -101,7 +101,7 @@ pub(super) struct FlushStart {
 #[derive(Debug)]
 pub(super) struct FailureLog {
     totals: Arc<FailureTotals>,
-    /// False for the producers behind `Client::publish`, which nobody can flush.
+    /// False for the producers behind `Client::publish`, which cannot be flushed.
     remembers_callers: bool,
     state: Mutex<FailureState>,
 }
@@ -250,7 +250,7 @@ impl Drop for FailureLog {
     }
 }
 
-/// The failure of one batch. Once it is dropped nobody can read it, so it logs the unread messages.
+/// The failure of one batch. It cannot be read once it is dropped, so it logs unread messages then.
 #[derive(Debug)]
 pub(super) struct BatchFailure {
     log: Arc<FailureLog>,

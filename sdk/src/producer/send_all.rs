@@ -36,7 +36,7 @@ struct BatchRun {
     messages: u64,
 }
 
-/// A message that has left its stream. If `send_all` is dropped, nobody else can send it.
+/// A message that has left its stream. If `send_all` is dropped, only this value can send it.
 struct TakenMessage<'a> {
     producer: &'a Producer,
     waiting: Option<&'a Message>,

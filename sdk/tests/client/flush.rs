@@ -81,7 +81,7 @@ async fn cancelled_flush_clears_no_failure() {
 }
 
 #[quorate_tests::test]
-async fn close_counts_the_failures_that_nobody_has_read() {
+async fn close_counts_unread_failures() {
     let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
     let producer = client.producer("orders").await.unwrap();
     lose_one(&producer).await;
