@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [simulator, packages, platforms, tools]
+        part: [simulator, packages, platforms, tools, links]
     uses: ./.github/workflows/job.yml
     with:
       job: full

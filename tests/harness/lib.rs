@@ -56,6 +56,7 @@ mod files;
 mod flush_gate;
 mod follow;
 mod full_disk;
+pub mod links;
 mod load;
 mod nat;
 mod network;

@@ -1,4 +1,4 @@
-//! A network of namespaces for brokers and client, whose links can be cut.
+//! A network of namespaces for brokers and client, whose links can be cut or narrowed.
 //!
 //! The machine's own network is not changed: the bridge is in the client's namespace.
 
@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use crate::platform::enter_network;
 
@@ -39,7 +40,7 @@ impl Network {
         for host in 1..=hosts {
             network.add_broker(host)?;
         }
-        network.enter()?;
+        network.enter(CLIENT)?;
         Ok(network)
     }
 
@@ -82,6 +83,39 @@ impl Network {
             ];
             run("ip", &flush).unwrap();
         }
+    }
+
+    /// Sends all packets of a host through a bottleneck in each direction, which drops those that
+    /// would wait longer than `queue`. It lies one hop away, as in a modem: the host's own
+    /// interface would tell TCP of each drop at once.
+    ///
+    /// # Errors
+    /// As for [`Self::build`].
+    pub fn limit_rate(
+        &self,
+        host: u16,
+        bytes_per_second: u32,
+        queue: Duration,
+    ) -> Result<(), String> {
+        let space = self.space(CLIENT);
+        let apply = |program: &str, line: String| {
+            let words = ["-n", &space].into_iter().chain(line.split(' '));
+            run(program, &words.collect::<Vec<_>>())
+        };
+        for line in [
+            // With ARP it would answer for the client's address, which is in the same namespace.
+            format!("link add modem{host} arp off up type bridge"),
+            format!("link add out{host} type veth peer name in{host}"),
+            format!("link set to{host} master modem{host}"),
+            format!("link set out{host} master modem{host} up"),
+            format!("link set in{host} master bridge up"),
+        ] {
+            apply("ip", line)?;
+        }
+        let millis = queue.as_millis();
+        let bucket = format!("tbf rate {bytes_per_second}bps burst 8k latency {millis}ms");
+        apply("tc", format!("qdisc add dev out{host} root {bucket}"))?;
+        apply("tc", format!("qdisc add dev in{host} root {bucket}"))
     }
 
     /// The command prefix that runs a program on a host.
@@ -138,8 +172,12 @@ impl Network {
         filter(&space)
     }
 
-    fn enter(&self) -> Result<(), String> {
-        let path = format!("/run/netns/{}", self.space(CLIENT));
+    /// Moves the calling thread to a host, to which its new sockets and processes then belong.
+    ///
+    /// # Errors
+    /// As for [`Self::build`].
+    pub fn enter(&self, host: u16) -> Result<(), String> {
+        let path = format!("/run/netns/{}", self.space(host));
         enter_network(&path).map_err(|error| format!("{path}: {error}"))
     }
 }
@@ -179,7 +217,6 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
 mod tests {
     use std::net::{SocketAddr, UdpSocket};
     use std::thread;
-    use std::time::Duration;
 
     use super::*;
     use crate::could_not_run;

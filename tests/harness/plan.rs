@@ -198,7 +198,9 @@ impl ClusterPlan {
         client_options(&self.files.certificates.admin, &self.servers(ids))
     }
 
-    fn servers(&self, ids: &[u16]) -> String {
+    /// The addresses of these brokers, for `client.servers`.
+    #[must_use]
+    pub fn servers(&self, ids: &[u16]) -> String {
         let listeners = ids.iter().map(|id| self.host(*id).listeners());
         let addresses: Vec<_> = listeners.map(|[client, _]| client).collect();
         addresses.join(",")

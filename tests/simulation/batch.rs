@@ -10,8 +10,9 @@ use std::{panic, process, thread};
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, setrlimit};
 
-use crate::command::{Batch, SCENARIO_SEED};
+use crate::command::{Batch, Faults, SCENARIO_SEED};
 use crate::host::Log;
+use crate::lasting::correlated;
 use crate::run::Options;
 use crate::{interpose, planted, run, trace};
 
@@ -58,7 +59,10 @@ fn simulate(options: &Options) -> bool {
     let began = interpose::cpu_nanos();
     let name = format!("quorate-simulation-{:010}", process::id());
     let dir = std::env::temp_dir().join(name);
-    let ran = panic::catch_unwind(|| run::run(options, &dir));
+    let ran = panic::catch_unwind(|| match options.faults {
+        Faults::Correlated => correlated::run(options, &dir),
+        Faults::Ordinary | Faults::Lasting => run::run(options, &dir),
+    });
     let Ok(mut outcome) = ran else {
         explain(options, &["the simulator panicked".to_owned()]);
         return false;
@@ -93,7 +97,8 @@ fn explain(options: &Options, violations: &[String]) {
 fn replay(options: &Options) -> String {
     let what = match options.scenario {
         Some(scenario) => format!("--scenario {}", scenario.name),
-        None if options.lasting => "--lasting".to_owned(),
+        None if options.faults == Faults::Correlated => "--correlated".to_owned(),
+        None if options.faults == Faults::Lasting => "--lasting".to_owned(),
         None => format!("--seconds {}", options.time.as_secs()),
     };
     format!(

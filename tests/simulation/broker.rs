@@ -70,6 +70,8 @@ pub(crate) struct BrokerHost {
     pub(crate) clock: HostClock,
     /// The bytes of memory for the next start.
     pub(crate) memory: u64,
+    /// Why the broker first exited by itself.
+    pub(crate) first_end: Option<End>,
     config: Config,
     /// The configuration for joining a cluster that was created without this broker.
     joining: Config,
@@ -103,6 +105,7 @@ impl BrokerHost {
             disk: Disk::new(seed, id),
             clock: HostClock::default(),
             memory: MEMORY,
+            first_end: None,
             config: config(id, &host, identity, files, &initial, zone),
             joining: config(id, &host, identity, files, &others, zone),
             host,
@@ -140,6 +143,11 @@ impl BrokerHost {
     /// Sets `limits.metadata_silence_ms_max` for the next start.
     pub(crate) const fn limit_silence(&mut self, time: Duration) {
         self.config.limits.metadata_silence_max = Some(time);
+    }
+
+    /// Sets `storage.segment_bytes` for the next start.
+    pub(crate) const fn set_segment_bytes(&mut self, bytes: u64) {
+        self.config.storage.segment_bytes = ByteSize::new(bytes);
     }
 
     /// Replaces the disk by an empty one; `mode` applies to the next start.
@@ -183,7 +191,10 @@ impl BrokerHost {
         }
         match self.phase() {
             Phase::Ready => self.mode = InitMode::Open,
-            Phase::Ended(_) if self.host.is_up() => self.kill(false),
+            Phase::Ended(end) if self.host.is_up() => {
+                self.first_end.get_or_insert(end);
+                self.kill(false);
+            }
             Phase::Starting | Phase::Ended(_) => {}
         }
     }

@@ -14,6 +14,7 @@ usage: cargo test --config tests/simulation/optimised.toml --workspace --test si
   --seed N        simulate one seed in this process
   --seeds N[..M]  simulate many seeds, each in its own process: from 0 up to N, or from N up to M
   --lasting       faults that stay while the checks run; without it, --seeds has them in every fourth history
+  --correlated    the disks of all replicas have the same fault, in a cluster of four brokers
   --ordinary      with --seeds: no history has lasting faults
   --seconds N     simulated time during which random faults are injected (60)
   --brokers N     number of brokers (3)
@@ -23,6 +24,7 @@ usage: cargo test --config tests/simulation/optimised.toml --workspace --test si
   --plant DIR  write a copy of the source with planted bugs, see planted.rs
   --hunt          in that copy: print how many seeds it takes to detect each bug, or those named by the words
   --traffic N     print what the brokers of a cluster of N send to each other, without faults
+  --links         run the simulated cells of the table of narrow links, or those in LINK_CELLS
   --aloud         print the logs of brokers, clients and fault injection
   --disasters     run all scenarios, each as a test
 Without --seed, --seeds, --scenario and --hunt it runs the tests whose names contain one of the words.";
@@ -44,10 +46,23 @@ pub(crate) enum Command {
     Seed(Options),
     /// Count the traffic between this many brokers.
     Traffic(u16),
+    /// Run the table of narrow links.
+    Links { aloud: bool },
     /// Write a copy of the source with planted bugs.
     Plant(PathBuf),
     /// Find out how many seeds it takes to detect these bugs.
     Hunt(Batch, Vec<String>),
+}
+
+/// The faults of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Faults {
+    /// Random ones, which end before the checks.
+    Ordinary,
+    /// One that stays while the checks run.
+    Lasting,
+    /// The same one on the disks of all replicas.
+    Correlated,
 }
 
 /// Many seeds.
@@ -57,18 +72,19 @@ pub(crate) struct Batch {
     pub(crate) seconds: u64,
     pub(crate) brokers: u16,
     pub(crate) jobs: usize,
-    /// Whether all histories have lasting faults, or none. `None`: some have.
-    pub(crate) lasting: Option<bool>,
+    /// The faults of all histories. `None`: most are ordinary, and some are lasting.
+    pub(crate) faults: Option<Faults>,
 }
 
 impl Batch {
     /// The options that choose the kind of a seed's history. The short tests use the first seeds,
     /// so those keep their random faults.
     pub(crate) fn options_of(&self, seed: u64) -> &'static [&'static str] {
-        if self.lasting.unwrap_or(seed % 4 == 3 && seed > 7) {
-            &["--lasting"]
-        } else {
-            &[]
+        match self.faults {
+            Some(Faults::Correlated) => &["--correlated"],
+            Some(Faults::Lasting) => &["--lasting"],
+            None if seed % 4 == 3 && seed > 7 => &["--lasting"],
+            Some(Faults::Ordinary) | None => &[],
         }
     }
 }
@@ -83,7 +99,7 @@ impl Command {
             seconds: SECONDS,
             brokers: BROKERS,
             jobs: thread::available_parallelism().map_or(1, usize::from),
-            lasting: None,
+            faults: None,
         };
         let mut trace = None;
         let mut aloud = false;
@@ -102,8 +118,13 @@ impl Command {
                 "--scenario" => scenario = Some(disaster(value()?)?),
                 "--plant" => return Ok(Self::Plant(PathBuf::from(value()?))),
                 "--traffic" => return Ok(Self::Traffic(number(value()?)?)),
-                "--lasting" => batch.lasting = Some(true),
-                "--ordinary" => batch.lasting = Some(false),
+                "--lasting" => batch.faults = Some(Faults::Lasting),
+                "--correlated" => batch.faults = Some(Faults::Correlated),
+                "--ordinary" => batch.faults = Some(Faults::Ordinary),
+                "--links" => {
+                    let aloud = arguments.iter().any(|one| one == "--aloud");
+                    return Ok(Self::Links { aloud });
+                }
                 "--hunt" => hunts = true,
                 "--disasters" => words.extend(disasters::all().map(|one| one.name.to_owned())),
                 "--aloud" => aloud = true,
@@ -114,9 +135,9 @@ impl Command {
                 word => words.push(word.to_owned()),
             }
         }
-        if scenario.is_some() && (seeds.is_some() || hunts || batch.lasting.is_some()) {
+        if scenario.is_some() && (seeds.is_some() || hunts || batch.faults.is_some()) {
             return Err(format!(
-                "--scenario runs one seed, so leave out --seeds, --lasting, --ordinary and --hunt\n{USAGE}"
+                "--scenario runs one seed, so leave out --seeds, --lasting, --correlated, --ordinary and --hunt\n{USAGE}"
             ));
         }
         if let Some(seed) = seed.or_else(|| scenario.map(|_| SCENARIO_SEED)) {
@@ -125,7 +146,7 @@ impl Command {
                 time: Duration::from_secs(batch.seconds),
                 brokers: batch.brokers,
                 scenario,
-                lasting: batch.lasting == Some(true),
+                faults: batch.faults.unwrap_or(Faults::Ordinary),
                 trace,
                 aloud,
             }));
@@ -136,8 +157,10 @@ impl Command {
         }
         Ok(match seeds {
             Some(seeds) => Self::Batch(Batch { seeds, ..batch }),
-            None if batch.lasting.is_some() => {
-                return Err(format!("--lasting and --ordinary need seeds\n{USAGE}"));
+            None if batch.faults.is_some() => {
+                return Err(format!(
+                    "--lasting, --correlated and --ordinary need seeds\n{USAGE}"
+                ));
             }
             None => Self::Tests(words, batch.jobs),
         })

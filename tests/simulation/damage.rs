@@ -12,6 +12,8 @@ use crate::random::Random;
 
 /// The unit in which a disk writes.
 const BLOCK: usize = 512;
+/// Position of the first offset in a segment's header.
+const FIRST_OFFSET: usize = 32;
 /// Position of the first frame in a segment.
 const FRAMES: usize = 4_096;
 /// Positions of a segment's two durable marks, and their magic bytes.
@@ -126,7 +128,7 @@ pub(crate) fn erase(volume: &SimulatedStorage, dir: &Path) {
 }
 
 /// All files that a start reads.
-fn files(volume: &SimulatedStorage, dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(volume: &SimulatedStorage, dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in volume.list(dir).unwrap_or_default() {
         let path = dir.join(&entry.name);
@@ -185,6 +187,11 @@ fn relied_on(states: &[u8]) -> usize {
     let relied_on = blocks.map(|at| number(states, at + 8)).max().unwrap_or(0);
     // Earlier damage may have truncated the file.
     relied_on.min(states.len())
+}
+
+/// The first offset of a segment. A recycled file still has older records behind its end.
+pub(crate) fn first_offset(segment: &[u8]) -> u64 {
+    number(segment, FIRST_OFFSET) as u64
 }
 
 fn number(bytes: &[u8], at: usize) -> usize {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_protocol::crc32c;
 use quorate_storage::{
     Access, BootId, Crash, DirEntry, File, IoPool, SimulatedStorage, Space, Storage, Work,
@@ -20,6 +20,7 @@ use tokio::runtime::Handle;
 
 use crate::broker::DATA;
 use crate::damage::Damage;
+use crate::device::{Device, FileId, Source};
 use crate::random::Random;
 use crate::trace::{Change, Event};
 use crate::{clock, damage, trace};
@@ -36,6 +37,7 @@ pub(crate) struct Disk {
     host: u16,
     volume: Mutex<Arc<SimulatedStorage>>,
     state: Mutex<State>,
+    device: Mutex<Device>,
 }
 
 #[derive(Debug)]
@@ -123,6 +125,7 @@ impl Disk {
             host,
             volume: Mutex::new(Arc::new(SimulatedStorage::inline())),
             state: Mutex::new(state),
+            device: Mutex::default(),
         })
     }
 
@@ -349,6 +352,7 @@ impl Disk {
     /// Removes all pending faults.
     pub(crate) fn clear_faults(&self) {
         self.limit_space(None);
+        self.device().mend();
         self.volume().fail_sync_after(u64::MAX);
         let mut state = self.state.lock();
         state.stalled_until = Duration::ZERO;
@@ -360,6 +364,10 @@ impl Disk {
         state.failing_file = None;
         state.hang = None;
         state.sector = None;
+    }
+
+    pub(crate) fn device(&self) -> MutexGuard<'_, Device> {
+        self.device.lock()
     }
 
     /// The volume, without delays and faults.
@@ -486,6 +494,7 @@ impl Storage for Mounted {
         }
         Ok(Arc::new(Opened {
             file: self.disk.volume().open(path, access)?,
+            id: self.disk.device().id_of(path),
             path: path.to_owned(),
             disk: Arc::clone(&self.disk),
             power: Arc::clone(&self.power),
@@ -507,12 +516,15 @@ impl Storage for Mounted {
         self.change_names(Change::Name, to)?;
         self.disk.release(from);
         self.disk.release(to);
-        self.disk.volume().rename(from, to)
+        self.disk.volume().rename(from, to)?;
+        self.disk.device().renamed(from, to);
+        Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.change_names(Change::Name, path)?;
         self.disk.release(path);
+        self.disk.device().removed(path);
         self.disk.volume().remove(path)
     }
 
@@ -523,6 +535,7 @@ impl Storage for Mounted {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.change_names(Change::FlushNames, path)?;
+        self.disk.device().flush(None)?;
         self.disk.volume().sync_dir(path)
     }
 
@@ -555,7 +568,11 @@ impl Storage for Mounted {
         }
         self.disk.note_call("a read", path);
         self.disk.read(path, position, len, true)?;
-        self.disk.volume().read_from_device(path, position, len)
+        let mut bytes = self.disk.volume().read_from_device(path, position, len)?;
+        let mut device = self.disk.device();
+        let file = device.id_of(path);
+        device.read(file, position, &mut bytes, Source::Device)?;
+        Ok(bytes)
     }
 
     fn boot_id(&self) -> io::Result<BootId> {
@@ -614,6 +631,7 @@ impl Storage for Mounted {
 #[derive(Debug)]
 struct Opened {
     file: Arc<dyn File>,
+    id: FileId,
     path: PathBuf,
     disk: Arc<Disk>,
     power: Arc<Power>,
@@ -648,7 +666,18 @@ impl Opened {
         change(&self.disk, &self.power)?;
         self.disk.note_call("a flush", &self.path);
         self.disk.record(Change::Flush, 0, 0, 0);
+        if self.disk.device().flush(Some(self.id)).is_err() {
+            self.disk.fail_flush();
+        }
         self.file.sync_all()
+    }
+
+    /// Reads with the faults of the device.
+    fn read(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let count = self.file.read_at(buffer, position)?;
+        let device = self.disk.device();
+        device.read(self.id, position, &mut buffer[..count], Source::Cache)?;
+        Ok(count)
     }
 }
 
@@ -660,7 +689,7 @@ impl File for Opened {
         }
         self.disk.note_call("a read", &self.path);
         self.disk.read(&self.path, position, buffer.len(), true)?;
-        self.file.read_at(buffer, position)
+        self.read(buffer, position)
     }
 
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
@@ -678,7 +707,12 @@ impl File for Opened {
         {
             return Ok(None);
         }
-        self.file.read_at_nowait(buffer, position)
+        // What the device cannot read is not in the page cache.
+        Ok(self.read(buffer, position).ok())
+    }
+
+    fn release_cache(&self, range: Range<u64>) {
+        self.disk.device().release(self.id, &range);
     }
 
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
@@ -697,6 +731,11 @@ impl File for Opened {
         let length = slices.iter().map(|slice| slice.len()).sum();
         let checksum = slices.first().map_or(0, |slice| crc32c(slice));
         self.disk.record(Change::Write, position, length, checksum);
+        let written = position..position + length as u64;
+        self.disk.device().changed(self.id, &written);
+        if !self.path.to_str().unwrap().contains("-journal") {
+            self.disk.device().miswrite(self.id, position, slices);
+        }
         if self.disk.fails(1) {
             let half = slices.len().div_ceil(2);
             self.file.write_vectored_at(&slices[..half], position)?;
@@ -717,6 +756,7 @@ impl File for Opened {
         change(&self.disk, &self.power)?;
         self.disk.note_call("set_len", &self.path);
         self.disk.record(Change::Length, len, 0, 0);
+        self.disk.device().changed(self.id, &(len..u64::MAX));
         self.file.set_len(len)
     }
 

@@ -13,6 +13,8 @@ pub(crate) struct Link {
     bytes_per_second: u64,
     /// The longest time that a datagram waits; the queue drops those that would wait longer.
     queue: Duration,
+    /// How long a datagram travels after it has left the queue.
+    delay: Duration,
     busy_until: Duration,
 }
 
@@ -21,8 +23,13 @@ impl Link {
         Self {
             bytes_per_second,
             queue,
+            delay: Duration::ZERO,
             busy_until: Duration::ZERO,
         }
+    }
+
+    pub(crate) const fn with_delay(self, delay: Duration) -> Self {
+        Self { delay, ..self }
     }
 
     /// Queues a datagram; returns the millisecond in which it leaves the link, or `None` if it is
@@ -33,6 +40,6 @@ impl Link {
         }
         let nanos = (payload as u64 + HEADERS) * 1_000_000_000 / self.bytes_per_second;
         self.busy_until = self.busy_until.max(now) + Duration::from_nanos(nanos);
-        Some(Duration::from_millis(self.busy_until.as_millis() as u64))
+        Some(Duration::from_millis(self.busy_until.as_millis() as u64) + self.delay)
     }
 }

@@ -43,6 +43,8 @@ mod damage;
 #[cfg(simulator)]
 mod dates;
 #[cfg(simulator)]
+mod device;
+#[cfg(simulator)]
 mod disasters;
 #[cfg(simulator)]
 mod disk;
@@ -70,6 +72,8 @@ mod members;
 mod memory;
 #[cfg(simulator)]
 mod merged;
+#[cfg(simulator)]
+mod narrow_links;
 #[cfg(simulator)]
 mod nemesis;
 #[cfg(simulator)]
@@ -131,6 +135,7 @@ fn main() -> std::process::ExitCode {
         }
         Ok(Command::Hunt(batch, names)) => batch::hunt(&batch, &names),
         Ok(Command::Traffic(brokers)) => traffic::count(brokers),
+        Ok(Command::Links { aloud }) => narrow_links::run(aloud),
         Ok(Command::Seed(options)) => batch::run_here(options),
         Err(usage) => {
             eprintln!("{usage}");

@@ -15,6 +15,7 @@ use quorate_tests::{
 use tokio::sync::watch;
 
 use crate::broker::{BrokerHost, DATA};
+use crate::command::Faults;
 use crate::copies::COPIES;
 use crate::counters::COUNTERS;
 use crate::dates::Dates;
@@ -72,8 +73,7 @@ pub(crate) struct Options {
     pub(crate) brokers: u16,
     /// Replaces the random faults.
     pub(crate) scenario: Option<Scenario>,
-    /// Whether the faults stay while the checks run, instead of random ones that end.
-    pub(crate) lasting: bool,
+    pub(crate) faults: Faults,
     /// The file that receives every event.
     pub(crate) trace: Option<PathBuf>,
     /// Whether to print log lines.
@@ -129,7 +129,7 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
         plan.flushed = true;
         plan.zones = 0;
         (scenario.prepare)(&mut plan);
-    } else if options.lasting {
+    } else if options.faults == Faults::Lasting {
         lasting::prepare(&mut plan);
     } else {
         plan = balancer::draw(plan);
@@ -170,7 +170,7 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
     run.violations.append(&mut unsafe_steps);
     let mut reached = run.reached();
     reached.extend(moves);
-    if options.lasting {
+    if options.faults == Faults::Lasting {
         // A count of 0 demands the event of a batch, and most events need random faults.
         reached.retain(|(_, count)| *count > 0);
         reached.append(&mut run.lasted);
@@ -209,7 +209,7 @@ struct Run {
 impl Run {
     /// Runs all phases, until one fails.
     fn whole(&mut self, options: &Options) {
-        let setup = options.lasting.then(|| Setup::draw(options.seed));
+        let setup = (options.faults == Faults::Lasting).then(|| Setup::draw(options.seed));
         if let Some(setup) = &setup {
             setup.configure(&mut self.world);
         }

@@ -12,7 +12,7 @@ use quorate_broker::clock::{Clock, SystemClock};
 use quorate_tests::deadline::record_time;
 
 use crate::batch::run_in_child;
-use crate::command::{Batch, Command, SCENARIO_SEED};
+use crate::command::{Batch, Command, Faults, SCENARIO_SEED};
 use crate::scenario::Scenario;
 use crate::{disasters, planted};
 
@@ -89,7 +89,7 @@ fn batch(seconds: u64) -> Batch {
         seconds,
         brokers: 3,
         jobs: 1,
-        lasting: None,
+        faults: None,
     }
 }
 
@@ -104,6 +104,7 @@ fn options_are_not_ignored() -> Result<(), String> {
         "--scenario kip-966 --seeds 5",
         "--lasting",
         "--ordinary",
+        "--correlated",
         "--lasting --seed 1",
     ]
     .map(parse);
@@ -115,8 +116,9 @@ fn options_are_not_ignored() -> Result<(), String> {
             Err(_),
             Err(_),
             Err(_),
+            Err(_),
             Ok(Command::Seed(lasting)),
-        ] if options.scenario.is_some() && lasting.lasting => Ok(()),
+        ] if options.scenario.is_some() && lasting.faults == Faults::Lasting => Ok(()),
         _ => Err(format!("{parsed:?}")),
     }
 }

@@ -170,7 +170,11 @@ fn flip_bit(world: &mut World, ledger: &Ledger, blocks: usize, restart: bool) {
 }
 
 /// Moves the partition of a topic, and waits until it is there.
-async fn place(client: Client, topic: String, brokers: Vec<BrokerId>) -> quorate::Result<()> {
+pub(super) async fn place(
+    client: Client,
+    topic: String,
+    brokers: Vec<BrokerId>,
+) -> quorate::Result<()> {
     let admin = client.admin();
     admin
         .move_partition(&topic, PartitionId::new(0), brokers.clone())

@@ -38,6 +38,7 @@
 //! follow.
 
 mod catch_up;
+pub(crate) mod correlated;
 pub(crate) mod damaged_move;
 mod elections;
 mod findings;

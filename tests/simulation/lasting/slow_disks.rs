@@ -14,8 +14,8 @@ use crate::world::{World, id_of};
 
 /// Ranges of a disk's delays, in milliseconds.
 const SATURATED: (u64, u64) = (1_000, 3_000);
-const SLOW: (u64, u64) = (300, 1_000);
-const USUAL: (u64, u64) = (1, 4);
+pub(super) const SLOW: (u64, u64) = (300, 1_000);
+pub(super) const USUAL: (u64, u64) = (1, 4);
 const LOAD_TIME: Duration = Duration::from_secs(40);
 const FALSE_ALARMS: [&str; 3] = ["clock_skew", "disk_stalled", "slow_link"];
 
