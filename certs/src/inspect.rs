@@ -107,6 +107,27 @@ pub fn inspect(path: &Path) -> Result<CertificateReport, InspectError> {
     Ok(report(&certificate))
 }
 
+/// Reads all certificates of a PEM file, of which there is at least one.
+///
+/// # Errors
+/// As for [`inspect`].
+#[doc(hidden)]
+pub fn inspect_all(path: &Path) -> Result<Vec<CertificateReport>, InspectError> {
+    let text = fs::read(path).map_err(|source| InspectError::Io {
+        path: path.to_owned(),
+        source,
+    })?;
+    let refuse = |why: String| InspectError::NotACertificate {
+        path: path.to_owned(),
+        why,
+    };
+    let all = quorate_pem::certificates(&text)
+        .map_err(|error| refuse(error.explained(path.display())))?;
+    all.iter()
+        .map(|der| Ok(report(&parse(der).map_err(refuse)?)))
+        .collect()
+}
+
 /// Reads the first certificate of a PEM file, or its replacement in that file if that ends later.
 ///
 /// # Errors

@@ -24,9 +24,9 @@ pub use identity::{Identity, NameError, Role};
 #[doc(hidden)]
 pub use init::initialised_cluster;
 pub use init::{BrokerRequest, InitError, InitRequest, Initialised, init};
-#[doc(hidden)]
-pub use inspect::inspect_authority;
 pub use inspect::{CertificateReport, InspectError, inspect, inspect_text, key_matches};
+#[doc(hidden)]
+pub use inspect::{inspect_all, inspect_authority};
 pub use renew::Renewed;
 pub use request::{SigningRequest, key_number};
 #[doc(hidden)]

@@ -4,9 +4,9 @@
 //! A renewed certificate is for the same public key. Its holder has just proved, in a TLS
 //! handshake, that it has the private key; so no signing request is needed.
 
-use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
 use quorate_pem::Replacement;
 use rcgen::{KeyPair, SubjectPublicKeyInfo};
@@ -192,6 +192,28 @@ impl Authority {
                 source,
             })?;
         Ok(renewed)
+    }
+
+    /// Adds the peer CAs that a client's CA file lacks. Returns `false` and changes nothing if the
+    /// file does not exist or has none of them, because it may belong to another cluster.
+    ///
+    /// # Errors
+    /// The file cannot be read or replaced.
+    #[doc(hidden)]
+    pub fn update_ca_file(&self, file: &Path) -> io::Result<bool> {
+        let text = match fs::read(file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            read => read?,
+        };
+        let known = quorate_pem::certificates(&text).map_err(io::Error::other)?;
+        let peer = self.certificate(AuthorityKind::Peer);
+        if !peer.listed.iter().any(|ca| known.contains(&ca.der)) {
+            return Ok(false);
+        }
+        if let Some(text) = quorate_pem::with_authorities(&text, &peer.pem) {
+            Replacement::begin(file)?.finish(&text)?;
+        }
+        Ok(true)
     }
 
     /// Issues the first certificate of a broker. A private key that exists is kept, otherwise one

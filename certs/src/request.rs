@@ -9,7 +9,7 @@ use rcgen::{CertificateParams, KeyPair, PublicKeyData};
 use crate::authority::{Authority, IssueError, IssueRequest, csr_public_key};
 use crate::identity::Role;
 use crate::renew::Renewed;
-use crate::template::AuthorityKind;
+use crate::template::{AuthorityKind, default_lifetime};
 
 /// A new private key with a signing request for it.
 pub struct SigningRequest {
@@ -57,6 +57,27 @@ pub fn key_number(request: &str) -> Result<u128, IssueError> {
 }
 
 impl Authority {
+    /// Checks that the CA outlasts a certificate that is issued at this time. Without a lifetime
+    /// it has the default of the role.
+    ///
+    /// # Errors
+    /// The longest lifetime that is possible then.
+    #[doc(hidden)]
+    pub fn check_lifetime(
+        &self,
+        role: Role,
+        lifetime: Option<Duration>,
+        issued: SystemTime,
+    ) -> Result<(), Duration> {
+        let signer = &self.certificate(AuthorityKind::of(role)).signer;
+        let left = signer.validity.not_after.duration_since(issued);
+        let left = left.map_err(|_| Duration::ZERO)?;
+        if lifetime.unwrap_or_else(|| default_lifetime(role)) > left {
+            return Err(left);
+        }
+        Ok(())
+    }
+
     /// Issues a certificate for the key of a signing request, and writes no files. Without a
     /// lifetime it has the default of the role.
     ///

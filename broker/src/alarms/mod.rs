@@ -57,6 +57,7 @@ kinds! {
     MemoryFull = "memory_full",
     MetadataBehind = "metadata_behind",
     MoveStalled = "move_stalled",
+    OldCaInUse = "old_ca_in_use",
     OpenFiles = "open_files",
     PeerRefused = "peer_refused",
     ReleaseBlocked = "release_blocked",
@@ -103,6 +104,7 @@ impl AlarmKind {
 pub(crate) fn degrades(alarm: &Alarm) -> bool {
     !AlarmKind::TableFilling.matches(alarm)
         && !AlarmKind::CaExpiring.matches(alarm)
+        && !AlarmKind::OldCaInUse.matches(alarm)
         && !AlarmKind::DiskSlow.matches(alarm)
         && !AlarmKind::ThreadBusy.matches(alarm)
         && !AlarmKind::Fenced.matches(alarm)

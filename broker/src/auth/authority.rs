@@ -3,12 +3,16 @@
 //! The private keys of the CAs are read for each certificate and not kept in memory.
 
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_certs::{Authority, key_number};
+use quorate_protocol::quantity::counted;
 use thiserror::Error;
 
-use crate::auth::identity::Role;
+use crate::auth::ca_usage::CaUsage;
+use crate::auth::certificate::Certificate;
+use crate::auth::identity::{Principal, Role};
 use crate::config::TlsFiles;
 
 /// Why the CAs in `authority.dir` cannot issue a certificate.
@@ -25,6 +29,8 @@ pub struct CertificateAuthority {
     dir: PathBuf,
     /// The files that must list a CA before it issues a certificate.
     trusted_in: Option<TlsFiles>,
+    /// Empty until the broker has loaded its certificates, which these CAs may have to issue.
+    usage: OnceLock<Arc<CaUsage>>,
 }
 
 /// A new certificate.
@@ -52,6 +58,7 @@ impl CertificateAuthority {
         let opened = Self {
             dir: dir.to_owned(),
             trusted_in: None,
+            usage: OnceLock::new(),
         };
         let authority = opened.load()?;
         let found = authority.cluster();
@@ -119,22 +126,58 @@ impl CertificateAuthority {
         now: Duration,
     ) -> Result<NewCertificate, AuthorityError> {
         let authority = self.load()?;
-        let role = match role {
-            Role::Broker => quorate_certs::Role::Broker,
-            Role::Client => quorate_certs::Role::Client,
-            Role::Admin => quorate_certs::Role::Admin,
-            Role::Gateway => quorate_certs::Role::Gateway,
-            Role::Join => quorate_certs::Role::Join,
-        };
         let now = UNIX_EPOCH + now;
         let issued = authority
-            .certify_request((role, name), request, lifetime, now)
+            .certify_request((certified_role(role), name), request, lifetime, now)
             .map_err(|error| self.failed(error))?;
         Ok(NewCertificate {
             certificate: issued.certificate,
             peer_ca: authority.peer_ca().to_owned(),
             not_after: unix_time(issued.not_after),
         })
+    }
+
+    /// Checks that the CA outlasts a certificate that is issued with a join token until the Unix
+    /// time `last_use`.
+    pub(crate) fn check_token_lifetime(
+        &self,
+        role: Role,
+        lifetime: Option<Duration>,
+        last_use: Duration,
+    ) -> Result<(), AuthorityError> {
+        let authority = self.load()?;
+        let checked =
+            authority.check_lifetime(certified_role(role), lifetime, UNIX_EPOCH + last_use);
+        checked.map_err(|longest| {
+            let days = counted(longest.as_secs() / 86_400, "day");
+            let advice = match role {
+                Role::Broker => "replace the CAs",
+                _ => "use a shorter lifetime (--life), or replace the CAs",
+            };
+            self.failed(format!(
+                "the certificates of this token would outlast their CA, which allows {days}: {advice}"
+            ))
+        })
+    }
+
+    /// Names the place for [`Self::record`].
+    pub(crate) fn record_in(&self, usage: &Arc<CaUsage>) {
+        let is_first = self.usage.set(Arc::clone(usage)).is_ok();
+        assert!(is_first, "the CAs belong to one broker");
+    }
+
+    /// Records a client's new certificate, with which it may not connect for a long time.
+    pub(crate) fn record(&self, holder: &Principal, new: &NewCertificate) {
+        let Some(usage) = self.usage.get() else {
+            return;
+        };
+        let Ok(der) = quorate_pem::certificate(new.certificate.as_bytes()) else {
+            unreachable!("the CAs issue certificates as PEM");
+        };
+        let Ok(certificate) = Certificate::parse(&der) else {
+            unreachable!("the CAs issue well-formed certificates");
+        };
+        usage.record(holder, &certificate, &[&der]);
     }
 
     /// The names and contents of the CAs' files, for another broker. Two of them are private keys.
@@ -187,6 +230,16 @@ impl CertificateAuthority {
 /// What is wrong with the request.
 pub(crate) fn requested_key(request: &str) -> Result<u128, String> {
     key_number(request).map_err(|error| error.to_string())
+}
+
+const fn certified_role(role: Role) -> quorate_certs::Role {
+    match role {
+        Role::Broker => quorate_certs::Role::Broker,
+        Role::Client => quorate_certs::Role::Client,
+        Role::Admin => quorate_certs::Role::Admin,
+        Role::Gateway => quorate_certs::Role::Gateway,
+        Role::Join => quorate_certs::Role::Join,
+    }
 }
 
 fn unix_time(time: SystemTime) -> Duration {

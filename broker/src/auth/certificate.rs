@@ -111,6 +111,11 @@ impl Certificate {
         &self.issuer
     }
 
+    /// Whether a CA of `quorate cert init` has issued it. Only those are known to backdate.
+    pub(crate) fn has_own_issuer(&self) -> bool {
+        self.issued > self.not_before
+    }
+
     /// Whether it is the certificate of a CA.
     pub(crate) const fn is_authority(&self) -> bool {
         self.is_authority

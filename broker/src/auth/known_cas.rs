@@ -120,7 +120,7 @@ pub(super) fn content<'a>(name: &'a X509Name<'_>) -> &'a [u8] {
 }
 
 /// A signature that cannot be checked counts, so that no revocation is missed.
-fn has_issued(ca: &X509Certificate<'_>, below: &X509Certificate<'_>) -> bool {
+pub(super) fn has_issued(ca: &X509Certificate<'_>, below: &X509Certificate<'_>) -> bool {
     ca.subject().as_raw() == below.issuer().as_raw()
         && matches!(
             below.verify_signature(Some(ca.public_key())),

@@ -1,4 +1,5 @@
-//! Watches the validity of this broker's own certificate, and the end of the CAs that it trusts.
+//! Watches the validity of this broker's own certificate, the end of the CAs that it trusts, and
+//! the use of those that are being replaced.
 //!
 //! Clients refuse a broker with an invalid certificate, even if its connections to other brokers
 //! are still up. It therefore gives up its leaderships, as it does when its disk is full.
@@ -12,6 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::alarms::{AlarmKind, OwnState};
+use crate::auth::OldCaClients;
 use crate::clock::{CheckedClock, Clock};
 use crate::metadata::{CertificateState, LocalStatus};
 use crate::metrics::{Metrics, float};
@@ -21,6 +23,8 @@ use crate::transport::BrokerTls;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive checks that must agree on a change, so that a brief clock jump moves no leadership.
 const CHECKS_TO_CHANGE: u32 = 3;
+/// Bytes of principals in an alarm, whose whole text has at most 512.
+const NAMES_BYTES_MAX: usize = 320;
 
 /// The task that checks the certificate.
 pub(crate) struct CertificateWatch {
@@ -67,10 +71,11 @@ impl CertificateWatch {
         starts.of("role", "broker").set(float(from));
     }
 
-    /// Publishes when the CAs end, and raises or ends their alarm.
+    /// Publishes when the CAs end, and raises or ends their alarms.
     fn check_authorities(&self) {
         let now = Duration::from_micros(self.clock.now_micros());
         let (set, metrics) = (self.tls.current(), &self.metrics);
+        let usage = self.tls.ca_usage();
         let mut warnings = Vec::new();
         for (ca, validity) in ["peer", "client"].into_iter().zip(&set.first_ending_cas) {
             let Some(validity) = validity else {
@@ -80,7 +85,7 @@ impl CertificateWatch {
                 [validity.start(), validity.end()].map(|time| float(time.as_secs()));
             metrics.tls_ca_not_before_seconds.of("ca", ca).set(from);
             metrics.tls_ca_not_after_seconds.of("ca", ca).set(until);
-            let end = announced_end(validity, now);
+            let end = announced_end(validity, usage.longest_lifetime(), now);
             warnings.extend(end.map(|end| format!("a CA in tls.{ca}_ca_file {end}")));
         }
         let text = (!warnings.is_empty()).then(|| {
@@ -90,6 +95,11 @@ impl CertificateWatch {
             )
         });
         self.own_state.set_alarm(AlarmKind::CaExpiring, text);
+
+        usage.expire(now);
+        let is_own_old = usage.old_issuer(&set.own_chain).is_some();
+        let text = old_ca_text(is_own_old, &usage.old_ca_clients());
+        self.own_state.set_alarm(AlarmKind::OldCaInUse, text);
     }
 
     /// Repeats the check until the broker stops.
@@ -118,14 +128,45 @@ impl CertificateWatch {
     }
 }
 
-/// When a CA ends, if that is soon enough for the alarm.
-fn announced_end(validity: &RangeInclusive<Duration>, now: Duration) -> Option<String> {
+/// Names the holders that the removal of the old CAs would lock out, if there are any.
+fn old_ca_text(is_own_old: bool, clients: &OldCaClients) -> Option<String> {
+    let mut bytes = 0;
+    let fitting = clients.principals.iter().take_while(|principal| {
+        bytes += principal.len() + ", ".len();
+        bytes <= NAMES_BYTES_MAX
+    });
+    let mut holders: Vec<_> = fitting.map(ToString::to_string).collect();
+    let more = clients.principals.len() - holders.len();
+    if is_own_old {
+        holders.insert(0, "this broker".to_owned());
+    }
+    if more > 0 {
+        holders.push(format!("{more} more that its log names"));
+    }
+    if clients.is_incomplete {
+        holders.push("clients beyond the limit of the list".to_owned());
+    }
+    (!holders.is_empty()).then(|| {
+        let holders = holders.join(", ");
+        format!("keep the old CAs until these have certificates of the new ones: {holders}")
+    })
+}
+
+/// When a CA ends, if that is soon enough for the alarm. `longest` is the longest lifetime of a
+/// certificate.
+fn announced_end(
+    validity: &RangeInclusive<Duration>,
+    longest: Duration,
+    now: Duration,
+) -> Option<String> {
     let Some(left) = validity.end().checked_sub(now) else {
         return Some("has expired".to_owned());
     };
     let lifetime = validity.end().saturating_sub(*validity.start());
     let days = left.as_secs().div_ceil(86_400);
-    (left <= quorate_certs::ca_warning(lifetime))
+    // A replacement waits for two renewals. The limit keeps a new CA from raising the alarm.
+    let replacement = longest.saturating_mul(2).min(lifetime / 2);
+    (left <= quorate_certs::ca_warning(lifetime).max(replacement))
         .then(|| format!("expires within {}", counted(days, "day")))
 }
 
@@ -233,10 +274,36 @@ mod tests {
     #[test]
     fn end_of_a_ca_is_announced_from_183_days_before() {
         let (end, second) = (quorate_certs::CA_LIFETIME, Duration::from_secs(1));
-        let at = |now| announced_end(&(Duration::ZERO..=end), now);
+        let at = |now| announced_end(&(Duration::ZERO..=end), second * 30 * 86_400, now);
         let first = end - second * 183 * 86_400;
         assert_eq!(at(first - second), None);
         assert_eq!(at(first).unwrap(), "expires within 183 days");
         assert_eq!(at(end + second).unwrap(), "has expired");
+    }
+
+    #[test]
+    fn end_of_a_ca_is_announced_two_long_lifetimes_before() {
+        let end = quorate_certs::CA_LIFETIME;
+        let year = end / 5;
+        for (longest, first) in [(year, 3 * year), (4 * year, end / 2)] {
+            let at = |now| announced_end(&(Duration::ZERO..=end), longest, now);
+            assert_eq!(at(first - Duration::from_secs(1)), None);
+            assert!(at(first).is_some());
+        }
+    }
+
+    #[test]
+    fn alarm_counts_the_principals_that_do_not_fit() {
+        assert_eq!(old_ca_text(false, &OldCaClients::default()), None);
+        let clients = OldCaClients {
+            principals: (0..21)
+                .map(|number| format!("client/{number:07}").into())
+                .collect(),
+            is_incomplete: true,
+        };
+        let text = old_ca_text(true, &clients).unwrap();
+        assert!(text.contains("client/0000019, 1 more"), "{text}");
+        let alarm = AlarmKind::OldCaInUse.of_broker(quorate_protocol::BrokerId::new(9_999), &text);
+        assert!(alarm.text.as_str().ends_with(&text));
     }
 }

@@ -22,6 +22,9 @@ pub(crate) fn load_certificates(
     let now = Duration::from_micros(environment.clock.now_micros());
     let authority = prepare_certificate(config, now)?;
     let (in_use, tls) = load_tls(config, environment)?;
+    if let Some(authority) = &authority {
+        authority.record_in(tls.ca_usage());
+    }
     let crl = load_crl(config, environment, &in_use, &tls)?;
     if let Some(crl) = &crl {
         crl.store();

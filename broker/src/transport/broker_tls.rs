@@ -11,7 +11,7 @@ use quorate_net::{Purpose, RevocationLists};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::sync::watch;
 
-use crate::auth::{Certificate, IdentityRules, TrustDomain};
+use crate::auth::{CaUsage, Certificate, IdentityRules, TrustDomain};
 use crate::clock::Clock;
 use crate::config::{IdentityRule, TlsMaterial};
 use crate::transport::identity_rules::CurrentRules;
@@ -37,6 +37,7 @@ pub struct BrokerTls {
     trust_version: watch::Sender<u64>,
     clients: Arc<OpenConnections>,
     peers: Arc<OpenConnections>,
+    ca_usage: Arc<CaUsage>,
 }
 
 /// The TLS configuration for new connections.
@@ -94,6 +95,8 @@ impl BrokerTls {
         let lists = RevocationLists::default();
         let identity = BrokerIdentity::load(material, &rules, &crypto, &clock, &lists)?;
         let current = watch::Sender::new(Arc::new(TlsSet::new(&identity, material)?));
+        let ca_usage = Arc::new(CaUsage::default());
+        ca_usage.set_trusted([&material.peer_ca, &material.client_ca]);
         Ok(Self {
             name: identity.name().to_owned(),
             first_key: material.key.clone(),
@@ -106,6 +109,7 @@ impl BrokerTls {
             trust_version: watch::Sender::new(0),
             clients: Arc::default(),
             peers: Arc::default(),
+            ca_usage,
         })
     }
 
@@ -136,6 +140,8 @@ impl BrokerTls {
             });
         }
         let set = Arc::new(TlsSet::new(&identity, material)?);
+        self.ca_usage
+            .set_trusted([&material.peer_ca, &material.client_ca]);
         self.current.send_replace(set);
         self.note_trust_change();
         Ok(())
@@ -218,6 +224,10 @@ impl BrokerTls {
     #[must_use]
     pub fn validity(&self) -> RangeInclusive<Duration> {
         self.current().validity.clone()
+    }
+
+    pub(crate) const fn ca_usage(&self) -> &Arc<CaUsage> {
+        &self.ca_usage
     }
 
     pub(crate) const fn rules(&self) -> &CurrentRules {

@@ -114,6 +114,8 @@ impl BrokerTls {
         let now = UnixTime::since_unix_epoch(self.wall_time());
         let verified = cas.verify(leaf, issuers, now, purpose);
         verified.map_err(HandshakeError::Chain)?;
+        self.ca_usage()
+            .record(&found.principal, &certificate, &chain);
         let until = cas.trusted_until(&parts, now, purpose);
         Ok(TrustedChain {
             until: until.min(rules.trusted_until(&found, &chain)),

@@ -2,9 +2,11 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::process::{Home, JsonProcess, assert_keys};
+use crate::machines::BrokerMachine;
+use crate::process::{Home, JsonProcess, assert_keys, kill, read};
 
 const ISSUED: [&str; 9] = [
     "identity",
@@ -185,4 +187,93 @@ fn short_command_renews_a_certificate_that_is_due() {
         home.run(&command);
         assert_ne!(serial(), before, "{command:?}");
     }
+}
+
+/// Creates CAs in `new`, and puts them before those in `dir`.
+fn add_new_cas(home: &Home, dir: &str) {
+    home.json(&["cert", "init", "--cluster", "prod", "--out", "new"]);
+    for name in ["peer-ca.pem", "client-ca.pem"] {
+        let [new, old] = ["new", dir].map(|dir| home.path(dir).join(name));
+        std::fs::write(&old, read(&new) + &read(&old)).unwrap();
+    }
+}
+
+#[quorate_tests::test]
+fn show_prints_both_cas_of_a_file() {
+    let home = Home::new();
+    init(&home);
+    let show = ["cert", "show", "ca/peer-ca.pem"];
+    let old = home.json(&show);
+    add_new_cas(&home, "ca");
+    let both = home.json(&show);
+    assert_eq!(both["others"], serde_json::json!([old]));
+    let text = home.run(&show).stdout;
+    for ca in [&old, &both] {
+        assert!(text.contains(ca["serial"].as_str().unwrap()), "{text}");
+    }
+}
+
+#[quorate_tests::test]
+fn offline_renewal_adds_the_new_ca_and_needs_the_old_one() {
+    let home = Home::new();
+    init(&home);
+    add_new_cas(&home, "ca");
+    home.json(&["cert", "init", "--cluster", "prod", "--out", "other"]);
+    let unrelated = read(&home.path("other/peer-ca.pem"));
+    let renew = |ca_dir| {
+        let files = [
+            "--cert-file=ca/admins/admin/cert.pem",
+            "--ca-file=other/peer-ca.pem",
+        ];
+        home.run(&[&["cert", "renew", "--ca-dir", ca_dir], &files[..]].concat())
+    };
+    let refused = renew("new");
+    assert!(
+        refused.code == 2 && refused.stderr.contains("removed CA"),
+        "{refused:?}"
+    );
+    let renewed = renew("ca");
+    assert_eq!(renewed.code, 0, "{renewed:?}");
+    let trusted = read(&home.path("ca/admins/admin/ca.pem"));
+    assert!(trusted.contains(&read(&home.path("new/peer-ca.pem"))));
+    assert_eq!(read(&home.path("other/peer-ca.pem")), unrelated);
+}
+
+#[quorate_tests::test]
+fn token_is_refused_when_its_certificates_outlast_the_ca() {
+    let machine = BrokerMachine::create("");
+    let create = |ttl| {
+        let token = ["cert", "token", "--name=till", "--life=1824d", ttl];
+        machine.home.run(&token)
+    };
+    let refused = create("--ttl=25h");
+    assert!(
+        refused.code != 0 && refused.stderr.contains("allows 1823 days"),
+        "{refused:?}"
+    );
+    Home::new().json(&["join", create("--ttl=23h").stdout.trim()]);
+}
+
+#[quorate_tests::test]
+fn status_names_a_client_of_the_old_ca_until_it_renews() {
+    let machine = BrokerMachine::create("");
+    let (home, till) = (&machine.home, Home::new());
+    let wait_for = |holders: &str| {
+        quorate_tests::eventually_blocking(holders, || {
+            let status = home.json(&["cluster", "status"]).to_string();
+            status.contains(&format!(": {holders}\"")).then_some(())
+        });
+    };
+    add_new_cas(home, "etc/authority");
+    kill(machine.broker.pid(), Signal::HUP);
+    wait_for("this broker, admin/admin");
+    let token = home.json(&["cert", "token", "--name", "till"]);
+    till.json(&["join", token["token"].as_str().unwrap()]);
+    wait_for("this broker, admin/admin, client/till");
+    for name in ["peer-ca.key", "client-ca.key"] {
+        let [new, old] = ["new", "etc/authority"].map(|dir| home.path(dir).join(name));
+        std::fs::copy(new, old).unwrap();
+    }
+    till.json(&["cert", "renew"]);
+    wait_for("this broker, admin/admin");
 }

@@ -155,6 +155,26 @@ pub fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
     })
 }
 
+/// The CAs in `text`, followed by those of `offered` that it lacks. `None` if it lacks none.
+#[doc(hidden)]
+#[must_use]
+pub fn with_authorities(text: &[u8], offered: &str) -> Option<String> {
+    let known = certificates(text).unwrap_or_default();
+    let is_new = |pem: &&str| certificate(pem.as_bytes()).is_ok_and(|der| !known.contains(&der));
+    let offered = offered
+        .split_inclusive("-----END CERTIFICATE-----")
+        .map(str::trim);
+    let added: Vec<_> = offered.filter(is_new).collect();
+    if added.is_empty() {
+        return None;
+    }
+    let mut text = String::from_utf8_lossy(text).into_owned();
+    if !text.ends_with('\n') {
+        text.push('\n');
+    }
+    Some(text + &added.join("\n") + "\n")
+}
+
 /// Whether this "path" is in fact the text of a key or certificate, as when a variable for the path
 /// was set to the file's content. Such a value must not be shown.
 #[must_use]

@@ -119,7 +119,7 @@ fn add_ca(ca: &PemSource, peer_ca: &str) -> Result<()> {
     let ca_file = match ca {
         PemSource::File(path) => path,
         PemSource::Text(text) => {
-            if let Some(cas) = with_ca(&text.get(), peer_ca) {
+            if let Some(cas) = quorate_pem::with_authorities(&text.get(), peer_ca) {
                 text.replace(&cas);
             }
             return Ok(());
@@ -127,32 +127,12 @@ fn add_ca(ca: &PemSource, peer_ca: &str) -> Result<()> {
     };
     let unreadable = |error: std::io::Error| unwritable(ca_file, &error);
     let text = fs::read(ca_file).map_err(unreadable)?;
-    let Some(text) = with_ca(&text, peer_ca) else {
+    let Some(text) = quorate_pem::with_authorities(&text, peer_ca) else {
         return Ok(());
     };
     Replacement::begin(ca_file)
         .and_then(|replacement| replacement.finish(&text))
         .map_err(unreadable)
-}
-
-/// The CAs in `text`, followed by those of `offered` that it lacks. `None` if it lacks none.
-fn with_ca(text: &[u8], offered: &str) -> Option<String> {
-    let known = quorate_pem::certificates(text).unwrap_or_default();
-    let is_new = |pem: &&str| {
-        quorate_pem::certificate(pem.as_bytes()).is_ok_and(|der| !known.contains(&der))
-    };
-    let offered = offered
-        .split_inclusive("-----END CERTIFICATE-----")
-        .map(str::trim);
-    let added: Vec<_> = offered.filter(is_new).collect();
-    if added.is_empty() {
-        return None;
-    }
-    let mut text = String::from_utf8_lossy(text).into_owned();
-    if !text.ends_with('\n') {
-        text.push('\n');
-    }
-    Some(text + &added.join("\n") + "\n")
 }
 
 fn unwritable(path: &Path, error: &std::io::Error) -> Error {

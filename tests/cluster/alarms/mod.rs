@@ -11,6 +11,7 @@ mod memory;
 mod one_broker;
 mod open_files;
 mod several_brokers;
+mod suspicion;
 mod years;
 
 use std::cell::RefCell;
@@ -23,10 +24,11 @@ use quorate_broker::alarms::CODES;
 use quorate_tests::eventually;
 
 /// The alarms with which a cluster is `ok`.
-const HARMLESS: [&str; 5] = [
+const HARMLESS: [&str; 6] = [
     "ca_expiring",
     "disk_slow",
     "fenced",
+    "old_ca_in_use",
     "table_filling",
     "thread_busy",
 ];
@@ -150,6 +152,7 @@ async fn every_alarm_is_raised_named_documented_and_ended() {
         Box::pin(disk::only_disk_is_slow(&walk)),
         Box::pin(memory::too_many_clients(&walk)),
         Box::pin(years::old_ca(&walk)),
+        Box::pin(years::replaced_ca(&walk)),
         Box::pin(behind::lost_majority(&walk)),
     );
     assert_eq!(walk.0.into_inner(), codes);

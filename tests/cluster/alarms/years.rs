@@ -61,6 +61,20 @@ pub(super) async fn old_ca(walk: &Walk) {
     expiring.ended(admin).await;
 }
 
+/// A broker has a certificate of the older one of two peer CAs.
+pub(super) async fn replaced_ca(walk: &Walk) {
+    let mut lab = Lab::of(1);
+    let new = new_cas(&lab, now());
+    let own = lab.files.certificates.clone();
+    let trusted = &own.brokers[0].ca_file;
+    replace(trusted, &[&new.peer_ca, &own.peer_ca]);
+    lab.start(&[1]).await;
+    let admin = &lab.client().await.admin();
+    let in_use = walk.raised(admin, "old_ca_in_use", "this broker").await;
+    replace(trusted, &[&own.peer_ca]);
+    in_use.ended(admin).await;
+}
+
 /// Three brokers with the files of `cluster create`, and one administrator.
 struct AgeingCluster {
     lab: Lab,
@@ -154,8 +168,9 @@ async fn cluster_and_clients_last_six_years_without_a_token() {
         })
         .await
     };
-    for _ in 0..6 {
-        has_alarm(false).await;
+    for skips in 0..6 {
+        let left = CA_LIFETIME - skips * DUE_DAYS * DAY;
+        has_alarm(left <= 2 * LIFETIME).await;
         cluster.skip(DUE_DAYS, &running).await;
     }
     has_alarm(true).await;

@@ -37,11 +37,20 @@ pub(super) async fn create(
         return Err(invalid(detail));
     }
     let holder = wanted.principal.as_str();
-    if holder != BROKER {
-        parse(session, holder)?;
-    }
+    let (role, lifetime) = if holder == BROKER {
+        (Role::Broker, None)
+    } else {
+        let lifetime = Duration::from_secs(wanted.lifetime_s.into());
+        (
+            parse(session, holder)?.role(),
+            (!lifetime.is_zero()).then_some(lifetime),
+        )
+    };
     let metadata = &running.metadata;
     let now_us = session.now_micros();
+    authority(session)?
+        .check_token_lifetime(role, lifetime, Duration::from_micros(now_us) + valid)
+        .map_err(invalid)?;
     let id = metadata.new_join_token_id();
     let issued = authority(session)?
         .certify(
@@ -129,6 +138,7 @@ pub(super) async fn join(
             now,
         )
         .map_err(invalid)?;
+    authority.record(&holder, &issued);
     let token = token_name(id);
     tracing::info!(session = %session.id(), request, token, %holder, "a program joined the cluster");
     Ok(ClusterJoined {
@@ -161,6 +171,7 @@ pub(super) async fn renew_certificate(
         tracing::warn!(session = %session.id(), request, %error, "cannot renew the certificate of a client");
         Refusal::new(ErrorCode::IDENTITY_REJECTED, error.to_string())
     })?;
+    authority.record(shown.principal, &renewed);
     let reply = CertificateRenewed {
         certificate: renewed.certificate.try_into().map_err(too_long)?,
         peer_ca: renewed.peer_ca.try_into().map_err(too_long)?,

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use quorate_certs::Authority;
+use quorate_certs::{Authority, IssueError};
 use serde::Serialize;
 
 use crate::client::settings::{ConnectionOptions, Settings};
@@ -18,6 +18,8 @@ use crate::process::{clock, runtime};
 
 /// After a failure, the retry delay is the interval divided by this.
 const RETRY_DIVISOR: u32 = 10;
+const OTHER_CA_HELP: &str = "a certificate of a removed CA or of another cluster cannot be renewed: get a new one with \
+     `quorate cert token` and `quorate join`, or with `quorate cert issue`";
 
 /// Arguments of `cert renew`.
 #[derive(Debug, clap::Args)]
@@ -47,7 +49,7 @@ struct RenewedOutput {
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let mut settings = invocation.settings(&arguments.connection)?;
     if let Some(dir) = &arguments.dir {
-        settings.use_directory(dir);
+        settings.use_directory(dir)?;
     }
     if settings.get("client.cert_pem").is_some() {
         let message =
@@ -95,9 +97,44 @@ fn renew_offline(
     let authority = Authority::load(ca_dir).map_err(|error| unusable(error.to_string()))?;
     let renewed = authority
         .renew_file(file, ttl, clock::wall())
-        .map_err(|error| unusable(error.to_string()))?;
+        .map_err(|error| match error {
+            IssueError::IssuedElsewhere { .. } => {
+                Failure::identity(error.to_string()).with_help(OTHER_CA_HELP)
+            }
+            IssueError::AuthorityKey { .. } | IssueError::KeyMismatch { .. } => {
+                unusable(error.to_string())
+            }
+            _ => Failure::identity(error.to_string()),
+        })?;
+    // With only --cert-file, the setting is that of the context, and not that of the holder.
+    let configured = settings.get("client.ca_file").map(PathBuf::from);
+    let configured = configured.filter(|file| file.is_file());
+    let beside = file.with_file_name("ca.pem");
+    update_ca_files(&authority, [beside].into_iter().chain(configured), output)?;
     note_shorter(ttl.unwrap_or_default(), renewed.not_after, output);
     print(file, renewed.not_after, output)
+}
+
+/// Adds a new CA of the brokers, as a renewal through a broker does.
+fn update_ca_files(
+    authority: &Authority,
+    files: impl Iterator<Item = PathBuf>,
+    output: &Output,
+) -> Result<(), Failure> {
+    let help = "the client's CA file needs the contents of peer-ca.pem in --ca-dir";
+    let mut is_found = false;
+    for file in files {
+        is_found |= authority.update_ca_file(&file).map_err(|error| {
+            let file = file.display();
+            let message =
+                format!("the certificate was renewed, but {file} was not updated: {error}");
+            Failure::identity(message).with_help(help)
+        })?;
+    }
+    if !is_found {
+        output.remark("found no CA file of this cluster to update", help);
+    }
+    Ok(())
 }
 
 /// Warns if the certificate's lifetime is less than half of `--ttl`.

@@ -1,4 +1,4 @@
-//! `quorate cert show FILE`: shows the content of a certificate.
+//! `quorate cert show FILE`: shows the content of each certificate in a file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,6 +39,9 @@ struct CertificateOutput {
     sans: Vec<String>,
     #[serde(flatten)]
     mapping: Option<MappingOutput>,
+    /// The certificates after the first one of a file.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    others: Vec<Self>,
 }
 
 /// What a broker makes of the certificate.
@@ -54,15 +57,32 @@ struct MappingOutput {
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<(), Failure> {
-    let report = quorate_certs::inspect(&arguments.file)
+    let reports = quorate_certs::inspect_all(&arguments.file)
         .map_err(|error| Failure::identity(error.to_string()))?;
-    let mut line = line(&report);
+    let Some((report, others)) = reports.split_first() else {
+        unreachable!("a file without a certificate is an error");
+    };
+    let mut first = line(report);
     if let Some(config) = &arguments.config {
-        line.mapping = Some(mapping(&arguments.file, config, invocation)?);
+        first.mapping = Some(mapping(&arguments.file, config, invocation)?);
     }
     if invocation.output.is_json() {
-        return invocation.output.object(&line);
+        first.others = others.iter().map(line).collect();
+        return invocation.output.object(&first);
     }
+    print(first, report, invocation)?;
+    for report in others {
+        invocation.output.line("")?;
+        print(line(report), report, invocation)?;
+    }
+    Ok(())
+}
+
+fn print(
+    line: CertificateOutput,
+    report: &CertificateReport,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
     let rows = [
         (
             "identity",
@@ -137,5 +157,6 @@ fn line(report: &CertificateReport) -> CertificateOutput {
         usages: report.usages.clone(),
         sans: report.sans.clone(),
         mapping: None,
+        others: Vec::new(),
     }
 }
