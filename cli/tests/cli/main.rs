@@ -51,6 +51,7 @@ mod service;
 mod single_sign_on;
 mod spool;
 mod start_checks;
+mod stolen_ca;
 mod streams;
 mod topics;
 #[cfg(feature = "tools")]
