@@ -49,6 +49,7 @@ pub struct BackupJob {
     /// What the last survey and the last finished round have found.
     notes: Notes,
     result: Completeness,
+    is_fenced: bool,
 }
 
 impl BackupJob {
@@ -79,6 +80,7 @@ impl BackupJob {
             feature_level,
             notes: Notes::default(),
             result: Completeness::default(),
+            is_fenced: false,
         })
     }
 
@@ -143,6 +145,13 @@ impl BackupJob {
     #[must_use]
     pub const fn last_round(&self) -> (&Completeness, &Notes) {
         (&self.result, &self.notes)
+    }
+
+    /// Whether the cluster was fenced when the last round began.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_fenced(&self) -> bool {
+        self.is_fenced
     }
 
     /// Merges small files, if the feature level of the cluster allows it.
@@ -221,7 +230,8 @@ impl BackupJob {
             self.checked = clock::now();
         }
         // Before the ends are read, so that the point has all that a mark stands for.
-        let marks = self.source.client().copies().list_with_marks().await?.marks;
+        let listed = self.source.client().copies().list_with_marks().await?;
+        self.is_fenced = listed.fenced;
         let (mut point, census) = self.source.survey_all().await?;
         self.feature_level = census.feature_level;
         if self.feature_level >= BOUND_BACKUP_LEVEL {
@@ -231,7 +241,7 @@ impl BackupJob {
         self.notes = self.notes_of(&point, &Completeness::of(&census, &point, &reasons));
         point.new_bytes = self.copy_topics(&mut point).await?;
         self.result = self.source.compare(&census, &mut point, &reasons).await?;
-        let copies_us = self.judge_copies(&point, marks).await?;
+        let copies_us = self.judge_copies(&point, listed.marks).await?;
         self.notes = self.notes_of(&point, &self.result);
         self.notes.topic_quotas = census.topic_quotas;
         // A mirror renews its marks even if nothing changes, and the other two follow from a point.

@@ -592,6 +592,8 @@ async fn positions_wait_for_a_partition_without_a_leader() {
     assert_eq!(lag().await, 6);
     let unchanged = ["nothing to change"];
     pair.operator.expect("cluster fence", 0, &unchanged).await;
+    let warning = ["the cluster is fenced"];
+    pair.operator.expect("backup create old", 0, &warning).await;
     pair.all_ok(&[
         "group delete billing",
         ONCE,

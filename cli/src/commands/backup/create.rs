@@ -230,7 +230,14 @@ async fn rounds(
     let (mut expired, mut may_repeat) = (None, true);
     loop {
         let began = clock::now();
+        let was_fenced = job.is_fenced();
         let result = progress::show(output, progress, job.round(arguments.follow)).await;
+        if job.is_fenced() && !was_fenced {
+            output.remark(
+                "the cluster is fenced, so this backup lacks what programs write to its standby",
+                "if the standby has taken over, back it up into a new destination",
+            );
+        }
         if let Ok(Some(point)) = &result {
             PointOutput::of(point, job.last_round().1).print(output)?;
             output.flush()?;
