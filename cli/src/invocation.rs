@@ -41,6 +41,7 @@ impl Invocation {
             ("--servers", servers),
             ("--set", set("client.servers")),
             ("--set", set("client.tunnel")),
+            ("--set", set("client.transport")),
             ("--ca-file", ca),
             ("--cert-file", cert),
             ("--key-file", key),

@@ -147,6 +147,24 @@ test('silent gateway is given up, also by waiting calls', async (t) => {
   assert.equal((await publishing).offset, 0);
 });
 
+test('slow transfer is not repeated, and ends at a deadline', async (t) => {
+  let requests = 0;
+  const { url } = await standIn(t, async (request, response) => {
+    // A late request makes the client ask for the leaders of the topic.
+    if (request.method !== 'POST') return;
+    requests++;
+    const isEndless = (await text(request)).includes('endless');
+    for (let parts = 0; !response.destroyed && (isEndless || parts < 24); parts++) {
+      response.write(' ');
+      await sleep(50);
+    }
+    response.end(JSON.stringify({ results: [RECEIPT] }));
+  });
+  const publish = (value: string): Promise<Receipt> => connect({ gateways: [url], timeoutMs: 3_000 }).publish('t', { value });
+  await Promise.all([publish('é'.repeat(100_000)), assert.rejects(publish('endless'), { code: 'ETIMEDOUT' })]);
+  assert.equal(requests, 2);
+});
+
 test('call that ends while its request connects is not sent', async (t) => {
   const sent: string[] = [];
   const { server } = await standIn(t, async (request, response) => {
@@ -730,6 +748,14 @@ test('first example of the guide runs and exits', async () => {
   const variables = { QUORATE_GATEWAY_URL: gateways.join(), QUORATE_GATEWAY_TOKEN_FILE: tokenFile, QUORATE_CLIENT__CA_PEM: ca.toString() };
   const ran = await promisify(execFile)(process.execPath, [file.pathname], { env: { ...environment, ...variables } });
   assert.deepEqual(ran, { stdout: output, stderr: '' });
+});
+
+test('the option gateways replaces the variable', (t) => {
+  const before = process.env;
+  t.after(() => (process.env = before));
+  process.env = { ...before, QUORATE_GATEWAY_URL: 'not an address' };
+  assert.throws(() => new Client({ ca, token }), TypeError);
+  assert.doesNotThrow(() => new Client({ ca, token, gateways }));
 });
 
 // The last tests, because the broker stays down.

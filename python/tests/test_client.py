@@ -82,6 +82,39 @@ def test_absent_broker_is_a_connect_error(cluster: Cluster) -> None:
     assert address in error.message
 
 
+@pytest.mark.parametrize("keys", [("servers", "tunnel"), ("tunnel", "servers")])
+@pytest.mark.parametrize(
+    "sources", [("context", "variable"), ("context", "argument"), ("variable", "argument")]
+)
+def test_servers_and_tunnel_are_overridden_together(
+    cluster: Cluster,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    sources: tuple[str, str],
+    keys: tuple[str, str],
+) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.delenv("QUORATE_CLIENT__SERVERS", raising=False)
+    arguments = {key: cluster.connection[key] for key in ("ca_file", "cert_file", "key_file")}
+    context = "[contexts.prod.client]\n"
+    with socket.socket(type=socket.SOCK_DGRAM) as udp, socket.socket() as tcp:
+        addresses = {}
+        for key, silent in (("servers", udp), ("tunnel", tcp)):
+            silent.bind(("127.0.0.1", 0))
+            addresses[key] = f"127.0.0.1:{silent.getsockname()[1]}"
+        for source, key in zip(sources, keys):
+            if source == "context":
+                context += f"{key} = '{addresses[key]}'\n"
+            elif source == "variable":
+                monkeypatch.setenv(f"QUORATE_CLIENT__{key.upper()}", addresses[key])
+            else:
+                arguments[key] = addresses[key]
+        (tmp_path / "quorate").mkdir()
+        (tmp_path / "quorate" / "contexts.toml").write_text(context)
+        error = _connect("prod", **arguments, connect_timeout_ms=50)
+    assert [addresses[key] in error.message for key in keys] == [False, True]
+
+
 def test_key_file_is_not_shown(cluster: Cluster, tmp_path: Path) -> None:
     secret = Path(cluster.connection["key_file"]).read_text()
     error = _connect(**{**cluster.connection, "key_file": secret})

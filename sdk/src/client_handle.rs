@@ -37,7 +37,11 @@ impl ClientHandle {
     pub(crate) fn create(options: Options, environment: Environment) -> Result<Arc<Self>> {
         if let Some(option) = options.client.option_without_tunnel() {
             let error = Error::invalid(format!("option `{option}` needs `client.tunnel`"));
-            return Err(error.with_help("set client.tunnel to the address of a gateway"));
+            return Err(error.with_help(
+                "set client.tunnel to the address of a gateway: overriding client.servers drops the \
+                 tunnel of a context or the environment; for UDP, set client.transport to auto and \
+                 client.proxy to an empty value",
+            ));
         }
         if tokio::runtime::Handle::try_current().is_err() {
             return Err(Error::invalid(

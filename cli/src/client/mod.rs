@@ -4,3 +4,4 @@ pub(crate) mod contexts;
 pub(crate) mod known_cluster;
 pub(crate) mod principal;
 pub(crate) mod settings;
+pub(crate) mod tunnel_file;

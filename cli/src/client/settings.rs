@@ -10,13 +10,14 @@ use quorate::{Client, ClientBuilder, ErrorCode, OpenSpool, Spool};
 use quorate_certs::CertificateReport;
 
 use crate::client::known_cluster::ClusterCache;
+use crate::client::tunnel_file::{self, TUNNEL_KEYS};
 use crate::failure::{Exit, Failure};
 use crate::process::signals::Stop;
 
 /// The sections of client settings.
 const SECTIONS: [&str; 6] = ["client", "producer", "spool", "subscribe", "read", "topic"];
-/// The settings of a tunnel.
-pub(crate) const TUNNEL_KEYS: [&str; 3] = ["client.tunnel", "client.transport", "client.proxy"];
+/// The settings that name a cluster. They always come from one source.
+pub(crate) const TARGET_KEYS: [&str; 2] = ["client.servers", "client.tunnel"];
 /// How to choose a cluster.
 pub(crate) const NO_SERVERS_HELP: &str =
     "start a cluster with `quorate dev`, select one with `quorate ctx use NAME`, or use --servers";
@@ -79,6 +80,18 @@ pub(crate) enum Source {
     Directory,
     Variable(String),
     Flag,
+}
+
+impl Source {
+    /// A source overrides those with a lower rank.
+    const fn rank(&self) -> u8 {
+        match self {
+            Self::Context(_) => 0,
+            Self::Directory => 1,
+            Self::Variable(_) => 2,
+            Self::Flag => 3,
+        }
+    }
 }
 
 impl fmt::Display for Source {
@@ -165,7 +178,13 @@ impl Settings {
     }
 
     /// Sets a value. The file and the text of one part of the identity replace each other.
+    /// Servers or a tunnel replace both of a weaker source, which may lead to another cluster.
     fn insert(&mut self, key: String, value: String, source: Source) {
+        if TARGET_KEYS.contains(&key.as_str()) && !value.is_empty() {
+            self.values.retain(|key, (_, earlier)| {
+                !TARGET_KEYS.contains(&key.as_str()) || earlier.rank() >= source.rank()
+            });
+        }
         for (suffix, other) in [("_file", "_pem"), ("_pem", "_file")] {
             if let Some(part) = key.strip_suffix(suffix) {
                 self.values.remove(&format!("{part}{other}"));
@@ -176,19 +195,44 @@ impl Settings {
 
     /// Uses the certificate in a directory. If `quorate join` wrote it, its cluster takes the place
     /// of the context's.
-    pub(crate) fn use_directory(&mut self, directory: &Path) {
+    pub(crate) fn use_directory(&mut self, directory: &Path) -> Result<(), Failure> {
         let known = ClusterCache::in_directory(directory);
+        let mut stored = tunnel_file::read(directory)?;
         let servers = known.content.brokers.join(",");
+        let context_id = self.known.as_ref().and_then(|cache| cache.content.id);
+        // The context's tunnel serves a directory without one, if both have the same cluster.
+        if stored.is_empty() && context_id.is_some() && context_id == known.content.id {
+            stored.extend(self.pairs());
+            stored.retain(|key, _| TUNNEL_KEYS.contains(&key.as_str()));
+        }
         self.known = (!servers.is_empty()).then_some(known);
-        if self.known.is_some()
-            && (self.get("client.servers").is_none() || self.is_stored("client.servers"))
-        {
-            self.values
-                .insert("client.servers".to_owned(), (servers, Source::Directory));
+        if self.known.is_some() {
+            stored.insert("client.servers".to_owned(), servers);
+        }
+        if self.overriding_target().is_some() {
+            stored.retain(|key, _| !TARGET_KEYS.contains(&key.as_str()));
+        } else if !stored.is_empty() {
+            self.values.retain(|key, (_, source)| {
+                !TUNNEL_KEYS.contains(&key.as_str()) || !matches!(source, Source::Context(_))
+            });
+        }
+        for (key, value) in stored {
+            if self.get(&key).is_none() || self.is_stored(&key) {
+                self.insert(key, value, Source::Directory);
+            }
         }
         for (key, file) in identity_files(directory) {
             self.insert(key.to_owned(), file, Source::Directory);
         }
+        Ok(())
+    }
+
+    /// The setting with which the environment or the command line names a cluster, and its source.
+    pub(crate) fn overriding_target(&self) -> Option<(&'static str, &Source)> {
+        TARGET_KEYS.into_iter().find_map(|key| {
+            let (value, source) = self.values.get(key)?;
+            (!value.is_empty() && !self.is_stored(key)).then_some((key, source))
+        })
     }
 
     /// Whether a setting comes from the context or the directory.
@@ -525,5 +569,43 @@ mod tests {
         };
         assert_eq!(inner.or(&outer).servers.as_deref(), Some("b"));
         assert_eq!(Target::default().or(&outer).servers.as_deref(), Some("a"));
+    }
+
+    /// Each source of these ranks sets its keys to `source-RANK`.
+    fn of_sources(sources: [(u8, &[&str]); 2]) -> Settings {
+        let (mut settings, directory) = (Settings::default(), tempfile::tempdir().unwrap());
+        let store = |file, text| std::fs::write(directory.path().join(file), text).unwrap();
+        for (rank, keys) in sources {
+            for key in keys {
+                let (option, value) = ((*key).to_owned(), format!("source-{rank}"));
+                match (rank, *key) {
+                    (0, _) => settings.add_context("prod", vec![(option, value)]),
+                    (1, "client.tunnel") => store("tunnel.toml", format!("'{key}' = '{value}'")),
+                    (1, _) => store(
+                        "cluster.toml",
+                        format!("learnt_with = ''\nbrokers = '{value}'"),
+                    ),
+                    (2, _) => settings.add_variable(option.clone(), option, value),
+                    _ => settings.flag(key, value),
+                }
+            }
+        }
+        settings.use_directory(directory.path()).unwrap();
+        settings.with_known()
+    }
+
+    #[test]
+    fn stronger_source_replaces_servers_and_tunnel_together() {
+        let forms: [&[&str]; 3] = [&["client.servers"], &["client.tunnel"], &TARGET_KEYS];
+        for (weak, strong) in [(0, 1), (0, 2), (0, 3), (1, 2), (1, 3), (2, 3)] {
+            for (old, new) in forms.iter().flat_map(|old| forms.map(|new| (*old, new))) {
+                let sources = [(weak, old), (strong, new)];
+                let settings = of_sources(sources);
+                for key in TARGET_KEYS {
+                    let expected = new.contains(&key).then(|| format!("source-{strong}"));
+                    assert_eq!(settings.get(key), expected.as_deref(), "{sources:?}");
+                }
+            }
+        }
     }
 }

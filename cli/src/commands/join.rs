@@ -11,7 +11,8 @@ use serde::Serialize;
 
 use crate::client::contexts::Contexts;
 use crate::client::known_cluster::ClusterCache;
-use crate::client::settings::{Settings, TUNNEL_KEYS};
+use crate::client::settings::Settings;
+use crate::client::tunnel_file::{self, TUNNEL_KEYS};
 use crate::client::{contexts, settings};
 use crate::failure::{Exit, Failure};
 use crate::host::admin_context::AdminContext;
@@ -128,7 +129,9 @@ fn join_as_program(
     // A token is used only once, so everything that can fail is checked first.
     if dir.join("key.pem").exists() {
         let message = format!("{} has a key.pem already", dir.display());
-        return Err(Failure::usage(message).with_help("choose another directory with --out"));
+        let help = "choose another directory with --out; to join again, delete this one, and remove \
+             its context with `quorate ctx rm NAME`";
+        return Err(Failure::usage(message).with_help(help));
     }
     let servers = token.servers.clone();
     let mut settings = settings::of_context(&servers, &dir);
@@ -152,6 +155,7 @@ fn join_as_program(
     };
     let written = files.write(&dir);
     written.map_err(|error| Failure::local(error.to_string()))?;
+    tunnel_file::write(&dir, of_tunnel(invocation.overrides.clone()))?;
     let mut known = vec![ClusterCache::in_directory(&dir)];
     if let Some(name) = &context {
         contexts.save()?;

@@ -89,6 +89,15 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         invocation.settings(&options)
     };
     let (from, to) = (of_context(&arguments.from)?, of_context(&arguments.to)?);
+    if let Some((key, source)) = from.overriding_target()
+        && to.overriding_target().is_some()
+    {
+        let message = format!("`{key}` would make the source and the standby the same cluster");
+        let failure = Failure::usage(message).with_cause(source.to_string());
+        return Err(
+            failure.with_help("remove it: a mirror takes the addresses from its two contexts")
+        );
+    }
     runtime::run(async {
         let mut stop = Stop::listen()?;
         let progress = CopyProgress::default();

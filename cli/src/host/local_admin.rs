@@ -11,7 +11,7 @@ use std::{env, io};
 use quorate::{Client, ClientBuilder};
 use quorate_certs::{Authority, Role, SigningRequest};
 
-use crate::client::settings::{ConnectionOptions, NO_SERVERS_HELP, Settings};
+use crate::client::settings::{ConnectionOptions, NO_SERVERS_HELP, Settings, TARGET_KEYS};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::process::clock;
@@ -46,6 +46,11 @@ impl AdminOptions {
         self.config.is_some() || self.connection.target.servers.is_some()
     }
 
+    /// The client settings of these options.
+    pub(crate) fn settings(&self, invocation: &Invocation) -> Result<Settings, Failure> {
+        invocation.settings(&self.connection)
+    }
+
     /// Connects with `builder`, which carries the options that cannot be given as settings.
     pub(crate) async fn connect(
         &self,
@@ -53,9 +58,19 @@ impl AdminOptions {
         builder: ClientBuilder,
     ) -> Result<Client, Failure> {
         if let Some(file) = &self.config {
+            // The parser finds only conflicts among the options after the command.
+            let mut overrides = invocation.overrides.iter();
+            if invocation.target.servers.is_some()
+                || invocation.target.context.is_some()
+                || overrides.any(|(key, _)| TARGET_KEYS.contains(&key.as_str()))
+            {
+                let message = "--config and another option both name a cluster";
+                let help = "leave out --config, or the context, the servers and the tunnel";
+                return Err(Failure::usage(message).with_help(help));
+            }
             return connect_locally(file, builder).await;
         }
-        let settings = invocation.settings(&self.connection);
+        let settings = self.settings(invocation);
         let has_target = match &settings {
             Ok(settings) => settings.context().is_some() || settings.has_target(),
             // Without a directory for contexts, the settings cannot be read.

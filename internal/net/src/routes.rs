@@ -60,6 +60,7 @@ pub enum DialFailure<E> {
 pub struct NameDialer {
     resolver: Resolver,
     probes: bool,
+    stagger: Duration,
     names: Mutex<BTreeMap<String, KnownName>>,
 }
 
@@ -123,6 +124,7 @@ impl NameDialer {
         Self {
             resolver: Arc::new(system_lookup),
             probes,
+            stagger: STAGGER,
             names: Mutex::default(),
         }
     }
@@ -131,6 +133,23 @@ impl NameDialer {
     #[must_use]
     pub fn with_resolver(self, resolver: Resolver) -> Self {
         Self { resolver, ..self }
+    }
+
+    /// Sets how long an address may take before the next one is tried too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_stagger(self, stagger: Duration) -> Self {
+        Self { stagger, ..self }
+    }
+
+    /// Lets the next dial begin at another address than this one, whose connection was unusable.
+    /// Repeated calls go through all addresses, in whatever order lookups return them.
+    #[doc(hidden)]
+    pub fn avoid(&self, name: &str, address: SocketAddr) {
+        self.with(name, |known| {
+            let all = known.addresses.iter().copied();
+            known.prefer(all.min_by_key(|other| (*other <= address, *other)));
+        });
     }
 
     /// Whether no address of this name is known yet, and a lookup has not ended.
@@ -181,9 +200,9 @@ impl NameDialer {
             }
             let mut added = self.addresses(name);
             added.retain(|address| !first.contains(address));
-            try_each(added, &attempt).await
+            try_each(added, self.stagger, &attempt).await
         };
-        let reached = either(try_each(first.clone(), &attempt), later).await;
+        let reached = either(try_each(first.clone(), self.stagger, &attempt), later).await;
         self.with(name, |known| match reached {
             Ok(reached) => {
                 known.prefer(Some(reached.address));
@@ -261,9 +280,10 @@ impl NameDialer {
 }
 
 /// The first success, or all failures. An attempt begins when the one before has failed or taken
-/// `STAGGER`.
+/// `stagger`.
 async fn try_each<T, E, Attempt: Future<Output = Result<T, E>>>(
     addresses: Vec<SocketAddr>,
+    stagger: Duration,
     attempt: &impl Fn(SocketAddr) -> Attempt,
 ) -> Result<T, Vec<E>> {
     let mut waiting = addresses.into_iter();
@@ -278,7 +298,7 @@ async fn try_each<T, E, Attempt: Future<Output = Result<T, E>>>(
                 Some(Err(failure)) => failures.push(failure),
                 None => return Err(failures),
             },
-            () = sleep(STAGGER), if waiting.len() > 0 => {}
+            () = sleep(stagger), if waiting.len() > 0 => {}
         }
     }
 }
@@ -491,5 +511,18 @@ mod tests {
             "192.0.2.1:1 is silent; [2001:db8::1]:2 is silent; \
              the name may have other addresses now, but its lookup failed: no name server"
         );
+    }
+
+    #[tokio::test]
+    async fn avoided_addresses_take_turns() {
+        let all = [2, 1, 3].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let resolver = move |_| -> Lookup { Box::pin(std::future::ready(Ok(all.to_vec()))) };
+        let routes = NameDialer::new(false).with_resolver(Arc::new(resolver));
+        for port in [2, 3, 1, 2] {
+            let connect = |address, _| Ok(std::future::ready(Ok::<SocketAddr, ()>(address)));
+            let reached = routes.dial("name:1", STAGGER, connect).await.unwrap();
+            assert_eq!(reached.port(), port);
+            routes.avoid("name:1", reached);
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_net::{Congestion, without_secrets};
+use quorate_net::{Congestion, Lookup, Resolver, system_lookup, without_secrets};
 use quorate_protocol::{ClusterId, ZONE_NAME_FORM, is_zone_name};
 
 use crate::config::address::with_port;
@@ -49,6 +49,8 @@ pub(crate) struct ClientOptions {
     pub(crate) servers: Vec<String>,
     /// `host:port` of a gateway that relays to all brokers.
     pub(crate) tunnel: Option<String>,
+    /// Whether `servers` and `tunnel` come from a weaker source than the options that are set next.
+    pub(crate) inherits_target: bool,
     /// Whether every connection takes the tunnel.
     pub(crate) tcp_only: bool,
     /// The proxy through which the tunnel is opened.
@@ -90,6 +92,7 @@ impl Default for ClientOptions {
         Self {
             servers: Vec::new(),
             tunnel: None,
+            inherits_target: false,
             tcp_only: false,
             proxy: None,
             fixed_addresses: None,
@@ -126,7 +129,7 @@ impl ClientOptions {
         OptionKey::new(
             "tunnel",
             "",
-            "`host:4750` of a gateway with `gateway.tunnel`, or of a TCP load balancer before such gateways: all brokers are reached through it where UDP does not work; it can replace `servers`",
+            "`host:4750` of a gateway with `gateway.tunnel`, or of a TCP load balancer before such gateways: all brokers are reached through it where UDP does not work; it can replace `servers`, and overriding either of the two drops the other",
         ),
         OptionKey::new(
             "transport",
@@ -136,7 +139,7 @@ impl ClientOptions {
         OptionKey::new(
             "proxy",
             "",
-            "an HTTP proxy through which `tunnel` is reached: `http://USER:PASSWORD@HOST:PORT`, or without user and password",
+            "an HTTP proxy through which `tunnel` is reached: `http://USER:PASSWORD@HOST:PORT`, or without user and password; the default port is 80",
         ),
         OptionKey::new(
             "ca_file",
@@ -194,7 +197,7 @@ impl ClientOptions {
         OptionKey::new(
             "request_timeout_ms",
             "5000",
-            "how long a request may take, including retries",
+            "how long a request may take, including retries; for a read or a copy, how long it may make no progress",
         ),
         OptionKey::new(
             "reconnect_ms_min",
@@ -227,8 +230,17 @@ impl ClientOptions {
         let wait = |min| parse::duration_from(text, MILLISECOND, Duration::from_millis(min));
         let given = Some(text).filter(|text| !text.is_empty());
         match key {
-            "servers" => self.servers = servers(text)?,
-            "tunnel" => self.tunnel = given.map(tunnel).transpose()?,
+            "servers" => {
+                let servers = servers(text)?;
+                self.drop_inherited_target();
+                self.servers = servers;
+            }
+            "tunnel" if text.is_empty() => self.tunnel = None,
+            "tunnel" => {
+                let tunnel = tunnel(text)?;
+                self.drop_inherited_target();
+                self.tunnel = Some(tunnel);
+            }
             "transport" => self.tcp_only = parse::word(text, &[("auto", false), ("tcp", true)])?,
             "proxy" => self.proxy = given.map(HttpProxy::parse).transpose()?,
             "ca_file" | "cert_file" | "key_file" => self.set_file(key, PathBuf::from(text))?,
@@ -270,6 +282,27 @@ impl ClientOptions {
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    /// Servers and a tunnel from different sources may lead to different clusters.
+    fn drop_inherited_target(&mut self) {
+        if std::mem::take(&mut self.inherits_target) {
+            self.servers.clear();
+            self.tunnel = None;
+        }
+    }
+
+    /// Looks up names, except that of `fixed_addresses`.
+    pub(crate) fn resolver(&self) -> Resolver {
+        let fixed = self.fixed_addresses.clone();
+        Arc::new(move |name: String| -> Lookup {
+            match &fixed {
+                Some((server, addresses)) if *server == name => {
+                    Box::pin(std::future::ready(Ok(addresses.clone())))
+                }
+                _ => system_lookup(name),
+            }
+        })
     }
 
     /// The addresses to connect to first.

@@ -88,19 +88,7 @@ impl Options {
     pub(crate) fn load(&mut self, context: Option<&str>) -> Result<Vec<(String, String)>> {
         let mut all = Vec::new();
         if let Some(context) = contexts::chosen(context)? {
-            for (option, value) in &context.options {
-                self.set(option, value)?;
-            }
-            if context
-                .options
-                .iter()
-                .any(|(option, _)| is_identity_part(option))
-            {
-                self.client.identity_origin = Some(context.origin.into());
-                self.client.known_cluster_id = context.known.id;
-            }
-            context.known.extend(&mut self.client.servers);
-            all = context.options;
+            all = self.set_context(context)?;
         }
         all.extend(self.set_variables(environment_options(context)?)?);
         Ok(all)
@@ -151,7 +139,26 @@ impl Options {
         Ok(self)
     }
 
+    fn set_context(&mut self, context: contexts::Chosen) -> Result<Vec<(String, String)>> {
+        self.client.inherits_target = true;
+        for (option, value) in &context.options {
+            self.set(option, value)?;
+        }
+        let mut options = context.options.iter();
+        if options.any(|(option, _)| is_identity_part(option)) {
+            self.client.identity_origin = Some(context.origin.into());
+            self.client.known_cluster_id = context.known.id;
+        }
+        // The brokers that a context has learned do not belong to the target of another source.
+        if !self.client.inherits_target || self.client.seeds().is_empty() {
+            context.known.extend(&mut self.client.servers);
+        }
+        self.client.inherits_target = true;
+        Ok(context.options)
+    }
+
     fn set_variables(&mut self, variables: Vec<Variable>) -> Result<Vec<(String, String)>> {
+        self.client.inherits_target = true;
         let mut all = Vec::new();
         for Variable {
             name,
@@ -162,6 +169,7 @@ impl Options {
             self.set(&option, &value).map_err(|error| error.at(&name))?;
             all.push((option, value));
         }
+        self.client.inherits_target = true;
         Ok(all)
     }
 }
@@ -258,5 +266,72 @@ mod tests {
             assert!(error.to_string().contains("host"), "{error}");
             assert!(!error.to_string().contains("secret"), "{error}");
         }
+    }
+
+    /// Sets these options of the section `client` to one value.
+    fn set_from(options: &mut Options, source: &str, keys: &[&str], value: &str) {
+        let pairs = keys
+            .iter()
+            .map(|key| (format!("client.{key}"), value.to_owned()));
+        match source {
+            "context" => {
+                let context = contexts::Chosen {
+                    origin: String::new(),
+                    options: pairs.collect(),
+                    known: contexts::KnownCluster::default(),
+                };
+                options.set_context(context).unwrap();
+            }
+            "environment" => {
+                let variables = pairs.map(|(option, value)| Variable {
+                    name: String::new(),
+                    option,
+                    value,
+                });
+                options.set_variables(variables.collect()).unwrap();
+            }
+            _ => pairs.for_each(|(option, value)| options.set(&option, &value).unwrap()),
+        }
+    }
+
+    #[test]
+    fn later_source_replaces_servers_and_tunnel_together() {
+        let forms: [&[&str]; 4] = [
+            &["servers"],
+            &["tunnel"],
+            &["servers", "tunnel"],
+            &["tunnel", "servers"],
+        ];
+        for (first, second) in [
+            ("context", "context"),
+            ("context", "environment"),
+            ("context", "argument"),
+            ("environment", "context"),
+            ("environment", "argument"),
+            ("argument", "context"),
+            ("argument", "environment"),
+        ] {
+            for (old, new) in forms.iter().flat_map(|old| forms.map(|new| (old, new))) {
+                let mut options = Options::default();
+                set_from(&mut options, first, old, "old:1");
+                set_from(&mut options, second, new, "new:1");
+                let expected = |key| new.contains(&key).then(|| "new:1".to_owned());
+                assert_eq!(
+                    (options.client.servers, options.client.tunnel),
+                    (Vec::from_iter(expected("servers")), expected("tunnel")),
+                    "{old:?} of {first}, {new:?} of {second}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn empty_or_invalid_tunnel_keeps_the_servers() {
+        let mut options = Options::default();
+        set_from(&mut options, "context", &["servers", "tunnel"], "old:1");
+        options.set("client.tunnel", "a b").unwrap_err();
+        options.set("client.tunnel", "").unwrap();
+        assert_eq!(options.client.servers, ["old:1"]);
+        assert_eq!(options.client.tunnel, None);
     }
 }

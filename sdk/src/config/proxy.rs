@@ -10,7 +10,7 @@ use crate::config::address::with_port;
 const FORM: &str = "it takes http://HOST:PORT or http://USER:PASSWORD@HOST:PORT";
 
 /// An HTTP proxy.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct HttpProxy {
     /// `host:port`.
     pub(crate) address: String,
@@ -26,7 +26,10 @@ impl fmt::Debug for HttpProxy {
 
 impl HttpProxy {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let text = text.strip_prefix("http://").unwrap_or(text);
+        let text = match text.split_once("://") {
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => rest,
+            _ => text,
+        };
         if text.contains("://") {
             return Err(FORM.to_owned());
         }
@@ -75,5 +78,13 @@ mod tests {
             let error = HttpProxy::parse(wrong).unwrap_err();
             assert!(!error.contains("secret"), "{error}");
         }
+    }
+
+    #[test]
+    fn scheme_may_have_capital_letters() {
+        assert_eq!(
+            HttpProxy::parse("HTTP://proxy").unwrap().address,
+            "proxy:80"
+        );
     }
 }

@@ -5,12 +5,12 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_net::{DialFailure, Lookup, NameDialer, SourcePort, system_lookup};
+use quorate_net::{DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{
     Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
-    FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_QUOTAS,
-    FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, InstanceId, Kind,
-    Limits, Message, PROTOCOL_VERSION, TaggedReply, Text,
+    FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_PATTERNS,
+    FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject,
+    InstanceId, Kind, Limits, Message, PROTOCOL_VERSION, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;
 use tokio::runtime::Handle;
@@ -110,17 +110,8 @@ impl Dialer {
         topology: Arc<Topology>,
         events: EventBus,
     ) -> Self {
-        let fixed = options.fixed_addresses.clone();
-        let resolver = move |name: String| -> Lookup {
-            match &fixed {
-                Some((server, addresses)) if *server == name => {
-                    Box::pin(std::future::ready(Ok(addresses.clone())))
-                }
-                _ => system_lookup(name),
-            }
-        };
         let routes = NameDialer::new(environment.has_machine_sockets());
-        let routes = routes.with_resolver(Arc::new(resolver));
+        let routes = routes.with_resolver(options.resolver());
         let is_real =
             environment.has_machine_sockets() && environment.wall.is_none() && is_real_time();
         let spawner = if is_real && !options.has_dedicated_runtime {
@@ -260,13 +251,14 @@ impl Dialer {
             return tunnelled.await;
         }
         if expected.is_some() || !self.options.servers.is_empty() {
-            return udp_or_tunnel(self.dial_udp(server, expected, identity), tunnelled).await;
+            let udp = self.dial_udp(server, expected, identity);
+            return udp_or_tunnel(udp, tunnelled, expected.is_none()).await;
         }
         // Only the gateway knows an address for UDP.
         let tunnel = tunnels.open(None, identity).await?;
         let server = tunnel.advertised.clone();
         let udp = self.dial_udp(&server, Some(tunnel.broker), identity);
-        udp_or_tunnel(udp, self.dial_through(tunnels, tunnel, identity)).await
+        udp_or_tunnel(udp, self.dial_through(tunnels, tunnel, identity), false).await
     }
 
     async fn dial_through(
@@ -276,6 +268,7 @@ impl Dialer {
         identity: &Identity,
     ) -> Result<Dialled> {
         let (server, broker) = (tunnel.advertised.clone(), tunnel.broker);
+        let peer = tunnel.peer;
         let (connecting, socket) = tunnels.connect(tunnel, identity, &self.options)?;
         let greeting = async {
             let connection = connecting.await;
@@ -289,6 +282,7 @@ impl Dialer {
             let message = format!("{server}: no answer through {gateway} within {limit:?}");
             Err(Error::new(ErrorCode::CONNECT, message))
         });
+        let greeted = greeted.inspect_err(|_| tunnels.avoid(peer));
         let dialled = greeted.map_err(|error| socket.explain(error))?;
         dialled.link.set_tunnel(socket);
         Ok(dialled)
@@ -367,7 +361,7 @@ impl Dialer {
         };
         let opened = connection.open_bi().await;
         let (send, receive) = opened.map_err(|reason| connection_error(server, &reason))?;
-        let mut sender = FrameSender::new(send, Arc::clone(&address), None);
+        let mut sender = FrameSender::new(connection.clone(), send, Arc::clone(&address), None);
         let mut receiver = FrameReceiver::new(receive, Arc::clone(&address), limits);
         sender.set_priority(crate::connection::PRIORITY_CONTROL);
         let hello = self.hello(identity);
@@ -416,6 +410,7 @@ impl Dialer {
                 | FEATURE_PATTERNS
                 | FEATURE_FAILING_JOBS
                 | FEATURE_FETCH
+                | FEATURE_JOBS
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
                 | FEATURE_SPOOLS

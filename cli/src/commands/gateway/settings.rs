@@ -7,7 +7,8 @@ use crate::failure::Failure;
 use crate::host::local_admin::{AdminOptions, has_context_directory};
 use crate::invocation::Invocation;
 
-/// The settings of the chosen context, by key; empty without a context.
+/// The settings of the chosen context, by key; empty without a context, or if other settings
+/// replace its cluster.
 pub(super) fn of_context(
     options: &AdminOptions,
     invocation: &Invocation,
@@ -16,8 +17,16 @@ pub(super) fn of_context(
         return Ok(BTreeMap::new());
     }
     let contexts = Contexts::load()?;
-    match contexts.chosen(options.context(invocation)) {
-        Some(name) => Ok(contexts.settings(&name)?.into_iter().collect()),
-        None => Ok(BTreeMap::new()),
+    let Some(name) = contexts.chosen(options.context(invocation)) else {
+        return Ok(BTreeMap::new());
+    };
+    let mut stored: BTreeMap<_, _> = contexts.settings(&name)?.into_iter().collect();
+    let used = options.settings(invocation)?;
+    // `quorate dev` repeats the servers of its context in the environment.
+    if let Some((key, _)) = used.overriding_target()
+        && used.get(key) != stored.get(key).map(String::as_str)
+    {
+        stored.clear();
     }
+    Ok(stored)
 }

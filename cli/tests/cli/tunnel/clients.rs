@@ -54,6 +54,8 @@ fn use_cluster(home: &Home, name: &str, way: &str) {
     let certificate = read(&home.path(name).join("cert.pem"));
     succeed(home, &format!("cert renew {app}"));
     assert_ne!(read(&home.path(name).join("cert.pem")), certificate);
+    // The directory has its own tunnel, whichever context is in use.
+    succeed(home, &format!("cert renew {name} --context standby"));
     succeed(home, &format!("pub {name} a --partition 0 {app}"));
     succeed(home, &format!("pub {name} b --partition 1 {app}"));
     succeed(
@@ -308,7 +310,8 @@ fn error_names_the_setting_that_is_missing() {
         let settings = settings.iter().flat_map(|setting| ["--set", setting]);
         CommandOutput::of(cluster.home.command(&["topic", "list"]).args(settings))
     };
-    assert_eq!(list(&[&tunnel]).code, 0);
+    let servers = format!("client.servers={}", cluster.address(1, "client"));
+    assert_eq!(list(&[&tunnel, &servers]).code, 0);
     for (settings, expected) in [
         (
             &[&tunnel, "client.transport=tcp"][..],

@@ -3,4 +3,6 @@
 mod clients;
 mod cluster;
 mod forwarder;
+mod gateways;
 mod relay;
+mod target;

@@ -7,6 +7,7 @@ mod proxy;
 mod race;
 mod socket;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quinn::{Endpoint, EndpointConfig};
@@ -69,6 +70,11 @@ impl Tunnels {
             resumes: false,
         };
         Box::pin(self.gateway.open(tls, request)).await
+    }
+
+    /// Notes that no connection came about in a tunnel through this address.
+    pub(super) fn avoid(&self, peer: SocketAddr) {
+        self.gateway.avoid(peer);
     }
 
     /// Starts the QUIC handshake in a tunnel. The broker's certificate must name the host that the

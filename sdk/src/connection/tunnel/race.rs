@@ -11,10 +11,12 @@ use crate::timers::timeout;
 /// How long UDP is tried alone.
 const HEAD_START: Duration = Duration::from_millis(300);
 
-/// The first connection, or an error that names both failures.
+/// The first connection, or an error that names both failures. `is_configured`: the address for
+/// UDP is from `client.servers`.
 pub(in crate::connection) async fn udp_or_tunnel<T>(
     udp: impl Future<Output = Result<T>>,
     tunnel: impl Future<Output = Result<T>>,
+    is_configured: bool,
 ) -> Result<T> {
     let (mut udp, mut tunnel) = (pin!(udp), pin!(tunnel));
     let direct = match timeout(HEAD_START, &mut udp).await {
@@ -32,6 +34,8 @@ pub(in crate::connection) async fn udp_or_tunnel<T>(
         },
     };
     match direct {
+        // The tunnel would lead to another cluster than the one that the user has named.
+        Err(direct) if is_configured && direct.code() == ErrorCode::WRONG_CLUSTER => Err(direct),
         // Other refusals may come from a stranger: an address means something else outside the
         // cluster's network.
         Err(direct) if direct.code() != ErrorCode::REVOKED => {
@@ -68,7 +72,7 @@ mod tests {
             code.map_or(Ok(name), |code| Err(Error::new(code, name)))
         };
         let start = tokio::time::Instant::now();
-        let ended = udp_or_tunnel(way("udp", udp), way("tunnel", tunnel)).await;
+        let ended = udp_or_tunnel(way("udp", udp), way("tunnel", tunnel), true).await;
         (
             ended.map_err(|error| error.code()),
             start.elapsed().as_millis(),
@@ -88,6 +92,15 @@ mod tests {
             ((5, Some(revoked)), (10, None), (Err(revoked), 5)),
         ] {
             assert_eq!(race(udp, tunnel).await, expected, "{udp:?} {tunnel:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn tunnel_does_not_hide_a_server_of_another_cluster() {
+        for is_configured in [true, false] {
+            let udp = async { Err(Error::new(ErrorCode::WRONG_CLUSTER, "udp")) };
+            let ended = udp_or_tunnel(udp, async { Ok(()) }, is_configured).await;
+            assert_eq!(ended.is_err(), is_configured);
         }
     }
 }
