@@ -46,12 +46,15 @@ pub use file::{
 };
 #[doc(hidden)]
 pub use file::{
-    CountedDescriptor, Crash, DiskLoad, OpenFiles, SimulatedStorage, waiting_for_descriptors,
+    CountedDescriptor, Crash, DeletedFiles, DiskLoad, OpenFiles, RestoringStorage,
+    SimulatedStorage, waiting_for_descriptors,
 };
 pub use identity::LogIdentity;
 pub use ids::{IdCheck, IdFiles, IdMergeLimits, IdPosition, IdTables, NewIds};
 pub use journal::{Journal, JournalWrite, SaveRecord};
 pub use known_starts::{KnownStart, KnownStarts};
+#[doc(hidden)]
+pub use log::{CheckScope, DeviceCheck};
 pub use log::{
     InstallError, LogConfig, LogReader, LogWriter, OpenedLog, ReadOutcome, Recovery, SegmentInfo,
     SnapshotExport, SnapshotExportError, SnapshotImport, SnapshotImportError, SnapshotVerifier,

@@ -4,22 +4,23 @@
 //! The probes write nothing, so they work on a full disk: one reads a small file past the page
 //! cache, the other flushes it.
 
+use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::GroupId;
-use quorate_storage::{Access, File, IoPool, Storage};
+use quorate_protocol::{GroupId, GroupTag};
+use quorate_storage::{Access, IoPool, Storage};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::alarms::{AlarmKind, OwnState};
 use crate::metrics::Metrics;
+use crate::monitor::deleted_files::DeletedFileWatch;
 use crate::monitor::disk_activity::Direction;
 use crate::monitor::watched_storage::DiskHealth;
 use crate::partition::{DiskStall, Registry, group_of_dir};
-use crate::replication::Poison;
 
 /// The unit of time of the disk's activity and of its unreadable files.
 const TICK: Duration = Duration::from_secs(1);
@@ -27,15 +28,17 @@ const TICK: Duration = Duration::from_secs(1);
 const PROBED_FILE: &str = "storage.json";
 /// At least one page on every machine: only whole pages leave the cache.
 const RELEASED_BYTES: u64 = 64 << 10;
-/// The buffer for a file that is read again.
-const READ_BYTES: usize = 1 << 20;
 const STALLED_TEXT: &str = "its disk does not respond, so other brokers take over its leaderships if they can: check the \
                             disk and the kernel's log";
+/// Probes of one kind that fail in a row before the alarm is raised, which moves the leaderships.
+const FAILED_PROBES_MIN: u32 = 2;
+const FAILING_TEXT: &str = "its disk answers with errors, so other brokers take over its leaderships if they can: check \
+                            the disk and the kernel's log";
 const SLOW_TEXT: &str = "its disk is slow or saturated, so publishers wait: lower their rate, add brokers, or use a \
                          faster disk";
 
 /// The outcome of a probe that is queued or runs.
-type Probe = oneshot::Receiver<Result<(), Poison>>;
+type Probe = oneshot::Receiver<io::Result<()>>;
 
 /// The task that watches the disk for faults.
 pub(crate) struct DiskFaults {
@@ -43,18 +46,22 @@ pub(crate) struct DiskFaults {
     pub(crate) device: Arc<dyn Storage>,
     pub(crate) health: Arc<DiskHealth>,
     pub(crate) data_dir: PathBuf,
+    pub(crate) deleted_files: DeletedFileWatch,
+    /// How many probes have failed in a row: reads, and flushes.
+    pub(crate) failed_probes: [u32; 2],
     pub(crate) registry: Registry,
     pub(crate) own_state: Arc<OwnState>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
 impl DiskFaults {
-    /// Returns only if the flush of a probe fails, which is final like that of any other.
-    pub(crate) async fn run(self) -> Poison {
+    /// Runs until it is dropped. A probe has no data, so its error endangers no receipt.
+    pub(crate) async fn run(mut self) -> Infallible {
         let mut probes = [(Direction::Read, None), (Direction::Write, None)];
         loop {
             tokio::time::sleep(TICK).await;
             let stall = self.health.activity.lock().tick();
+            self.deleted_files.tick();
             self.publish(stall);
             let is_slow = self.health.meter.lock().tick();
             self.publish_slow(is_slow);
@@ -62,21 +69,46 @@ impl DiskFaults {
             for (path, why) in damaged {
                 self.pass_on(&path, why);
             }
-            let suspects = self.health.unreadable.lock().due_suspects();
-            suspects.into_iter().for_each(|path| self.read_again(path));
+            self.request_checks();
             for (direction, probe) in &mut probes {
+                let [reads, flushes] = &mut self.failed_probes;
+                let failed = match direction {
+                    Direction::Read => reads,
+                    Direction::Write => flushes,
+                };
                 match probe.as_mut().map(Probe::try_recv) {
                     Some(Err(TryRecvError::Empty)) => continue,
-                    Some(Ok(Err(poison))) => return poison,
+                    Some(Ok(Ok(()))) => *failed = 0,
+                    Some(Ok(Err(error))) => {
+                        if *failed == 0 {
+                            tracing::warn!(folder = %self.data_dir.display(), %error, "a probe of the disk has failed");
+                        }
+                        *failed = failed.saturating_add(1);
+                    }
                     _ => {}
                 }
-                let is_due = self.health.activity.lock().is_probe_due(*direction);
+                let is_due = *failed > 0 || self.health.activity.lock().is_probe_due(*direction);
                 *probe = is_due.then(|| self.probe(*direction));
             }
         }
     }
 
     fn publish(&self, stall: Option<DiskStall>) {
+        let is_failing = self
+            .failed_probes
+            .iter()
+            .any(|failed| *failed >= FAILED_PROBES_MIN);
+        let text = stall
+            .map(|_| STALLED_TEXT)
+            .or_else(|| is_failing.then_some(FAILING_TEXT));
+        let text = self
+            .deleted_files
+            .alarm()
+            .or_else(|| text.map(str::to_owned));
+        self.metrics
+            .disk_stalled
+            .set(f64::from(u8::from(text.is_some())));
+        self.own_state.set_alarm(AlarmKind::DiskStalled, text);
         let published = self.registry.disk_stall();
         if *published.borrow() == stall {
             return;
@@ -84,15 +116,11 @@ impl DiskFaults {
         let folder = self.data_dir.display();
         match (published.send_replace(stall), stall) {
             (None, _) => {
-                tracing::error!(%folder, "the disk does not respond; transferring the leaderships")
+                tracing::error!(%folder, "the disk does not respond")
             }
             (_, None) => tracing::info!(%folder, "the disk responds again"),
             _ => {}
         }
-        let text = stall.map(|_| STALLED_TEXT.to_owned());
-        self.own_state.set_alarm(AlarmKind::DiskStalled, text);
-        let is_stalled = u8::from(stall.is_some());
-        self.metrics.disk_stalled.set(f64::from(is_stalled));
     }
 
     fn publish_slow(&self, is_slow: bool) {
@@ -111,8 +139,7 @@ impl DiskFaults {
 
     /// Marks the replica with this file as damaged. One that is not open learns it when it opens.
     fn pass_on(&self, path: &Path, why: String) {
-        let name = path.parent().and_then(Path::file_name);
-        let Some((group, tag)) = name.and_then(|name| group_of_dir(name.to_str()?)) else {
+        let Some((group, tag)) = group_of_file(path) else {
             return;
         };
         if group == GroupId::new(0) {
@@ -127,18 +154,18 @@ impl DiskFaults {
         }
     }
 
-    /// Reads a file that has failed once. Its reader may have gone to another replica for good.
-    fn read_again(&self, path: PathBuf) {
-        let (device, health) = (Arc::clone(&self.device), Arc::clone(&self.health));
-        let work = move || {
-            // Retention may have removed it, which is no damage.
-            if let Ok(file) = device.open(&path, Access::Read)
-                && let Err(error) = read_whole(&*file)
-            {
-                health.unreadable.lock().note(&path, &error);
-            }
-        };
-        self.device.submit(IoPool::Background, Box::new(work));
+    /// Has the reported files read again. Their readers may have gone to other replicas for good.
+    fn request_checks(&self) {
+        let due = self.health.unreadable.lock().due();
+        let mut has_metadata = false;
+        for (group, _) in due.iter().filter_map(|path| group_of_file(path)) {
+            self.registry.check_suspicion(group);
+            has_metadata |= group == GroupId::new(0);
+        }
+        if !has_metadata && self.own_state.has_alarm(AlarmKind::ReplicaDamaged) {
+            tracing::info!("this broker's copy of the metadata is intact again");
+            self.own_state.set_alarm(AlarmKind::ReplicaDamaged, None);
+        }
     }
 
     /// A probe waits for the same threads as the broker's own work, so it notices if all are stuck.
@@ -150,20 +177,16 @@ impl DiskFaults {
         let work = move || {
             health.activity.lock().end(queued);
             let probed = health.track(direction, || touch(&*device, &path, direction));
-            let flushed = probed.unwrap_or_else(|error| {
-                // An error is a response too. The files that matter have readers of their own.
+            let answer = probed.unwrap_or_else(|error| {
+                // A deleted file and a lack of descriptors have checks of their own.
                 tracing::debug!(path = %path.display(), %error, "could not probe the disk");
                 Ok(())
             });
             if direction == Direction::Write {
                 health.activity.lock().note_probe_flushed();
             }
-            let poison = |error: io::Error| Poison {
-                path,
-                error: error.to_string(),
-            };
             // The broker may have stopped.
-            drop(sender.send(flushed.map_err(poison)));
+            drop(sender.send(answer));
         };
         let pool = match direction {
             Direction::Read => IoPool::Read,
@@ -174,21 +197,16 @@ impl DiskFaults {
     }
 }
 
-fn read_whole(file: &dyn File) -> io::Result<()> {
-    let (mut buffer, mut position) = (vec![0; READ_BYTES], 0);
-    while let count @ 1.. = file.read_at(&mut buffer, position)? {
-        position += count as u64;
-    }
-    Ok(())
+fn group_of_file(path: &Path) -> Option<(GroupId, GroupTag)> {
+    group_of_dir(path.parent()?.file_name()?.to_str()?)
 }
 
-/// Makes the device read or flush. The inner result is that of the flush.
+/// Makes the device read or flush. The inner result is that of the device.
 fn touch(device: &dyn Storage, path: &Path, direction: Direction) -> io::Result<io::Result<()>> {
     let file = device.open(path, Access::Read)?;
     if direction == Direction::Write {
         return Ok(file.sync_data());
     }
     file.release_cache(0..RELEASED_BYTES);
-    file.read_at(&mut [0], 0)?;
-    Ok(Ok(()))
+    Ok(file.read_at(&mut [0], 0).map(drop))
 }

@@ -4,7 +4,7 @@
 use std::io;
 use std::io::IoSlice;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -156,6 +156,14 @@ impl Storage for WatchedStorage {
 
     fn is_damaged(&self, path: &Path) -> bool {
         self.health.unreadable.lock().is_damaged(path)
+    }
+
+    fn reported_files(&self, dir: &Path) -> Vec<PathBuf> {
+        self.health.unreadable.lock().reported_in(dir)
+    }
+
+    fn report_intact(&self, path: &Path) {
+        self.health.unreadable.lock().forget(path);
     }
 
     fn open_files(&self) -> Option<Arc<OpenFiles>> {

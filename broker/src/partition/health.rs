@@ -4,15 +4,60 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use quorate_protocol::Term;
 use quorate_storage::{ReadError, Storage};
 use tokio::sync::watch;
 
 use crate::metrics::Counter;
 use crate::partition::progress::Progress;
+use crate::partition::spec::group_of_dir;
 use crate::replication::unreadable::report_read_error;
 
 /// How long a reader still waits on a stalled disk. It may need no part of the disk that hangs.
 const STALLED_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long even the shortest check proves a replica. The broker that waits asks once a second.
+const PROOF_TIME_MIN: Duration = Duration::from_secs(5);
+
+/// A check that has found all of a replica intact.
+#[derive(Debug, Clone, Copy)]
+struct IntactProof {
+    term: Term,
+    until: Duration,
+}
+
+impl IntactProof {
+    /// It holds for twice as long as it took, so that those of several new replicas overlap.
+    fn new(term: Term, began: Duration, ended: Duration) -> Self {
+        let until = ended + PROOF_TIME_MIN + 2 * ended.saturating_sub(began);
+        Self { term, until }
+    }
+
+    /// A new term ends it, so that the check of a learner does not count for it as a leader.
+    fn holds(&self, term: Term, now: Duration) -> bool {
+        self.term == term && now <= self.until
+    }
+}
+
+/// What is known about a mark of damage.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum DamageEvidence {
+    #[default]
+    Suspected,
+    /// A check of the device has failed too.
+    Confirmed,
+    /// Records with valid checksums cannot be decoded, which no check refutes.
+    Undecodable,
+}
+
+/// What the scrubber has found.
+#[derive(Debug, Default)]
+struct CheckResults {
+    proof: Option<IntactProof>,
+    was_proved: bool,
+    has_advanced: bool,
+    evidence: DamageEvidence,
+}
 
 /// What a stalled disk does not complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,14 +77,13 @@ pub(crate) struct ReplicaHealth {
     storage: Arc<dyn Storage>,
     stall: watch::Receiver<Option<DiskStall>>,
     is_replicated: AtomicBool,
-    /// Whether the scrubber has read all of this replica for a move, since it was opened.
-    is_checked: AtomicBool,
+    checks: Mutex<CheckResults>,
     /// The term in which no other replica could take over from this one; zero if there is none.
     irreplaceable_in: AtomicU64,
 }
 
 impl ReplicaHealth {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         label: String,
         damages: Counter,
         progress: Arc<Progress>,
@@ -53,12 +97,12 @@ impl ReplicaHealth {
             storage,
             stall,
             is_replicated: AtomicBool::new(false),
-            is_checked: AtomicBool::new(false),
+            checks: Mutex::default(),
             irreplaceable_in: AtomicU64::new(0),
         }
     }
 
-    /// Reports that stored records are damaged, so that this replica is rebuilt from its peers.
+    /// Marks the replica as damaged. The scrubber confirms or withdraws that.
     pub(crate) fn note_damage(&self, why: String) {
         if self.progress.note_damage(why.clone()) {
             self.damages.increment();
@@ -73,21 +117,85 @@ impl ReplicaHealth {
         if is_damage {
             self.note_damage(error.to_string());
         }
+        if let ReadError::Damaged { path, .. } = error
+            && let Some(name) = path.file_name().and_then(|name| name.to_str())
+            && group_of_dir(name).is_some()
+        {
+            // The error names the directory, because no file is wrong.
+            self.checks.lock().evidence = DamageEvidence::Undecodable;
+        }
         is_damage
+    }
+
+    /// The same for the error of a check, which confirms the damage.
+    pub(super) fn note_failed_check(&self, error: &ReadError) {
+        let is_damage = self.note_read_error(error);
+        let mut checks = self.checks.lock();
+        checks.proof = None;
+        if is_damage {
+            checks.evidence = checks.evidence.max(DamageEvidence::Confirmed);
+        }
+    }
+
+    pub(super) fn damage(&self) -> Option<String> {
+        self.progress.damage()
+    }
+
+    pub(crate) fn is_damage_confirmed(&self) -> bool {
+        self.checks.lock().evidence >= DamageEvidence::Confirmed
+    }
+
+    pub(super) fn has_revocable_damage(&self) -> bool {
+        self.progress.is_damaged() && self.checks.lock().evidence != DamageEvidence::Undecodable
+    }
+
+    /// Removes the mark after a check has passed.
+    pub(super) fn withdraw_damage(&self) {
+        if !self.has_revocable_damage() {
+            return;
+        }
+        self.checks.lock().evidence = DamageEvidence::Suspected;
+        self.irreplaceable_in.store(0, Ordering::Relaxed);
+        let (partition, was) = (&self.label, self.progress.withdraw_damage());
+        tracing::info!(
+            partition,
+            was,
+            "a replica's stored records are intact again"
+        );
     }
 
     /// Whether the replica is not known to be damaged, and its disk responds.
     pub(crate) fn is_good(&self) -> bool {
-        self.progress.damage().is_none() && self.stall.borrow().is_none()
+        !self.progress.is_damaged() && self.stall.borrow().is_none()
     }
 
-    pub(super) fn set_checked(&self) {
-        self.is_checked.store(true, Ordering::Relaxed);
+    /// Records a complete check, with its monotonic times.
+    pub(super) fn set_proved(&self, began: Duration, ended: Duration) {
+        let term = self.progress.current_leadership().term;
+        let mut checks = self.checks.lock();
+        checks.proof = Some(IntactProof::new(term, began, ended));
+        checks.was_proved = true;
+    }
+
+    pub(super) fn expire_proof(&self, now: Duration) {
+        let term = self.progress.current_leadership().term;
+        let mut checks = self.checks.lock();
+        checks.proof.take_if(|proof| !proof.holds(term, now));
+    }
+
+    /// A repeated check is no progress: its move waits for something else.
+    pub(super) fn note_check_progress(&self) {
+        let mut checks = self.checks.lock();
+        checks.has_advanced = !checks.was_proved;
+    }
+
+    pub(super) fn take_check_progress(&self) -> bool {
+        std::mem::take(&mut self.checks.lock().has_advanced)
     }
 
     /// Whether the check is still to be made. A damaged replica needs none.
     pub(super) fn needs_check(&self) -> bool {
-        !self.is_checked.load(Ordering::Relaxed) && self.progress.damage().is_none()
+        self.checks.lock().proof.is_none() && !self.progress.is_damaged()
     }
 
     pub(crate) fn are_reads_stalled(&self) -> bool {
@@ -130,5 +238,19 @@ impl ReplicaHealth {
         let now = self.progress.current_leadership();
         let stays = now.ready && now.term.get() == self.irreplaceable_in.load(Ordering::Relaxed);
         self.is_replicated.load(Ordering::Relaxed) && !stays
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn proof_ends_with_its_time_or_its_term() {
+        let (term, at) = (Term::new(3), Duration::from_secs);
+        let proof = IntactProof::new(term, at(100), at(110));
+        assert!(proof.holds(term, at(135)));
+        assert!(!proof.holds(term, at(136)));
+        assert!(!proof.holds(Term::new(4), at(110)));
     }
 }

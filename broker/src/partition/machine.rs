@@ -445,15 +445,14 @@ impl StateMachine for PartitionMachine {
     }
 
     fn is_damaged(&self) -> bool {
-        self.progress.damage().is_some()
+        self.progress.is_damaged()
     }
 
-    fn note_unreadable(&self, error: &Halt) -> bool {
+    fn note_unreadable(&self, error: &Halt) {
         // The volume knows of an error of the system, and reads the file again.
         if let Halt::Broken(why) = error {
             self.progress.note_damage(why.clone());
         }
-        true
     }
 
     fn size(proposal: &Proposal) -> usize {

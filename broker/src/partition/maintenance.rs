@@ -37,6 +37,7 @@ impl Registry {
             registry: registry.clone(),
             storage,
             clock: Arc::clone(&clock),
+            turn: tokio::sync::Mutex::default(),
         };
         tracker.spawn(scrubber.run(stop.clone()));
         tracker.spawn(

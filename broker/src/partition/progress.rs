@@ -98,8 +98,11 @@ pub(crate) struct Progress {
     worklists: Arc<Worklists>,
     /// The last known leader; zero if there was none.
     last_leader: AtomicU64,
-    /// Why the stored records are damaged, once they are.
-    damage: OnceLock<String>,
+    /// Why the stored records are damaged, while they are.
+    damage: Mutex<Option<String>>,
+    /// Whether there is `damage`, for readers that take no lock.
+    is_damaged: AtomicBool,
+    first_damage: OnceLock<String>,
     pub(crate) ids: Arc<SharedIds>,
     /// Whether other replicas serve subscribers.
     pub(crate) followers_have_readers: AtomicBool,
@@ -135,7 +138,9 @@ impl Progress {
             changes,
             worklists: Arc::default(),
             last_leader: AtomicU64::new(0),
-            damage: OnceLock::new(),
+            damage: Mutex::default(),
+            is_damaged: AtomicBool::new(false),
+            first_damage: OnceLock::new(),
             ids: Arc::default(),
             followers_have_readers: AtomicBool::new(false),
             committed_elsewhere: AtomicU64::new(0),
@@ -231,14 +236,34 @@ impl Progress {
         self.changes.notify(self.group);
     }
 
-    /// Returns whether this is the first report of damage.
+    /// Marks the replica as damaged. Returns whether it was not marked.
     pub(crate) fn note_damage(&self, why: String) -> bool {
+        let mut damage = self.damage.lock();
+        self.first_damage.get_or_init(|| why.clone());
+        damage.get_or_insert(why);
         self.worklists.damaged.add(self.group);
-        self.damage.set(why).is_ok()
+        !self.is_damaged.swap(true, Ordering::Relaxed)
     }
 
-    pub(crate) fn damage(&self) -> Option<&str> {
-        self.damage.get().map(String::as_str)
+    /// Removes the mark, and returns its reason.
+    pub(crate) fn withdraw_damage(&self) -> Option<String> {
+        let mut damage = self.damage.lock();
+        self.is_damaged.store(false, Ordering::Relaxed);
+        damage.take()
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn damage(&self) -> Option<String> {
+        self.damage.lock().clone()
+    }
+
+    /// The reason of the first mark, while the replica has any.
+    pub(crate) fn first_damage(&self) -> Option<&str> {
+        let first = self.first_damage.get().filter(|_| self.is_damaged());
+        first.map(String::as_str)
     }
 
     pub(crate) fn high_watermark(&self) -> watch::Receiver<Offset> {

@@ -596,7 +596,7 @@ impl Registry {
             let partition = open.groups.get(group)?;
             let spec = partition.spec();
             let halt = halted.get(&spec.group);
-            let damage = partition.damage().map(str::to_owned);
+            let damage = partition.health().damage();
             let unread = damage.is_none() && matches!(halt, Some(Halt::ReadFailed(_)));
             let ended = halt.is_some();
             let why = halt.map(ToString::to_string).or(damage)?;

@@ -1,151 +1,82 @@
-//! The scrubber: slowly rereads the sealed segments, the compacted records with their keys, and the
-//! message ids of all replicas, to find damage before they are needed. On request it also reads the
-//! new replica of a move, before that replaces another one.
+//! The scrubber: runs every [`DeviceCheck`] of a broker.
+//!
+//! | occasion | it reads | result |
+//! |---|---|---|
+//! | each hour | all replicas, slowly | damage is found before the records are needed |
+//! | a read has failed | that file, until it passes | the mark of damage is confirmed or withdrawn |
+//! | another broker asks | one replica, at full speed | another replica may be given up for this one |
+//!
+//! No check has a deadline. If the disk hangs, nothing is proved, and so nothing is given up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::{GroupId, LogIndex, Offset, RecordBatch, ReplicaId};
-use quorate_storage::{
-    IdCheck, IoPool, KeyCheck, LogReader, ReadError, ReadMode, ReadOutcome, Storage,
-};
-use tokio::sync::oneshot;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use quorate_protocol::internal::levels::{CHECK_PROGRESS_LEVEL, LATER_CHECKPOINT_LEVEL};
+use quorate_protocol::{GroupId, ReplicaId};
+use quorate_storage::{CheckScope, DeviceCheck, IoPool, LogReader, ReadError, Storage};
+use tokio::sync::{Mutex, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::partition::handle::Partition;
 use crate::partition::registry::Registry;
+use crate::replication::unreadable::report_read_error;
 
-/// Bytes read in one step.
-const STEP_BYTES: usize = 1 << 20;
 /// Interval between searches for replicas to read.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
-/// Minimum time between two reads of the same replica.
+/// Minimum time between two regular reads of the same replica.
 const REPEAT_AFTER: Duration = Duration::from_secs(3_600);
-/// Attempts to read one place, before the scrubber continues behind it.
-const ATTEMPTS_MAX: u32 = 3;
-/// The pause after a failed attempt. It is so long that the next failure counts as damage.
-const RETRY_PAUSE: Duration = Duration::from_secs(3);
+/// A step counts as at least so many bytes of the scrub rate, because it costs a seek.
+const STEP_BYTES_MIN: u64 = 256 << 10;
+/// The shortest pause after a failed check. It is so long that the next failure counts as damage.
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(3);
+/// The longest one, which limits how long a mark outlasts its fault.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Pass {
-    /// Keeps to the scrub rate, and leaves out the active segment.
-    Regular,
-    /// Reads everything without pauses, because a move waits for it.
-    NewReplica,
-}
-
-/// A place in the files of a replica, in the order in which they are read. Ranges are half-open.
-#[derive(Debug, Clone, Copy)]
-enum Place {
-    Compacted { next: Offset, end: Offset },
-    Keys,
-    Ids,
-    Entries { next: LogIndex, end: LogIndex },
-}
-
-/// The work that remains at a [`Place`].
-enum Remaining {
-    Compacted { next: Offset, end: Offset },
-    Keys(Box<KeyCheck>),
-    Ids(IdCheck),
-    Entries { next: LogIndex, end: LogIndex },
-}
-
-impl Place {
-    fn all(log: &LogReader, pass: Pass) -> [Self; 4] {
-        let mut segments = log.segments().into_iter();
-        let last = segments.rfind(|segment| segment.sealed || pass == Pass::NewReplica);
-        let compacted = Self::Compacted {
-            next: log.log_start(),
-            end: log.compacted_until(),
-        };
-        let entries = Self::Entries {
-            next: log.first_index(),
-            end: last.map_or(LogIndex::ZERO, |segment| segment.last_index.next()),
-        };
-        [compacted, Self::Keys, Self::Ids, entries]
-    }
-
-    /// The work from here on, without the records that were removed meanwhile.
-    fn remaining(self, log: &LogReader) -> Option<Remaining> {
-        match self {
-            Self::Compacted { next, end } => {
-                let next = next.max(log.log_start());
-                (next < end).then_some(Remaining::Compacted { next, end })
-            }
-            Self::Keys => log.check_keys().map(Box::new).map(Remaining::Keys),
-            Self::Ids => {
-                let tables = log.ids().tables();
-                (tables.count() > 0).then(|| Remaining::Ids(tables.check()))
-            }
-            Self::Entries { next, end } => {
-                let next = next.max(log.first_index());
-                (next < end).then_some(Remaining::Entries { next, end })
-            }
-        }
-    }
-
-    /// The segment after the one with this place, if it is in a segment.
-    fn next_segment(self, log: &LogReader) -> Option<Self> {
-        let Self::Entries { next, end } = self else {
-            return None;
-        };
-        let mut bases = log.segments().into_iter().map(|one| one.base_index);
-        let next = bases.find(|base| *base > next)?;
-        Some(Self::Entries { next, end })
-    }
-}
-
-impl Remaining {
-    /// Where this work begins again after an error.
-    const fn place(&self) -> Place {
-        match *self {
-            Self::Compacted { next, end } => Place::Compacted { next, end },
-            Self::Keys(_) => Place::Keys,
-            Self::Ids(_) => Place::Ids,
-            Self::Entries { next, end } => Place::Entries { next, end },
-        }
-    }
-
-    /// Reads and verifies up to [`STEP_BYTES`]. Blocks on disk I/O.
-    fn step(self, log: &LogReader) -> Result<Option<Self>, ReadError> {
-        Ok(match self {
-            Self::Compacted { next, end } => {
-                let ReadOutcome::Batches(batches) =
-                    log.read(next, end, STEP_BYTES, ReadMode::Blocking)?
-                else {
-                    unreachable!("a blocking read has a result");
-                };
-                let next = batches.last().map_or(end, RecordBatch::next_offset);
-                Place::Compacted { next, end }.remaining(log)
-            }
-            Self::Keys(check) => check.step()?.map(Box::new).map(Self::Keys),
-            Self::Ids(check) => check.step()?.map(Self::Ids),
-            Self::Entries { next, end } => {
-                let entries = log.entries(next, end, STEP_BYTES)?;
-                let next = entries.last().map_or(end, |last| last.index.next());
-                Place::Entries { next, end }.remaining(log)
-            }
-        })
-    }
+/// Why a check was requested.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum CheckReason {
+    Proof,
+    Suspicion,
 }
 
 impl Registry {
-    /// Whether a new replica was read completely, and is intact. If it was not read yet, the
-    /// scrubber does that now.
+    /// Whether all of a replica was just read from the device, and is intact. If it was not read,
+    /// the scrubber does that now.
     pub(crate) fn check_copy(&self, group: GroupId, replica: ReplicaId) -> bool {
         let open = self.by_group(group);
         let Some(partition) = open.filter(|open| open.spec().replica == replica) else {
             return false;
         };
+        partition.health().expire_proof(self.clock().monotonic());
         if partition.health().needs_check() {
             self.worklists().unchecked.add(group);
             self.worklists().check_requested.notify_one();
             return false;
         }
         partition.health().is_good()
+    }
+
+    /// Whether that check has advanced since the last call, if other brokers may be told.
+    pub(crate) fn take_check_progress(&self, group: GroupId) -> Option<bool> {
+        let open = self.by_group(group);
+        let has_advanced = open.is_some_and(|open| open.health().take_check_progress());
+        (self.feature_level() >= CHECK_PROGRESS_LEVEL).then_some(has_advanced)
+    }
+
+    /// Lets the scrubber read the files of a group whose reads have failed. The caller repeats this
+    /// while there are any, and the scrubber keeps its pauses.
+    pub(crate) fn check_suspicion(&self, group: GroupId) {
+        self.worklists().suspected.add(group);
+        self.worklists().check_requested.notify_one();
+    }
+
+    /// Lets [`Self::check_suspicion`] find the log of a group that is no partition.
+    pub(crate) fn add_checked_log(&self, group: GroupId, log: LogReader) {
+        self.worklists().other_logs.lock().insert(group, log);
     }
 }
 
@@ -154,27 +85,128 @@ pub(crate) struct Scrubber {
     pub(crate) registry: Registry,
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) clock: Arc<dyn Clock>,
+    /// Held during a step, so that other work on the background pool waits for one at most.
+    pub(crate) turn: Mutex<()>,
 }
 
 impl Scrubber {
     pub(crate) async fn run(self, stop: CancellationToken) {
-        // A move does not wait for the regular pass over another replica, which can take hours.
-        let both = async { tokio::join!(self.read_regularly(), self.read_new_replicas()) };
+        let both = async { tokio::join!(self.read_regularly(), self.serve_requests()) };
         stop.run_until_cancelled(both).await;
     }
 
-    /// Never returns.
-    async fn read_new_replicas(&self) {
+    /// The checks take turns, so that a small one does not wait for a large one. Never returns.
+    async fn serve_requests(&self) {
         let worklists = self.registry.worklists();
+        let (mut running, mut checks) = (BTreeSet::new(), FuturesUnordered::new());
         loop {
-            worklists.check_requested.notified().await;
-            for partition in self.registry.of_groups(&worklists.unchecked.take()) {
-                let health = partition.health();
-                if health.needs_check() && self.read(&partition, Pass::NewReplica).await {
-                    health.set_checked();
+            tokio::select! {
+                biased;
+                Some(ended) = checks.next() => {
+                    running.remove(&ended);
                 }
+                () = worklists.check_requested.notified() => {}
+            }
+            for (worklist, reason) in [
+                (&worklists.suspected, CheckReason::Suspicion),
+                (&worklists.unchecked, CheckReason::Proof),
+            ] {
+                let groups = worklist.take().into_iter();
+                let new = groups.filter(|group| running.insert((*group, reason)));
+                checks.extend(new.map(|group| self.serve(group, reason)));
             }
         }
+    }
+
+    async fn serve(&self, group: GroupId, reason: CheckReason) -> (GroupId, CheckReason) {
+        let began = self.clock.monotonic();
+        let pause = || retry_pause(self.clock.monotonic().saturating_sub(began));
+        let other_logs = &self.registry.worklists().other_logs;
+        let other = other_logs.lock().get(&group).cloned();
+        if let Some(partition) = self.registry.by_group(group) {
+            let check = async {
+                let checked = match reason {
+                    CheckReason::Proof => self.prove(&partition).await,
+                    CheckReason::Suspicion => self.review(&partition).await,
+                };
+                if let Err(error) = checked {
+                    partition.health().note_failed_check(&error);
+                    tokio::time::sleep(pause()).await;
+                }
+            };
+            partition.closed().run_until_cancelled(check).await;
+        } else if let Some(log) = other
+            && let Err(error) = self.read_reported(&log).await
+        {
+            report_read_error(&*self.storage, &error);
+            tokio::time::sleep(pause()).await;
+        }
+        (group, reason)
+    }
+
+    async fn prove(&self, partition: &Partition) -> Result<(), ReadError> {
+        let (health, began) = (partition.health(), self.clock.monotonic());
+        if health.needs_check() {
+            let advanced = || health.note_check_progress();
+            self.read(partition.log(), &CheckScope::All, advanced)
+                .await?;
+            health.set_proved(began, self.clock.monotonic());
+        }
+        Ok(())
+    }
+
+    /// Withdraws the mark of a replica if the device does not confirm it.
+    async fn review(&self, partition: &Partition) -> Result<(), ReadError> {
+        let (health, log) = (partition.health(), partition.log());
+        if !self.read_reported(log).await? {
+            if !health.has_revocable_damage() {
+                return Ok(());
+            }
+            // The mark names no file, or one that was removed.
+            self.read(log, &CheckScope::All, || ()).await?;
+        }
+        if !self.storage.reported_files(log.dir()).is_empty() {
+            return Ok(());
+        }
+        health.withdraw_damage();
+        let replica = partition.spec().replica;
+        let mut damaged = self.registry.damaged().into_iter();
+        // The repair limits how often an `unread` one is opened again.
+        if damaged.any(|one| one.replica == replica && one.ended && !one.unread) {
+            self.registry.request_reopen(replica);
+        }
+        Ok(())
+    }
+
+    /// Reads the files of a log whose reads have failed. Returns whether there were any.
+    async fn read_reported(&self, log: &LogReader) -> Result<bool, ReadError> {
+        let reported = self.storage.reported_files(log.dir());
+        for path in &reported {
+            self.read(log, &CheckScope::File(path.clone()), || ())
+                .await?;
+            self.storage.report_intact(path);
+        }
+        Ok(!reported.is_empty())
+    }
+
+    /// Reads without pauses, up to the first failure.
+    async fn read(
+        &self,
+        log: &LogReader,
+        scope: &CheckScope,
+        advanced: impl Fn(),
+    ) -> Result<(), ReadError> {
+        let mut check = self.begin(log, scope);
+        while !check.is_done() {
+            let (rest, read) = self.step(check).await.ok_or_else(|| ReadError::Io {
+                path: log.dir().to_owned(),
+                source: std::io::ErrorKind::Interrupted.into(),
+            })?;
+            read?;
+            advanced();
+            check = rest;
+        }
+        Ok(())
     }
 
     /// Never returns.
@@ -195,13 +227,13 @@ impl Scrubber {
                 let group = partition.spec().group;
                 let replica = partition.spec().replica;
                 let now = self.clock.monotonic();
-                let fresh = read.get(&group).is_some_and(|(known, at)| {
-                    *known == replica && now.saturating_sub(*at) < REPEAT_AFTER
-                });
-                if fresh {
-                    continue;
-                }
-                self.read(&partition, Pass::Regular).await;
+                let scope = match read.get(&group).filter(|(known, _)| *known == replica) {
+                    Some((_, at)) if now.saturating_sub(*at) < REPEAT_AFTER => continue,
+                    Some(_) => CheckScope::All,
+                    None => CheckScope::Sealed,
+                };
+                let reading = self.read_slowly(&partition, &scope);
+                partition.closed().run_until_cancelled(reading).await;
                 read.insert(group, (replica, now));
             }
             let oldest = read.values().map(|(_, at)| *at).min();
@@ -209,73 +241,51 @@ impl Scrubber {
         }
     }
 
-    /// Reads the compacted records, their keys, the tables of message ids, and the segments of one
-    /// replica. Returns whether it could read all of them.
-    async fn read(&self, partition: &Partition, pass: Pass) -> bool {
-        let log = partition.log();
-        let mut is_complete = true;
-        for place in Place::all(log, pass) {
-            let mut remaining = place.remaining(log);
-            let mut failures = 0;
-            while let Some(work) = remaining {
-                let place = work.place();
-                let error = match self.step(partition, work).await {
-                    None => return false,
-                    Some(Ok(rest)) => {
-                        // The checks of keys and ids begin again after an error.
-                        if matches!(place, Place::Compacted { .. } | Place::Entries { .. }) {
-                            failures = 0;
-                        }
-                        remaining = rest;
-                        if pass == Pass::Regular {
-                            tokio::time::sleep(step_pause(self.registry.scrub_rate())).await;
-                        }
-                        continue;
-                    }
-                    Some(Err(error)) => error,
-                };
-                failures += 1;
-                if partition.health().note_read_error(&error) || failures == ATTEMPTS_MAX {
-                    let partition = partition.spec().label();
-                    tracing::warn!(partition, %error, "could not check stored records; continuing behind them");
-                    is_complete = false;
-                    failures = 0;
-                    remaining = place.next_segment(log).and_then(|next| next.remaining(log));
-                    continue;
-                }
-                // Otherwise retention or compaction has removed the file meanwhile.
-                if matches!(error, ReadError::Io { .. }) {
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                }
-                remaining = place.remaining(log);
-            }
+    /// Keeps to the scrub rate, and continues after a failure.
+    async fn read_slowly(&self, partition: &Partition, scope: &CheckScope) {
+        let mut check = self.begin(partition.log(), scope);
+        while !check.is_done() {
+            let Some((rest, read)) = self.step(check).await else {
+                return;
+            };
+            check = rest;
+            let bytes = read.unwrap_or_else(|error| {
+                partition.health().note_failed_check(&error);
+                let partition = partition.spec().label();
+                tracing::warn!(partition, %error, "could not check stored records; continuing behind them");
+                0
+            });
+            tokio::time::sleep(step_pause(bytes, self.registry.scrub_rate())).await;
         }
-        is_complete
     }
 
-    /// Does one step on the background pool; `None` if the replica was deleted, or the broker
-    /// stops.
-    async fn step(
-        &self,
-        partition: &Partition,
-        work: Remaining,
-    ) -> Option<Result<Option<Remaining>, ReadError>> {
-        let open = self.registry.by_group(partition.spec().group)?;
-        if open.spec().replica != partition.spec().replica {
-            return None;
-        }
+    fn begin(&self, log: &LogReader, scope: &CheckScope) -> DeviceCheck {
+        let accepts = self.registry.feature_level() >= LATER_CHECKPOINT_LEVEL;
+        DeviceCheck::new(log, scope).accepting_later_checkpoint(accepts)
+    }
+
+    /// Does one step on the background pool; `None` if it has panicked, or the broker stops.
+    async fn step(&self, mut check: DeviceCheck) -> Option<(DeviceCheck, Result<u64, ReadError>)> {
+        let _turn = self.turn.lock().await;
         let (sender, receiver) = oneshot::channel();
-        let log = partition.log().clone();
-        // The scrubber may have been stopped.
-        let read = move || drop(sender.send(work.step(&log)));
-        self.storage.submit(IoPool::Background, Box::new(read));
+        let work = move || {
+            let read = check.step();
+            // The scrubber may have been stopped.
+            drop(sender.send((check, read)));
+        };
+        self.storage.submit(IoPool::Background, Box::new(work));
         receiver.await.ok()
     }
 }
 
-/// The pause after each step that keeps the scrubber within a rate.
-fn step_pause(bytes_per_second: usize) -> Duration {
-    Duration::from_micros(STEP_BYTES as u64 * 1_000_000 / bytes_per_second as u64)
+/// The pause after a step that keeps the scrubber within a rate.
+fn step_pause(bytes: u64, bytes_per_second: usize) -> Duration {
+    Duration::from_micros(bytes.max(STEP_BYTES_MIN) * 1_000_000 / bytes_per_second as u64)
+}
+
+/// The pause after a failed check, so that lasting damage takes a tenth of the disk's time.
+fn retry_pause(took: Duration) -> Duration {
+    (9 * took).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX)
 }
 
 #[cfg(test)]
@@ -284,7 +294,14 @@ mod tests {
 
     #[test]
     fn steps_keep_to_the_rate() {
-        let pauses = [1 << 20, 32 << 20, 1 << 30].map(|rate| step_pause(rate).as_micros());
+        let pauses = [1 << 20, 32 << 20, 1 << 30].map(|rate| step_pause(1 << 20, rate).as_micros());
         assert_eq!(pauses, [1_000_000, 31_250, 976]);
+        assert_eq!(step_pause(STEP_BYTES_MIN - 1, 1 << 20).as_millis(), 250);
+    }
+
+    #[test]
+    fn failed_check_is_repeated_after_3_to_30_seconds() {
+        let pauses = [0, 1, 4].map(|took| retry_pause(Duration::from_secs(took)).as_secs());
+        assert_eq!(pauses, [3, 9, 30]);
     }
 }

@@ -1,10 +1,11 @@
 //! The few partitions of a broker that a periodic task has to visit, so that it does not visit the
 //! idle ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use quorate_protocol::GroupId;
+use quorate_storage::LogReader;
 use tokio::sync::Notify;
 
 /// A set of Raft groups. The visitor checks each one: an entry may be outdated.
@@ -42,9 +43,13 @@ pub(crate) struct Worklists {
     pub(crate) changed_ids: Worklist,
     /// This replica may lead although it is not the preferred leader.
     pub(crate) stand_ins: Worklist,
-    /// A leader waits until the scrubber has read this new replica.
+    /// Another broker waits until the scrubber has read this replica.
     pub(crate) unchecked: Worklist,
-    /// Wakes the scrubber for `unchecked`.
+    /// A read has failed, so the scrubber has to read that file.
+    pub(crate) suspected: Worklist,
+    /// The logs that may be `suspected` although they are no partitions.
+    pub(crate) other_logs: Mutex<BTreeMap<GroupId, LogReader>>,
+    /// Wakes the scrubber for `unchecked` and `suspected`.
     pub(crate) check_requested: Notify,
 }
 

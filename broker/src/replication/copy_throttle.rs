@@ -115,6 +115,11 @@ impl CopyThrottle {
         bucket.time_until(*now, *rate, 0)
     }
 
+    /// Changes the count of a group, by which the balancer sees that its move has not stalled.
+    pub(crate) fn note_progress(&self, group: GroupId) {
+        self.count(group, 1);
+    }
+
     pub(super) fn count(&self, group: GroupId, bytes: usize) {
         let mut tokens = self.tokens.lock();
         tokens.copied = tokens.copied.saturating_add(bytes as u64);

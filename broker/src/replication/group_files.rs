@@ -18,6 +18,7 @@ use crate::replication::poison::Poison;
 use crate::replication::recovered::ReplicaFiles;
 use crate::replication::shard::action::{CheckpointJob, SMALL_WRITE_MAX, WriteJob};
 use crate::replication::shard::halt::Halt;
+use crate::replication::unreadable::report_read_error;
 
 /// Why I/O on a group's files stopped.
 pub(super) enum IoFailure {
@@ -100,7 +101,10 @@ impl GroupFiles {
         match catch_unwind(read) {
             Ok(Err(ReadError::NoEntry { .. })) => Ok(Vec::new()),
             Ok(Err(error @ ReadError::Io { .. })) => Err(Halt::ReadFailed(error.to_string())),
-            Ok(read) => read.map_err(|error| Halt::Broken(error.to_string())),
+            Ok(read) => read.map_err(|error| {
+                report_read_error(&**self.reader.storage(), &error);
+                Halt::Broken(error.to_string())
+            }),
             Err(_) => Err(Halt::Broken(
                 "a read of the log panicked; see standard error".to_owned(),
             )),

@@ -37,12 +37,9 @@ pub trait StateMachine: Send + 'static {
         false
     }
 
-    /// Takes the error of a read for another replica. Returns whether the machine sees to the
-    /// repair, so that the replica need not halt.
+    /// Takes the error of a read for another replica.
     #[doc(hidden)]
-    fn note_unreadable(&self, _error: &Halt) -> bool {
-        false
-    }
+    fn note_unreadable(&self, _error: &Halt) {}
 
     /// Bytes of memory that a proposal holds until its outcome is known.
     fn size(proposal: &Self::Proposal) -> usize;

@@ -37,6 +37,8 @@ struct Fetches {
     wanted: BTreeMap<LogIndex, Vec<GetEntriesContext>>,
     /// The indexes in `wanted` whose read has not been started.
     unread: BTreeSet<LogIndex>,
+    /// Reads that have failed, and are not repeated yet.
+    failed: BTreeSet<LogIndex>,
     /// Entries that were read, by first index.
     pages: BTreeMap<LogIndex, EntryPage>,
     headers_only: u64,
@@ -250,6 +252,19 @@ impl Store {
         contexts
     }
 
+    /// Ends a read that has failed. Every append would repeat it, so it is not started again before
+    /// [`Self::allow_failed_fetches`].
+    pub(super) fn fetch_failed(&mut self, from: LogIndex) {
+        let fetches = self.fetches.get_mut();
+        fetches.wanted.remove(&from);
+        fetches.unread.remove(&from);
+        fetches.failed.insert(from);
+    }
+
+    pub(super) fn allow_failed_fetches(&mut self) {
+        self.fetches.get_mut().failed.clear();
+    }
+
     /// Drops the pages that the engine has read. The messages made of them must have been sent.
     pub(super) fn drop_used_pages(&mut self) {
         self.fetches.get_mut().pages.retain(|_, page| !page.used);
@@ -358,6 +373,9 @@ impl raft::Storage for Store {
         }
         let from = LogIndex::new(low);
         let mut fetches = self.fetches.borrow_mut();
+        if fetches.failed.contains(&from) {
+            return Err(Error::Store(StorageError::LogTemporarilyUnavailable));
+        }
         if !fetches.wanted.contains_key(&from) {
             fetches.unread.insert(from);
         }

@@ -2,8 +2,11 @@
 //!
 //! Wrong bytes are damage at once. An error of the operating system is damage if the same file
 //! fails again later, unless it only says that a resource is exhausted.
+//!
+//! Either is only a suspicion: the scrubber reads each reported file from the device until it
+//! passes, and then withdraws the report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -37,7 +40,10 @@ pub(crate) fn is_temporary(error: &io::Error) -> bool {
 /// Reports the error of a read to the volume. Returns whether the replica is damaged.
 pub(crate) fn report_read_error(storage: &dyn Storage, error: &ReadError) -> bool {
     match error {
-        ReadError::Damaged { .. } => true,
+        ReadError::Damaged { path, why, .. } => {
+            storage.report_unreadable(path, &io::Error::new(ErrorKind::InvalidData, *why));
+            true
+        }
         ReadError::Io { path, source } => storage.report_unreadable(path, source),
         _ => false,
     }
@@ -48,8 +54,14 @@ pub(crate) fn report_read_error(storage: &dyn Storage, error: &ReadError) -> boo
 pub(crate) struct UnreadableFiles {
     /// The files that have failed once, and the seconds since then.
     suspects: BTreeMap<PathBuf, u32>,
-    /// The damaged files, each with the reason until [`Self::tick`] has returned it.
-    damaged: BTreeMap<PathBuf, Option<String>>,
+    damaged: BTreeMap<PathBuf, FileDamage>,
+}
+
+#[derive(Debug)]
+struct FileDamage {
+    /// The reason, until [`UnreadableFiles::tick`] has returned it.
+    why: Option<String>,
+    is_missing: bool,
 }
 
 impl UnreadableFiles {
@@ -58,7 +70,7 @@ impl UnreadableFiles {
         if is_temporary(error) {
             return false;
         }
-        if self.is_damaged(path) {
+        if self.damaged.contains_key(path) {
             return true;
         }
         let why = if error.kind() == ErrorKind::InvalidData {
@@ -68,12 +80,27 @@ impl UnreadableFiles {
         } else {
             return false;
         };
-        self.damaged.insert(path.to_owned(), Some(why));
+        let damage = FileDamage {
+            why: Some(why),
+            is_missing: error.kind() == ErrorKind::NotFound,
+        };
+        self.damaged.insert(path.to_owned(), damage);
         true
     }
 
+    /// Whether readers of the file fail. A table of ids stays open, so a move can still save one
+    /// that was deleted.
     pub(crate) fn is_damaged(&self, path: &Path) -> bool {
-        self.damaged.contains_key(path)
+        let is_open = path.extension().is_some_and(|ending| ending == "ids");
+        let damage = self.damaged.get(path);
+        damage.is_some_and(|damage| !(damage.is_missing && is_open))
+    }
+
+    /// The files of a directory that have failed.
+    pub(crate) fn reported_in(&self, dir: &Path) -> Vec<PathBuf> {
+        let all = self.damaged.keys().chain(self.suspects.keys());
+        let inside: BTreeSet<_> = all.filter(|path| path.parent() == Some(dir)).collect();
+        inside.into_iter().cloned().collect()
     }
 
     /// Forgets a file, or all files of a directory. Their names may be used again.
@@ -82,11 +109,12 @@ impl UnreadableFiles {
         self.damaged.retain(|path, _| !path.starts_with(gone));
     }
 
-    /// The files that have failed once, and whose next failure counts from this second on.
-    pub(crate) fn due_suspects(&self) -> Vec<PathBuf> {
+    /// The files to read again: the damaged ones, and those whose next failure counts.
+    pub(crate) fn due(&self) -> Vec<PathBuf> {
         let suspects = self.suspects.iter();
-        let due = suspects.filter(|(_, seconds)| **seconds == REPEAT_SECONDS_MIN);
-        due.map(|(path, _)| path.clone()).collect()
+        let due = suspects.filter(|(_, seconds)| **seconds >= REPEAT_SECONDS_MIN);
+        let all = due.map(|(path, _)| path).chain(self.damaged.keys());
+        all.cloned().collect()
     }
 
     /// Counts a second. Returns the files that were found to be damaged in it, and why.
@@ -96,7 +124,8 @@ impl UnreadableFiles {
             *seconds <= REPEAT_SECONDS_MAX
         });
         let files = self.damaged.iter_mut();
-        let new = files.filter_map(|(path, why)| why.take().map(|why| (path.clone(), why)));
+        let new =
+            files.filter_map(|(path, damage)| damage.why.take().map(|why| (path.clone(), why)));
         new.collect()
     }
 }
@@ -129,14 +158,23 @@ mod tests {
         files.note(Path::new(FILE), &Errno::IO.into());
         let due = [(); 3].map(|()| {
             files.tick();
-            files.due_suspects().len()
+            files.due().len()
         });
-        assert_eq!(due, [0, 1, 0]);
+        assert_eq!(due, [0, 1, 1]);
+        assert_eq!(files.reported_in(Path::new("g/7-0")), [Path::new(FILE)]);
+        files.forget(Path::new(FILE));
+        assert!(files.due().is_empty());
     }
 
     #[test]
     fn exhausted_resource_is_never_damage() {
-        for error in [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOSPC] {
+        for error in [
+            Errno::MFILE,
+            Errno::NFILE,
+            Errno::NOMEM,
+            Errno::NOSPC,
+            Errno::INTR,
+        ] {
             assert!(!is_damage(error, FILE, 2), "{error}");
         }
     }

@@ -104,3 +104,14 @@ pub const REDRIVE_QUOTA_LEVEL: u16 = 5;
 pub const TABLE_ALARM_LEVEL: u16 = 5;
 /// The encrypted blocks of a backup have the readable part of their file as associated data.
 pub const BOUND_BACKUP_LEVEL: u16 = 5;
+
+// Level 6: version 0.6
+
+/// The checkpoint of a snapshot may be that at the end of one of its segments.
+pub const LATER_CHECKPOINT_LEVEL: u16 = 6;
+/// The reply to `PEER_CHECK_COPY` says whether the check advances.
+pub const CHECK_PROGRESS_LEVEL: u16 = 6;
+/// One record of a consumer group can be retried, or marked as done.
+pub const JOB_ACTIONS_LEVEL: u16 = 6;
+/// Cursors store the reasons of failed records that are not parked.
+pub const RETRY_REASONS_LEVEL: u16 = 6;

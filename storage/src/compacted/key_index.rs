@@ -185,6 +185,18 @@ impl KeyIndex {
         Ok(Some(batches.iter().map(RecordBatch::len).sum()))
     }
 
+    /// Reads the keys of the table that had this name, if it is in use. Blocks on disk I/O.
+    pub(crate) fn verify_table(&self, path: &Path) -> Result<(), ReadError> {
+        let ranges = self.indexed.lock().ranges.clone();
+        for range in ranges.iter().filter(|range| range.table.file().0 == path) {
+            let (_, file, end) = range.table.file();
+            file.release_cache(0..end);
+            let mut scan = range.table.scan();
+            while scan.next()?.is_some() {}
+        }
+        Ok(())
+    }
+
     /// The bytes of the keys in memory, or their limit while another thread works on them.
     pub(crate) fn memory(&self) -> usize {
         self.indexed

@@ -16,6 +16,7 @@ mod platform;
 mod ram;
 mod replace;
 mod reserve;
+mod restoring;
 mod simulated;
 mod spare_descriptors;
 mod thread_pool;
@@ -24,7 +25,7 @@ use std::fmt::Debug;
 use std::io;
 use std::io::IoSlice;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,9 +37,10 @@ pub use spare_descriptors::waiting_for_descriptors;
 
 pub(crate) use fault::{Fault, is_full, is_temporary};
 pub(crate) use open_files::{FileCache, ListedCache};
-pub(crate) use replace::{Staged, TEMPORARY, create_dir_durably, replace};
+pub(crate) use replace::{Staged, TEMPORARY, create_dir_durably, remove_if_exists, replace};
 pub use replace::{read_file, write_file};
 pub use reserve::{CheckSpace, ReservedStorage};
+pub use restoring::{DeletedFiles, RestoringStorage};
 
 /// How a file is opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -220,11 +222,21 @@ pub trait Storage: Debug + Send + Sync {
         false
     }
 
-    /// Whether [`Storage::report_unreadable`] has found this file to be damaged.
+    /// Whether [`Storage::report_unreadable`] has found that readers of this file fail.
     #[doc(hidden)]
     fn is_damaged(&self, _path: &Path) -> bool {
         false
     }
+
+    /// The files of a directory that were reported as unreadable, and not as intact since.
+    #[doc(hidden)]
+    fn reported_files(&self, _dir: &Path) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
+    /// Withdraws the reports about a file.
+    #[doc(hidden)]
+    fn report_intact(&self, _path: &Path) {}
 
     /// The account that counts this volume's open files; `None` if it observes no limit.
     #[doc(hidden)]

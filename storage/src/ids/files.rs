@@ -43,6 +43,8 @@ struct IdRequests {
     lacks_space: bool,
     /// What is wrong with the files, if they could not be opened.
     damage: Option<OpenError>,
+    /// A merge has found that damage, so it ends when no merge is left.
+    is_merge_damage: bool,
     on_change: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
@@ -243,6 +245,9 @@ impl IdFiles {
         })) = &stepped
         {
             requests.damage = Some(OpenError::damaged(path, *position, why));
+            requests.is_merge_damage = true;
+        } else if matches!(stepped, Ok(false)) && std::mem::take(&mut requests.is_merge_damage) {
+            requests.damage = None;
         }
         let lacks_space =
             matches!(&stepped, Err(PassError::Temporary { source, .. }) if is_full(source));

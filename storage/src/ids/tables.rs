@@ -1,5 +1,6 @@
 //! [`IdTables`]: the tables of a log at one moment.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,7 +8,7 @@ use quorate_protocol::{
     GroupTag, HybridTime, LogIndex, MessageId, Offset, SnapshotFile, SnapshotFileKind,
 };
 
-use super::directory::IdStart;
+use super::directory::{IdStart, table_path};
 use super::filter::{FilterBlock, hash};
 use super::page::PAGE_BYTES;
 use super::records::IdPosition;
@@ -120,12 +121,19 @@ impl IdTables {
     }
 
     /// Begins to verify the checksums of all pages.
+    #[doc(hidden)]
     #[must_use]
     pub fn check(&self) -> IdCheck {
         IdCheck {
             tables: self.tables.clone(),
             page: 0,
         }
+    }
+
+    /// The file of each table, and the CRC32C of its bytes.
+    pub(crate) fn checksums(&self, dir: &Path) -> impl Iterator<Item = (PathBuf, u32)> {
+        let tables = self.tables.iter();
+        tables.map(|table| (table_path(dir, table.shape.first, table.end), table.crc))
     }
 
     /// The start file for a snapshot, if the log has one.

@@ -8,6 +8,7 @@ mod active_file;
 mod chained;
 mod check;
 mod create;
+mod device_check;
 mod evidence;
 mod fetch;
 mod memory;
@@ -30,6 +31,7 @@ mod writer;
 
 pub(crate) use chained::ChainedEntry;
 pub use create::{create_log, log_exists, log_identity};
+pub use device_check::{CheckScope, DeviceCheck};
 pub(crate) use open::{OpenContext, open_with};
 pub use open::{OpenedLog, Recovery, open_committed_log, open_log};
 pub use reader::{LogReader, ReadOutcome, SegmentInfo};

@@ -94,6 +94,13 @@ impl LogReader {
         &self.shared.storage
     }
 
+    /// The directory of the log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn dir(&self) -> &std::path::Path {
+        &self.shared.dir
+    }
+
     pub(crate) fn shared(&self) -> &Arc<SharedLog> {
         &self.shared
     }
@@ -360,8 +367,10 @@ impl LogReader {
     }
 }
 
+/// Its kind says that the read can be repeated, and that nothing is wrong with the files.
 fn busy() -> std::io::Error {
-    std::io::Error::other("the log changed repeatedly while it was being read")
+    let why = "the log changed repeatedly while it was being read";
+    std::io::Error::new(std::io::ErrorKind::Interrupted, why)
 }
 
 /// The segment that holds the start of what is wanted. It may have been removed since the caller

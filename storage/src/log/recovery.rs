@@ -379,7 +379,7 @@ impl SegmentScan {
 }
 
 /// The result of checking the next frame of a scan.
-enum NextFrame {
+pub(super) enum NextFrame {
     /// The frame is valid.
     Valid((Frame, crate::segment::BatchSummary)),
     /// The check needs this many bytes.
@@ -389,7 +389,7 @@ enum NextFrame {
 }
 
 /// Checks one frame completely, including the body of its batch and the padding.
-fn check_frame(bytes: &[u8], cursor: &LogCursor) -> NextFrame {
+pub(super) fn check_frame(bytes: &[u8], cursor: &LogCursor) -> NextFrame {
     if bytes.len() < FRAME_LEN {
         return NextFrame::Incomplete(FRAME_LEN);
     }

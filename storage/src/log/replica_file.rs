@@ -49,7 +49,7 @@ pub(crate) fn read_replica(storage: &dyn Storage, dir: &Path) -> Result<LogIdent
     decode_replica(&bytes).map_err(|why| OpenError::damaged(&path, 0, why))
 }
 
-fn decode_replica(bytes: &[u8]) -> Result<LogIdentity, &'static str> {
+pub(super) fn decode_replica(bytes: &[u8]) -> Result<LogIdentity, &'static str> {
     let fields = fields(bytes)?;
     let group = number(&fields, "group").and_then(|raw| u32::try_from(raw).ok());
     Ok(LogIdentity {

@@ -437,6 +437,15 @@ fn check_finds_a_changed_byte_in_the_keys() {
     assert!(matches!(check(), Err(ReadError::Damaged { .. })));
 }
 
+#[test]
+fn device_check_covers_the_compacted_files() {
+    let (memory, storage) = memory();
+    let opened = write(&storage, &history(11, 120, 25), SEGMENT);
+    compact(&opened.reader, order(1, opened.reader.log_end(), 0)).unwrap();
+    let endings = [".keys", ".part", "compacted"];
+    crate::device_check::assert_covers(&memory, &opened.reader, &endings);
+}
+
 fn check_values(opened: &OpenedLog, all: &[Entry]) {
     assert_eq!(values(stored(&opened.reader)), written_values(all));
 }

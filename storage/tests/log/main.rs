@@ -11,6 +11,8 @@
 
 mod compaction;
 mod crash;
+mod deleted;
+mod device_check;
 mod disk;
 mod evidence;
 mod faults;

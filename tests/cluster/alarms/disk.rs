@@ -19,20 +19,20 @@ use crate::alarms::lab::Lab;
 use crate::alarms::{Walk, find, status_when};
 
 /// Records that fill six segments.
-const RECORDS: usize = 30;
+pub(super) const RECORDS: usize = 30;
 const FILLER: usize = 200_000;
 /// Status requests that take longer than the return of a leadership.
 const POLLS: u32 = 12;
 
-fn disk(lab: &Lab, id: u16) -> Arc<FaultyDisk> {
+pub(super) fn disk(lab: &Lab, id: u16) -> Arc<FaultyDisk> {
     Arc::clone(&lab.machine(id).disk)
 }
 
 /// The cluster and its only partition.
 #[derive(Debug)]
-struct View {
-    status: ClusterStatus,
-    partition: PartitionHealth,
+pub(super) struct View {
+    pub(super) status: ClusterStatus,
+    pub(super) partition: PartitionHealth,
 }
 
 impl View {
@@ -47,17 +47,21 @@ impl View {
         self.partition.leader.map(BrokerId::get)
     }
 
-    fn is_in_sync(&self, replicas: usize) -> bool {
+    pub(super) fn is_in_sync(&self, replicas: usize) -> bool {
         self.partition.in_sync.len() == replicas
     }
 }
 
-async fn view_when(admin: &Admin, what: &str, mut is_wanted: impl FnMut(&View) -> bool) -> View {
+pub(super) async fn view_when(
+    admin: &Admin,
+    what: &str,
+    mut is_wanted: impl FnMut(&View) -> bool,
+) -> View {
     eventually(what, async || View::of(admin).await.filter(&mut is_wanted)).await
 }
 
 /// Makes the first of these brokers the leader, and the preferred one.
-async fn prefer(admin: &Admin, ids: &[u16]) {
+pub(super) async fn prefer(admin: &Admin, ids: &[u16]) {
     let brokers: Vec<_> = ids.iter().copied().map(BrokerId::new).collect();
     eventually("the preferred leader", async || {
         let view = View::of(admin).await?;
@@ -72,7 +76,7 @@ async fn prefer(admin: &Admin, ids: &[u16]) {
 }
 
 /// Brokers with the topic `orders`, whose only partition broker 1 leads and prefers to lead.
-async fn cluster(ids: &[u16], settings: &[(&str, &str)]) -> (Lab, Client) {
+pub(super) async fn cluster(ids: &[u16], settings: &[(&str, &str)]) -> (Lab, Client) {
     let mut lab = Lab::of(u16::try_from(ids.len()).unwrap());
     for id in ids {
         lab.set(*id, "storage.segment_bytes", "1MiB");
@@ -86,14 +90,14 @@ async fn cluster(ids: &[u16], settings: &[(&str, &str)]) -> (Lab, Client) {
     (lab, client)
 }
 
-async fn fill(client: &Client) {
+pub(super) async fn fill(client: &Client) {
     for number in 0..RECORDS {
         topic::publish(client, 0, number..number + 1, FILLER).await;
     }
 }
 
 /// The closed segment of a broker with this record.
-async fn segment(lab: &Lab, id: u16, record: usize) -> PathBuf {
+pub(super) async fn segment(lab: &Lab, id: u16, record: usize) -> PathBuf {
     let groups = lab.files.data_dir(id).join("g");
     let text = topic::text(record);
     eventually("a closed segment", async || {
@@ -113,13 +117,16 @@ async fn segment(lab: &Lab, id: u16, record: usize) -> PathBuf {
     .await
 }
 
-fn is_quarantined(lab: &Lab, id: u16) -> bool {
+pub(super) fn is_quarantined(lab: &Lab, id: u16) -> bool {
     let mut dirs = fs::read_dir(lab.files.data_dir(id).join("g")).unwrap();
     dirs.any(|dir| dir.unwrap().path().extension().is_some())
 }
 
 async fn await_rebuild(lab: &Lab, admin: &Admin, ids: &[u16]) {
     view_when(admin, "rebuilt replicas", |view| {
+        let lags = &view.partition.lags;
+        let brokers: BTreeSet<_> = lags.iter().map(|(broker, _)| broker).collect();
+        assert_eq!(brokers.len(), lags.len(), "{view:?}");
         ids.iter().all(|id| is_quarantined(lab, *id))
             && view.is_in_sync(3)
             && find(&view.status, "replica_damaged").is_none()
@@ -127,7 +134,7 @@ async fn await_rebuild(lab: &Lab, admin: &Admin, ids: &[u16]) {
     .await;
 }
 
-async fn assert_subscriber_gets(client: &Client, records: usize) {
+pub(super) async fn assert_subscriber_gets(client: &Client, records: usize) {
     let subscribe = client.subscribe("orders").from(Start::Earliest);
     let mut subscription = subscribe.await.unwrap();
     for offset in 0..records as u64 {
@@ -137,7 +144,7 @@ async fn assert_subscriber_gets(client: &Client, records: usize) {
 }
 
 /// Checks that the partition keeps its leader and its term.
-async fn assert_no_election(admin: &Admin) {
+pub(super) async fn assert_no_election(admin: &Admin) {
     let (mut polls, mut first) = (0, None);
     view_when(admin, "some rounds without an election", |view| {
         assert!(view.leader().is_some(), "{view:?}");
@@ -214,6 +221,18 @@ async fn idle_broker_gives_up_its_leaderships_when_reads_hang() {
 #[quorate_tests::test]
 async fn idle_broker_gives_up_its_leaderships_when_flushes_hang() {
     hang_idle_leader(Hanging::Flushes).await;
+}
+
+#[quorate_tests::test]
+async fn failed_probes_raise_an_alarm_and_end_no_broker() {
+    let (lab, client) = cluster(&[1, 2, 3], &[]).await;
+    let (admin, walk) = (client.admin(), Walk::default());
+    let fail = |fails| (1..=3).for_each(|id| *disk(&lab, id).fails_probes.lock() = fails);
+    fail(true);
+    let raised = walk.raised(&admin, "disk_stalled", "with errors").await;
+    client.publish("orders", "meanwhile").await.unwrap();
+    fail(false);
+    raised.ended(&admin).await;
 }
 
 /// The broker records the start of each peer on its disk.
@@ -305,7 +324,7 @@ async fn every_kind_of_reader_leads_to_the_repair_of_a_bad_sector() {
     await_rebuild(&lab, admin, &[3]).await;
 }
 
-/// The leader finds its own bad sector when it fills the new replica of broker 2.
+/// The leader finds its own bad sector when broker 2 asks for a proof.
 #[quorate_tests::test]
 async fn leader_that_fails_to_fill_a_rebuilt_replica_keeps_voting() {
     let (lab, client) = cluster(&[1, 2, 3], &[]).await;

@@ -23,6 +23,8 @@ pub(super) struct FaultyDisk {
     hanging: Mutex<Option<Hanging>>,
     mended: Condvar,
     flush_delay: Mutex<Option<Duration>>,
+    /// The flush of the file that the broker probes fails.
+    pub(super) fails_probes: Mutex<bool>,
     unreadable: Mutex<Option<(PathBuf, Errno)>>,
 }
 
@@ -50,6 +52,10 @@ impl FaultyDisk {
 
     pub(super) fn fail_reads(&self, file: &Path, error: Errno) {
         *self.unreadable.lock() = Some((file.to_owned(), error));
+    }
+
+    pub(super) fn mend_reads(&self) {
+        *self.unreadable.lock() = None;
     }
 
     /// The error stays with its file, so it does not affect a new one of the same name.
@@ -109,6 +115,9 @@ impl File for FaultyFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.disk.wait(Hanging::Flushes);
+        if *self.disk.fails_probes.lock() && self.path.ends_with("storage.json") {
+            return Err(Errno::IO.into());
+        }
         self.real.sync_data()
     }
 

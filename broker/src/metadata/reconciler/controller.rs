@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::alarms::AlarmKind;
 use crate::metadata::brokers::command::PlanCommand;
+use crate::metadata::quorum::bootstrap::METADATA_GROUP;
 use crate::metadata::reconciler::catch_up::{CatchUpTracker, complete_members};
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::liveness::steady_leaders;
@@ -73,6 +74,8 @@ pub(crate) struct Reconciler {
 
 impl Reconciler {
     pub(crate) fn new(context: ReconcilerContext) -> Self {
+        let log = context.proposer.group().reader().clone();
+        context.registry.add_checked_log(METADATA_GROUP, log);
         Self {
             context,
             pending_moves: BTreeMap::new(),

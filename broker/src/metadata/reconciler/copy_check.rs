@@ -1,16 +1,18 @@
-//! Keeps a damaged copy from replacing an intact replica. Before a move makes a new replica a
-//! voter, the leader asks its broker whether all of the copy was read back without damage.
+//! Proves a replica before another one is given up for it. Before a move makes a new replica a
+//! voter, the leader asks its broker whether all of the copy was read from the device without
+//! damage. Before a damaged replica is quarantined, its broker asks the same of the leader.
 //!
 //! The alarms are not enough for that: damage raises one only when something reads it, and a
 //! restart forgets it. A restart forgets the check too, so it is made again.
 //!
-//! The request is the group as a `u32` and the replica as a `u64`; the reply is one flag.
+//! The request is the group as a `u32` and the replica as a `u64`; the reply is one flag. From
+//! feature level 6 on, a second flag says that the check has advanced since the last reply.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::internal::levels::COPY_CHECK_LEVEL;
-use quorate_protocol::{GroupId, Op, ReplicaId};
+use quorate_protocol::{BrokerId, ErrorCode, GroupId, Op, ReplicaId};
 
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::state::topology::{Assignment, PartitionRef};
@@ -37,19 +39,41 @@ impl ReconcilerContext {
         let promoted: Vec<_> = arriving
             .filter(|held| changes.contains(&Change::Voter(held.replica)))
             .collect();
-        let directory = self.proposer.directory();
         let mut are_intact = true;
         // All are asked, so that their checks run at the same time.
         for held in promoted {
-            let mut body = Writer::default();
-            body.u32(partition.group.get());
-            body.u64(held.replica.get());
-            let body = body.into_bytes().into();
-            let asked = directory.request(held.broker, Op::PEER_CHECK_COPY, body, ANSWER_TIME_MAX);
-            let reply = asked.await;
-            are_intact &= reply.is_ok_and(|reply| matches!(Reader::new(&reply).flag(), Ok(true)));
+            are_intact &= self
+                .is_proved(held.broker, partition.group, held.replica)
+                .await;
         }
         are_intact
+    }
+
+    /// Whether the replica of another broker has passed its check, which this call starts.
+    pub(super) async fn is_proved(
+        &self,
+        broker: BrokerId,
+        group: GroupId,
+        replica: ReplicaId,
+    ) -> bool {
+        let mut body = Writer::default();
+        body.u32(group.get());
+        body.u64(replica.get());
+        let body = body.into_bytes().into();
+        let directory = self.proposer.directory();
+        let asked = directory.request(broker, Op::PEER_CHECK_COPY, body, ANSWER_TIME_MAX);
+        let reply = match asked.await {
+            Ok(reply) => reply,
+            // Version 0.4 cannot check. Waiting for it would also stop its upgrade, which needs
+            // all replicas in sync.
+            Err(error) => return error.code == ErrorCode::UNKNOWN_FRAME,
+        };
+        let mut flags = Reader::new(&reply);
+        let is_intact = matches!(flags.flag(), Ok(true));
+        if matches!(flags.flag(), Ok(true)) {
+            self.registry.space().copy_throttle().note_progress(group);
+        }
+        is_intact
     }
 }
 
@@ -60,5 +84,8 @@ pub(in crate::metadata) fn answer(registry: &Registry, body: &[u8]) -> Result<By
     request.finish()?;
     let mut reply = Writer::default();
     reply.u8(registry.check_copy(group, replica).into());
+    if let Some(has_advanced) = registry.take_check_progress(group) {
+        reply.u8(has_advanced.into());
+    }
     Ok(reply.into_bytes().into())
 }

@@ -1,5 +1,8 @@
 //! Rebuilds this broker's lost or damaged replicas from their peers. A rebuilt replica has a new
 //! replica id, so that it never votes twice under the old id.
+//!
+//! A rebuild gives up what is still readable in a replica. So the device must have confirmed the
+//! damage, and the leader must have read all of its own replica: "in sync" does not mean "intact".
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +27,8 @@ const ROUNDS_TO_REOPEN: u32 = 2;
 const ROUNDS_TO_REBUILD_NEW: u32 = 5;
 /// Rounds without another read error after which a reopened replica counts as healthy.
 const ROUNDS_UNTIL_HEALTHY: u32 = 60;
+/// The obstacle with which every rebuild begins.
+const CHECKS_PENDING: &str = "this replica and that of the leader are being checked";
 
 /// The state between two rounds.
 #[derive(Debug, Default)]
@@ -74,6 +79,7 @@ impl ReconcilerContext {
         let counted = std::mem::take(out_of_sync);
         reopened.end_round();
         for damage in damaged {
+            self.registry.check_suspicion(damage.group);
             if damage.unread && self.reopen_after_read_error(&damage, reopened) {
                 continue;
             }
@@ -106,12 +112,20 @@ impl ReconcilerContext {
             };
             if logged.get(&group) != Some(&obstacle) {
                 let Damage { label, why, .. } = damage;
-                tracing::error!(
-                    partition = label,
-                    why,
-                    obstacle,
-                    "cannot rebuild the damaged replica yet; will retry"
-                );
+                if obstacle == CHECKS_PENDING {
+                    tracing::info!(
+                        partition = label,
+                        why,
+                        "checking the replicas before a rebuild"
+                    );
+                } else {
+                    tracing::error!(
+                        partition = label,
+                        why,
+                        obstacle,
+                        "cannot rebuild the damaged replica yet; will retry"
+                    );
+                }
                 logged.insert(group, obstacle);
             }
         }
@@ -224,6 +238,29 @@ impl ReconcilerContext {
         is_damaged.then_some("the replica that leads is damaged too")
     }
 
+    /// Whether the damage is confirmed, and the leader's replica is proved to be better.
+    async fn has_better_copy(&self, damage: &Damage) -> bool {
+        let running = self
+            .registry
+            .by_group(damage.group)
+            .filter(|_| !damage.ended);
+        if running.is_some_and(|running| !running.health().is_damage_confirmed()) {
+            return false;
+        }
+        // Neither of these may vote or serve while another replica leads.
+        if damage.forgetful || self.is_arriving(damage) {
+            return true;
+        }
+        let topology = self.topology();
+        let leader = self.liveness.leader_of(damage.group);
+        let assignment = topology.assignment(partition_of_damage(damage));
+        let Some(source) = assignment.and_then(|one| one.replica_on(leader?)) else {
+            return false;
+        };
+        self.is_proved(source.broker, damage.group, source.replica)
+            .await
+    }
+
     /// Returns what prevents the rebuild, if anything.
     async fn request_rebuild(&self, damage: &Damage) -> Option<String> {
         let group = damage.group;
@@ -240,6 +277,9 @@ impl ReconcilerContext {
         }
         if let Some(why) = self.why_needed(damage) {
             return Some(why.to_owned());
+        }
+        if !self.has_better_copy(damage).await {
+            return Some(CHECKS_PENDING.to_owned());
         }
         let partition = &damage.label;
         let why = &damage.why;

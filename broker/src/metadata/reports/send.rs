@@ -440,10 +440,18 @@ fn led_partition(
     // A learner does not count as in sync: operators must see that it cannot replace a stopped
     // broker.
     let votes = |replica| inspection.membership.voters.contains(&replica);
+    // In a rebuild, a broker has a closed replica and its successor, which has the higher id.
+    let is_replaced = |replica| {
+        let mut later = inspection
+            .progress
+            .iter()
+            .filter(|one| one.replica > replica);
+        later.any(|one| members.broker_of(one.replica) == members.broker_of(replica))
+    };
     let others = inspection
         .progress
         .iter()
-        .filter(|progress| progress.replica != own);
+        .filter(|progress| progress.replica != own && !is_replaced(progress.replica));
     let followers = others.filter_map(|progress| {
         Some(FollowerState {
             broker: members.broker_of(progress.replica)?,

@@ -177,10 +177,10 @@ impl Partition {
         &self.shared.reads.health
     }
 
-    /// Why the stored records are damaged, if they are.
+    /// While the stored records count as damaged: the first reason since the replica was opened.
     #[must_use]
     pub fn damage(&self) -> Option<&str> {
-        self.shared.progress.damage()
+        self.shared.progress.first_damage()
     }
 
     /// Queues a batch for the log; batches are appended in the order of the calls. Waits while the

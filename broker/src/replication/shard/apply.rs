@@ -155,13 +155,13 @@ impl<M: StateMachine> Replica<M> {
         out: &mut Vec<Action<M>>,
     ) -> Result<(), Halt> {
         // A replica that cannot apply its log has to halt. One that cannot read for a follower only
-        // has to stop leading.
+        // lets another one try.
         let entries = match entries {
             Ok(entries) => entries,
             Err(halt) if self.applying.is_fetching(from) => return self.schedule_halt(halt),
             Err(halt) => {
-                self.raw.mut_store().fetched(from, Vec::new());
-                return self.step_down_if_unreadable(halt);
+                self.raw.mut_store().fetch_failed(from);
+                return self.step_down_if_unreadable(from, &halt);
             }
         };
         if self.applying.end_fetch(from) {

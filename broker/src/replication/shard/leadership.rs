@@ -1,6 +1,6 @@
 //! Tracks the role last announced to a replica's state machine, and the end of a leadership.
 
-use quorate_protocol::{ReplicaId, Term};
+use quorate_protocol::{LogIndex, ReplicaId, Term};
 
 use crate::replication::machine::RaftRole;
 use crate::replication::shard::halt::Halt;
@@ -15,6 +15,15 @@ pub(super) struct AnnouncedRole {
     pub(super) leader: Option<ReplicaId>,
 }
 
+/// A transfer to a replica that may be able to read what this one cannot.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReadHandover {
+    pub(super) from: LogIndex,
+    pub(super) successor: ReplicaId,
+    pub(super) term: Term,
+    pub(super) tick: u64,
+}
+
 /// The role of one replica, and its successor if it is about to stop leading.
 #[derive(Debug)]
 pub(super) struct Leadership {
@@ -24,6 +33,7 @@ pub(super) struct Leadership {
     successor: Option<ReplicaId>,
     /// Why the replica has to halt, and the tick at which it does so even if it still leads.
     halt: Option<(Halt, u64)>,
+    pub(super) handovers: Vec<ReadHandover>,
 }
 
 impl Leadership {
@@ -38,6 +48,7 @@ impl Leadership {
             },
             successor: None,
             halt: None,
+            handovers: Vec::new(),
         }
     }
 

@@ -303,6 +303,9 @@ impl<M: StateMachine> Replica<M> {
             self.leadership.set_successor(None);
         }
         self.halt_if_due()?;
+        if self.ticks.is_multiple_of(self.election_ticks()) {
+            self.raw.mut_store().allow_failed_fetches();
+        }
         if disk.is_hung(self.persistence.waited(self.ticks), self.election_ticks()) {
             self.persistence.note_hung();
         }

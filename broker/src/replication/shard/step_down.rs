@@ -1,16 +1,19 @@
 //! Makes a leader step down when it cannot serve its group: if its log is damaged (it may halt
 //! afterwards), or if its disk has stalled.
 
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{LogIndex, ReplicaId};
 
 use crate::replication::machine::StateMachine;
 use crate::replication::shard::disk_progress::{DiskProgress, STALL_TIMEOUTS};
 use crate::replication::shard::halt::Halt;
+use crate::replication::shard::leadership::ReadHandover;
 use crate::replication::shard::replica::Replica;
 
 /// A successor does better if the leader's write takes this many times as long as the others' did.
 /// Equal disks under load differ by less.
 const SLOWER_FACTOR: u64 = 4;
+/// Election timeouts before a replica gets the leadership again for the same unreadable entries.
+const HANDOVER_TIMEOUTS: u64 = 100;
 
 impl<M: StateMachine> Replica<M> {
     /// Transfers the leadership if the disk has stalled and those of the others have not: a leader
@@ -57,14 +60,39 @@ impl<M: StateMachine> Replica<M> {
         working.clone().any(is_ahead) && working.count() > voters.len() / 2
     }
 
-    /// Entries for another replica cannot be read. With a successor this replica keeps voting: the
-    /// one that it fills may be replacing the third, whose place it can only take with this vote.
-    pub(super) fn step_down_if_unreadable(&mut self, halt: Halt) -> Result<(), Halt> {
-        let successor = self.best_successor();
-        if (self.is_leader() && successor.is_none()) || !self.machine.note_unreadable(&halt) {
-            return self.schedule_halt(halt);
+    /// Entries for another replica cannot be read. This one never halts for that: the group may
+    /// need its vote, and it can take new records. Each other voter gets one attempt, so that the
+    /// elections end if all have the same damage.
+    pub(super) fn step_down_if_unreadable(
+        &mut self,
+        from: LogIndex,
+        error: &Halt,
+    ) -> Result<(), Halt> {
+        self.machine.note_unreadable(error);
+        if self.raw.raft.lead_transferee.is_some() {
+            return Ok(());
         }
-        successor.map_or(Ok(()), |successor| self.transfer(successor))
+        let (term, tick) = (self.term(), self.ticks);
+        let kept = HANDOVER_TIMEOUTS * self.election_ticks();
+        // A transfer of the present term has not taken place.
+        let counts = |one: &ReadHandover| one.term < term && tick < one.tick + kept;
+        if self.is_leader() {
+            self.leadership.handovers.retain(counts);
+        }
+        let is_untried = |id| {
+            let mut handovers = self.leadership.handovers.iter();
+            !handovers.any(|one| (one.from, one.successor) == (from, id))
+        };
+        let Some(successor) = self.best_successor_among(is_untried) else {
+            return Ok(());
+        };
+        self.leadership.handovers.push(ReadHandover {
+            from,
+            successor,
+            term,
+            tick,
+        });
+        self.transfer(successor)
     }
 
     /// Halts the replica at once, or, if it leads and has a successor, after one election timeout
@@ -90,13 +118,17 @@ impl<M: StateMachine> Replica<M> {
     /// The most advanced active voter that has every committed entry, so that it needs nothing from
     /// this replica's log.
     fn best_successor(&self) -> Option<ReplicaId> {
+        self.best_successor_among(|_| true)
+    }
+
+    fn best_successor_among(&self, is_allowed: impl Fn(ReplicaId) -> bool) -> Option<ReplicaId> {
         if !self.is_leader() {
             return None;
         }
         let state = self.inspect();
         let others = state.progress.iter().filter(|member| {
             let voter = state.membership.voters.contains(&member.replica);
-            voter && member.replica != self.identity.replica
+            voter && member.replica != self.identity.replica && is_allowed(member.replica)
         });
         let able = others.filter(|member| member.active && member.matched >= state.commit);
         able.max_by_key(|member| member.matched)

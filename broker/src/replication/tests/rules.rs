@@ -208,7 +208,6 @@ fn leader_with_a_stalled_disk_transfers_its_leadership() {
 }
 
 fn damaged(sim: &mut Sim, id: u64) {
-    sim.scheduled_halt = Some(id);
     let entries = Err(Halt::Broken("a frame is damaged".into()));
     let group = GROUP;
     let epoch = Epoch(1);
@@ -225,7 +224,7 @@ fn damaged(sim: &mut Sim, id: u64) {
 }
 
 #[test]
-fn leader_with_a_damaged_log_transfers_its_leadership_and_halts() {
+fn leader_that_cannot_read_for_a_peer_transfers_and_votes() {
     let mut sim = Sim::new(1, &[1, 2, 3]);
     let old = sim.elect();
     sim.converge();
@@ -236,17 +235,35 @@ fn leader_with_a_damaged_log_transfers_its_leadership_and_halts() {
     }
     let next = sim.leader().expect("another replica took over");
     assert_ne!(next, old);
-    assert!(
-        sim.nodes[&old].view().is_none(),
-        "the damaged replica has halted"
-    );
+    assert_eq!(sim.view(old).role, RaftRole::Follower);
     sim.propose(next, 1, 10);
     sim.round();
     assert!(matches!(sim.outcome(sim.number()), Some(Fate::Applied(_))));
-    // A follower halts at once.
-    let other = 6 - old - next;
-    damaged(&mut sim, other);
-    assert!(sim.nodes[&other].view().is_none());
+}
+
+#[test]
+fn elections_end_when_no_voter_can_read_for_a_peer() {
+    for voters in [&[1][..], &[1, 2, 3]] {
+        let mut sim = Sim::new(1, voters);
+        let mut leader = sim.elect();
+        sim.converge();
+        let mut transfers = 0;
+        for _ in 0..10 {
+            damaged(&mut sim, leader);
+            for _ in 0..6 {
+                sim.round();
+            }
+            let next = sim.leader().expect("no replica halts");
+            transfers += usize::from(std::mem::replace(&mut leader, next) != next);
+        }
+        assert!(
+            transfers <= voters.len() * (voters.len() - 1),
+            "{transfers}"
+        );
+        sim.propose(leader, 1, 10);
+        sim.round();
+        assert!(matches!(sim.outcome(sim.number()), Some(Fate::Applied(_))));
+    }
 }
 
 #[test]

@@ -58,6 +58,10 @@ impl Inode {
         self.durable.read(in_memory(position), len)
     }
 
+    pub(crate) const fn is_flushed(&self) -> bool {
+        self.pending.is_empty()
+    }
+
     pub(crate) fn growth(&self, position: u64, len: usize) -> usize {
         let end = usize::try_from(position)
             .unwrap_or(usize::MAX)

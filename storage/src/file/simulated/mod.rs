@@ -244,6 +244,10 @@ impl Storage for SimulatedStorage {
     fn read_from_device(&self, path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>> {
         let inner = self.inner.lock();
         let inode = inner.disk.inode(path).ok_or(io::ErrorKind::NotFound)?;
+        // Linux first writes the dirty pages to the cache of the device, which is not modelled.
+        if !inode.is_flushed() {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         Ok(inode.read_durable(position, len))
     }
 
