@@ -20,8 +20,9 @@ use crate::transport::ConnectionLost;
 const PRODUCE_PRIORITY: i32 = 6;
 const SUBSCRIBE_PRIORITY: i32 = 4;
 const GROUP_PRIORITY: i32 = 5;
-const ADMIN_PRIORITY: i32 = 3;
-const READ_PRIORITY: i32 = 2;
+/// With a lower one, these would get nothing while a subscription saturates the link.
+const ADMIN_PRIORITY: i32 = SUBSCRIBE_PRIORITY;
+const READ_PRIORITY: i32 = SUBSCRIBE_PRIORITY;
 /// How long a stream may send its last answers after its partition was closed. Also the interval at
 /// which it looks for a partition that was not open when it began.
 const CLOSING_TIME: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@
 use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quinn::congestion::{Controller, ControllerFactory, ControllerMetrics};
 use quinn::{Endpoint, VarInt};
@@ -21,6 +21,13 @@ pub(crate) fn close(connection: &quinn::Connection, code: VarInt, reason: &[u8])
         control.closing.store(true, Ordering::Relaxed);
     }
     connection.close(code, reason);
+}
+
+/// For how long the link to a client was saturated. `None` for a connection with a broker.
+pub(crate) fn busy_time(connection: &quinn::Connection) -> Option<Duration> {
+    let control = connection.congestion_state().into_any();
+    let control = control.downcast::<CloseableController>().ok()?;
+    quorate_net::narrow_link::busy_time(control.control)
 }
 
 /// Whether an endpoint closes. All of its connections share this.

@@ -14,6 +14,7 @@ use quinn::{
     AckFrequencyConfig, ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig,
     ValidationTokenConfig, VarInt,
 };
+use quorate_net::narrow_link::{DelayLimitFactory, SEND_WINDOW_BYTES};
 use quorate_net::{MTU_NETWORK, mtu_discovery};
 
 use crate::clock::Clock;
@@ -55,6 +56,8 @@ pub(crate) struct ConnectionProfile {
     stream_window: u32,
     /// Bytes this side may have sent without an acknowledgement.
     send_window: u64,
+    /// Whether the congestion window follows the delay. Brokers pace their appends instead.
+    limits_delay: bool,
     /// The largest datagram that is sent on loopback.
     mtu_loopback: u16,
     keep_alive: Option<Duration>,
@@ -80,7 +83,8 @@ const PEER_GREETING_BYTES: u32 = MIB;
 const CLIENT: ConnectionProfile = ConnectionProfile {
     connection_window: CLIENT_STREAM_BYTES as u64,
     stream_window: 4 * MIB,
-    send_window: 8 * MIB as u64,
+    send_window: SEND_WINDOW_BYTES,
+    limits_delay: true,
     mtu_loopback: MTU_LOOPBACK_CLIENT,
     keep_alive: None,
     acknowledgements: quorate_net::client_acknowledgements,
@@ -98,6 +102,7 @@ pub(crate) fn dialled_profile(stream_window: u32) -> ConnectionProfile {
         stream_window,
         // Bytes that wait for a full lane must leave room for the other lanes.
         send_window: connection_window.max(20 * u64::from(MIB)),
+        limits_delay: false,
         mtu_loopback: MTU_LOOPBACK,
         keep_alive: Some(Duration::from_secs(3)),
         acknowledgements: quorate_net::acknowledgements,
@@ -242,7 +247,10 @@ fn transport_config(
         .allow_spin(false)
         .ack_frequency_config(Some((profile.acknowledgements)()))
         .mtu_discovery_config(Some(discovery));
-    let inner = path.links.congestion.factory(initial_window);
+    let mut inner = path.links.congestion.factory(initial_window);
+    if profile.limits_delay {
+        inner = Arc::new(DelayLimitFactory(inner));
+    }
     config.congestion_controller_factory(Arc::new(CloseableFactory { inner, endpoint }));
     config
 }

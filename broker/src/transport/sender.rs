@@ -4,13 +4,16 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quinn::{SendStream, StoppedError, WriteError, Written};
+use quinn::{SendStream, StoppedError, WriteError};
 use quorate_net::memory::MemoryPermit;
+use quorate_net::narrow_link::write_reserved;
 use quorate_protocol::ErrorCode;
 use thiserror::Error;
 
+use crate::transport::congestion::busy_time;
 use crate::transport::connection_lost::{ConnectionLost, code_from, to_varint};
 use crate::transport::shared_connection::SharedConnection;
 
@@ -18,6 +21,10 @@ use crate::transport::shared_connection::SharedConnection;
 const SMALL_BYTES: usize = 4 * 1024;
 /// The largest block of small pieces.
 const BLOCK_BYTES: usize = 64 * 1024;
+/// While other streams fill the send window, a stream still sends `WAITING_BYTES` at this interval,
+/// so that its client does not take it for silent.
+const WAITING_INTERVAL: Duration = Duration::from_millis(500);
+const WAITING_BYTES: usize = 128;
 
 /// Why a stream takes no more frames.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -133,28 +140,61 @@ impl FrameSender {
     async fn flush(&mut self) -> Result<(), SendError> {
         self.pending.retain(|piece| !piece.is_empty());
         while !self.pending.is_empty() {
-            match self.write().await {
-                Some(Ok(written)) => drop(self.pending.drain(..written.chunks)),
-                Some(Err(error)) => return Err(write_error(error)),
-                None => return Err(self.stall()),
-            }
+            let first_poll = poll_fn(|context| {
+                Poll::Ready(pin!(self.stream.write_chunks(&mut self.pending)).poll(context))
+            });
+            let pieces = match first_poll.await {
+                Poll::Ready(written) => written.map_err(write_error)?.chunks,
+                Poll::Pending => self.write_when_possible().await?,
+            };
+            self.pending.drain(..pieces);
         }
         Ok(())
     }
 
-    /// Writes as much as the stream's window takes, after waiting for the window if it is full.
-    /// `None`: the window stayed full for `write_stall`.
-    async fn write(&mut self) -> Option<Result<Written, WriteError>> {
-        let mut writing = pin!(self.stream.write_chunks(&mut self.pending));
-        let first_poll = poll_fn(|context| Poll::Ready(writing.as_mut().poll(context)));
-        if let Poll::Ready(outcome) = first_poll.await {
-            return Some(outcome);
+    /// Waits until a full window takes some bytes, and returns how many pieces are complete. Resets
+    /// the stream after `write_stall`, without the time in which the link was saturated.
+    async fn write_when_possible(&mut self) -> Result<usize, SendError> {
+        let is_small = matches!(&*self.pending, [only] if only.len() < SMALL_BYTES);
+        if is_small && let Some(pieces) = self.write_beyond_window(SMALL_BYTES)? {
+            return Ok(pieces);
         }
-        let stall = self.connection.timings.write_stall;
-        let outcome = tokio::time::timeout(stall, writing).await.ok()?;
-        // The window opened during the wait, so the other side reads.
-        self.connection.handle_progress();
-        Some(outcome)
+        let mut left = self.connection.timings.write_stall;
+        let mut busy_before = None;
+        while !left.is_zero() {
+            let step = left.min(WAITING_INTERVAL);
+            let writing = self.stream.write_chunks(&mut self.pending);
+            if let Ok(written) = tokio::time::timeout(step, writing).await {
+                // The window opened during the wait, so the other side reads.
+                self.connection.handle_progress();
+                return Ok(written.map_err(write_error)?.chunks);
+            }
+            if let Some(pieces) = self.write_beyond_window(WAITING_BYTES)? {
+                return Ok(pieces);
+            }
+            left -= step;
+            if let Some(busy) = busy_time(&self.connection.quinn)
+                && let Some(before) = busy_before.replace(busy)
+            {
+                left += busy.saturating_sub(before);
+            }
+        }
+        Err(self.stall())
+    }
+
+    /// Returns how many pieces are complete; `None` if no byte was written.
+    fn write_beyond_window(&mut self, bytes_max: usize) -> Result<Option<usize>, SendError> {
+        let connection = &self.connection.quinn;
+        // The send window to another broker has room for all streams.
+        if busy_time(connection).is_none() {
+            return Ok(None);
+        }
+        let Some(piece) = self.pending.first_mut() else {
+            unreachable!("only a stream with pending bytes waits");
+        };
+        let written = write_reserved(connection, &mut self.stream, piece, bytes_max);
+        let has_written = written.map_err(write_error)? > 0;
+        Ok(has_written.then_some(usize::from(piece.is_empty())))
     }
 
     /// Resets the stream, whose window stayed full for too long.

@@ -18,6 +18,8 @@ mod joining_socket;
 mod machine_socket;
 #[doc(hidden)]
 pub mod memory;
+#[doc(hidden)]
+pub mod narrow_link;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod packet_keys;
 mod path_mtu;

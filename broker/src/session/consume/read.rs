@@ -16,6 +16,10 @@ use crate::session::consume::page;
 use crate::session::consume::replica::{ServedAs, resolve_after};
 use crate::session::stream::{Refusal, Stream, StreamError};
 
+/// A larger batch is sent without its records outside the range. Consecutive pages would otherwise
+/// each carry all of the batch that they share.
+const WHOLE_BYTES_MAX: usize = 64 << 10;
+
 /// The part of the range that was not sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Range {
@@ -41,14 +45,26 @@ impl Range {
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
     }
 
+    /// A batch that is compressed or cannot be decoded stays whole.
+    fn trim(&self, batch: &mut RecordBatch) {
+        let enough = self.next.checked_add(self.records_left);
+        let until = enough.map_or(self.until, |enough| enough.min(self.until));
+        if batch.len() > WHOLE_BYTES_MAX
+            && let Some(part) = batch.slices(&[(self.next, until)]).pop()
+        {
+            *batch = part;
+        }
+    }
+
     /// Removes the batches without records of the range, and advances past the others. In a
     /// compacted topic, a batch can begin behind the next offset.
     fn take_from(&mut self, batches: &mut Vec<RecordBatch>) {
-        batches.retain(|batch| {
+        batches.retain_mut(|batch| {
             let base = batch.base_offset();
             let wanted = !self.is_done() && base < self.until;
             if wanted {
                 self.next = self.next.max(base);
+                self.trim(batch);
                 let bytes = batch.len() as u64;
                 self.advance(batch.next_offset(), bytes);
             }

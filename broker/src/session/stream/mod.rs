@@ -35,7 +35,7 @@ impl Stream {
     /// Finishes the stream, and waits until the client has received all frames.
     pub(crate) async fn finish(&mut self) -> Result<(), StreamError> {
         self.sender.finish()?;
-        // After a timeout or a lost connection, the rest of the stream is dropped.
+        // A timeout ends only this task: QUIC goes on sending the rest of a finished stream.
         match tokio::time::timeout(FINISH_TIMEOUT, self.sender.stopped()).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(StreamError::Gone),
