@@ -17,8 +17,8 @@ export interface ClientOptions extends CredentialOptions {
    */
   gateways?: string[];
   /**
-   * For a call or a first connection, with its retries. One attempt gets a third of it. Default:
-   * 30,000.
+   * For a call or a first connection, with its retries. An attempt may make no progress for a third
+   * of it. Default: 30,000, counted from the last progress.
    */
   timeoutMs?: number;
   /**
@@ -53,6 +53,8 @@ const TIMEOUT_MAX_MS = 2 ** 31 - 1;
 /** Sends requests to one gateway, and moves to the next one when that fails. */
 export class Gateways {
   readonly timeoutMs: number;
+  /** Whether the program has set `timeoutMs`. Then progress does not extend a call. */
+  readonly hasDeadline: boolean;
   readonly credentials: Credentials;
   readonly #onWarning: (warning: Error) => unknown;
   readonly #warnedOptions = new Set<string>();
@@ -73,6 +75,7 @@ export class Gateways {
       throw new RangeError(`timeoutMs is ${timeoutMs}; it must be from 1 to ${TIMEOUT_MAX_MS}`);
     }
     this.timeoutMs = timeoutMs;
+    this.hasDeadline = options.timeoutMs !== undefined;
     this.#onWarning = onWarning;
     this.credentials = new Credentials(options, Math.ceil(timeoutMs / 3), (message, cause) => this.warn(message, cause));
     const { secureContext } = this.credentials;
@@ -122,7 +125,7 @@ export class Gateways {
       }
       const [url] = this.#urls;
       const limitMs = Math.max(1, Math.ceil(Math.min(this.timeoutMs / 3, deadline - performance.now())));
-      const tried = await this.#try(url, attempt, limitMs, signal).finally(release);
+      const tried = await this.#try(url, attempt, limitMs, this.hasDeadline ? deadline : Infinity, signal).finally(release);
       if ('result' in tried) return tried.result;
       const { error, token } = tried;
       let isFinal = !error.retryable && !(error instanceof UnusableGateway);
@@ -166,13 +169,19 @@ export class Gateways {
     url: string,
     attempt: Attempt<T>,
     ms: number,
+    deadline: number,
     signal?: AbortSignal,
   ): Promise<{ result: T } | { error: QuorateError; token: string | undefined }> {
     signal?.throwIfAborted();
     const limit = new AbortController();
     let [token, awaited]: [string | undefined, string] = [undefined, 'token'];
     const end = (): void => limit.abort(Object.assign(new Error(`no ${awaited} within ${ms} ms`), { code: 'ETIMEDOUT' }));
-    const timer = setTimeout(end, ms);
+    let timer = setTimeout(end, ms);
+    let isOver = false;
+    const extend = (): void => {
+      clearTimeout(timer);
+      if (!isOver) timer = setTimeout(end, Math.max(1, Math.min(ms, deadline - performance.now())));
+    };
     const unwatch = signal && onAbort(signal, end);
     try {
       token = await untilAbort(this.credentials.token(), limit.signal);
@@ -180,7 +189,11 @@ export class Gateways {
       const authorization = token === undefined ? undefined : { authorization: `Bearer ${token}` };
       const result = await attempt((request) => {
         const agent = request.isStream ? this.#streams : this.#requests;
-        return send(url, { ...request, headers: { ...request.headers, ...authorization } }, agent, limit.signal);
+        const onProgress = (): void => {
+          extend();
+          request.onProgress?.();
+        };
+        return send(url, { ...request, onProgress, headers: { ...request.headers, ...authorization } }, agent, limit.signal);
       }, url, token);
       return { result };
     } catch (cause) {
@@ -188,6 +201,7 @@ export class Gateways {
       const reason: unknown = limit.signal.aborted && !(cause instanceof QuorateError) ? limit.signal.reason : cause;
       return { error: fromConnection(reason, awaited === 'token' ? 'not_applied' : 'unknown'), token };
     } finally {
+      isOver = true;
       clearTimeout(timer);
       unwatch?.();
     }

@@ -1,4 +1,4 @@
-import type { IncomingMessage } from 'node:http';
+import type { ClientRequest, IncomingMessage } from 'node:http';
 import { type Agent, request } from 'node:https';
 import { addAbortSignal, type Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
@@ -12,17 +12,44 @@ export interface Request {
   body?: string | (() => string);
   /** A stream has a connection of its own. */
   isStream?: boolean;
+  /** Called when a part of a large body was sent, or a part of a successful response received. */
+  onProgress?: () => void;
 }
 
 /** The gateway pings an event stream every 15 s, and a WebSocket every 30 s. */
 const SILENCE_MAX_MS = 45_000;
+/** The progress of a body is seen in steps of this size. */
+const PIECE_BYTES = 64 * 1024;
+
+function sendBody(sending: ClientRequest, body: string | undefined, onProgress: (() => void) | undefined): void {
+  if (body === undefined || body.length <= PIECE_BYTES) {
+    sending.end(body);
+    return;
+  }
+  const bytes = Buffer.from(body);
+  sending.setHeader('content-length', bytes.length);
+  const sendFrom = (start: number): void => {
+    const end = start + PIECE_BYTES;
+    if (end >= bytes.length) {
+      sending.end(bytes.subarray(start), onProgress);
+      return;
+    }
+    sending.write(bytes.subarray(start, end), (error) => {
+      // The request emits the error too.
+      if (error) return;
+      onProgress?.();
+      sendFrom(end);
+    });
+  };
+  sendFrom(0);
+}
 
 /**
  * Sends one request. Returns a response that is a success or an upgrade. An abort also ends its
  * body.
  */
 export async function send(url: string, given: Request, agent: Agent, signal: AbortSignal): Promise<IncomingMessage> {
-  const { method, body } = given;
+  const { method, body, onProgress } = given;
   const address = new URL(url);
   const path = address.pathname.replace(/\/$/, '') + given.path;
   const headers = body === undefined ? given.headers : { ...given.headers, 'content-type': 'application/json' };
@@ -31,10 +58,15 @@ export async function send(url: string, given: Request, agent: Agent, signal: Ab
     const sending = request(address, { method, path, headers, agent, signal }, resolve);
     const connected = (): void => {
       hasConnected = true;
-      sending.end(typeof body === 'function' ? body() : body);
+      sendBody(sending, typeof body === 'function' ? body() : body, onProgress);
     };
     sending.on('error', reject);
     sending.on('socket', (socket) => (socket.connecting ? socket.once('secureConnect', connected) : connected()));
+    sending.on('response', ({ socket, statusCode = 0 }) => {
+      if (!onProgress || given.isStream || statusCode >= 300) return;
+      socket.on('data', onProgress);
+      sending.once('close', () => socket.off('data', onProgress));
+    });
     sending.on('upgrade', (upgraded, socket, head) => {
       addAbortSignal(signal, socket).unshift(head);
       resolve(upgraded);

@@ -106,10 +106,16 @@ class PublishCall implements Sender {
   }
 
   start(queue: TopicQueue, timeoutMs: number, signal: AbortSignal | undefined): void {
-    this.#timer = setTimeout(() => {
+    const expire = (): void => {
+      const extensionMs = queue.extensionMs(this.entries);
+      if (extensionMs > 0) {
+        this.#timer = setTimeout(expire, extensionMs);
+        return;
+      }
       this.fail(queue.timeoutOf(this.entries));
       queue.dropEnded();
-    }, timeoutMs);
+    };
+    this.#timer = setTimeout(expire, timeoutMs);
     this.#unwatch =
       signal &&
       onAbort(signal, () => {

@@ -59,6 +59,8 @@ const MESSAGES_MAX = 10_000;
 const CHARACTERS_MAX = 1_000_000;
 /** After this time without an answer, the queue looks for a partition without a leader. */
 const STALL_MS = 1_000;
+/** The bytes of later attempts are no progress: a hung gateway takes the first ones of each. */
+const TRANSFERS_MAX = 1;
 const UNKNOWN_TOPIC = 'QRT-040A';
 
 const isOpen = (entry: Entry): boolean => !entry.receipt && !entry.sender.hasEnded;
@@ -92,10 +94,20 @@ export class TopicQueue {
 
   /** Why these messages of a call have not been stored in time. */
   timeoutOf(entries: Entry[]): QuorateError {
+    return this.#laneOfCall(entries).failures.timeout(this.to.gateways.timeoutMs);
+  }
+
+  /** How much longer these messages of a call may wait, because their lane makes progress. */
+  extensionMs(entries: Entry[]): number {
+    const { hasDeadline, timeoutMs } = this.to.gateways;
+    return hasDeadline ? 0 : this.#laneOfCall(entries).progressAt + timeoutMs - performance.now();
+  }
+
+  #laneOfCall(entries: Entry[]): Lane {
     const entry = entries.find(isOpen);
     const lane = entry && this.#lanes.get(this.#laneOf(entry));
     if (!lane) throw new Error('a call that has not ended has a message in a lane');
-    return lane.failures.timeout(this.to.gateways.timeoutMs);
+    return lane;
   }
 
   /** Ends the requests for which no call waits. */
@@ -139,6 +151,9 @@ export class TopicQueue {
 /** Messages that keep their order. */
 class Lane {
   failures: Failures;
+  progressAt = -Infinity;
+  /** Since the last request that has succeeded. */
+  #attempts = 0;
   #waiting: Entry[] = [];
   #batch: Entry[] = [];
   #request = new AbortController();
@@ -215,6 +230,8 @@ class Lane {
     const timer = onStall && setTimeout(watch, STALL_MS);
     try {
       await gateways.retry({ what: failures.what, signal, failures, turns }, (send) => this.#attempt(send));
+      this.progressAt = performance.now();
+      this.#attempts = 0;
       this.#messagesMax = Math.min(this.#messagesMax * 2, MESSAGES_MAX);
     } catch (error) {
       // The next messages have waited for the same failures.
@@ -249,9 +266,13 @@ class Lane {
       for (const entry of open) entry.undecided++;
       return `{${open[0]?.sender.atomicWith ? '"atomic":true,' : ''}"records":[${open.map(({ json }) => json).join()}]}`;
     };
+    this.#attempts++;
+    const onProgress = (): void => {
+      if (this.#attempts <= TRANSFERS_MAX) this.progressAt = performance.now();
+    };
     let results: Result[] | undefined;
     try {
-      ({ results } = JSON.parse(await text(await send({ method: 'POST', path: this.to.path, body }))) as { results?: Result[] });
+      ({ results } = JSON.parse(await text(await send({ method: 'POST', path: this.to.path, body, onProgress }))) as { results?: Result[] });
       if (results?.length !== open.length) throw new Error('the response has no receipt; is this a Quorate gateway?');
     } catch (error) {
       if (error instanceof QuorateError && error.outcome === 'not_applied') for (const entry of open) entry.undecided--;

@@ -9,7 +9,8 @@ use futures_util::StreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path;
 use object_store::{
-    BackoffConfig, ClientOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, UpdateVersion,
+    BackoffConfig, ClientOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig,
+    UpdateVersion,
 };
 
 use crate::error::{Error, Result};
@@ -17,9 +18,8 @@ use crate::store::credentials::{Credentials, causes, is_key};
 use crate::store::files::{Stored, check_size, number_of};
 use crate::store::profile::Profile;
 use crate::store::s3_options::{S3Credentials, S3Options};
+use crate::store::upload::{SILENCE_MAX, pieces, while_progressing};
 
-/// How long one request may take: a file of 8 MiB at 70 KiB/s.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the lookup and the connection may take. Each silent name server costs 5 s, and the
 /// system's resolver asks up to three of them twice.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(35);
@@ -36,6 +36,8 @@ const RETRIES: RetryConfig = RetryConfig {
 #[derive(Clone)]
 pub(super) struct Bucket {
     client: Arc<AmazonS3>,
+    /// Has no read timeout, which would also run while a body is being sent.
+    uploads: Arc<AmazonS3>,
     name: String,
     prefix: Path,
     /// Servers repeat parts of a request in their errors.
@@ -66,7 +68,7 @@ impl Bucket {
         // Without TLS, a machine that has no CA certificates works too.
         let http = |certificates: bool| {
             ClientOptions::new()
-                .with_timeout(REQUEST_TIMEOUT)
+                .with_timeout_disabled()
                 .with_connect_timeout(CONNECT_TIMEOUT)
                 .with_no_system_certificates(!certificates)
                 .with_allow_http(plain)
@@ -83,7 +85,7 @@ impl Bucket {
         };
         let for_keys = builder
             .clone()
-            .with_client_options(http(keys_need_tls(options)));
+            .with_client_options(http(keys_need_tls(options)).with_timeout(SILENCE_MAX));
         let credentials = Arc::new(Credentials::new(options, for_keys).map_err(refused)?);
         let mut builder = builder
             .with_client_options(http(!plain))
@@ -95,8 +97,12 @@ impl Bucket {
         if let Some(endpoint) = &options.endpoint {
             builder = builder.with_endpoint(endpoint);
         }
+        let reading = builder
+            .clone()
+            .with_client_options(http(!plain).with_read_timeout(SILENCE_MAX));
         Ok(Self {
-            client: Arc::new(builder.build().map_err(refused)?),
+            client: Arc::new(reading.build().map_err(refused)?),
+            uploads: Arc::new(builder.build().map_err(refused)?),
             name: name.to_owned(),
             prefix,
             credentials,
@@ -158,10 +164,19 @@ impl Bucket {
         bytes: Bytes,
         mode: PutMode,
     ) -> Result<object_store::Result<()>> {
-        let (client, path) = (Arc::clone(&self.client), self.path(name));
+        let (client, path) = (Arc::clone(&self.uploads), self.path(name));
         // The signature includes a hash of the content, so the request gets another thread.
         let runtime = tokio::runtime::Handle::current();
-        let request = async move { client.put_opts(&path, bytes.into(), mode.into()).await };
+        let request = async move {
+            let body: PutPayload = pieces(&bytes).collect();
+            drop(bytes);
+            let sending = client.put_opts(&path, body.clone(), mode.into());
+            let answer = while_progressing(body.as_ref(), sending).await;
+            answer.ok_or_else(|| object_store::Error::Generic {
+                store: "S3",
+                source: format!("the upload has made no progress for {SILENCE_MAX:?}").into(),
+            })?
+        };
         crate::task::blocking(move || Ok(runtime.block_on(request).map(drop))).await
     }
 

@@ -16,6 +16,8 @@ mod ownership;
 #[cfg(feature = "s3")]
 mod profile;
 mod s3_options;
+#[cfg(feature = "s3")]
+mod upload;
 
 use std::path::PathBuf;
 use std::sync::Arc;

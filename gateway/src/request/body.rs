@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::marker::PhantomData;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -23,11 +23,12 @@ use crate::request::json::{BYTE_ORDER_MARK, is_shallow};
 
 /// The largest body of a request that publishes no records.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 << 10;
-/// How long a body may take to arrive.
+/// A body may take `ARRIVAL_TIMEOUT` for each part of this size.
+const PART_BYTES: usize = 64 << 10;
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const _: () = assert!(
     ARRIVAL_TIMEOUT.as_millis() <= LINGER_TIMEOUT.as_millis(),
-    "a client that is refused early can finish its body, and then read the response"
+    "a client that is refused early can finish a part of its body, and then read the response"
 );
 
 /// A request whose body is a `T` in JSON. The handler decides when the body is read.
@@ -78,27 +79,15 @@ impl<T: DeserializeOwned> JsonBody<T> {
             )));
         }
         let memory = CallerMemory::of_request(&mut parts.extensions)?;
-        let (bytes, permit) = receive_in_time(body, &memory, purpose, bytes_max).await?;
+        let (bytes, permit) = receive(body, &memory, purpose, bytes_max).await?;
         Ok((parse(&bytes)?, permit))
     }
 }
 
 /// Reads the body of a request whose route has none.
 pub(crate) async fn read_unexpected(body: Body, memory: &CallerMemory) -> Result<Bytes, Problem> {
-    let (bytes, permit) =
-        receive_in_time(body, memory, Purpose::Requests, DOCUMENT_BYTES_MAX).await?;
+    let (bytes, permit) = receive(body, memory, Purpose::Requests, DOCUMENT_BYTES_MAX).await?;
     Ok(permit.attach(bytes))
-}
-
-async fn receive_in_time(
-    body: Body,
-    memory: &CallerMemory,
-    purpose: Purpose,
-    bytes_max: usize,
-) -> Result<(Bytes, MemoryPermit), Problem> {
-    tokio::time::timeout(ARRIVAL_TIMEOUT, receive(body, memory, purpose, bytes_max))
-        .await
-        .map_err(|_| Problem::slow("the body did not arrive within 30 s"))?
 }
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
@@ -152,13 +141,24 @@ async fn receive(
         .and_then(|length| usize::try_from(length).ok());
     let mut arriving = None;
     let (mut first, mut all) = (Bytes::new(), BytesMut::new());
-    while let Some(frame) =
-        next_frame(&mut body, arriving.as_mut(), first.len() + all.len()).await?
-    {
+    let mut late = pin!(tokio::time::sleep(ARRIVAL_TIMEOUT));
+    loop {
+        let received = first.len() + all.len();
+        let frame = tokio::select! {
+            biased;
+            frame = next_frame(&mut body, arriving.as_mut(), received) => frame?,
+            () = &mut late => return Err(Problem::slow("less than 64 KiB of the body arrived within 30 s")),
+        };
+        let Some(frame) = frame else {
+            break;
+        };
         let Ok(piece) = frame.into_data() else {
             continue;
         };
-        let length = first.len() + all.len() + piece.len();
+        let length = received + piece.len();
+        if length / PART_BYTES > received / PART_BYTES {
+            late.set(tokio::time::sleep(ARRIVAL_TIMEOUT));
+        }
         if length > bytes_max {
             return Err(too_large());
         }
@@ -243,6 +243,19 @@ mod tests {
             assert_eq!(half.unwrap_err().status(), status);
             assert_eq!(account.used(Purpose::HttpBodies), body_cost(3));
             assert_eq!(whole.unwrap().0, [1]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn body_may_take_long_while_its_parts_arrive() {
+        for (length, arrives) in [(PART_BYTES, true), (PART_BYTES - 1, false)] {
+            let parts = [vec![b' '; length], vec![b' '; length], b"[1]".to_vec()];
+            let slowly = stream::StreamExt::then(stream::iter(parts), async |part| {
+                tokio::time::sleep(ARRIVAL_TIMEOUT - Duration::from_secs(1)).await;
+                Ok::<_, Infallible>(part)
+            });
+            let read = read(&MemoryAccount::default(), Body::from_stream(slowly)).await;
+            assert_eq!(read.is_ok(), arrives);
         }
     }
 }
