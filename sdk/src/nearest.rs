@@ -3,6 +3,7 @@
 //! A follower is only a shortcut: whatever fails with it is tried again with the leader, whose
 //! answer counts.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use quorate_protocol::{
 use crate::connection::Rejected;
 use crate::core::Core;
 use crate::error::Error;
+use crate::silence::SilenceTimer;
 use crate::timers::Timers;
 use crate::topology::PartitionRef;
 
@@ -108,17 +110,23 @@ impl Core {
         }
     }
 
-    /// Runs `work` with a follower. `None`: it has failed or taken too long, and the leader has to
-    /// do it. Cancel-safe.
+    /// Runs `work` with a follower. `None`: it has failed or is silent, and the leader has to do
+    /// it. Work that transfers data reports to `silence`. Cancel-safe.
     pub(crate) async fn try_follower<T>(
         &self,
         follower: NearFollower,
+        silence: Option<&SilenceTimer>,
         work: impl Future<Output = Result<T, Rejected>>,
     ) -> Option<T> {
-        let error = match self.executor.timeout(self.shortcut_limit(), work).await {
-            Ok(Ok(done)) => return Some(done),
-            Ok(Err(rejected)) => rejected.error,
-            Err(_) => silent_follower(),
+        let (limit, mut work) = (self.shortcut_limit(), pin!(work));
+        let done = match (self.executor.timeout(limit, &mut work).await, silence) {
+            (Err(_), Some(silence)) => silence.within(&self.executor, limit, work).await,
+            (done, _) => done.ok(),
+        };
+        let error = match done {
+            Some(Ok(done)) => return Some(done),
+            Some(Err(rejected)) => rejected.error,
+            None => silent_follower(),
         };
         self.note_follower_error(follower.broker, &error);
         None

@@ -10,25 +10,23 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_core::Stream;
-use parking_lot::Mutex;
 use quorate_protocol::{
-    Blob, Body, BrokerId, COMPACTED_KEY_BYTES_MAX, ErrorCode, Kind, NewestParams, Offset,
-    PartitionId, ReadEnd, ReadParams, RecordBatch, StreamAccept, StreamOpen, StreamType, TopicId,
-    Until,
+    Blob, Body, BrokerId, COMPACTED_KEY_BYTES_MAX, ErrorCode, Kind, NewestParams, PartitionId,
+    ReadParams, StreamOpen, StreamType, TopicId,
 };
 use tokio::sync::oneshot;
 
 use crate::client_handle::ClientHandle;
 use crate::config::{Options, ReadOptions};
-use crate::connection::{Frame, Link, PRIORITY_READ, Rejected};
-use crate::consumer::{BatchReader, RecordOrigin};
+use crate::connection::{PRIORITY_READ, Rejected};
 use crate::error::{Error, Result, in_topic};
 use crate::event::QuotaLimit;
 use crate::leadership::LeaderAttempts;
 use crate::nearest::Nearest;
+use crate::page_collector::PageCollector;
 use crate::position::{End, Start};
 use crate::record::{Cursor, Page, Record};
-use crate::throttling::{ThrottledTime, within_unthrottled};
+use crate::silence::SilenceTimer;
 use crate::topology::{PartitionRef, partition};
 
 /// A page ends with the batch that makes it reach this size after decompression.
@@ -36,9 +34,10 @@ const PAGE_BYTES_MAX: u32 = 16 << 20;
 
 /// Reads one page of a partition when awaited. The methods are named like the `read.*` options.
 ///
-/// Waits at most `client.request_timeout_ms`, and as long as a quota delays it. Fails if an option
-/// is invalid, if the topic or partition does not exist, or if the start is not in the log. Reading
-/// changes nothing, so the future may be dropped at any time.
+/// Waits while records arrive or a quota delays them, and otherwise at most
+/// `client.request_timeout_ms`. Fails if an option is invalid, if the topic or partition does not
+/// exist, or if the start is not in the log. Reading changes nothing, so the future may be dropped
+/// at any time.
 ///
 /// ```no_run
 /// # async fn page(client: quorate::Client) -> quorate::Result<()> {
@@ -235,15 +234,13 @@ impl Read {
         let _pending = core.pool.begin_request();
         let mut refused = None;
         let now = core.clock.monotonic();
-        let left = limit.saturating_sub(self.spent);
-        let throttled = Mutex::default();
-        let reading = self.retrying(&mut refused, &throttled);
-        if let Some(page) = within_unthrottled(&core.executor, now, left, &throttled, reading).await
-        {
+        let silence = SilenceTimer::new(core.clock, now.saturating_sub(self.spent));
+        let reading = self.retrying(&mut refused, &silence);
+        if let Some(page) = silence.within(&core.executor, limit, reading).await {
             return page;
         }
         Err(refused.unwrap_or_else(|| {
-            let message = format!("`{}` was not read within {limit:?}", self.topic);
+            let message = format!("`{}` was not read: no answer within {limit:?}", self.topic);
             Error::new(ErrorCode::TIMEOUT, message).because(self.obstacle())
         }))
     }
@@ -257,23 +254,23 @@ impl Read {
 
     /// Retries while that may help. The caller limits the time; `refused` keeps the last refusal
     /// for it.
-    async fn retrying(
-        &self,
-        refused: &mut Option<Error>,
-        throttled: &Mutex<ThrottledTime>,
-    ) -> Result<Page> {
+    async fn retrying(&self, refused: &mut Option<Error>, silence: &SilenceTimer) -> Result<Page> {
         let mut attempts = LeaderAttempts::new(&self.handle.core);
+        let mut collected = None;
         loop {
             let mut topic = TopicId::default();
-            let Rejected { error, leader } =
-                match self.attempt(&mut attempts, &mut topic, throttled).await {
-                    Ok(page) => return Ok(page),
-                    Err(rejected) => rejected,
-                };
+            let Rejected { error, leader } = match self
+                .attempt(&mut attempts, &mut topic, &mut collected, silence)
+                .await
+            {
+                Ok(page) => return Ok(page),
+                Err(rejected) => rejected,
+            };
             let error = error.at(format_args!("{}/{}", self.topic, self.options.partition));
             if !error.is_retryable() {
                 return Err(error);
             }
+            silence.note_failed_attempt();
             *refused = Some(error.clone());
             attempts
                 .wait(self.partition_ref(topic), &error, leader)
@@ -290,11 +287,13 @@ impl Read {
     }
 
     /// Reads the page once. `found` gets the id of the topic as soon as it is known.
+    /// `collected` keeps the records that have arrived for the next attempt.
     async fn attempt(
         &self,
         attempts: &mut LeaderAttempts,
         found: &mut TopicId,
-        throttled: &Mutex<ThrottledTime>,
+        collected: &mut Option<PageCollector>,
+        silence: &SilenceTimer,
     ) -> Result<Page, Rejected> {
         attempts.begin();
         let core = &self.handle.core;
@@ -309,21 +308,26 @@ impl Read {
             return Err(Error::new(ErrorCode::UNKNOWN_PARTITION, message).into());
         }
         let leader = attempts.leader(self.partition_ref(topic.id))?;
-        let (stream, params) = self.stream_params()?;
-        let open = core.stream_open(stream, topic.id, id, params);
+        collected.take_if(|pages| !pages.has_records_of(topic.id));
+        let pages = collected
+            .get_or_insert_with(|| PageCollector::new(&self.topic, topic.id, id, self.params()));
+        let open = |pages: &mut PageCollector| -> Result<StreamOpen> {
+            let (stream, params) = self.stream_params(&pages.begin_stream())?;
+            Ok(core.stream_open(stream, topic.id, id, params))
+        };
         if self.key.is_none()
             && let Nearest::Follower(near) =
                 core.nearest(self.partition_ref(topic.id), leader).await
-            && let Some(page) = core
-                .try_follower(
-                    near,
-                    self.read_from(near.wrap(open.clone()), near.broker, throttled),
-                )
-                .await
         {
-            return Ok(page);
+            let reading = self.read_from(near.wrap(open(pages)?), near.broker, pages, silence);
+            if let Some(page) = core
+                .try_follower(near, Some(silence), Box::pin(reading))
+                .await
+            {
+                return Ok(page);
+            }
         }
-        let reading = self.read_from(open, leader, throttled);
+        let reading = self.read_from(open(pages)?, leader, pages, silence);
         let read = core
             .while_leader_unchanged(self.partition_ref(topic.id), leader, reading)
             .await;
@@ -334,14 +338,15 @@ impl Read {
         &self,
         open: StreamOpen,
         broker: BrokerId,
-        throttled: &Mutex<ThrottledTime>,
+        pages: &mut PageCollector,
+        silence: &SilenceTimer,
     ) -> Result<Page, Rejected> {
         let turns = &self.handle.core.turns;
         let _turn = turns.reads.acquire((open.topic, open.partition)).await;
         let (link, _slot) = self.handle.core.pool.stream_slot(Some(broker)).await?;
         let (mut sender, mut receiver) = link.open_raw(&open, PRIORITY_READ).await?;
         sender.finish();
-        let mut pages = PageCollector::new(self, open.topic, open.partition, &link);
+        receiver.report_to(silence);
         loop {
             let Some(frame) = receiver.next().await? else {
                 return Err(link.end_error().into());
@@ -349,7 +354,7 @@ impl Read {
             if frame.header.kind == Kind::THROTTLED {
                 let core = &self.handle.core;
                 let notice = frame.decode()?;
-                throttled.lock().add(core.clock.monotonic(), &notice);
+                silence.note_throttled(&notice);
                 core.report_quota(QuotaLimit::Deliver, &notice);
             } else if let Some(page) = pages.take(frame, &link)? {
                 return Ok(page);
@@ -358,7 +363,7 @@ impl Read {
     }
 
     /// The type of the stream, and its parameters.
-    fn stream_params(&self) -> Result<(StreamType, Blob<1024>)> {
+    fn stream_params(&self, params: &ReadParams) -> Result<(StreamType, Blob<1024>)> {
         if let Some(key) = &self.key {
             let length = key.len();
             let params = Blob::new(key.to_vec()).map(|key| NewestParams { key });
@@ -371,14 +376,17 @@ impl Read {
             };
             return Ok((StreamType::NEWEST, params.ok_or_else(too_long)?));
         }
+        Ok((StreamType::READ, params.to_blob().unwrap_or_default()))
+    }
+
+    fn params(&self) -> ReadParams {
         let wall_micros = self.handle.core.clock.wall_micros();
-        let params = ReadParams {
+        ReadParams {
             from: self.options.from.to_wire(wall_micros),
             until: self.options.until.to_wire(wall_micros),
             records_max: self.options.limit,
             bytes_max: self.bytes_max,
-        };
-        Ok((StreamType::READ, params.to_blob().unwrap_or_default()))
+        }
     }
 }
 
@@ -388,155 +396,6 @@ impl IntoFuture for Read {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(in_topic(self.topic.clone(), self.page()))
-    }
-}
-
-/// Collects the records of one page.
-struct PageCollector {
-    origin: RecordOrigin,
-    topic: TopicId,
-    from: Offset,
-    until: Offset,
-    until_us: u64,
-    /// The high watermark when the stream was accepted.
-    tail: Offset,
-    /// The bytes of batches as the broker counts them, and after decompression.
-    received: u64,
-    decoded: u64,
-    bytes_max: u64,
-    limit: usize,
-    records: Vec<Record>,
-}
-
-impl PageCollector {
-    fn new(read: &Read, topic: TopicId, partition: PartitionId, link: &Link) -> Self {
-        let until = match read.options.until {
-            End::Offset(offset) => offset,
-            _ => u64::MAX,
-        };
-        Self {
-            origin: RecordOrigin {
-                topic: Arc::from(read.topic.as_str()),
-                partition,
-                broker: Arc::clone(&link.name),
-            },
-            topic,
-            from: Offset::ZERO,
-            until: Offset::new(until),
-            until_us: until_us(read),
-            received: 0,
-            decoded: 0,
-            bytes_max: read.bytes_max.into(),
-            tail: Offset::ZERO,
-            limit: usize::try_from(read.options.limit).unwrap_or(usize::MAX),
-            records: Vec::new(),
-        }
-    }
-
-    fn take(&mut self, frame: Frame, link: &Link) -> Result<Option<Page>, Rejected> {
-        match frame.header.kind {
-            Kind::STREAM_ACCEPT => {
-                let accept: StreamAccept = frame.decode()?;
-                (self.from, self.tail) = (accept.start, accept.high_watermark);
-                Ok(None)
-            }
-            Kind::STREAM_REJECT => Err(link.rejection(&frame)),
-            Kind::RECORDS => Ok(self.take_records(frame.body)?),
-            Kind::READ_END => {
-                let end: ReadEnd = frame.decode()?;
-                if self.is_overtaken(&end) && self.records.is_empty() {
-                    return Err(overtaken(&end).into());
-                }
-                Ok(Some(self.finish(&end)))
-            }
-            kind => {
-                let message = format!("{kind:?} does not belong on a READ stream");
-                Err(Error::new(ErrorCode::PROTOCOL_VIOLATION, message).into())
-            }
-        }
-    }
-
-    /// Returns the page if it is full before the broker, which counts compressed bytes, ends it.
-    fn take_records(&mut self, mut body: Bytes) -> Result<Option<Page>> {
-        self.received = self.received.saturating_add(body.len() as u64);
-        while !body.is_empty() && self.records.len() < self.limit {
-            let batch = RecordBatch::split_first(&mut body).map_err(|error| {
-                Error::new(ErrorCode::CORRUPT_BATCH, format!("damaged batch: {error}"))
-            })?;
-            let late = batch.append_time().micros() >= self.until_us;
-            if batch.attributes().control || late {
-                continue;
-            }
-            if let Some(last) = self
-                .records
-                .last()
-                .filter(|_| self.decoded >= self.bytes_max)
-            {
-                return Ok(Some(Page {
-                    next: Some(self.cursor(last.offset.next())),
-                    tail: self.tail,
-                    records: std::mem::take(&mut self.records),
-                }));
-            }
-            self.decoded += u64::from(batch.uncompressed_len());
-            let mut reader = BatchReader::new(self.origin.clone(), batch, self.from, self.until)?;
-            while self.records.len() < self.limit
-                && let Some(record) = reader.next()
-            {
-                self.records.push(record?);
-            }
-        }
-        Ok(None)
-    }
-
-    fn cursor(&self, offset: Offset) -> Cursor {
-        Cursor {
-            partition: self.origin.partition,
-            offset,
-            topic: Some(self.topic),
-        }
-    }
-
-    /// Whether retention removed the next record to read.
-    fn is_overtaken(&self, end: &ReadEnd) -> bool {
-        end.next < end.log_start && end.next < self.until && end.next < end.high_watermark
-    }
-
-    fn finish(&mut self, end: &ReadEnd) -> Page {
-        let records = std::mem::take(&mut self.records);
-        let full = records.len() >= self.limit;
-        let cut = full || self.received >= self.bytes_max || self.is_overtaken(end);
-        let after = records.last().map(|record| record.offset.next());
-        let next = match after {
-            Some(after) if full => after,
-            _ => end.next,
-        };
-        let stop = end.high_watermark.min(self.until);
-        Page {
-            next: (cut && next < stop).then_some(self.cursor(next)),
-            tail: end.high_watermark,
-            records,
-        }
-    }
-}
-
-/// The error for records that retention removed during the read.
-fn overtaken(end: &ReadEnd) -> Error {
-    let start = end.log_start;
-    let tail = end.high_watermark;
-    let message = format!(
-        "offset {} is not in the log any more: its offsets are {start}..{tail}",
-        end.next
-    );
-    Error::new(ErrorCode::OFFSET_OUT_OF_RANGE, message).with_range(Some((start, tail)))
-}
-
-/// The end by time, in microseconds since the Unix epoch, exclusive.
-fn until_us(read: &Read) -> u64 {
-    let wall_micros = read.handle.core.clock.wall_micros();
-    match Until::try_from(read.options.until.to_wire(wall_micros)) {
-        Ok(Until::Time(micros)) => micros,
-        _ => u64::MAX,
     }
 }
 

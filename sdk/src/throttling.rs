@@ -19,7 +19,12 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest delay that one notice counts for.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The time that brokers have announced as delayed. Periods that overlap count once.
+/// For how long a notice suspends timeouts.
+pub(crate) fn delay_of(notice: &Throttled) -> Duration {
+    Duration::from_millis(u64::from(notice.wait_ms)).min(WAIT_MAX)
+}
+
+/// The time that does not count against a timeout. Periods that overlap count once.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct ThrottledTime {
     /// The end of the newest period.
@@ -30,8 +35,13 @@ pub(crate) struct ThrottledTime {
 impl ThrottledTime {
     /// Adds the period of a notice that has arrived at `now`. Returns the part of it that is new.
     pub(crate) fn add(&mut self, now: Duration, notice: &Throttled) -> Duration {
-        let until = now + Duration::from_millis(u64::from(notice.wait_ms)).min(WAIT_MAX);
-        let added = until.saturating_sub(self.until.max(now));
+        let until = now + delay_of(notice);
+        self.add_period(now, until)
+    }
+
+    /// Returns the part of the period that is new.
+    pub(crate) fn add_period(&mut self, from: Duration, until: Duration) -> Duration {
+        let added = until.saturating_sub(self.until.max(from));
         self.until = self.until.max(until);
         self.total += added;
         added
@@ -73,6 +83,8 @@ pub(crate) struct Throttling {
     /// The time in which some producer was delayed. Producers share the client's memory, so others
     /// may have waited for it.
     pub(crate) publishing: Mutex<ThrottledTime>,
+    /// The same, and the time in which a producer waited for a saturated link.
+    pub(crate) publishing_or_busy: Mutex<ThrottledTime>,
     /// When each quota was reported, within the last `REPORT_INTERVAL`.
     reported: Mutex<BTreeMap<(Arc<str>, QuotaLimit), Duration>>,
 }

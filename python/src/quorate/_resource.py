@@ -18,7 +18,8 @@ Self = TypeVar("Self", bound="Resource")
 
 
 # How long `close` waits for receipts, unless the program says otherwise. By default, each message
-# has a receipt or an error within the same time (`producer.delivery_timeout_ms`).
+# has a receipt or an error within the same time (`producer.delivery_timeout_ms`), unless its link
+# is saturated.
 CLOSE_SECONDS = 30.0
 # The same after an interrupt or a cancellation.
 INTERRUPTED_SECONDS = 2.0

@@ -127,6 +127,9 @@ mod tests {
             let name = format!("{section}.{}", key.name);
             // What all members of a group share is sent only if it was set.
             let unset = match name.as_str() {
+                "producer.delivery_timeout_ms" => {
+                    Some(ProducerOptions::DELIVERY_TIMEOUT.as_millis().to_string())
+                }
                 "group.in_flight_max" => Some(defaults.group.in_flight_max().to_string()),
                 name if name.starts_with("group.") => GroupSettings::default().get(key.name),
                 _ => None,

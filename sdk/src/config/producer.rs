@@ -38,7 +38,8 @@ pub(crate) struct ProducerOptions {
     pub(crate) in_flight_bytes_max: usize,
     pub(crate) compression: Compression,
     pub(crate) partitioner: Partitioner,
-    pub(crate) delivery_timeout: Duration,
+    /// A deadline. `None`: `DELIVERY_TIMEOUT`, without the time in which the link is saturated.
+    pub(crate) delivery_timeout: Option<Duration>,
     pub(crate) name: Option<String>,
 }
 
@@ -51,13 +52,14 @@ impl Default for ProducerOptions {
             in_flight_bytes_max: 32 << 20,
             compression: Compression::None,
             partitioner: Partitioner::Hash,
-            delivery_timeout: Duration::from_millis(30_000),
+            delivery_timeout: None,
             name: None,
         }
     }
 }
 
 impl ProducerOptions {
+    pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
     pub(super) const KEYS: &[OptionKey] = &[
         OptionKey::new(
             "ack",
@@ -88,7 +90,7 @@ impl ProducerOptions {
         OptionKey::new(
             "delivery_timeout_ms",
             "30000",
-            "how long a message may take from its acceptance to its receipt, including retries",
+            "how long a message may take from its acceptance to its receipt, including retries; unless this is set, the wait for a saturated link does not count",
         ),
         OptionKey::new(
             "name",
@@ -115,7 +117,7 @@ impl ProducerOptions {
             "partitioner" => self.partitioner = parse::word(text, Self::PARTITIONERS)?,
             "delivery_timeout_ms" => {
                 let min = Duration::from_millis(1);
-                self.delivery_timeout = parse::duration_from(text, MILLISECOND, min)?;
+                self.delivery_timeout = Some(parse::duration_from(text, MILLISECOND, min)?);
             }
             "name" => self.name = Some(text.to_owned()),
             _ => return Ok(false),

@@ -15,6 +15,7 @@ use quinn::{
     AsyncTimer, AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, IdleTimeout, Runtime,
     TokioRuntime, TransportConfig, VarInt,
 };
+use quorate_net::narrow_link::{DelayLimitFactory, SEND_WINDOW_BYTES};
 use quorate_net::{
     CappedSocket, Congestion, MTU_NETWORK, SourcePort, mtu_discovery, payload_bytes_max,
 };
@@ -37,7 +38,6 @@ use crate::timers::Timers;
 const ALPN: &[u8] = b"quorate/1";
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 256 << 20;
-const SEND_WINDOW_BYTES: u64 = 8 << 20;
 /// Longer than the 10 s between two pings of the control stream, so that an idle client does not
 /// send both.
 const KEEP_ALIVE: Duration = Duration::from_secs(11);
@@ -313,9 +313,10 @@ fn preferred(mut provider: CryptoProvider) -> Arc<CryptoProvider> {
 }
 
 fn transport(mtu: u16, congestion: Congestion) -> TransportConfig {
+    let controllers = congestion.factory(quorate_net::initial_window(mtu));
     let mut transport = TransportConfig::default();
     transport
-        .congestion_controller_factory(congestion.factory(quorate_net::initial_window(mtu)))
+        .congestion_controller_factory(Arc::new(DelayLimitFactory(controllers)))
         .mtu_discovery_config(Some(mtu_discovery(mtu)))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))

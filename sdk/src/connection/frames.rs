@@ -4,15 +4,21 @@
 //! allocated. Reading is cancel-safe: the receiver keeps an incomplete frame.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
+use quinn::{Connection, ReadError, RecvStream, SendStream, VarInt, WriteError};
+use quorate_net::narrow_link::{busy_time, write_reserved};
 use quorate_protocol::{ErrorCode, FRAME_HEADER_LEN, Flags, FrameHeader, Kind, Limits, Message};
 use tokio::sync::Notify;
 
 use crate::connection::failure::connection_error;
 use crate::error::{Error, Result};
+use crate::silence::SilenceTimer;
 
 /// How many chunks are read from the transport at once.
 const CHUNKS: usize = 32;
@@ -43,6 +49,7 @@ pub(crate) struct FrameReceiver {
     chunks: VecDeque<Bytes>,
     header: Option<FrameHeader>,
     body: BytesMut,
+    silence: Option<SilenceTimer>,
 }
 
 impl FrameReceiver {
@@ -54,7 +61,13 @@ impl FrameReceiver {
             chunks: VecDeque::new(),
             header: None,
             body: BytesMut::new(),
+            silence: None,
         }
+    }
+
+    /// Reports each part of a frame with data as progress. A refusal is none.
+    pub(crate) fn report_to(&mut self, silence: &SilenceTimer) {
+        self.silence = Some(silence.clone());
     }
 
     /// Sets the limits that apply after the HelloAck.
@@ -108,6 +121,12 @@ impl FrameReceiver {
                 None => return Ok(None),
             },
         };
+        if let Some(silence) = &self.silence
+            && !self.chunks.is_empty()
+            && matches!(header.kind, Kind::RECORDS | Kind::POSITION_PIECE)
+        {
+            silence.note_progress();
+        }
         if !self.gather(header.body_len_usize()) {
             return Ok(None);
         }
@@ -169,9 +188,37 @@ impl FrameReceiver {
     }
 }
 
+/// Measures for how long a connection saturates its link with bytes that the broker receives.
+#[derive(Debug)]
+pub(crate) struct BusyMeter {
+    connection: Connection,
+    before: Option<Duration>,
+}
+
+impl BusyMeter {
+    /// The busy time since the last call. The first call only begins the measurement.
+    pub(crate) fn take(&mut self) -> Duration {
+        let total = total_busy_time(&self.connection);
+        total.saturating_sub(self.before.replace(total).unwrap_or(total))
+    }
+
+    /// Ends the measurement until the next call of [`Self::take`].
+    pub(crate) fn pause(&mut self) {
+        self.before = None;
+    }
+}
+
+pub(super) fn total_busy_time(connection: &Connection) -> Duration {
+    let Some(total) = busy_time(connection.congestion_state()) else {
+        unreachable!("each connection of a client limits its delay");
+    };
+    total
+}
+
 /// The sending half.
 #[derive(Debug)]
 pub(crate) struct FrameSender {
+    connection: Connection,
     stream: SendStream,
     address: Arc<str>,
     /// Tells the control task that the broker has something to acknowledge. None for the control
@@ -181,11 +228,13 @@ pub(crate) struct FrameSender {
 
 impl FrameSender {
     pub(super) fn new(
+        connection: Connection,
         stream: SendStream,
         address: Arc<str>,
         activity: Option<Arc<Notify>>,
     ) -> Self {
         Self {
+            connection,
             stream,
             address,
             activity,
@@ -202,15 +251,43 @@ impl FrameSender {
 
     /// Sends one message. Not cancel-safe: part of the frame may have been sent.
     pub(crate) async fn send(&mut self, message: &impl Message) -> Result<()> {
-        let written = self.active().write_chunk(message.to_frame()).await;
-        written.map_err(|error| self.failed(error))
+        self.send_frame(message.to_frame()).await
     }
 
     /// Sends one message that a broker skips if it does not know the kind. Not cancel-safe.
     pub(crate) async fn send_optional(&mut self, message: &impl Message) -> Result<()> {
-        let frame = message.to_frame_with(Flags::NONE);
-        let written = self.active().write_chunk(frame).await;
-        written.map_err(|error| self.failed(error))
+        self.send_frame(message.to_frame_with(Flags::NONE)).await
+    }
+
+    /// Does not wait for the batches of other streams that fill the send window.
+    async fn send_frame(&mut self, mut frame: Bytes) -> Result<()> {
+        while !frame.is_empty() {
+            let writing = poll_fn(|context| {
+                let mut poll = |sender: &mut Self, frame: &mut Bytes| {
+                    let pieces = std::slice::from_mut(frame);
+                    pin!(sender.active().write_chunks(pieces))
+                        .poll(context)
+                        .map_ok(drop)
+                };
+                if poll(self, &mut frame)?.is_ready()
+                    || write_reserved(&self.connection, &mut self.stream, &mut frame, usize::MAX)?
+                        > 0
+                {
+                    return Poll::Ready(Ok(()));
+                }
+                poll(self, &mut frame)
+            });
+            let written = writing.await;
+            written.map_err(|error| self.failed(error))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn busy_meter(&self) -> BusyMeter {
+        BusyMeter {
+            connection: self.connection.clone(),
+            before: None,
+        }
     }
 
     /// Sends one frame that consists of several pieces. Not cancel-safe.

@@ -10,8 +10,9 @@ use quinn::VarInt;
 use quorate_protocol::internal::{micros, millis_u32};
 use quorate_protocol::{
     Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_FAILING_JOBS,
-    FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, ForCaller, HelloAck,
-    Kind, Limits, Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject, StreamType, Text,
+    FEATURE_FETCH, FEATURE_JOBS, FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS,
+    ForCaller, HelloAck, Kind, Limits, Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject,
+    StreamType, Text,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -19,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::connection::failure::connection_error;
-use crate::connection::frames::{Frame, FrameReceiver, FrameSender};
+use crate::connection::frames::{Frame, FrameReceiver, FrameSender, total_busy_time};
 use crate::connection::identity::Identity;
 use crate::connection::liveness::{Traffic, acknowledged_frames};
 use crate::connection::tunnel::TunnelSocket;
@@ -64,6 +65,8 @@ pub(crate) struct Link {
     pub(crate) knows_failing_jobs: bool,
     /// Whether the broker has `FEATURE_FETCH`.
     knows_fetch: bool,
+    /// Whether the broker has `FEATURE_JOBS`.
+    pub(crate) knows_jobs: bool,
     /// Whether the broker has `FEATURE_SPOOLS`.
     pub(crate) knows_spools: bool,
     /// Whether the broker has `FEATURE_RETENTION_COUNTS`.
@@ -107,6 +110,8 @@ pub(crate) struct Stream {
     pub(crate) knows_failing_jobs: bool,
     /// Whether the broker has `FEATURE_FETCH`.
     pub(crate) knows_fetch: bool,
+    /// Whether the broker has `FEATURE_JOBS`.
+    pub(crate) knows_jobs: bool,
     /// The round-trip time of the connection when the stream was accepted.
     pub(crate) rtt: Duration,
     /// The shortest one until then: that of the network, without time in queues.
@@ -203,6 +208,7 @@ impl Link {
             knows_patterns: ack.features & FEATURE_PATTERNS != 0,
             knows_failing_jobs: ack.features & FEATURE_FAILING_JOBS != 0,
             knows_fetch: ack.features & FEATURE_FETCH != 0,
+            knows_jobs: ack.features & FEATURE_JOBS != 0,
             knows_spools: ack.features & FEATURE_SPOOLS != 0,
             counts_retention: ack.features & FEATURE_RETENTION_COUNTS != 0,
             knows_callers: ack.features & FEATURE_CALLERS != 0,
@@ -265,6 +271,7 @@ impl Link {
         Traffic {
             sent: acknowledged_frames(&stats.frame_tx),
             received: stats.udp_rx.datagrams,
+            queue_delay: stats.path.rtt.saturating_sub(stats.path.min_rtt),
             blocked: self.tunnel.get().is_some_and(|tunnel| tunnel.is_blocked()),
         }
     }
@@ -335,6 +342,11 @@ impl Link {
         self.connection.rtt()
     }
 
+    /// For how long this client has saturated the link with bytes that the broker has received.
+    pub(crate) fn busy_time(&self) -> Duration {
+        total_busy_time(&self.connection)
+    }
+
     /// What QUIC has measured on this connection.
     pub(crate) fn stats(&self) -> LinkStats {
         let path = self.connection.stats().path;
@@ -377,6 +389,7 @@ impl Link {
                 name: Arc::clone(&self.name),
                 knows_failing_jobs: self.knows_failing_jobs,
                 knows_fetch: self.knows_fetch,
+                knows_jobs: self.knows_jobs,
                 rtt: self.connection.rtt(),
                 rtt_min: self.connection.min_rtt(),
                 _slot: slot,
@@ -412,7 +425,12 @@ impl Link {
             .await
             .map_err(|reason| connection_error(&self.address, &reason))?;
         let activity = Some(Arc::clone(&self.activity));
-        let mut sender = FrameSender::new(send, Arc::clone(&self.address), activity);
+        let mut sender = FrameSender::new(
+            self.connection.clone(),
+            send,
+            Arc::clone(&self.address),
+            activity,
+        );
         let receiver = FrameReceiver::new(receive, Arc::clone(&self.address), RECEIVED);
         sender.set_priority(priority);
         if open.on_behalf_of.is_some() && !self.knows_callers && open.stream != StreamType::ADMIN {

@@ -10,12 +10,19 @@
 //!
 //! Pure: counts checks, not time.
 
+use std::time::Duration;
+
 use quinn::FrameStats;
 
 /// After this many checks without an answer, the broker is late.
 const CHECKS_LATE: u32 = 2;
 /// After this many checks without an answer, the broker is gone.
 const CHECKS_MAX: u32 = 6;
+/// The same behind a full queue, which can drop several packets of one connection in a row. QUIC
+/// and TCP double their pause after each of them.
+const CONGESTED_CHECKS_MAX: u32 = 20;
+/// From this delay in queues on, a link counts as congested.
+const CONGESTED_DELAY: Duration = Duration::from_millis(40);
 /// The checks pause after this many without traffic. A frame that was sent just before the last
 /// answer shows only when QUIC repeats it, which can take longer than one check on a long link.
 const CHECKS_QUIET: u32 = 2;
@@ -29,6 +36,8 @@ pub(super) struct Traffic {
     pub(super) received: u64,
     /// Whether a tunnel takes no more. Then nothing is repeated, though answers are due.
     pub(super) blocked: bool,
+    /// By how much the recent round trips exceed the shortest one. Silence does not change it.
+    pub(super) queue_delay: Duration,
 }
 
 /// How many of these frames the receiver must acknowledge. Only kinds that a client sends after the
@@ -140,8 +149,13 @@ impl LivenessCheck {
         if now.sent > self.last_received.sent || now.blocked {
             self.checks += 1;
         }
+        let checks_max = if now.queue_delay >= CONGESTED_DELAY {
+            CONGESTED_CHECKS_MAX
+        } else {
+            CHECKS_MAX
+        };
         match self.checks {
-            CHECKS_MAX.. => Liveness::Gone,
+            checks if checks >= checks_max => Liveness::Gone,
             CHECKS_LATE.. => Liveness::Late,
             _ => Liveness::Waiting,
         }
@@ -157,6 +171,7 @@ mod tests {
             sent,
             received,
             blocked: false,
+            queue_delay: Duration::ZERO,
         }
     }
 
@@ -223,5 +238,22 @@ mod tests {
             checks((0..100).map(|n| (if n < 10 { 7 } else { 8 }, 7))),
             Some(15)
         );
+    }
+
+    #[test]
+    fn only_a_congested_link_may_be_silent_for_longer() {
+        let gone_after = |queue_delay| {
+            let mut liveness = LivenessCheck::default();
+            let traffic = |sent| Traffic {
+                queue_delay,
+                ..unblocked(sent, 7)
+            };
+            (0..100).position(|sent| liveness.check(traffic(sent)) == Liveness::Gone)
+        };
+        assert_eq!(
+            gone_after(CONGESTED_DELAY - Duration::from_millis(1)),
+            Some(6)
+        );
+        assert_eq!(gone_after(CONGESTED_DELAY), Some(20));
     }
 }

@@ -20,7 +20,7 @@ mod verifier;
 pub(crate) use control::answer;
 pub(crate) use dial::{Dialer, Dialled};
 pub use environment::Environment;
-pub(crate) use frames::{Frame, FrameReceiver, FrameSender};
+pub(crate) use frames::{BusyMeter, Frame, FrameReceiver, FrameSender};
 pub(crate) use identity::Identity;
 pub(crate) use link::{Link, Rejected, Stream};
 pub(crate) use renewal::CertificateFile;
@@ -28,8 +28,9 @@ pub use validity::renewal_help;
 
 /// Priorities of streams: higher ones are sent first.
 pub(crate) const PRIORITY_CONTROL: i32 = 7;
-pub(crate) const PRIORITY_PRODUCE: i32 = 6;
 pub(crate) const PRIORITY_GROUP: i32 = 5;
 pub(crate) const PRIORITY_SUBSCRIBE: i32 = 4;
 pub(crate) const PRIORITY_ADMIN: i32 = 3;
 pub(crate) const PRIORITY_READ: i32 = 2;
+/// The other streams send only small frames, which must not wait for a backlog of batches.
+pub(crate) const PRIORITY_PRODUCE: i32 = 1;

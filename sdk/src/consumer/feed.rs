@@ -22,7 +22,6 @@ mod stream_end;
 pub(super) use backlog::BacklogWatch;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -51,6 +50,7 @@ use crate::error::{Error, Result};
 use crate::event::{Event, QuotaLimit};
 use crate::leadership::LeaderAttempts;
 use crate::record::{Gap, GapReason};
+use crate::silence::SilenceTimer;
 use crate::topology::PartitionRef;
 
 /// The shortest and the longest time between two time marks.
@@ -369,8 +369,11 @@ impl Feed {
             topic: self.topic_id,
             partition: queue.id,
         };
-        let heard = AtomicBool::new(true);
-        let moved = source.change(&core, partition_ref, stream.broker, &heard);
+        let silence = SilenceTimer::new(core.clock, core.clock.monotonic());
+        if source == FeedSource::Follower {
+            stream.receiver.report_to(&silence);
+        }
+        let moved = source.change(&core, partition_ref, stream.broker, &silence);
         let time_reached = core.clock.wall_reaches(self.progress.until_us);
         let check = sleep(CHECK_INTERVAL);
         tokio::pin!(moved, time_reached, check);
@@ -394,7 +397,9 @@ impl Feed {
                 self.backlog.is_behind && (has_credit || self.when_slow != WhenSlow::Pause);
             tokio::select! {
                 frame = self.receive(&mut stream.receiver, &mut page) => {
-                    heard.store(true, Ordering::Relaxed);
+                    if source == FeedSource::Follower {
+                        silence.note_progress();
+                    }
                     let taken = frame.and_then(|frame| self.take(frame, &stream.name));
                     if let Err(ended) = taken {
                         stream.receiver.stop();

@@ -3,43 +3,42 @@
 
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use quorate_protocol::{BrokerId, ErrorCode};
 
 use crate::connection::Rejected;
 use crate::copy::partition::StoredPartition;
 use crate::error::{Error, Result};
 use crate::leadership::LeaderAttempts;
-use crate::throttling::{ThrottledTime, within_unthrottled};
+use crate::silence::SilenceTimer;
 use crate::timers::Timers;
 use crate::topology::partition;
 
-/// The attempts of one call, within `client.request_timeout_ms`.
+/// The attempts of one call, until it has made no progress for `client.request_timeout_ms`.
 pub(super) struct TimedAttempts<'a> {
     of: &'a StoredPartition,
     attempts: LeaderAttempts,
-    deadline: Duration,
+    silence: SilenceTimer,
     failure: Option<Error>,
 }
 
 impl<'a> TimedAttempts<'a> {
     pub(super) fn new(of: &'a StoredPartition) -> Self {
         let core = of.core();
-        let options = &core.options.client;
         Self {
             of,
             attempts: LeaderAttempts::new(core),
-            deadline: core
-                .clock
-                .monotonic()
-                .saturating_add(options.request_timeout),
+            silence: SilenceTimer::new(core.clock, core.clock.monotonic()),
             failure: None,
         }
     }
 
+    /// The timer to which the work reports its progress.
+    pub(super) fn silence(&self) -> SilenceTimer {
+        self.silence.clone()
+    }
+
     fn left(&self) -> Duration {
-        self.deadline
-            .saturating_sub(self.of.core().clock.monotonic())
+        self.silence.left(self.of.core().pool.request_timeout())
     }
 
     /// Waits until the partition has a leader.
@@ -73,19 +72,17 @@ impl<'a> TimedAttempts<'a> {
         }
     }
 
-    /// Makes one attempt. `None`: it has failed, and the next one may begin. `throttled` does not
-    /// count against the time.
+    /// Makes one attempt. `None`: it has failed, and the next one may begin.
     pub(super) async fn run<T>(
         &mut self,
         leader: BrokerId,
-        throttled: &Mutex<ThrottledTime>,
         work: impl Future<Output = Result<T, Rejected>>,
     ) -> Result<Option<T>> {
         let core = self.of.core();
         let _pending = core.pool.begin_request();
         let work = Box::pin(core.while_leader_unchanged(self.of.place(), leader, work));
-        let now = core.clock.monotonic();
-        match within_unthrottled(&core.executor, now, self.left(), throttled, work).await {
+        let limit = core.pool.request_timeout();
+        match self.silence.within(&core.executor, limit, work).await {
             Some(Ok(done)) => Ok(Some(done)),
             Some(Err(rejected)) => self
                 .failed(rejected.retry_if_topic_unknown())
@@ -96,6 +93,7 @@ impl<'a> TimedAttempts<'a> {
     }
 
     async fn failed(&mut self, Rejected { error, leader }: Rejected) -> Result<()> {
+        self.silence.note_failed_attempt();
         let error = self.of.locate(error);
         let (core, left) = (self.of.core(), self.left());
         if !error.is_retryable() || left.is_zero() {
@@ -113,7 +111,8 @@ impl<'a> TimedAttempts<'a> {
         self.failure.take().unwrap_or_else(|| {
             let core = self.of.core();
             let limit = core.options.client.request_timeout;
-            let error = Error::new(ErrorCode::TIMEOUT, format!("no answer within {limit:?}"));
+            let message = format!("no answer within {limit:?} (client.request_timeout_ms)");
+            let error = Error::new(ErrorCode::TIMEOUT, message);
             self.of
                 .locate(error)
                 .because(core.obstacle(self.of.place(), None))

@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use quorate_protocol::{
     Blob, Body, BrokerId, CopyState, CopyStateParams, ErrorCode, GroupPosition, Kind, Offset,
     PartitionId, PositionPiece, PositionPieces, ReadEnd, ReadParams, RecordBatch, Start,
@@ -18,12 +17,13 @@ use crate::copy::attempts::TimedAttempts;
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::event::QuotaLimit;
-use crate::throttling::ThrottledTime;
+use crate::silence::SilenceTimer;
 use crate::topology::PartitionRef;
 
 /// One partition of a topic. Clones are cheap.
 ///
-/// Every call follows the leader, and retries for at most `client.request_timeout_ms`.
+/// Every call follows the leader, and retries until no data has arrived for
+/// `client.request_timeout_ms`.
 #[derive(Debug, Clone)]
 pub struct StoredPartition {
     handle: Arc<ClientHandle>,
@@ -141,7 +141,8 @@ impl StoredPartition {
         positions: bool,
         promoted: bool,
     ) -> Result<(PartitionState, Vec<String>)> {
-        let (mut attempts, throttled) = (TimedAttempts::new(self), Mutex::default());
+        let mut attempts = TimedAttempts::new(self);
+        let silence = attempts.silence();
         let params = CopyStateParams {
             positions,
             promoted,
@@ -149,7 +150,7 @@ impl StoredPartition {
         loop {
             let leader = attempts.leader().await?;
             if let Some(state) = attempts
-                .run(leader, &throttled, Box::pin(self.ask_state(leader, params)))
+                .run(leader, Box::pin(self.ask_state(leader, params, &silence)))
                 .await?
             {
                 return Ok(state);
@@ -161,12 +162,14 @@ impl StoredPartition {
         &self,
         leader: BrokerId,
         params: CopyStateParams,
+        silence: &SilenceTimer,
     ) -> Result<(PartitionState, Vec<String>), Rejected> {
         let params = params.to_blob().unwrap_or_default();
         let mut stream = self
             .open(leader, StreamType::COPY_STATE, params, PRIORITY_READ)
             .await?;
         stream.sender.finish();
+        stream.receiver.report_to(silence);
         let (mut pieces, mut positions) = (PositionPieces::default(), BTreeMap::new());
         let mut whole_until = BTreeMap::new();
         loop {
@@ -213,13 +216,22 @@ impl StoredPartition {
         until: Offset,
         bytes_max: u32,
     ) -> Result<StoredPage> {
-        let (mut attempts, throttled) = (TimedAttempts::new(self), Mutex::default());
+        let mut attempts = TimedAttempts::new(self);
+        let silence = attempts.silence();
         let mut log_start = Offset::ZERO;
         while from < until {
             let leader = attempts.leader().await?;
-            let reading = Box::pin(self.read_from(leader, from..until, bytes_max, &throttled));
-            match attempts.run(leader, &throttled, reading).await {
-                Ok(Some(page)) => return Ok(page),
+            let mut page = StoredPage {
+                from,
+                batches: Vec::new(),
+                next: from,
+                log_start,
+            };
+            let reading = Box::pin(self.read_into(&mut page, leader, until, bytes_max, &silence));
+            match attempts.run(leader, reading).await {
+                Ok(Some(())) => return Ok(page),
+                // What has arrived is not read again. A cause that lasts fails the next page.
+                _ if page.next > from => return Ok(page),
                 Ok(None) => {}
                 Err(error) => match error.offsets() {
                     Some((start, _)) if start > from => {
@@ -238,13 +250,16 @@ impl StoredPartition {
         })
     }
 
-    async fn read_from(
+    /// Fills an empty page. After a failure, the page ends with the last batch that has arrived.
+    async fn read_into(
         &self,
+        page: &mut StoredPage,
         leader: BrokerId,
-        range: Range<Offset>,
+        until: Offset,
         bytes_max: u32,
-        throttled: &Mutex<ThrottledTime>,
-    ) -> Result<StoredPage, Rejected> {
+        silence: &SilenceTimer,
+    ) -> Result<(), Rejected> {
+        let range = page.from..until;
         let params = ReadParams {
             from: Start::Offset(range.start).into(),
             until: Until::Offset(range.end).into(),
@@ -256,14 +271,15 @@ impl StoredPartition {
             .open(leader, StreamType::READ, params, PRIORITY_READ)
             .await?;
         stream.sender.finish();
-        let mut batches = Vec::new();
+        stream.receiver.report_to(silence);
+        page.log_start = stream.accept.log_start;
         loop {
             let frame = next_frame(&mut stream).await?;
             match frame.header.kind {
-                Kind::RECORDS => take_batches(frame.body, &range, &mut batches)?,
+                Kind::RECORDS => take_batches(frame.body, &range, page)?,
                 Kind::THROTTLED => {
                     let notice = frame.decode()?;
-                    throttled.lock().add(self.core().clock.monotonic(), &notice);
+                    silence.note_throttled(&notice);
                     self.core().report_quota(QuotaLimit::Deliver, &notice);
                 }
                 _ => {
@@ -273,12 +289,9 @@ impl StoredPartition {
                         high_watermark,
                     } = frame.decode()?;
                     if next > range.start {
-                        return Ok(StoredPage {
-                            from: range.start,
-                            batches,
-                            next,
-                            log_start,
-                        });
+                        page.next = next;
+                        page.log_start = log_start;
+                        return Ok(());
                     }
                     let message = format!(
                         "offset {next} is not in the log: its offsets are {log_start}..{high_watermark}"
@@ -337,17 +350,16 @@ pub(super) async fn next_frame(stream: &mut Stream) -> Result<Frame> {
     frame.ok_or_else(|| Error::new(ErrorCode::LEADER_UNKNOWN, "the broker ended the stream"))
 }
 
-fn take_batches(
-    mut body: Bytes,
-    range: &Range<Offset>,
-    batches: &mut Vec<RecordBatch>,
-) -> Result<()> {
+fn take_batches(mut body: Bytes, range: &Range<Offset>, page: &mut StoredPage) -> Result<()> {
     while !body.is_empty() {
         let batch =
             RecordBatch::split_first(&mut body).and_then(|batch| batch.cut(range.start, range.end));
         let damaged =
             |error| Error::new(ErrorCode::CORRUPT_BATCH, format!("damaged batch: {error}"));
-        batches.extend(batch.map_err(damaged)?);
+        if let Some(batch) = batch.map_err(damaged)? {
+            page.next = batch.next_offset();
+            page.batches.push(batch);
+        }
     }
     Ok(())
 }

@@ -4,32 +4,37 @@
 //! never stored twice.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use quorate_protocol::{
     Blob, BrokerId, COPY_BATCH_EXTRA_BYTES, Copied, CopyStep, ErrorCode, GroupPosition, Kind,
     Message, Offset, PositionPiece, RecordBatch, StreamReject, StreamType, Text, copy_batch_prefix,
 };
 
-use crate::connection::{PRIORITY_PRODUCE, Rejected, Stream};
+use crate::connection::{BusyMeter, PRIORITY_PRODUCE, Rejected, Stream};
 use crate::copy::attempts::TimedAttempts;
 use crate::copy::partition::{StoredPage, StoredPartition, next_frame};
 use crate::error::{Error, Result};
 use crate::group::group_name;
+use crate::silence::SilenceTimer;
+use crate::timers::Timers;
 
 /// Items are collected until they have so many bytes.
 const COLLECTED_BYTES: usize = 64 << 10;
 /// What an item counts besides its content.
 const ITEM_BYTES: usize = 128;
+/// How often a writer that waits checks whether the link is saturated.
+const BUSY_CHECK: Duration = Duration::from_millis(250);
 
 /// Appends to one partition of a read-only copy.
 ///
 /// The calls queue an item and return; they wait only while the broker's credit is used up.
 /// **Nothing is certain to be stored before [`flush`](Self::flush) returns**, and an error of one
 /// item is returned by a later call. The writer follows the leader and sends again what is missing.
-/// It fails if nothing is acknowledged for `client.request_timeout_ms`. After an error, drop it: a
-/// new one begins at the end that is stored.
+/// It fails if nothing is transferred or acknowledged for `client.request_timeout_ms`. After an
+/// error, drop it: a new one begins at the end that is stored.
 ///
 /// All calls fail with `PreconditionFailed` if the copy was promoted, or if its log ends at an
 /// offset that this writer has not caused.
@@ -218,11 +223,15 @@ impl CopyWriter {
     }
 
     async fn exchange(&mut self, awaits: bool) -> Result<()> {
-        let (mut attempts, throttled) = (TimedAttempts::new(&self.partition), Mutex::default());
+        let mut attempts = TimedAttempts::new(&self.partition);
+        let silence = attempts.silence();
         loop {
             let leader = attempts.leader().await?;
-            let work = Box::pin(self.window.exchange(&self.partition, leader, awaits));
-            if attempts.run(leader, &throttled, work).await?.is_some() {
+            let work = Box::pin(
+                self.window
+                    .exchange(&self.partition, leader, awaits, &silence),
+            );
+            if attempts.run(leader, work).await?.is_some() {
                 return Ok(());
             }
         }
@@ -236,6 +245,7 @@ impl CopyWindow {
         partition: &StoredPartition,
         leader: BrokerId,
         awaits: bool,
+        silence: &SilenceTimer,
     ) -> Result<(), Rejected> {
         // The stream is put back only after success, so a failure or a dropped future opens another
         // one.
@@ -255,19 +265,34 @@ impl CopyWindow {
                 )
             }
         };
+        let reporting = report_busy_link(partition, stream.sender.busy_meter(), silence);
+        tokio::select! {
+            biased;
+            sent = self.send(&mut stream, batch_max, awaits) => sent?,
+            never = reporting => match never {},
+        }
+        self.stream = Some((stream, batch_max));
+        Ok(())
+    }
+
+    async fn send(
+        &mut self,
+        stream: &mut Stream,
+        batch_max: usize,
+        awaits: bool,
+    ) -> Result<(), Rejected> {
         let credit = usize::try_from(stream.accept.credit.get()).unwrap_or(usize::MAX);
         let mut frames = self.take_frames(credit, batch_max)?;
         if let Err(error) = stream.sender.send_pieces(&mut frames).await {
             // A broker that refuses an item stops the stream, and says why.
             while !self.sent.is_empty() {
-                self.receive(&mut stream).await?;
+                self.receive(stream).await?;
             }
             return Err(error.into());
         }
         if !self.sent.is_empty() && (awaits || !self.unsent.is_empty()) {
-            self.receive(&mut stream).await?;
+            self.receive(stream).await?;
         }
-        self.stream = Some((stream, batch_max));
         Ok(())
     }
 
@@ -397,6 +422,20 @@ impl CopyItem {
                     PositionPiece::all(group, expected, bytes).map(|piece| piece.to_frame()),
                 );
             }
+        }
+    }
+}
+
+/// Reports progress while the connection saturates its link.
+async fn report_busy_link(
+    partition: &StoredPartition,
+    mut busy: BusyMeter,
+    silence: &SilenceTimer,
+) -> Infallible {
+    loop {
+        partition.core().executor.sleep(BUSY_CHECK).await;
+        if busy.take() >= BUSY_CHECK / 2 {
+            silence.note_progress();
         }
     }
 }

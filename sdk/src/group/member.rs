@@ -25,8 +25,8 @@ use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Assign, AssignDetails, AssignTerm, Body, Bounded, BrokerId, Capacity, Demand, End, ErrorClass,
     ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams, GroupSettings, Kind, Lend,
-    MemberId, PartitionId, Ping, Pong, ProducerEpoch, Recall, Settled, StreamOpen, StreamType,
-    Suspects, Term, Text, TopicId, Unassign,
+    MemberId, MemberName, PartitionId, Ping, Pong, ProducerEpoch, Recall, Settled, StreamOpen,
+    StreamType, Suspects, Term, Text, TopicId, Unassign,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -38,12 +38,11 @@ use crate::consumer::ArrivingPage;
 use crate::error::{Error, Result};
 use crate::event::QuotaLimit;
 use crate::group::assigned::Assigned;
+use crate::group::heartbeats::{PINGS_PER_SESSION, UnansweredPings};
 use crate::random::random;
 use crate::retry::Retry;
 use crate::timers::timeout;
 
-/// Heartbeats in one session timeout. Several can go unanswered before the session ends.
-const PINGS_PER_SESSION: u32 = 6;
 /// How long releasing the partitions may take when the member leaves.
 const LEAVE_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -94,14 +93,11 @@ struct Schedule {
     flush_at: Option<Duration>,
     /// When the member asked to join, until that is answered.
     joined_at: Option<Duration>,
-    /// When the unanswered ping was sent.
-    pinged: Option<Duration>,
-    /// The number of the last ping.
-    nonce: u64,
+    pings: UnansweredPings,
     /// The term of the next Assign frame.
     term: Term,
-    /// What the next Records frame holds.
-    lend: Option<Lend>,
+    /// What the next Records frame holds, and when it began to arrive.
+    lend: Option<(Lend, Duration)>,
     /// What has come before the next Assign or Lend frame.
     details: Vec<AssignDetails>,
     suspects: Vec<Suspects>,
@@ -240,6 +236,10 @@ impl MemberStream {
             topics: self.identity.topics.clone(),
             settings: Bounded::clipped(expected.cloned()),
         };
+        if let Some(name) = options.member.as_ref().filter(|_| stream.knows_jobs) {
+            let name = Text::clipped(name);
+            stream.sender.send(&MemberName { name }).await?;
+        }
         stream.sender.send(&join).await?;
         self.assigned
             .connect(self.broker, stream.knows_failing_jobs, stream.rtt);
@@ -250,8 +250,7 @@ impl MemberStream {
             ping_at: began + options.session_timeout / PINGS_PER_SESSION,
             flush_at: None,
             joined_at: Some(began),
-            pinged: None,
-            nonce: 0,
+            pings: UnansweredPings::default(),
             term: Term::default(),
             lend: None,
             broker_name: Arc::clone(&stream.name),
@@ -340,13 +339,14 @@ impl MemberStream {
             // The broker may still count these partitions as assigned. It assigns them again only
             // on a new stream.
             if self.assigned.take_expired(self.broker) {
-                let message = "the program was stopped for longer than the session time";
+                if let Some((_, began)) = schedule.lend {
+                    self.assigned.note_transfer(self.broker, None, began);
+                }
+                let message = "no heartbeat was answered within group.session_timeout_ms";
                 return Err(Error::new(ErrorCode::SESSION_EXPIRED, message));
             }
             schedule.ping_at = now + self.assigned.options.session_timeout / PINGS_PER_SESSION;
-            schedule.nonce += 1;
-            schedule.pinged = Some(now);
-            let nonce = schedule.nonce;
+            let nonce = schedule.pings.add(now);
             stream.sender.send(&Ping { nonce }).await?;
         }
         Ok(())
@@ -431,10 +431,7 @@ impl MemberStream {
             Kind::GROUP_JOINED => self.take_settings(&frame.decode()?, schedule)?,
             Kind::PONG => {
                 let Pong { nonce } = frame.decode()?;
-                // The answer to an older ping must not confirm the time of the newest.
-                if nonce == schedule.nonce
-                    && let Some(sent) = schedule.pinged.take()
-                {
+                if let Some(sent) = schedule.pings.answer(nonce) {
                     self.assigned.confirm_session(self.broker, sent);
                 }
             }
@@ -466,10 +463,13 @@ impl MemberStream {
                 .assigned
                 .core
                 .report_quota(QuotaLimit::Deliver, &frame.decode()?),
-            Kind::LEND => schedule.lend = Some(frame.decode()?),
+            Kind::LEND => {
+                schedule.lend = Some((frame.decode()?, self.assigned.core.clock.monotonic()))
+            }
             Kind::RECORDS => {
                 // Records that no Lend frame has announced are not leased to this member.
-                if let Some(lend) = schedule.lend.take() {
+                if let Some((lend, began)) = schedule.lend.take() {
+                    self.assigned.note_transfer(self.broker, Some(&lend), began);
                     let (broker, name) = (self.broker, &schedule.broker_name);
                     let suspects = take(&mut schedule.suspects);
                     self.assigned.receive_leases(

@@ -13,6 +13,7 @@ mod builder;
 mod circuit_breaker;
 mod crash_guard;
 pub(crate) mod dead_letter;
+mod heartbeats;
 mod lost_answers;
 mod member;
 mod name;

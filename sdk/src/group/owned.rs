@@ -14,6 +14,7 @@ use crate::group::progress::{Answer, PartitionProgress, RetryRules};
 use crate::group::queue::fetch_round::BrokerFetch;
 use crate::group::queue::key_order::KeyQueues;
 use crate::group::queue::rate::RateMeter;
+use crate::group::queue::transfer_rate::TransferRate;
 use crate::record::Record;
 
 pub(super) type PartitionKey = (TopicId, PartitionId);
@@ -152,6 +153,7 @@ pub(super) struct BrokerSession {
     pub(super) rtt: Duration,
     /// How fast the broker sends records of a work queue.
     pub(super) received: RateMeter,
+    pub(super) transfer: TransferRate,
     pub(super) fetch: BrokerFetch,
 }
 
@@ -165,6 +167,7 @@ impl Default for BrokerSession {
             knows_failing_jobs: false,
             rtt: Duration::ZERO,
             received: RateMeter::default(),
+            transfer: TransferRate::default(),
             fetch: BrokerFetch::default(),
         }
     }
@@ -257,7 +260,12 @@ impl OwnedPartition {
         if !passed {
             self.find_keys();
         }
-        self.progress.answered_elsewhere(offset, passed)
+        let had = self.progress.answered_elsewhere(offset, passed);
+        if !had && self.progress.drop_prefetched(offset) && !passed {
+            // Later records of its key must not overtake it.
+            self.return_prefetched();
+        }
+        had
     }
 
     /// Reads the keys of all received records, so that after a failure the later records with the

@@ -376,6 +376,16 @@ impl Pool {
         others.next().cloned()
     }
 
+    /// The sum of the busy times of all connections.
+    pub(crate) fn busy_time(&self) -> Duration {
+        self.links
+            .lock()
+            .live
+            .iter()
+            .map(|link| link.busy_time())
+            .sum()
+    }
+
     /// The measurements of all usable connections.
     pub(crate) fn link_stats(&self) -> Vec<LinkStats> {
         self.links

@@ -16,6 +16,7 @@ use quorate_protocol::{
 };
 
 use crate::budget::ProducerBudget;
+use crate::config::ProducerOptions;
 use crate::error::Error;
 use crate::message::{Condition, MessageRef};
 use crate::producer::batch_state::{BatchState, Destination};
@@ -55,7 +56,7 @@ pub(super) struct PendingBatch {
     pub(super) number: u64,
     opened: Duration,
     opened_us: u64,
-    timeout: Duration,
+    pub(super) timeout: Option<Duration>,
     /// The message ids in the batch. An id must not occur twice in one batch.
     ids: HashSet<MessageId>,
     has_ids: bool,
@@ -82,7 +83,8 @@ pub(super) struct PushOptions {
     pub(super) caller: CallerId,
     /// The wall clock, at most some milliseconds late.
     pub(super) wall_us: u64,
-    pub(super) timeout: Duration,
+    /// `None`: the default, which a saturated link extends.
+    pub(super) timeout: Option<Duration>,
     /// The caller's tag.
     pub(super) tag: Option<NonZeroU64>,
     /// The precondition of the message. Such a message is a batch of its own.
@@ -285,12 +287,13 @@ impl BatchQueue {
     ) -> Box<PendingBatch> {
         let number = self.next_number;
         self.next_number += 1;
+        let timeout = options.timeout.unwrap_or(ProducerOptions::DELIVERY_TIMEOUT);
         Box::new(PendingBatch {
             builder,
             state: BatchState::new(&self.destination),
             reserved: 0,
             used: 0,
-            deadline: now.monotonic.saturating_add(options.timeout),
+            deadline: now.monotonic.saturating_add(timeout),
             number,
             opened: now.monotonic,
             opened_us: now.wall_us,
@@ -421,6 +424,14 @@ impl BatchQueue {
     pub(super) fn postpone(&mut self, by: Duration) {
         for pending in self.full.iter_mut().chain(&mut self.open) {
             pending.deadline = pending.deadline.saturating_add(by);
+        }
+    }
+
+    /// Extends the deadlines that the application has not set.
+    pub(super) fn postpone_defaults(&mut self, by: Duration) {
+        let all = self.full.iter_mut().chain(&mut self.open);
+        for pending in all.filter(|pending| pending.timeout.is_none()) {
+            pending.deadline += by;
         }
     }
 

@@ -134,9 +134,9 @@ impl ProducerBuilder {
     }
 
     /// How long a message may take from its acceptance to its receipt, including retries. After
-    /// that it fails.
+    /// that it fails. Default: 30 s, without the time in which it waits for a saturated link.
     pub fn delivery_timeout(mut self, timeout: Duration) -> Self {
-        self.options.delivery_timeout = timeout;
+        self.options.delivery_timeout = Some(timeout);
         self
     }
 

@@ -40,6 +40,7 @@ use crate::producer::batcher::{
 use crate::producer::failures::FailureLog;
 use crate::producer::rebuild::finish;
 use crate::producer::window::{SentBatch, SettledBatch, Window};
+use crate::silence::TRANSFERS_MAX;
 use crate::throttling::ThrottledTime;
 use crate::topology::PartitionRef;
 
@@ -251,6 +252,7 @@ impl Lane {
             state: pending.state,
             reserved: pending.reserved,
             deadline: pending.deadline,
+            has_default_timeout: pending.timeout.is_none(),
             number: pending.number,
             condition: pending.condition,
             atomic: pending.atomic,
@@ -332,7 +334,21 @@ impl Lane {
         self.queue.lock().postpone(added);
         let core = &self.context.core;
         core.throttling.publishing.lock().add(now, notice);
+        core.throttling.publishing_or_busy.lock().add(now, notice);
         core.report_quota(QuotaLimit::Publish, notice);
+    }
+
+    /// The link to the leader was saturated for this time. A producer accepts more than a narrow
+    /// link carries within the default timeout, so the time does not count against that.
+    pub(super) fn take_busy_time(&self, now: Duration, busy: Duration) {
+        let mut window = self.window.lock();
+        if busy.is_zero() || window.attempts > TRANSFERS_MAX {
+            return;
+        }
+        window.postpone_defaults(busy);
+        self.queue.lock().postpone_defaults(busy);
+        let delayed = &self.context.core.throttling.publishing_or_busy;
+        delayed.lock().add_period(now, now + busy);
     }
 
     /// Until when the leader has said that it delays this partition's batches.
@@ -582,13 +598,17 @@ mod tests {
     }
 
     fn push(lane: &Lane) -> Delivery {
+        push_within(lane, Some(Duration::from_secs(30)))
+    }
+
+    fn push_within(lane: &Lane, timeout: Option<Duration>) -> Delivery {
         let options = PushOptions {
             cost: 100,
             prepaid: false,
             overdraft: false,
             caller: CallerId::current(),
             wall_us: 0,
-            timeout: Duration::from_secs(30),
+            timeout,
             tag: None,
             condition: None,
         };
@@ -639,5 +659,25 @@ mod tests {
         lane.wait_below(lane.stop_lingering()).await;
         assert_eq!(lane.context.failures.failed(), 2);
         assert_eq!(lane.context.core.budget.used(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn saturated_link_extends_only_the_default_timeout() {
+        let (lane, second) = (lane(AckLevel::Quorum), Duration::from_secs(1));
+        let sent = push_within(&lane, None);
+        lane.next_step(Duration::ZERO);
+        let (unsent, with_deadline) = (push_within(&lane, None), push(&lane));
+        for now in 1..=100 {
+            lane.take_busy_time(second * now, second);
+            lane.expire(second * now);
+            assert_eq!(with_deadline.try_receipt().is_some(), now >= 30);
+        }
+        assert!(sent.try_receipt().is_none() && unsent.try_receipt().is_none());
+        // Batches that are sent again and again make no progress.
+        for _ in 0..TRANSFERS_MAX {
+            lane.window.lock().reopen(quorate_protocol::Credit::new(1));
+        }
+        lane.take_busy_time(second * 101, second);
+        assert_eq!(lane.next_deadline(), Some(second * 130));
     }
 }

@@ -130,7 +130,7 @@ impl Producer {
     }
 
     #[inline]
-    fn push_options(&self, timeout: Duration) -> PushOptions {
+    fn push_options(&self, timeout: Option<Duration>) -> PushOptions {
         self.shared.push_options(timeout, self.caller())
     }
 
@@ -171,7 +171,7 @@ impl Producer {
     }
 
     #[inline]
-    async fn send_within(&self, message: &Message, timeout: Duration) -> Result<Delivery> {
+    async fn send_within(&self, message: &Message, timeout: Option<Duration>) -> Result<Delivery> {
         let shared = &*self.shared;
         if !shared.should_yield() {
             let options = self.push_options(timeout);
@@ -185,7 +185,11 @@ impl Producer {
 
     /// Yields to other tasks and tries again; if the buffers are still full, waits for space.
     #[cold]
-    async fn wait_and_send(&self, message: &Message, timeout: Duration) -> Result<Delivery> {
+    async fn wait_and_send(
+        &self,
+        message: &Message,
+        timeout: Option<Duration>,
+    ) -> Result<Delivery> {
         let shared = &*self.shared;
         shared.yield_now().await;
         let options = self.push_options(timeout);

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use quorate_protocol::{ErrorCode, MessageId, Outcome};
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::config::ProducerOptions;
 use crate::error::{Error, Result, in_topic};
 use crate::level::AckLevel;
 use crate::message::Message;
@@ -110,15 +111,19 @@ impl Publish {
 
     async fn publish(self) -> Result<Receipt> {
         let default = self.owner.core().options.producer.delivery_timeout;
-        let timeout = self.timeout.unwrap_or(default);
+        let chosen = self.timeout.or(default);
+        let timeout = chosen.unwrap_or(ProducerOptions::DELIVERY_TIMEOUT);
         let mut accepted = false;
-        let publishing = self.send(timeout, &mut accepted);
+        let publishing = self.send(chosen, &mut accepted);
         // The delivery has the same timeout. Its error arrives a little later and is more specific
         // than this one.
         let limit = timeout.saturating_add(Duration::from_millis(100));
         let core = self.owner.core();
         let now = core.clock.monotonic();
-        let throttled = &core.throttling.publishing;
+        let throttled = match chosen {
+            Some(_) => &core.throttling.publishing,
+            None => &core.throttling.publishing_or_busy,
+        };
         let Some(published) =
             within_unthrottled(&core.executor, now, limit, throttled, publishing).await
         else {
@@ -150,7 +155,7 @@ impl Publish {
     }
 
     /// Sends the message and waits for its receipt. Sets `accepted` if a producer has accepted it.
-    async fn send(&self, timeout: Duration, accepted: &mut bool) -> Result<Receipt> {
+    async fn send(&self, timeout: Option<Duration>, accepted: &mut bool) -> Result<Receipt> {
         let mut topics = 1;
         loop {
             *accepted = false;

@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     /// Every lane of the client's producers.
     pub(super) all_lanes: Arc<LaneRegistry>,
     pub(super) chooser: PartitionChooser,
-    pub(super) timeout: Duration,
+    pub(super) timeout: Option<Duration>,
     pub(super) message_limit: MessageLimit,
     pub(super) bytes_since_yield: AtomicUsize,
     /// The cost of the message that a dropped `send_all` has left, until the buffers have had space
@@ -126,7 +126,7 @@ impl Shared {
 
     /// Options for a message; [`Self::accept`] sets its cost.
     #[inline]
-    pub(super) fn push_options(&self, timeout: Duration, caller: CallerId) -> PushOptions {
+    pub(super) fn push_options(&self, timeout: Option<Duration>, caller: CallerId) -> PushOptions {
         PushOptions {
             cost: 0,
             prepaid: false,

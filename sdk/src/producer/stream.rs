@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{Acks, BrokerId, ErrorCode, Kind, Nack, PublishHeader, Term};
 
-use crate::connection::{FrameReceiver, FrameSender, Rejected, Stream};
+use crate::connection::{BusyMeter, FrameReceiver, FrameSender, Rejected, Stream};
 use crate::core::ANSWER_WAIT;
 use crate::error::{Error, Result};
 use crate::level::AckLevel;
@@ -19,6 +19,8 @@ use crate::timers::timeout;
 
 /// How long to wait for answers of a leader that was replaced.
 const LATE_ACKS_WAIT: Duration = Duration::from_millis(20);
+/// How often a lane with batches in flight measures for how long the link was saturated.
+const BUSY_CHECK: Duration = Duration::from_secs(1);
 
 /// Sends batches and takes answers until the lane is done, the stream ends, or another broker
 /// leads.
@@ -65,7 +67,7 @@ async fn write(lane: &Lane, sender: &mut FrameSender, broker: BrokerId) -> Resul
         deadline_ms: millis_u32(core.options.client.request_timeout),
         expect_offset: None,
     };
-    let mut stall = StallDetector::of(broker);
+    let mut stall = StallDetector::of(broker, sender.busy_meter());
     loop {
         let now = core.clock.monotonic();
         match lane.next_step(now) {
@@ -206,28 +208,40 @@ fn take_nack(lane: &Lane, nack: &Nack) -> Option<Rejected> {
     }
 }
 
-/// Detects that a leader does not answer.
+/// Detects that a leader does not answer, or that the link to it is saturated.
 #[derive(Debug, Default)]
 pub(super) struct StallDetector {
     leader: Option<BrokerId>,
     answers: u64,
     since: Duration,
+    busy: Option<BusyMeter>,
+    busy_check_at: Option<Duration>,
 }
 
 impl StallDetector {
-    fn of(leader: BrokerId) -> Self {
+    fn of(leader: BrokerId, busy: BusyMeter) -> Self {
         Self {
             leader: Some(leader),
+            busy: Some(busy),
             ..Self::default()
         }
     }
 
     /// Asks other brokers about a leader that is late. Returns when to check again.
     fn check(&mut self, lane: &Lane, now: Duration) -> Duration {
-        let (Some(leader), Some(answers)) = (self.leader, lane.awaited()) else {
+        let (Some(leader), Some(busy)) = (self.leader, &mut self.busy) else {
+            return Duration::MAX;
+        };
+        let Some(answers) = lane.awaited() else {
+            busy.pause();
+            self.busy_check_at = None;
             self.since = now;
             return Duration::MAX;
         };
+        if now >= *self.busy_check_at.get_or_insert(now + BUSY_CHECK) {
+            self.busy_check_at = Some(now + BUSY_CHECK);
+            lane.take_busy_time(now, busy.take());
+        }
         if self.answers != answers || self.since.is_zero() {
             self.answers = answers;
             self.since = now;

@@ -56,6 +56,7 @@ pub(super) struct SentBatch {
     /// Its bytes in the producer's budget, which are returned when it leaves the window.
     pub(super) reserved: usize,
     pub(super) deadline: Duration,
+    pub(super) has_default_timeout: bool,
     /// Its place among the batches of the lane. Unlike `base`, it never changes.
     pub(super) number: u64,
     /// The precondition of its message.
@@ -169,6 +170,8 @@ pub(super) struct Window {
     refusal: Option<Error>,
     /// Counts acks.
     answers: u64,
+    /// Counts the streams and refusals since the last ack.
+    pub(super) attempts: u32,
 }
 
 /// A batch that leaves the window, with its result.
@@ -199,6 +202,7 @@ impl Window {
             backoff: Backoff::new(RETRY_MIN, PAUSE_MAX),
             refusal: None,
             answers: 0,
+            attempts: 0,
         }
     }
 
@@ -296,6 +300,7 @@ impl Window {
         self.cursor = 0;
         self.granted = credit.get();
         self.used = 0;
+        self.attempts = self.attempts.saturating_add(1);
         self.rewind = None;
         self.refusal = None;
         self.paused_until = Duration::ZERO;
@@ -380,6 +385,7 @@ impl Window {
         self.backoff.reset();
         self.refusal = None;
         self.answers += 1;
+        self.attempts = 0;
         let is_covered =
             |batch: &&SentBatch| batch.base >= ack.base_sequence && batch.next() <= end;
         let covered = self.batches.iter().take_while(is_covered).count();
@@ -409,6 +415,7 @@ impl Window {
     /// ones are renumbered: the partition accepts no gap, so none of them is in the log without it.
     pub(super) fn nack(&mut self, nack: &Nack, now: Duration) -> NackEffect {
         let error = nack_error(nack);
+        self.attempts = self.attempts.saturating_add(1);
         for batch in &mut self.batches {
             // Only from `unproposed_sequence` on is this attempt known not to be written. The
             // batches before it can still be committed.
@@ -495,6 +502,14 @@ impl Window {
     pub(super) fn postpone(&mut self, by: Duration) {
         for batch in &mut self.batches {
             batch.deadline = batch.deadline.saturating_add(by);
+        }
+    }
+
+    /// Extends the deadlines that the application has not set.
+    pub(super) fn postpone_defaults(&mut self, by: Duration) {
+        let all = self.batches.iter_mut();
+        for batch in all.filter(|batch| batch.has_default_timeout) {
+            batch.deadline += by;
         }
     }
 

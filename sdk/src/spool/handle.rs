@@ -274,6 +274,16 @@ impl Spool {
         Err(error.with_outcome(Outcome::Unknown).in_topic(&shared.topic))
     }
 
+    /// The number of the attempt to forward, and a time that grows while bytes cross a saturated
+    /// link. That shows progress before a batch is complete.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn transfer(&self) -> (u64, Duration) {
+        let shared = &self.inner.shared;
+        let attempt = shared.ledger.borrow().attempts;
+        (attempt, shared.core.pool.busy_time())
+    }
+
     /// Fails if the cluster lacks more forwarded messages than were reported.
     fn report_loss(&self, reported: u64) -> Result<()> {
         let shared = &self.inner.shared;

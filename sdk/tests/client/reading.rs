@@ -161,3 +161,20 @@ async fn read_stream_advances_when_each_call_is_cancelled() {
     let rest = records.map(|record| record.unwrap().offset.get());
     assert_eq!(rest.collect::<Vec<_>>().await, [1, 2, 3, 4]);
 }
+
+#[quorate_tests::test]
+async fn pages_divide_a_large_batch() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    let producer = client.producer("orders").linger(Duration::from_secs(60));
+    let producer = producer.await.unwrap();
+    for n in 0..100 {
+        producer.send(format!("{n:01000}")).await.unwrap().detach();
+    }
+    producer.flush().await.unwrap();
+    publish(&client, 100..101).await;
+    let middle = client.read("orders").offsets(30..).limit(2).await.unwrap();
+    assert_eq!(numbers(&middle), [30, 31]);
+    // With all of the first batch, the page would be full before the second one.
+    let rest = client.read("orders").offsets(98..).bytes_max(10_000);
+    assert_eq!(numbers(&rest.await.unwrap()), [98, 99, 100]);
+}

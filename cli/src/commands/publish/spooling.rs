@@ -1,5 +1,6 @@
 //! `quorate pub --spool`: writes the messages to a spool, then forwards it while a broker answers.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
@@ -27,6 +28,8 @@ const PROGRESS_WAIT: Duration = Duration::from_millis(250);
 const OFFLINE_WAIT: Duration = Duration::from_secs(2);
 /// ...and otherwise after this long.
 const STALLED_WAIT: Duration = Duration::from_secs(15);
+/// The bytes of only this many attempts count as progress until a message is stored.
+const TRANSFERS_MAX: usize = 3;
 
 /// A message that was read, with its index and its share of the bytes that may be read ahead.
 type ReadMessage<'a> = (u64, Message, SemaphorePermit<'a>);
@@ -176,9 +179,37 @@ async fn write_all(
     Ok(exit)
 }
 
+/// Tells whether a spool makes progress. One batch can take minutes on a narrow link.
+#[derive(Debug, Default)]
+struct ForwardProgress {
+    waiting: Option<u64>,
+    busy: Duration,
+    /// The attempts that have sent bytes since a message was stored.
+    transfers: BTreeSet<u64>,
+}
+
+impl ForwardProgress {
+    /// Returns whether there was progress since the last call.
+    fn update(&mut self, waiting: u64, (attempt, busy): (u64, Duration)) -> bool {
+        let has_sent = busy > std::mem::replace(&mut self.busy, busy);
+        if self
+            .waiting
+            .replace(waiting)
+            .is_none_or(|before| waiting < before)
+        {
+            self.transfers.clear();
+            return true;
+        }
+        if has_sent {
+            self.transfers.insert(attempt);
+        }
+        has_sent && self.transfers.len() <= TRANSFERS_MAX
+    }
+}
+
 /// Returns when nothing waits, the spool is blocked, or it makes no progress.
 async fn drain_while_answered(spool: &Spool) {
-    let (mut waiting, mut since) = (u64::MAX, clock::now());
+    let (mut progress, mut since) = (ForwardProgress::default(), clock::now());
     while spool
         .drain(PROGRESS_WAIT)
         .await
@@ -188,8 +219,7 @@ async fn drain_while_answered(spool: &Spool) {
         let Ok(status) = spool.status().await else {
             return;
         };
-        if status.waiting < waiting {
-            waiting = status.waiting;
+        if progress.update(status.waiting, spool.transfer()) {
             since = clock::now();
         }
         let is_offline = status
@@ -205,5 +235,22 @@ async fn drain_while_answered(spool: &Spool) {
         {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_of_an_unfinished_batch_are_progress() {
+        let mut progress = ForwardProgress::default();
+        let mut update =
+            |waiting, attempt, busy| progress.update(waiting, (attempt, Duration::from_secs(busy)));
+        assert!((0..100).all(|busy| update(9, 1, busy)));
+        assert!(!update(9, 1, 99));
+        let repeated = [2, 3, 4].map(|attempt| update(9, attempt, 100 + attempt));
+        assert_eq!(repeated, [true, true, false]);
+        assert!(update(8, 4, 104) && update(8, 4, 105));
     }
 }

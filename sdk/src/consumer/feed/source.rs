@@ -3,13 +3,13 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_protocol::{BrokerId, StreamOpen};
 
 use crate::connection::{PRIORITY_SUBSCRIBE, Stream};
 use crate::core::Core;
 use crate::nearest::{Nearest, RETRY_AFTER, SILENCE_MAX};
+use crate::silence::SilenceTimer;
 use crate::timers::Timers;
 use crate::topology::PartitionRef;
 
@@ -44,24 +44,24 @@ pub(super) async fn open_follower(
         Nearest::Follower(near) => {
             let open = near.wrap(open);
             let opening = core.pool.open(Some(near.broker), &open, PRIORITY_SUBSCRIBE);
-            let opened = core.try_follower(near, opening).await;
+            let opened = core.try_follower(near, None, opening).await;
             opened.ok_or(FeedSource::DistantLeader)
         }
     }
 }
 
 impl FeedSource {
-    /// Resolves when the feed should leave `broker`. The feed sets `heard` for each frame.
+    /// Resolves when the feed should leave `broker`. What a follower sends goes to `silence`.
     /// Cancel-safe.
     pub(super) async fn change(
         self,
         core: &Arc<Core>,
         place: PartitionRef<'_>,
         broker: BrokerId,
-        heard: &AtomicBool,
+        silence: &SilenceTimer,
     ) -> SourceChange {
         if self == Self::Follower {
-            while heard.swap(false, Ordering::Relaxed) {
+            while !silence.left(SILENCE_MAX).is_zero() {
                 core.executor.sleep(SILENCE_MAX).await;
             }
             return SourceChange::FollowerSilent;

@@ -204,7 +204,9 @@ impl Assigned {
         // Any one broker may have all records of a batch.
         let batch = if is_open { 0 } else { state.batch.wanted };
         let share = state.share_of(broker, ahead.min(free), now);
-        let share = share.max(batch.min(free));
+        let session = state.brokers.get(&broker);
+        let carried = session.map_or(usize::MAX, |session| session.transfer.records_max());
+        let share = share.max(batch.min(free)).min(carried);
         let mut records = share;
         for owned in state
             .partitions

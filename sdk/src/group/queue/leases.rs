@@ -18,6 +18,8 @@ const WAIT_MAX: Duration = Duration::from_millis(5);
 /// Bounds of the interval at which handle timeouts are checked.
 const CHECK_MIN: Duration = Duration::from_millis(50);
 const CHECK_MAX: Duration = Duration::from_secs(5);
+/// The leases on their way may take the session timeout divided by this, and two round trips.
+const TRANSFERS_PER_SESSION: u32 = 8;
 
 impl AssignedState {
     pub(in crate::group) fn is_work_queue(&self) -> bool {
@@ -96,6 +98,24 @@ impl Assigned {
         {
             records.add_gap(missed.from, missed.to);
         }
+    }
+
+    /// The records of a lease have been arriving since `began`. `None`: they did not all arrive.
+    pub(in crate::group) fn note_transfer(
+        &self,
+        broker: BrokerId,
+        lend: Option<&Lend>,
+        began: Duration,
+    ) {
+        let took = self.core.clock.monotonic().saturating_sub(began);
+        let ranges = lend
+            .into_iter()
+            .flat_map(|lend| offset_ranges(lend.from, &lend.lent));
+        let records = ranges.map(|(from, to)| to.distance_from(from)).sum();
+        let mut state = self.state.lock();
+        let session = state.brokers.entry(broker).or_default();
+        let period = self.options.session_timeout / TRANSFERS_PER_SESSION + 2 * session.rtt;
+        session.transfer.add(records, took, period);
     }
 
     /// A broker has leased records. `body` holds their batches.

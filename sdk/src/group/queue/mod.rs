@@ -10,3 +10,4 @@ pub(super) mod rate;
 pub(super) mod receipt;
 mod receipt_answers;
 pub(super) mod settle;
+pub(super) mod transfer_rate;

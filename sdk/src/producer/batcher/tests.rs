@@ -44,7 +44,7 @@ fn options(cost: usize, now: Duration) -> PushOptions {
         overdraft: false,
         caller: CallerId::current(),
         wall_us: exact(now).wall_us,
-        timeout: 30 * SECOND,
+        timeout: Some(30 * SECOND),
         tag: None,
         condition: None,
     }

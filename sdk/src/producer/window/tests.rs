@@ -43,6 +43,7 @@ fn send(window: &mut Window, count: u32) -> Arc<BatchState> {
         bytes: builder.finish(identity).into_bytes(),
         state: Arc::clone(&state),
         reserved: 1,
+        has_default_timeout: false,
         deadline: Duration::from_secs(30),
         number: 0,
         condition: None,

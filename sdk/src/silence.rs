@@ -1,0 +1,138 @@
+//! Limits the silence of a transfer instead of its duration, so that a narrow link does not count
+//! as a broker that does not answer.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_protocol::Throttled;
+use tokio::runtime::Handle;
+
+use crate::clock::Clock;
+use crate::throttling::delay_of;
+use crate::timers::Timers;
+
+/// The bytes of only this many attempts in a row count as progress. A transfer that always fails
+/// before its end would otherwise never time out.
+pub(crate) const TRANSFERS_MAX: u32 = 3;
+
+/// Knows since when a call has made no progress. Clones share that.
+#[derive(Debug, Clone)]
+pub(crate) struct SilenceTimer {
+    clock: Clock,
+    state: Arc<Mutex<SilenceState>>,
+}
+
+#[derive(Debug)]
+struct SilenceState {
+    /// In the future while a quota delays the call.
+    since: Duration,
+    attempt_has_progress: bool,
+    failed_transfers: u32,
+}
+
+impl SilenceTimer {
+    /// For a call that has waited since this time of the clock.
+    pub(crate) fn new(clock: Clock, since: Duration) -> Self {
+        let state = Arc::new(Mutex::new(SilenceState {
+            since,
+            attempt_has_progress: false,
+            failed_transfers: 0,
+        }));
+        Self { clock, state }
+    }
+
+    pub(crate) fn note_progress(&self) {
+        let mut state = self.state.lock();
+        state.attempt_has_progress = true;
+        if state.failed_transfers < TRANSFERS_MAX {
+            state.since = state.since.max(self.clock.monotonic());
+        }
+    }
+
+    pub(crate) fn note_throttled(&self, notice: &Throttled) {
+        let mut state = self.state.lock();
+        state.since = state.since.max(self.clock.monotonic() + delay_of(notice));
+    }
+
+    pub(crate) fn note_failed_attempt(&self) {
+        let mut state = self.state.lock();
+        let had_progress = std::mem::take(&mut state.attempt_has_progress);
+        state.failed_transfers += u32::from(had_progress);
+    }
+
+    /// The time until the silence has lasted for `limit`.
+    pub(crate) fn left(&self, limit: Duration) -> Duration {
+        let end = self.state.lock().since.saturating_add(limit);
+        end.saturating_sub(self.clock.monotonic())
+    }
+
+    /// Awaits `work`. `None`: the silence has lasted for `limit`.
+    pub(crate) async fn within<T>(
+        &self,
+        executor: &Handle,
+        limit: Duration,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut work = pin!(work);
+        loop {
+            let since = self.state.lock().since;
+            if let Ok(done) = executor.timeout(self.left(limit), &mut work).await {
+                return Some(done);
+            }
+            // Not judged by the clock: the timers of a runtime that has ended are over at once.
+            if self.state.lock().since == since {
+                return None;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::Text;
+
+    use super::*;
+
+    /// After how many seconds a call with a limit of 5 s fails, if `step` happens every 4 s for
+    /// 100 s.
+    async fn fails_after(step: impl Fn(&SilenceTimer)) -> u64 {
+        let clock = Clock::start(None);
+        let silence = SilenceTimer::new(clock, Duration::ZERO);
+        let work = async {
+            for _ in 0..25 {
+                tokio::time::sleep(Duration::from_secs(4)).await;
+                step(&silence);
+            }
+            std::future::pending::<()>().await;
+        };
+        let limit = Duration::from_secs(5);
+        assert_eq!(silence.within(&Handle::current(), limit, work).await, None);
+        clock.monotonic().as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_silence_counts_against_the_limit() {
+        assert_eq!(fails_after(SilenceTimer::note_failed_attempt).await, 5);
+        assert_eq!(fails_after(SilenceTimer::note_progress).await, 105);
+        let notice = Throttled {
+            quota: Text::clipped("*"),
+            rate: 1,
+            wait_ms: 2_000,
+        };
+        assert_eq!(
+            fails_after(|timer| timer.note_throttled(&notice)).await,
+            107
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn transfer_that_always_fails_times_out() {
+        let failing = |silence: &SilenceTimer| {
+            silence.note_progress();
+            silence.note_failed_attempt();
+        };
+        assert_eq!(fails_after(failing).await, u64::from(TRANSFERS_MAX) * 4 + 5);
+    }
+}
