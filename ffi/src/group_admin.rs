@@ -6,7 +6,7 @@
 use std::ffi::c_char;
 
 use quorate::{Admin, ConfigureGroup, Start};
-use quorate_json::{ConfiguredGroupView, GroupDescriptionView, GroupListView, ResetView};
+use quorate_json::{ConfiguredGroupView, GroupDetailsView, GroupListView, ResetView};
 
 use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};
 use crate::admin_call::AdminCall;
@@ -67,7 +67,7 @@ pub unsafe extern "C" fn quorate_group_describe(
         let (admin, group) = (call.admin(), group.to_owned());
         call.run(
             async move { admin.group(&group).await },
-            move |description| write_json(out, &GroupDescriptionView::from(&description)),
+            move |description| write_json(out, &GroupDetailsView::from(&description)),
         )
     })
 }

@@ -51,6 +51,11 @@ pub const FEATURE_RETENTION_COUNTS: u64 = 256;
 /// The bit in `features` of a broker or client that knows the frame `Fetch`.
 pub const FEATURE_FETCH: u64 = 1024;
 
+/// The bit in `features` of a broker that knows the frame `MemberName` and the requests about jobs,
+/// and of a client that delivers a delayed record which an operator has retried.
+#[doc(hidden)]
+pub const FEATURE_JOBS: u64 = 4096;
+
 /// The first bytes of the first body on a connection.
 const MAGIC: [u8; 4] = *b"QRT1";
 

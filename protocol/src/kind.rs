@@ -111,6 +111,8 @@ wire_code! {
         INHERITED = 0x61,
         /// A demand that the broker answers when it has leased what it can.
         FETCH = 0x62,
+        /// The name of a member of a consumer group.
+        MEMBER_NAME = 0x63,
         /// First frame of a connection between brokers.
         PEER_HELLO = 0x40,
         /// The dialled broker accepts the connection.

@@ -31,6 +31,7 @@ mod history;
 mod ids;
 #[doc(hidden)]
 pub mod internal;
+mod jobs;
 mod join;
 mod kind;
 mod leases;
@@ -117,14 +118,20 @@ pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionEr
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart, retry_wait};
 pub use hello::{
     BrokerInfo, ClusterIdentity, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_LEVELS, FEATURE_PATTERNS, FEATURE_QUOTAS,
-    FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, PROTOCOL_VERSION,
+    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_LEVELS, FEATURE_PATTERNS,
+    FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject,
+    PROTOCOL_VERSION,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};
 pub use ids::{
     BrokerId, ByteSize, ClusterId, ConsumerGroupId, Credit, Generation, GroupId, GroupTag,
     HybridTime, InstanceId, LogIndex, MemberId, MessageId, Offset, ParseIdError, PartitionId,
     ProducerEpoch, ProducerId, ReplicaId, Sequence, SessionId, StorageId, Term, TopicId,
+};
+#[doc(hidden)]
+pub use jobs::{
+    ChangeJob, JobChanged, JobContents, JobHolder, JobList, JobPlace, JobState, ListJobs,
+    ListedJob, MemberName, MemberProcess, MemberProcesses,
 };
 pub use join::{
     AuthorityFile, BrokerJoined, ClusterJoined, CreateJoinToken, JoinAsBroker, JoinCluster,

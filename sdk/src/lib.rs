@@ -30,6 +30,7 @@ mod leadership;
 mod level;
 mod message;
 mod nearest;
+mod page_collector;
 mod parse;
 mod platform;
 mod pool;
@@ -42,6 +43,7 @@ mod renewal;
 mod requester;
 mod retry;
 mod rfc3339;
+mod silence;
 mod spool;
 mod standby;
 mod stats;
@@ -59,12 +61,12 @@ pub use admin::{
     ClusterMember, ClusterStatus, ConfigureGroup, ConfiguredGroup, CreateJoinToken, CreateTopic,
     CreatedTopic, DebugReport, DeleteRecords, DeleteTopic, DeletedRecords, GatewayTokenKind,
     GatewayTokenSummary, GroupDescription, GroupMember, GroupPartition, GroupSummary, HistoryEntry,
-    JobCounts, JoinTokenSummary, JoinedBroker, JoinedCluster, MetadataStatus, MoveProgress,
-    MoveReason, MovedPosition, NewGatewayToken, NewJoinToken, Partial, PartitionCounts,
-    PartitionDescription, PartitionHealth, ProducerName, Quota, QuotaReport, QuotaUse,
-    RecordAddress, RedriveDeadLetters, ResetGroup, Revocation, RevocationReport, Revoke,
-    SetBalancing, SetQuota, SetTopicQuota, TopicDescription, TopicQuota, TopicQuotaUse,
-    TopicSummary, UsedAccess, UsedAccessReport, ZoneStatus,
+    Job, JobCounts, JobCursor, JobHolder, JobPage, JobQuery, JobState, JoinTokenSummary,
+    JoinedBroker, JoinedCluster, MetadataStatus, MoveProgress, MoveReason, MovedPosition,
+    NewGatewayToken, NewJoinToken, Partial, PartitionCounts, PartitionDescription, PartitionHealth,
+    ProducerName, Quota, QuotaReport, QuotaUse, RecordAddress, RedriveDeadLetters, ResetGroup,
+    Revocation, RevocationReport, Revoke, SetBalancing, SetQuota, SetTopicQuota, TopicDescription,
+    TopicQuota, TopicQuotaUse, TopicSummary, UsedAccess, UsedAccessReport, ZoneStatus,
 };
 #[doc(hidden)]
 pub use broker_link::BrokerLink;

@@ -18,8 +18,9 @@ mod strategy;
 use std::sync::Arc;
 
 pub(crate) use admin::viewer::Viewer;
-pub(crate) use runtime::membership::Membership;
+pub(crate) use runtime::membership::{MemberClient, Membership};
 pub use runtime::service::{ConsumerGroups, GroupError, GroupParts};
+pub(crate) use strategy::jobs::JobAction;
 
 impl ConsumerGroups {
     /// Starts the background tasks that all groups share.

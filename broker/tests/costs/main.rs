@@ -10,6 +10,7 @@
 )]
 
 mod churn;
+mod jobs;
 
 use std::alloc::System;
 use std::ops::Range;

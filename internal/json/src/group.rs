@@ -58,7 +58,7 @@ pub struct GroupView {
     pub lag: u64,
 }
 
-/// The output of `quorate group describe --json`.
+/// A consumer group without the processes of its members.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupDescriptionView {

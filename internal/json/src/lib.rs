@@ -14,6 +14,8 @@ mod balance;
 mod cluster;
 mod event;
 mod group;
+mod group_details;
+mod job;
 mod outcome;
 mod quota;
 mod receipt;
@@ -36,6 +38,8 @@ pub use group::{
     GroupMemberView, GroupPartitionView, GroupView, GroupsView, ListedGroupView, MovedPositionView,
     OwnedPartitionView, RedriveView, ResetView,
 };
+pub use group_details::{GroupDetailsView, MemberDetailsView};
+pub use job::{JobChangeView, JobHolderView, JobView, JobsView};
 pub use outcome::outcome_name;
 pub use quota::{QuotaListView, QuotaView, TopicQuotaView};
 pub use receipt::ReceiptView;

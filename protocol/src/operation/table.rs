@@ -5,8 +5,8 @@ use crate::bounded::Text;
 use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::{
-    access, admin, balance, certificate, cluster, copy, debug, gateway, group_admin, history, join,
-    leases, producer_names, quota, revocation, session, spool, stream, zones,
+    access, admin, balance, certificate, cluster, copy, debug, gateway, group_admin, history, jobs,
+    join, leases, producer_names, quota, revocation, session, spool, stream, zones,
 };
 
 operations! {
@@ -217,6 +217,22 @@ operations! {
         /// Delete names of producers.
         DELETE_PRODUCER_NAMES = 118: DeleteProducerNames(producer_names::SelectProducerNames) -> cluster::ClusterChanged,
             Change, ManageCluster, "producer.delete", |_r| Resource::NONE;
+        /// The unfinished records of a consumer group in the partitions that the broker leads.
+        #[doc(hidden)]
+        LIST_JOBS = 150: ListJobs(jobs::ListJobs) -> jobs::JobList,
+            Read, DescribeGroup, "list_jobs", |r| Resource::group(&r.name).in_topic(&r.topic);
+        /// Deliver an unfinished record now, in a partition that the broker leads.
+        #[doc(hidden)]
+        RETRY_JOB = 151: RetryJob(jobs::ChangeJob) -> jobs::JobChanged,
+            Change, ManageGroup, "group.retry", |r| Resource::group(&r.name).in_topic(&r.at.topic);
+        /// Count an unfinished record as done, in a partition that the broker leads.
+        #[doc(hidden)]
+        FINISH_JOB = 152: FinishJob(jobs::ChangeJob) -> jobs::JobChanged,
+            Change, ManageGroup, "group.done", |r| Resource::group(&r.name).in_topic(&r.at.topic);
+        /// As `LIST_GROUP_MEMBERS`, with the name, client id and address of each member.
+        #[doc(hidden)]
+        LIST_MEMBER_PROCESSES = 153: ListMemberProcesses(group_admin::ListGroupMembers) -> jobs::MemberProcesses,
+            Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
     };
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its

@@ -118,7 +118,7 @@ numbers! {
     GoAwayReason: u16, StorageMode: u16, AckLevel: u8,
     ConsumerGroupId: u32,
     LogIndex: u64, GroupTag: u64, ReplicaId: u64, StorageId: u128, ClusterId: u128, PeerPurpose: u16,
-    Generation: u32, MemberId: u128, GroupChangeKind: u16,
+    Generation: u32, MemberId: u128, GroupChangeKind: u16, JobState: u16,
     DebugPart: u16, MoveReason: u16,
     SnapshotFileKind: u16, ClusterHealth: u16, BrokerState: u16, ClusterChangeKind: u16,
 }
@@ -613,6 +613,17 @@ structs! {
     Announce { request record }
     Demand { records untried standby }
     Fetch { request demand }
+    MemberName { name }
+    MemberProcess { name client_id address }
+    MemberProcesses { members more }
+    JobPlace { appended_us at offset }
+    ListJobs { name topic states after limit }
+    JobList { jobs more loading now_us }
+    ListedJob { place state attempts due_us holder contents }
+    JobHolder { id by_receipt process }
+    JobContents { key key_truncated reason }
+    ChangeJob { name at offset }
+    JobChanged { was }
     AnswerLeases { answers held hold_ms park }
     LeasesAnswered { settled topic dead_letter generation to_copy }
     PeerHello { min_version max_version features kinds cluster broker storage incarnation starts
@@ -749,6 +760,7 @@ wire_types! {
         Announce: "announce",
         Demand: "demand",
         Fetch: "fetch",
+        MemberName: "member_name",
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",
         PeerStarts: "peer_starts",
@@ -889,6 +901,11 @@ wire_types! {
         ListParked: "list_parked",
         ParkedList: "parked_list",
         DropParked: "drop_parked",
+        MemberProcesses: "member_processes",
+        ListJobs: "list_jobs",
+        JobList: "job_list",
+        ChangeJob: "change_job",
+        JobChanged: "job_changed",
         SettleLoans: "settle_loans",
         LoansSettled: "loans_settled",
         AnswerLeases: "answer_leases",

@@ -125,12 +125,12 @@ impl Admin {
     }
 
     /// Sends a change of a group to one broker, without repeating it.
-    pub(super) async fn change_at<Question: Body>(
+    pub(super) async fn change_at<Question: Body, Answer: Body>(
         &self,
         broker: BrokerId,
-        op: Rpc<Question, GroupChanged>,
+        op: Rpc<Question, Answer>,
         request: &Question,
-    ) -> Result<GroupChanged> {
+    ) -> Result<Answer> {
         let limit = self.handle.core.options.client.request_timeout;
         let mut asked = None;
         let mut sent = SendState::default();
@@ -153,7 +153,7 @@ impl Admin {
                 error
             }
         })?;
-        GroupChanged::from_bytes(&body).map_err(|error| Error::new(error.code(), error.to_string()))
+        Answer::from_bytes(&body).map_err(|error| Error::new(error.code(), error.to_string()))
     }
 }
 

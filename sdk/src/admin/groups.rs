@@ -11,8 +11,8 @@ use futures_util::future::try_join_all;
 use quorate_protocol::{
     Body, Bounded, ChangeGroup, DescribeGroup, ErrorCode, Generation, GroupChangeKind,
     GroupChanged, GroupList, GroupMembers, GroupSummary as SummaryBody, GroupUses, GroupWork,
-    ListGroupMembers, ListGroups, MemberId, Offset, PartitionCursor, PartitionId, Rpc,
-    StartPosition, Text, matches_pattern, rpc,
+    ListGroupMembers, ListGroups, MemberId, MemberProcess, Offset, PartitionCursor, PartitionId,
+    Rpc, StartPosition, Text, matches_pattern, rpc,
 };
 
 use crate::admin::group_settings::by_name;
@@ -76,6 +76,12 @@ pub struct GroupMember {
     pub topics: Vec<String>,
     /// Whether it is connected. A member that is not keeps its partitions until its session ends.
     pub connected: bool,
+    /// Its `group.member`. `None` if it has none, or its client or the brokers are before 0.6.
+    pub name: Option<String>,
+    /// Its `client.client_id`. `None` if it has none, or the brokers are before 0.6.
+    pub client_id: Option<String>,
+    /// The IP address and port from which it has joined. `None` if the brokers are before 0.6.
+    pub address: Option<String>,
 }
 
 /// The position of a consumer group in one partition.
@@ -256,8 +262,11 @@ impl Admin {
             found.settings = part.settings;
             found.partitions.extend(part.partitions);
             for member in part.members {
-                let connected = member.connected;
-                members.entry(member.id).or_insert(member).connected |= connected;
+                // A broker that has lost the member may know only an earlier process with its name.
+                let rank = |one: &GroupMember| (one.connected, one.address.is_some());
+                if members.get(&member.id).map(rank) < Some(rank(&member)) {
+                    members.insert(member.id, member);
+                }
             }
         }
         found.members = members.into_values().collect();
@@ -321,6 +330,16 @@ impl Admin {
                 name: request.name.clone(),
                 after: found.members.last().map(|last| last.id),
             };
+            if link.knows_jobs {
+                let page = self
+                    .ask_link(link, rpc::LIST_MEMBER_PROCESSES, &request)
+                    .await?;
+                found
+                    .members
+                    .extend(page.members.iter().map(member_with_process));
+                more = page.more && !page.members.is_empty();
+                continue;
+            }
             let page: GroupMembers = self
                 .ask_link(link, rpc::LIST_GROUP_MEMBERS, &request)
                 .await?;
@@ -397,7 +416,7 @@ impl Admin {
     }
 }
 
-/// The error for what a broker of version 0.2 cannot do.
+/// The error for what a broker of an earlier version cannot do.
 pub(super) fn earlier_version(link: &Link, limit: &str) -> Error {
     let message = format!(
         "{} is a broker of an earlier version, which {limit}",
@@ -412,7 +431,25 @@ fn member(member: &quorate_protocol::GroupMember) -> GroupMember {
         client: member.client.to_string(),
         topics: member.topics.iter().map(Text::to_string).collect(),
         connected: member.connected,
+        name: None,
+        client_id: None,
+        address: None,
     }
+}
+
+fn member_with_process(
+    (listed, process): &(quorate_protocol::GroupMember, MemberProcess),
+) -> GroupMember {
+    GroupMember {
+        name: non_empty(&process.name),
+        client_id: non_empty(&process.client_id),
+        address: non_empty(&process.address),
+        ..member(listed)
+    }
+}
+
+pub(super) fn non_empty<const N: usize>(text: &Text<N>) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_string())
 }
 
 impl GroupDescription {

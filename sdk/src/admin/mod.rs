@@ -14,6 +14,7 @@ mod group_changes;
 mod group_settings;
 mod groups;
 mod history;
+mod jobs;
 mod join;
 mod legacy_survey;
 mod parked;
@@ -46,6 +47,7 @@ pub use group_changes::{MovedPosition, ResetGroup};
 pub use group_settings::{ConfigureGroup, ConfiguredGroup};
 pub use groups::{GroupDescription, GroupMember, GroupPartition, GroupSummary, JobCounts};
 pub use history::HistoryEntry;
+pub use jobs::{Job, JobCursor, JobHolder, JobPage, JobQuery, JobState};
 pub use join::{
     ClusterMember, CreateJoinToken, JoinTokenSummary, JoinedBroker, JoinedCluster, NewJoinToken,
 };

@@ -47,7 +47,7 @@ pub struct AsideRecord {
     /// The offset.
     pub offset: Offset,
     /// How many attempts it had. Stored from feature level 3 on, for the 4,096 such records of a
-    /// partition with the highest offsets.
+    /// partition with the highest offsets. `None` for a client that may not read the topic.
     pub attempts: Option<u32>,
     /// Why the last attempt failed. Stored like `attempts`.
     pub reason: Option<String>,
@@ -78,7 +78,7 @@ pub struct RecordAddress {
 }
 
 impl RecordAddress {
-    fn cursor(&self) -> PartitionCursor {
+    pub(super) fn cursor(&self) -> PartitionCursor {
         PartitionCursor {
             topic: Text::clipped(&self.topic),
             partition: self.partition,
@@ -303,7 +303,11 @@ impl Admin {
     }
 }
 
-fn leader<'a>(survey: &'a Survey, topic: &str, partition: PartitionId) -> Result<&'a Arc<Link>> {
+pub(super) fn leader<'a>(
+    survey: &'a Survey,
+    topic: &str,
+    partition: PartitionId,
+) -> Result<&'a Arc<Link>> {
     let known = survey.topics.get(topic);
     let Some(known) = known.filter(|known| partition.get() < known.partitions) else {
         let message = format!("there is no partition {partition} of `{topic}`");
@@ -312,7 +316,7 @@ fn leader<'a>(survey: &'a Survey, topic: &str, partition: PartitionId) -> Result
     let leader = known.leader(partition).map(|(broker, _)| broker);
     let link = survey.links.iter().find(|link| Some(link.broker) == leader);
     link.ok_or_else(|| {
-        let message = format!("no leader answered for {topic}/{partition}; nothing was dropped");
+        let message = format!("no leader answered for {topic}/{partition}; nothing was changed");
         Error::new(ErrorCode::LEADER_UNKNOWN, message)
     })
 }

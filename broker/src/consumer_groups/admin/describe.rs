@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use quorate_protocol::{
     Bounded, ConsumerGroupId, DescribeGroup, GroupDescription, GroupList, GroupMember,
-    GroupMembers, GroupPartition, GroupSummary, GroupWork, ListGroupMembers, ListGroups, Offset,
-    PartitionId, PartitionWork, Text,
+    GroupMembers, GroupPartition, GroupSummary, GroupWork, ListGroupMembers, ListGroups,
+    MemberProcesses, Offset, PartitionId, PartitionWork, Text,
 };
 use tokio::sync::oneshot;
 
@@ -162,6 +162,20 @@ impl ConsumerGroups {
         wanted: &ListGroupMembers,
         viewer: &Viewer<'_>,
     ) -> Result<GroupMembers, GroupError> {
+        let MemberProcesses { members, more } = self.list_processes(wanted, viewer).await?;
+        let members = Bounded::clipped(members.into_iter().map(|(member, _)| member));
+        Ok(GroupMembers { members, more })
+    }
+
+    /// Like [`Self::list_members`], with the process of each member.
+    ///
+    /// # Errors
+    /// There is no such group.
+    pub(crate) async fn list_processes(
+        &self,
+        wanted: &ListGroupMembers,
+        viewer: &Viewer<'_>,
+    ) -> Result<MemberProcesses, GroupError> {
         let group = self.group(wanted.name.as_str())?;
         let members = self
             .members_for(viewer, &group)
@@ -174,18 +188,22 @@ impl ConsumerGroups {
                     .as_slice()
                     .iter()
                     .filter(|topic| viewer.sees_topic(topic));
-                GroupMember {
+                let member = GroupMember {
                     id: joining.member,
                     client: Text::clipped(&joining.client),
                     topics: Bounded::clipped(topics.map(|topic| Text::clipped(topic))),
                     connected,
-                }
+                };
+                (member, joining.process)
             });
         let mut members: Vec<_> = members.collect();
-        members.sort_by_key(|member| member.id);
-        let more = keep_page(&mut members, |member| bytes(&member.client, &member.topics));
+        members.sort_by_key(|(member, _)| member.id);
+        // The processes of a page add at most 333 KB, which a frame has left.
+        let more = keep_page(&mut members, |(member, _)| {
+            bytes(&member.client, &member.topics)
+        });
         let members = Bounded::clipped(members);
-        Ok(GroupMembers { members, more })
+        Ok(MemberProcesses { members, more })
     }
 
     /// The partitions of a topic that this broker leads, ordered by topic and number. An empty name

@@ -2,6 +2,8 @@
 
 mod changes;
 mod describe;
+mod job_changes;
+mod job_list;
 mod lag_meter;
 mod parked;
 mod survey;

@@ -65,6 +65,7 @@ impl ConsumerGroups {
                 topic: partition.spec().name.to_text(),
                 partition: partition.spec().partition,
             };
+            let sees_reasons = viewer.sees_contents(at.topic.as_str());
             let cursors = partition.cursors().read();
             let Some(cursor) = cursors.get(group.id) else {
                 continue;
@@ -74,7 +75,7 @@ impl ConsumerGroups {
                 .flat_map(|(from, to)| from.get().max(first)..to.get());
             // Take one more than a page, to find out whether there are more.
             for offset in offsets.map(Offset::new).take(PAGE + 1 - records.len()) {
-                let failure = cursor.park_reason(offset);
+                let failure = cursor.park_reason(offset).filter(|_| sees_reasons);
                 records.push(ParkedRecord {
                     at: at.clone(),
                     offset,

@@ -37,6 +37,13 @@ impl<'a> Viewer<'a> {
                 .is_ok()
     }
 
+    /// Whether it sees the keys of a topic's records, and the reasons of their failures.
+    pub(super) fn sees_contents(&self, topic: &str) -> bool {
+        self.own_rules
+            .check(self.principal, Permission::Read, Some(topic))
+            .is_ok()
+    }
+
     /// Whether no rule hides the group by its name.
     pub(super) fn sees_name(&self, group: &ConsumerGroup) -> bool {
         self.sees_all

@@ -1,6 +1,6 @@
 //! Reads the delivery times of work queue records before they are leased.
 
-use quorate_protocol::{DELIVER_AT_HEADER, Offset, RecordBatch, records};
+use quorate_protocol::{DELIVER_AT_HEADER, Offset, RecordBatch, RecordView, records};
 
 use crate::consumer_groups::log::lease_reads::{refused, report_missing};
 use crate::consumer_groups::strategy::events::{LeaseResult, TimesRead};
@@ -42,12 +42,17 @@ fn add_times(times: &mut Vec<(Offset, u64)>, from: Offset, batch: &RecordBatch) 
     let records = records(&payload, plain.record_count(), plain.base_timestamp_us());
     let offsets = (batch.base_offset().get()..).map(Offset::new);
     for (offset, record) in offsets.zip(records.map_while(Result::ok)) {
-        let header = record
-            .headers()
-            .find(|(name, _)| *name == DELIVER_AT_HEADER);
-        let time = header.and_then(|(_, value)| std::str::from_utf8(value?).ok()?.parse().ok());
+        let time = delivery_time(&record);
         times.extend(time.filter(|_| offset >= from).map(|time| (offset, time)));
     }
+}
+
+/// The delivery time of a record, in microseconds since the Unix epoch.
+pub(crate) fn delivery_time(record: &RecordView<'_>) -> Option<u64> {
+    let (_, value) = record
+        .headers()
+        .find(|(name, _)| *name == DELIVER_AT_HEADER)?;
+    std::str::from_utf8(value?).ok()?.parse().ok()
 }
 
 #[cfg(test)]

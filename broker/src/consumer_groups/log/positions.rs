@@ -80,9 +80,9 @@ fn parts<T>(changes: &[(T, CursorChange)]) -> impl Iterator<Item = &[(T, CursorC
     changes.split_inclusive(move |(_, change)| {
         bytes += match change {
             CursorChange::Settle { runs, .. } => 32 + 10 * runs.len(),
-            CursorChange::Fail { reason, .. } | CursorChange::Park { reason, .. } => {
-                48 + reason.len()
-            }
+            CursorChange::Fail { reason, .. }
+            | CursorChange::Park { reason, .. }
+            | CursorChange::BackOff { reason, .. } => 48 + reason.len(),
             _ => 48,
         };
         let is_full = bytes >= RECORD_BYTES_MAX;

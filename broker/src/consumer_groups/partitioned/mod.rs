@@ -7,17 +7,21 @@
 
 mod answers;
 mod balance;
+mod jobs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::{ErrorCode, Generation, GroupSettings, MemberId, Offset, Settle};
+use quorate_protocol::{ErrorCode, Generation, GroupSettings, JobState, MemberId, Offset, Settle};
 
 use crate::consumer_groups::partitioned::balance::{Candidate, choose_owners};
 use crate::consumer_groups::strategy::events::{
     Action, GroupPartitions, JoinRefusal, Joining, Led, Ownership, PartitionKey, QueueEvent,
     ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
+};
+use crate::consumer_groups::strategy::jobs::{
+    FirstJobs, JobChange, JobFilter, JobRefusal, StoredPosition,
 };
 use crate::consumer_groups::strategy::members::{MemberAssignment, Members};
 use crate::consumer_groups::strategy::session_remainder::{
@@ -161,6 +165,20 @@ impl Strategy for PartitionedGroup {
 
     fn is_counting(&self) -> bool {
         false
+    }
+
+    fn jobs(&self, now: Duration, stored: &StoredPosition<'_>, filter: &JobFilter) -> FirstJobs {
+        self.first_jobs(now, stored, filter)
+    }
+
+    fn change_job(
+        &mut self,
+        now: Duration,
+        request: u64,
+        stored: &StoredPosition<'_>,
+        change: JobChange,
+    ) -> Result<JobState, JobRefusal> {
+        self.apply_job_change(now, request, stored, change)
     }
 
     fn take_event(&mut self, _now: Duration, _event: QueueEvent) {

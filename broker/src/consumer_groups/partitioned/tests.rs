@@ -269,6 +269,8 @@ impl World {
                     session: SESSION,
                     stays: false,
                     announces: true,
+                    delivers_early: true,
+                    process: Default::default(),
                 };
                 let stream = self.leader.join(now, joining).unwrap();
                 client.stream = Some(stream);
@@ -441,6 +443,8 @@ fn wave_of_members_shares_one_choice_of_owners() {
             session: SESSION,
             stays: false,
             announces: true,
+            delivers_early: true,
+            process: Default::default(),
         };
         group.join(now, joining).unwrap();
     };

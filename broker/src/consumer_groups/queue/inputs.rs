@@ -27,7 +27,7 @@ impl WorkQueue {
                 stream,
                 assignment,
                 held,
-            } => self.claim(stream, assignment, &held),
+            } => self.claim(now, stream, assignment, &held),
             QueueEvent::LeaseRead {
                 lease,
                 term,

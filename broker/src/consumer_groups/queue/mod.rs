@@ -7,6 +7,7 @@
 
 mod answers;
 mod inputs;
+mod jobs;
 mod leasing;
 mod member_load;
 mod partition;
@@ -16,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quorate_protocol::{
-    ErrorCode, GroupOrder, GroupSettings, MemberId, Offset, Settle, offset_ranges,
+    ErrorCode, GroupOrder, GroupSettings, JobState, MemberId, Offset, Settle, offset_ranges,
 };
 
 use crate::consumer_groups::queue::member_load::MemberLoad;
@@ -24,6 +25,9 @@ use crate::consumer_groups::queue::partition::{OpenWork, QueuePartition};
 use crate::consumer_groups::strategy::events::{
     Action, GroupPartitions, JoinRefusal, Joining, Ownership, PartitionKey, QueueEvent,
     ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
+};
+use crate::consumer_groups::strategy::jobs::{
+    FirstJobs, JobAction, JobChange, JobFilter, JobRefusal, StoredPosition,
 };
 use crate::consumer_groups::strategy::members::Members;
 use crate::consumer_groups::strategy::{Strategy, attempts_max};
@@ -116,6 +120,17 @@ impl WorkQueue {
             return Err(ErrorCode::INVALID_ARGUMENT);
         }
         self.members.note_answers(stream, settle);
+        // An ack that was sent before a retry still counts, so the next attempt is not needed.
+        for offset in partition.lost_by(id, offset_ranges(settle.from, &settle.settled)) {
+            self.withdraw(
+                now,
+                key,
+                JobChange {
+                    offset,
+                    action: JobAction::Finish,
+                },
+            );
+        }
         let freed = self.take_answers(now, id, key, settle, false);
         let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
         if let Some(load) = self.loads.get_mut(&stream) {
@@ -133,7 +148,13 @@ impl WorkQueue {
     }
 
     /// Applies a member's claim of the records that it holds, possibly from an earlier leader.
-    fn claim(&mut self, stream: StreamNumber, assignment: u32, held: &[(Offset, Offset)]) {
+    fn claim(
+        &mut self,
+        now: Duration,
+        stream: StreamNumber,
+        assignment: u32,
+        held: &[(Offset, Offset)],
+    ) {
         let id = self.members.id_of(stream).unwrap_or_default();
         let member = self.members.of_mut(stream);
         let key = member.and_then(|member| member.assignments.get(&assignment).copied());
@@ -142,8 +163,23 @@ impl WorkQueue {
             return;
         };
         if partition.has_assignment(id, stream, assignment) {
-            let records = partition.claim(id, held);
+            let lost = partition.lost_by(id, held.iter().copied());
+            let mut records = partition.claim(id, held);
+            for offset in &lost {
+                records -= partition.take_back(id, *offset, offset.next());
+            }
             self.loads.entry(stream).or_default().leased += records;
+            for offset in lost {
+                self.notify_holder(
+                    now,
+                    id,
+                    key,
+                    JobChange {
+                        offset,
+                        action: JobAction::Retry,
+                    },
+                );
+            }
             self.changed.insert(key);
         }
     }
@@ -270,6 +306,23 @@ impl Strategy for WorkQueue {
 
     fn is_counting(&self) -> bool {
         self.partitions.values().any(QueuePartition::is_counting)
+    }
+
+    fn jobs(&self, _now: Duration, stored: &StoredPosition<'_>, filter: &JobFilter) -> FirstJobs {
+        match self.partitions.get(&stored.partition) {
+            Some(partition) if partition.is_loaded() => partition.jobs(filter, self.wall_start),
+            _ => FirstJobs::LOADING,
+        }
+    }
+
+    fn change_job(
+        &mut self,
+        now: Duration,
+        request: u64,
+        stored: &StoredPosition<'_>,
+        change: JobChange,
+    ) -> Result<JobState, JobRefusal> {
+        self.apply_job_change(now, request, stored.partition, change)
     }
 
     fn take_event(&mut self, now: Duration, event: QueueEvent) {

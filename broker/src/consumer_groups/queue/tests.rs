@@ -284,6 +284,8 @@ impl World {
                     session: SESSION,
                     stays: false,
                     announces: client.id.is_multiple_of(2),
+                    delivers_early: true,
+                    process: Default::default(),
                 };
                 let stream = leader.join(now, joining).unwrap();
                 let demand = Demand {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_net::memory::Holder;
 use quorate_protocol::{
-    Announce, Claim, Demand, ErrorCode, Fetch, GroupJoin, GroupOrder, GroupParams, Settle,
-    TopicPatterns, is_pattern, offset_ranges,
+    Announce, Claim, Demand, ErrorCode, Fetch, GroupJoin, GroupOrder, GroupParams, MemberProcess,
+    Settle, TopicPatterns, is_pattern, offset_ranges,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -25,6 +25,14 @@ use crate::quotas::Throttle;
 const SESSION_MIN: Duration = Duration::from_secs(2);
 const SESSION_MAX: Duration = Duration::from_secs(60 * 60);
 
+/// What a member's connection says about it. [`Joining`] describes the fields.
+#[derive(Debug)]
+pub(crate) struct MemberClient {
+    pub(crate) announces: bool,
+    pub(crate) delivers_early: bool,
+    pub(crate) process: MemberProcess,
+}
+
 /// A member's handle to its group. Dropping it counts as a lost connection.
 #[derive(Debug)]
 pub(crate) struct Membership {
@@ -36,14 +44,13 @@ pub(crate) struct Membership {
 
 impl ConsumerGroups {
     /// Adds a member. Frames for it are sent to `frames`, until the membership is dropped or the
-    /// dispatcher closes the channel after an End frame. `announces`: the client has
-    /// `FEATURE_FAILING_JOBS`.
+    /// dispatcher closes the channel after an End frame.
     pub(crate) async fn join(
         &self,
         principal: &Principal,
         params: &GroupParams,
         join: &GroupJoin,
-        announces: bool,
+        client: MemberClient,
         frames: mpsc::Sender<Bytes>,
     ) -> Result<Membership, GroupError> {
         let session = Duration::from_millis(u64::from(params.session_ms));
@@ -72,7 +79,7 @@ impl ConsumerGroups {
             named: join.settings.to_vec(),
         };
         let profile = self.shared.member_history.lock().add(group.id, profile);
-        let joining = Joining {
+        let joining = Box::new(Joining {
             member: params.member,
             epoch: params.epoch,
             principal: principal.key(),
@@ -80,8 +87,10 @@ impl ConsumerGroups {
             topics,
             session,
             stays: params.stays,
-            announces,
-        };
+            announces: client.announces,
+            delivers_early: client.delivers_early,
+            process: client.process,
+        });
         let (answer, joined) = oneshot::channel();
         let inputs = self
             .send(

@@ -5,8 +5,9 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use quorate_protocol::{
-    Demand, ErrorCode, Fetch, Generation, LentRecord, LoansAnswered, MemberId, Missed, Offset,
-    PartitionId, ProducerEpoch, RangeSet, SettleLoans, Suspects, TopicId, TopicPatterns,
+    Demand, ErrorCode, Fetch, Generation, LentRecord, LoansAnswered, MemberId, MemberProcess,
+    Missed, Offset, PartitionId, ProducerEpoch, RangeSet, SettleLoans, Suspects, TopicId,
+    TopicPatterns,
 };
 
 use crate::auth::PrincipalKey;
@@ -265,6 +266,9 @@ pub(crate) struct Joining {
     /// Whether the member announces records and understands Suspects frames, as clients do since
     /// version 0.3.
     pub(crate) announces: bool,
+    /// Whether it delivers a delayed record that was retried, as clients do since version 0.6.
+    pub(crate) delivers_early: bool,
+    pub(crate) process: MemberProcess,
 }
 
 /// Why a member cannot join.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::{Announce, ErrorCode, LentRecord, MemberId, Settle, offset_ranges};
+use quorate_protocol::{Announce, ErrorCode, LentRecord, MemberId, Offset, Settle, offset_ranges};
 
 use crate::consumer_groups::strategy::events::{
     Action, JoinRefusal, Joining, PartitionKey, StreamNumber,
@@ -192,6 +192,19 @@ impl Members {
         });
     }
 
+    /// The record of a partition that a member has announced.
+    pub(crate) fn announced(&self, id: MemberId, key: PartitionKey) -> Option<Offset> {
+        let (partition, record) = self.get(id)?.running?;
+        (partition == key).then_some(record.offset)
+    }
+
+    /// Forgets that record, so that a crash does not count for it.
+    pub(crate) fn forget_announced(&mut self, id: MemberId, key: PartitionKey) {
+        if let Some(member) = self.by_id.get_mut(&id) {
+            member.running.take_if(|(partition, _)| *partition == key);
+        }
+    }
+
     /// The members that have crashed since the last call.
     pub(crate) fn take_crashes(&mut self) -> Vec<Crash> {
         std::mem::take(&mut self.crashes)
@@ -351,6 +364,8 @@ mod tests {
                 session: Duration::from_secs(2),
                 stays: false,
                 announces: true,
+                delivers_early: true,
+                process: Default::default(),
             };
             members.join(Duration::ZERO, joining).err()
         };

@@ -3,17 +3,21 @@
 
 pub(super) mod crashes;
 pub(super) mod events;
+pub(super) mod jobs;
 pub(super) mod members;
 pub(super) mod session_remainder;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::{ErrorCode, GroupSettings, Offset, Settle};
+use quorate_protocol::{ErrorCode, GroupSettings, JobState, Offset, Settle};
 
 use crate::consumer_groups::strategy::events::{
     Action, GroupPartitions, JoinRefusal, Joining, Ownership, PartitionKey, QueueEvent,
     ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
+};
+use crate::consumer_groups::strategy::jobs::{
+    FirstJobs, JobChange, JobFilter, JobRefusal, StoredPosition,
 };
 use crate::consumer_groups::strategy::members::Members;
 use crate::partition::cursors::CursorChange;
@@ -79,6 +83,19 @@ pub(crate) trait Strategy: Send {
     /// Whether the counts will change because records are still being read for their delivery
     /// times.
     fn is_counting(&self) -> bool;
+
+    /// The first running, retrying and delayed records of a partition.
+    fn jobs(&self, now: Duration, stored: &StoredPosition<'_>, filter: &JobFilter) -> FirstJobs;
+
+    /// Retries or finishes a record, and returns its state before. Unless that is refused, a reply
+    /// with stream number 0 follows.
+    fn change_job(
+        &mut self,
+        now: Duration,
+        request: u64,
+        stored: &StoredPosition<'_>,
+        change: JobChange,
+    ) -> Result<JobState, JobRefusal>;
 
     /// Handles an event of a work queue.
     fn take_event(&mut self, now: Duration, event: QueueEvent);

@@ -18,12 +18,15 @@
 //! | 10 lease | u128 member, offset, attempt, time, length in ms |
 //! | 11 defer | number of a block of 4,096 offsets, time |
 //! | 12 set | length, a [`GroupPosition`] as on the wire, without owner and members |
+//! | 20 retry (level 6) | offset, attempts, u128 member or 0 |
+//! | 21 finish (level 6) | offset |
+//! | 22 back off (level 6) | offset, attempts, time of the failure, delay in ms, reason |
 //!
 //! [`CursorChange`] has their effects. A parked record counts as settled.
 
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::CURSOR_DETAILS_LEVEL;
+use quorate_protocol::internal::levels::{CURSOR_DETAILS_LEVEL, RETRY_REASONS_LEVEL};
 use quorate_protocol::{ConsumerGroupId, Generation, GroupPosition, MemberId, Offset};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
@@ -41,6 +44,9 @@ const PARK: u8 = 9;
 const LEASE: u8 = 10;
 const DEFER: u8 = 11;
 const SET: u8 = 12;
+const RETRY: u8 = 20;
+const FINISH: u8 = 21;
+const BACK_OFF: u8 = 22;
 
 /// Changes and runs in one control record.
 const CHANGES_MAX: usize = 65_536;
@@ -133,6 +139,24 @@ pub(crate) enum CursorChange {
     Defer { block: u64, due_us: u64 },
     /// Creates or replaces the cursor of a read-only copy. From feature level 3 on.
     Set(Box<GroupPosition>),
+    /// An unsettled or parked record is due now, whatever its delivery time, and has this many
+    /// failed attempts. The owner has to be reassigned. From feature level 6 on.
+    Retry {
+        offset: Offset,
+        attempts: u32,
+        /// The member of a work queue that loses the record.
+        revoked_from: Option<MemberId>,
+    },
+    /// A record is settled without an answer. Unless it was parked, the owner has to be reassigned.
+    /// From feature level 6 on.
+    Finish { offset: Offset },
+    /// A [`Self::Fail`] that does not park, and whose reason is stored. From feature level 6 on.
+    BackOff {
+        offset: Offset,
+        attempts: u32,
+        delay: RetryDelay,
+        reason: String,
+    },
 }
 
 impl CursorChange {
@@ -155,6 +179,18 @@ impl CursorChange {
             {
                 None
             }
+            Self::Fail {
+                offset,
+                attempts,
+                parked: false,
+                delay,
+                reason,
+            } if level >= RETRY_REASONS_LEVEL => Some(Self::BackOff {
+                offset,
+                attempts,
+                delay,
+                reason,
+            }),
             change => Some(change),
         }
     }
@@ -173,6 +209,9 @@ impl CursorChange {
             Self::Lease { .. } => LEASE,
             Self::Defer { .. } => DEFER,
             Self::Set(_) => SET,
+            Self::Retry { .. } => RETRY,
+            Self::Finish { .. } => FINISH,
+            Self::BackOff { .. } => BACK_OFF,
         }
     }
 
@@ -257,6 +296,27 @@ fn encode_change(change: &CursorChange, writer: &mut Writer) {
             writer.varint(offset.get());
             writer.varint(u64::from(*attempt));
             time.encode(writer);
+        }
+        CursorChange::Retry {
+            offset,
+            attempts,
+            revoked_from,
+        } => {
+            writer.varint(offset.get());
+            writer.varint(u64::from(*attempts));
+            writer.u128(revoked_from.map_or(0, MemberId::get));
+        }
+        CursorChange::Finish { offset } => writer.varint(offset.get()),
+        CursorChange::BackOff {
+            offset,
+            attempts,
+            delay,
+            reason,
+        } => {
+            writer.varint(offset.get());
+            writer.varint(u64::from(*attempts));
+            delay.encode(writer);
+            writer.text(reason);
         }
         CursorChange::Defer { block, due_us } => {
             writer.varint(*block);
@@ -346,6 +406,24 @@ fn decode_change(tag: u8, reader: &mut Reader<'_>) -> Result<CursorChange, Codec
         DEFER => CursorChange::Defer {
             block: reader.varint()?,
             due_us: reader.varint()?,
+        },
+        RETRY => CursorChange::Retry {
+            offset: Offset::new(reader.varint()?),
+            attempts: reader.varint_u32()?,
+            revoked_from: Some(reader.u128()?)
+                .filter(|id| *id != 0)
+                .map(MemberId::new),
+        },
+        FINISH => CursorChange::Finish {
+            offset: Offset::new(reader.varint()?),
+        },
+        BACK_OFF => CursorChange::BackOff {
+            offset: Offset::new(reader.varint()?),
+            attempts: reader.varint_u32()?,
+            delay: RetryDelay::decode(reader)?,
+            reason: reader
+                .text("bytes of a reason", REASON_BYTES_MAX)?
+                .to_owned(),
         },
         _ => return Err(CodecError::Invalid("unknown change of a cursor")),
     })

@@ -1,5 +1,7 @@
 //! The position of one consumer group in one partition.
 
+mod jobs;
+
 use std::collections::BTreeMap;
 
 use quorate_protocol::{
@@ -183,7 +185,7 @@ impl GroupCursor {
         self.parked.ranges()
     }
 
-    /// Why a record was parked, if that is stored.
+    /// Why a record was parked or has last failed, if that is stored.
     pub(crate) fn park_reason(&self, offset: Offset) -> Option<&ParkReason> {
         self.details.reasons.get(&offset)
     }
@@ -191,7 +193,8 @@ impl GroupCursor {
     /// The consumer named in the receipt, if a record of [`Self::failed`] is leased. The lease
     /// lasts until the record's delay is over.
     pub(crate) fn lessee(&self, offset: Offset) -> Option<MemberId> {
-        self.details.leases.get(&offset).copied()
+        let member = self.details.leases.get(&offset).copied();
+        member.filter(|_| self.revoked_from(offset).is_none())
     }
 
     /// The blocks whose open records are all delayed, with the earliest time of each.
@@ -232,6 +235,7 @@ impl GroupCursor {
         let mut reach = self.reach;
         changes.iter().any(|change| match change {
             CursorChange::Park { .. } | CursorChange::Fail { parked: true, .. } => true,
+            CursorChange::Finish { offset } => *offset > reach,
             CursorChange::Settle { from, runs } => {
                 offset_ranges(*from, runs).any(|(start, end)| {
                     let leaves_gap = start > reach;
@@ -323,6 +327,18 @@ impl GroupCursor {
             CursorChange::Defer { block, due_us } => self.details.defer(block, due_us),
             CursorChange::Hold { member, session_ms } => self.hold(member, session_ms),
             CursorChange::Reopen => self.reopen(),
+            CursorChange::Retry {
+                offset,
+                attempts,
+                revoked_from,
+            } => self.retry(offset, attempts, revoked_from),
+            CursorChange::Finish { offset } => self.finish(offset),
+            CursorChange::BackOff {
+                offset,
+                attempts,
+                delay,
+                reason,
+            } => self.back_off(offset, FailedAttempts { attempts, delay }, reason),
             CursorChange::Reset { next, generation } => {
                 if generation > self.generation {
                     *self = Self {
@@ -359,7 +375,9 @@ impl GroupCursor {
             self.details.undefer(start, end);
             self.passed = self.owner().is_some();
         }
-        self.details.reasons.clear();
+        self.details
+            .reasons
+            .retain(|offset, _| self.failed.contains_key(offset));
     }
 
     fn settle(&mut self, start: Offset, end: Offset) {

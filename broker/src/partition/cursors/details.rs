@@ -12,10 +12,10 @@ use crate::partition::cursors::change::REASON_BYTES_MAX;
 pub(crate) const BLOCK: u64 = 4_096;
 /// Blocks whose time is stored. A new leader reads the records of others.
 pub(super) const DEFERRED_MAX: usize = 16_384;
-/// Parked records whose reason is stored. The reasons of the lowest offsets are evicted first.
+/// Parked and failed records whose reason is stored. Parking evicts that of the lowest offset.
 pub(super) const REASONS_MAX: usize = 4_096;
 
-/// Why a record was parked.
+/// Why a record was parked, or why its last attempt failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ParkReason {
     pub(crate) attempts: u32,
@@ -26,7 +26,8 @@ pub(crate) struct ParkReason {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct CursorDetails {
     pub(super) reasons: BTreeMap<Offset, ParkReason>,
-    /// A subset of the cursor's failed records, each with the consumer in its receipt.
+    /// A subset of the cursor's failed records, each with the consumer in its receipt. If the
+    /// failure has no time, an operator has taken the record from that consumer instead.
     pub(super) leases: BTreeMap<Offset, MemberId>,
     /// Unix times in microseconds, by the number of the block.
     pub(super) deferred: BTreeMap<u64, u64>,

@@ -110,6 +110,19 @@ impl OffsetSet {
         }
     }
 
+    /// The offsets from `from` on, ascending. Earlier chunks are not visited.
+    pub(super) fn offsets_from(&self, from: Offset) -> impl Iterator<Item = Offset> + '_ {
+        let chunks = self.chunks.range(from.get() / SPAN..);
+        let offsets = chunks.flat_map(|(number, chunk)| {
+            let bits = chunk.bits();
+            let within: Vec<u64> = ones(&bits).collect();
+            within
+                .into_iter()
+                .map(move |at| Offset::new(number * SPAN + at))
+        });
+        offsets.skip_while(move |offset| *offset < from)
+    }
+
     /// The offsets as ranges `[from, to)`, ascending.
     pub(super) fn ranges(&self) -> impl Iterator<Item = (Offset, Offset)> + '_ {
         let offsets = self.chunks.iter().flat_map(|(number, chunk)| {

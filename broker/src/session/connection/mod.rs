@@ -16,7 +16,8 @@ use std::time::Duration;
 use quorate_protocol::internal::levels::SPOOLS_LEVEL;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, ProducerId, ReplicaId, SessionId,
+    Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, MemberProcess, ProducerId, ReplicaId,
+    SessionId, Text,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -148,6 +149,15 @@ impl Session {
             go_away: self.go_away.clone(),
             granted: GrantedAccess::default(),
         })
+    }
+
+    /// What identifies the process of a group member with this name on this connection.
+    pub(crate) fn member_process(&self, name: &str) -> MemberProcess {
+        MemberProcess {
+            name: Text::clipped(&printable(name)),
+            client_id: Text::clipped(&self.params.program),
+            address: Text::clipped(&self.connection.remote().to_string()),
+        }
     }
 
     /// Whether the client has an optional feature.

@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::{
     Access, Announce, Capacity, Claim, Credit, Demand, End, ErrorCode, FEATURE_CALLERS,
-    FEATURE_FAILING_JOBS, FRAME_HEADER_LEN, Fetch, FrameHeader, GroupJoin, GroupJoined,
-    GroupParams, GroupSettings, Kind, Limits, Message, Offset, Permission, Ping, Pong, ProducerId,
-    Settle, StreamAccept, StreamOpen, Text,
+    FEATURE_FAILING_JOBS, FEATURE_JOBS, FRAME_HEADER_LEN, Fetch, FrameHeader, GroupJoin,
+    GroupJoined, GroupParams, GroupSettings, Kind, Limits, MemberName, MemberProcess, Message,
+    Offset, Permission, Ping, Pong, ProducerId, Settle, StreamAccept, StreamOpen, Text,
 };
 use tokio::sync::mpsc;
 
-use crate::consumer_groups::{GroupError, Membership};
+use crate::consumer_groups::{GroupError, MemberClient, Membership};
 use crate::quotas::Direction;
 use crate::session::connection::{Session, open};
 use crate::session::stream::{Refusal, Stream, StreamError};
@@ -51,17 +51,14 @@ pub(crate) async fn serve(
         credit: Credit::new(0),
     };
     stream.send(&accept).await?;
-    let join = tokio::time::timeout(JOIN_TIMEOUT, stream.receiver.next()).await;
+    let join = tokio::time::timeout(JOIN_TIMEOUT, Box::pin(receive_join(stream))).await;
     let join = join.map_err(|_| {
         let detail = "the member did not say what it consumes";
         StreamError::fault(ErrorCode::FRAME_TIMEOUT, detail)
     })?;
-    let Some(frame) = join? else {
+    let Some((name, join)) = join? else {
         return Ok(());
     };
-    let join = GroupJoin::decode_frame(&frame.header, &frame.body)?;
-    // Otherwise the stream would keep this memory until it ends.
-    drop(frame);
     let check = || {
         session.service().metadata().check_fence()?;
         let topics = join.topics.iter();
@@ -75,15 +72,66 @@ pub(crate) async fn serve(
     };
     let (frames, received) = mpsc::channel(FRAMES_MAX);
     let groups = session.service().consumer_groups();
-    let announces = session.has_feature(FEATURE_FAILING_JOBS);
+    let process = session.member_process(name.as_str());
+    let client = MemberClient {
+        announces: session.has_feature(FEATURE_FAILING_JOBS),
+        delivers_early: session.has_feature(FEATURE_JOBS),
+        process: process.clone(),
+    };
     // Boxed, so that an idle member does not keep the memory of joining.
-    let joining = Box::pin(groups.join(session.identity(), &params, &join, announces, frames));
+    let joining = Box::pin(groups.join(session.identity(), &params, &join, client, frames));
     let joined = joining.await;
     drop(join);
     match joined {
-        Ok(membership) => run(session, stream, group, membership, received).await,
+        Ok(membership) => {
+            log_member(
+                session,
+                &params,
+                &process,
+                "member joined the consumer group",
+            );
+            let ended = run(session, stream, group, membership, received).await;
+            log_member(
+                session,
+                &params,
+                &process,
+                "member disconnected from the consumer group",
+            );
+            ended
+        }
         Err(GroupError { code, detail }) => end(stream, &Refusal::new(code, detail)).await,
     }
+}
+
+/// The name of the member, which may be empty, and its request. `None` if the stream ends first.
+async fn receive_join(stream: &mut Stream) -> Result<Option<(Text<128>, GroupJoin)>, StreamError> {
+    let mut name = Text::default();
+    let mut next = stream.receiver.next().await?;
+    if let Some(frame) = next.take_if(|frame| frame.header.kind == Kind::MEMBER_NAME) {
+        name = MemberName::decode_frame(&frame.header, &frame.body)?.name;
+        // The next frame may wait for memory.
+        drop(frame);
+        next = stream.receiver.next().await?;
+    }
+    let Some(frame) = next else {
+        return Ok(None);
+    };
+    Ok(Some((
+        name,
+        GroupJoin::decode_frame(&frame.header, &frame.body)?,
+    )))
+}
+
+fn log_member(session: &Session, params: &GroupParams, process: &MemberProcess, event: &str) {
+    tracing::info!(
+        group = params.group.as_str(),
+        member = %params.member,
+        client = session.identity().to_string(),
+        name = process.name.as_str(),
+        client_id = process.client_id.as_str(),
+        address = process.address.as_str(),
+        "{event}"
+    );
 }
 
 /// The first member creates the group. It may set `release` and `dead_letter` only if it is

@@ -10,7 +10,7 @@ use quorate_net::memory::MemoryPermit;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_PATTERNS, FEATURE_QUOTAS,
+    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS,
     FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject, HybridTime, Limits,
     Message, ReplicaId, TaggedReply, Text,
 };
@@ -156,6 +156,7 @@ fn negotiate(
             features: FEATURE_PATTERNS
                 | FEATURE_FAILING_JOBS
                 | FEATURE_FETCH
+                | FEATURE_JOBS
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
                 | FEATURE_SPOOLS

@@ -5,15 +5,16 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::internal::levels::JOB_ACTIONS_LEVEL;
 use quorate_protocol::{
-    Access, AnswerLeases, AsideList, Body, ChangeGroup, DescribeGroup, DropParked, ErrorCode,
-    GroupChangeKind, GroupChanged, GroupDescription, GroupList, GroupMembers, GroupSet,
-    GroupSettings, GroupSurvey, GroupWork, LeasesAnswered, ListAside, ListGroupMembers, ListGroups,
-    ListParked, LoansSettled, ParkedList, Permission, SetGroup, SettleLoans, Start, SurveyGroup,
-    TaggedReply, Text,
+    Access, AnswerLeases, AsideList, Body, ChangeGroup, ChangeJob, DescribeGroup, DropParked,
+    ErrorCode, GroupChangeKind, GroupChanged, GroupDescription, GroupList, GroupMembers, GroupSet,
+    GroupSettings, GroupSurvey, GroupWork, JobChanged, JobList, LeasesAnswered, ListAside,
+    ListGroupMembers, ListGroups, ListJobs, ListParked, LoansSettled, MemberProcesses, ParkedList,
+    Permission, SetGroup, SettleLoans, Start, SurveyGroup, TaggedReply, Text,
 };
 
-use crate::consumer_groups::{ConsumerGroups, Viewer};
+use crate::consumer_groups::{ConsumerGroups, JobAction, Viewer};
 use crate::metadata::ConsumerGroup;
 use crate::session::connection::Session;
 use crate::session::requests::running::{Running, invalid};
@@ -175,6 +176,52 @@ pub(super) async fn members(
 ) -> Result<GroupMembers, Refusal> {
     let viewer = viewer_of(session, &wanted.name).await?;
     Ok(groups(session).list_members(wanted, &viewer).await?)
+}
+
+pub(super) async fn processes(
+    session: &Session,
+    wanted: &ListGroupMembers,
+) -> Result<MemberProcesses, Refusal> {
+    let viewer = viewer_of(session, &wanted.name).await?;
+    Ok(groups(session).list_processes(wanted, &viewer).await?)
+}
+
+pub(super) async fn jobs(session: &Session, wanted: &ListJobs) -> Result<JobList, Refusal> {
+    let viewer = viewer_of(session, &wanted.name).await?;
+    Ok(Box::pin(groups(session).list_jobs(wanted, &viewer)).await?)
+}
+
+pub(super) async fn change_job(
+    running: &Running<'_>,
+    wanted: &ChangeJob,
+    action: JobAction,
+) -> Result<JobChanged, Refusal> {
+    let (session, request) = (running.session, running.number);
+    let group = wanted.name.as_str();
+    let topic = wanted.at.topic.as_str();
+    if topic.is_empty() {
+        return Err(invalid("the record has no topic"));
+    }
+    running.metadata.check_fence()?;
+    running
+        .metadata
+        .require_feature_level(JOB_ACTIONS_LEVEL)
+        .await?;
+    if action == JobAction::Finish {
+        check_skipping(session, &*groups(session).group(group)?, topic)?;
+    }
+    let changed = groups(session).change_job(wanted, action).await?;
+    let record = record_of(wanted);
+    tracing::info!(session = %session.id(), request, group, record, ?action, was = ?changed.was, "job changed");
+    Ok(changed)
+}
+
+/// The record as `TOPIC/PARTITION@OFFSET`.
+pub(super) fn record_of(wanted: &ChangeJob) -> String {
+    format!(
+        "{}/{}@{}",
+        wanted.at.topic, wanted.at.partition, wanted.offset
+    )
 }
 
 pub(super) async fn aside(session: &Session, wanted: &ListAside) -> Result<AsideList, Refusal> {

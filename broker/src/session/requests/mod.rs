@@ -25,6 +25,7 @@ use quorate_protocol::{
 
 use crate::audit::AuditedAction;
 use crate::auth::Role;
+use crate::consumer_groups::JobAction;
 use crate::metadata::{HistoryEntry, Topology};
 use crate::session::connection::Session;
 use crate::session::consume::newest;
@@ -78,6 +79,11 @@ impl DecodedRequest {
                 let mut action = AuditedAction::new(request.spec().audit_name, access);
                 if let AddedRequest::ChangeTopicQuota(wanted, _) = request {
                     quotas::describe_topic_quota(wanted, &mut action);
+                }
+                if let AddedRequest::RetryJob(wanted, _) | AddedRequest::FinishJob(wanted, _) =
+                    request
+                {
+                    action.detail = groups::record_of(wanted);
                 }
                 if let AddedRequest::DeleteProducerNames(wanted, _) = request {
                     action.on = wanted.principal.to_string();
@@ -325,6 +331,16 @@ async fn execute_added(at: &Running<'_>, request: &AddedRequest) -> Result<Bytes
         AddedRequest::ListProducerNames(r, rpc) => rpc.reply(&at.metadata.producer_names(r)?),
         AddedRequest::DeleteProducerNames(r, rpc) => {
             rpc.reply(&cluster::delete_producer_names(at, r).await?)
+        }
+        AddedRequest::ListMemberProcesses(r, rpc) => {
+            rpc.reply(&groups::processes(at.session, r).await?)
+        }
+        AddedRequest::ListJobs(r, rpc) => rpc.reply(&groups::jobs(at.session, r).await?),
+        AddedRequest::RetryJob(r, rpc) => {
+            rpc.reply(&groups::change_job(at, r, JobAction::Retry).await?)
+        }
+        AddedRequest::FinishJob(r, rpc) => {
+            rpc.reply(&groups::change_job(at, r, JobAction::Finish).await?)
         }
         other => return Err(invalid(format!("unknown request {}", other.spec().code))),
     })

@@ -63,10 +63,14 @@ impl Assigned {
     /// version 0.2 send records before they are due.
     fn is_too_early(&self, delivered: &Delivered, wait: Duration) -> bool {
         let mut state = self.state.lock();
+        // An operator can retry a record before its time.
+        let is_retried = state
+            .kept(delivered)
+            .is_some_and(|owned| owned.progress.is_retried(delivered.record.offset));
         let broker = state.kept(delivered).map(|owned| owned.broker);
         let session = broker.and_then(|broker| state.brokers.get(&broker));
         let keeps_time = session.is_some_and(|session| session.knows_failing_jobs);
-        state.is_work_queue() && (!keeps_time || wait > CLOCK_MARGIN)
+        state.is_work_queue() && (!keeps_time || (wait > CLOCK_MARGIN && !is_retried))
     }
 
     /// The next record, of the partition whose turn it is.

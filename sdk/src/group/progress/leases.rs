@@ -42,6 +42,21 @@ impl PartitionProgress {
             && !self.delivered.contains_key(&offset)
     }
 
+    /// Gives up a record that the broker has taken back. Returns whether it was prefetched.
+    pub(in crate::group) fn drop_prefetched(&mut self, offset: Offset) -> bool {
+        let is_prefetched = self.is_prefetched(offset);
+        if let Some(leases) = self.leases.as_mut().filter(|_| is_prefetched) {
+            leases.open.remove(offset, offset.next());
+            self.attempts.remove(&offset);
+        }
+        is_prefetched
+    }
+
+    /// Whether the lease of a record has listed it as failed, if only with 0 attempts.
+    pub(in crate::group) fn is_retried(&self, offset: Offset) -> bool {
+        self.attempts.contains_key(&offset)
+    }
+
     /// The number of records that are leased and not yet delivered.
     pub(in crate::group) fn prefetched(&self) -> u64 {
         let open = self.leases.as_ref().map_or(0, |leases| leases.open.len());

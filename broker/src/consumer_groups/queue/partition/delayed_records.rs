@@ -164,6 +164,21 @@ impl DelayedRecords {
             .chain(self.to_read.within(from, to))
     }
 
+    /// The first `count` records from `from` on, in offset order, and then the others that were
+    /// visited to find them.
+    pub(super) fn first(&self, from: Offset, count: usize) -> Vec<Offset> {
+        let end = Offset::new(u64::MAX);
+        let mut first: Vec<_> = self.known_in(from, end).take(count).collect();
+        for set in [&self.unread, &self.to_read] {
+            let offsets = set
+                .within(from, end)
+                .flat_map(|(start, end)| start.get()..end.get());
+            first.extend(offsets.map(Offset::new).take(count));
+        }
+        first.sort_unstable();
+        first
+    }
+
     /// Removes the records in a range, and returns them.
     pub(super) fn remove(&mut self, from: Offset, to: Offset) -> RangeSet {
         if self.len() == 0 {

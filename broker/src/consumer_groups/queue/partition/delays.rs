@@ -77,7 +77,7 @@ impl QueuePartition {
         for (start, end) in self.delayed.take_read(from, to) {
             self.free.insert(start, end);
         }
-        times.retain(|(_, due_us)| *due_us > micros(wall));
+        times.retain(|(offset, due_us)| *due_us > micros(wall) && !self.failed.contains(*offset));
         for run in times.chunk_by(|(left, _), (right, _)| left.next() == *right) {
             let Some(((first, _), (last, _))) = run.first().zip(run.last()) else {
                 continue;

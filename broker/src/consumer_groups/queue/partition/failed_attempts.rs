@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_protocol::{MemberId, Offset, RangeSet};
+use quorate_protocol::{JobState, MemberId, Offset, RangeSet};
+
+use crate::consumer_groups::strategy::jobs::KnownJob;
 
 /// Maximum failed records in one lease.
 const LISTED_MAX: usize = 1_024;
@@ -28,6 +30,8 @@ pub(super) struct FailedAttempts {
     waiting: BTreeSet<(Duration, Offset)>,
     /// The records with at least one failed attempt.
     tried: RangeSet,
+    /// The records whose last attempt an operator has ended, each with the member that held it.
+    pub(super) revoked: BTreeMap<Offset, MemberId>,
 }
 
 impl FailedAttempts {
@@ -101,6 +105,7 @@ impl FailedAttempts {
         }
         while let Some((offset, _)) = self.records.range(start..end).next() {
             let offset = *offset;
+            self.revoked.remove(&offset);
             if let Some(RetryState { due: Some(due), .. }) = self.records.remove(&offset) {
                 self.waiting.remove(&(due, offset));
             }
@@ -142,6 +147,31 @@ impl FailedAttempts {
         let records = self.records.range(from..to);
         let waiting = records.filter(|(_, record)| record.due.is_some());
         waiting.map(|(offset, _)| *offset)
+    }
+
+    /// Whether a record has failed or was retried. Its delivery time no longer applies then.
+    pub(super) fn contains(&self, offset: Offset) -> bool {
+        self.records.contains_key(&offset)
+    }
+
+    /// The records from `from` on. Those without a due time may be leased to members again.
+    /// `wall_start` is the Unix time at monotonic time 0.
+    pub(super) fn jobs(
+        &self,
+        from: Offset,
+        wall_start: Duration,
+    ) -> impl Iterator<Item = KnownJob> {
+        self.records.range(from..).map(move |(offset, record)| {
+            let job = |state| KnownJob {
+                attempts: record.attempts,
+                due: record.due.map(|due| wall_start.saturating_add(due)),
+                ..KnownJob::new(*offset, state)
+            };
+            match (record.receipt_lease.as_deref(), record.due) {
+                (Some((member, _)), Some(_)) => job(JobState::RUNNING).with_holder(*member, true),
+                _ => job(JobState::RETRYING),
+            }
+        })
     }
 
     /// How many attempts have failed for a record.

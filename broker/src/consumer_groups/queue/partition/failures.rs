@@ -34,6 +34,9 @@ impl QueuePartition {
                         .add(offset, failure.attempts, Some(due).filter(|due| *due > now))
                 }
             }
+            if let Some(id) = cursor.revoked_from(offset) {
+                self.failed.revoked.insert(offset, id);
+            }
         }
     }
 
@@ -42,6 +45,9 @@ impl QueuePartition {
     /// claimed it, or ends its backoff with a later claim.
     pub(crate) fn may_have_had(&self, id: MemberId, failed: &FailedRecord) -> bool {
         let offset = failed.offset;
+        if self.is_revoked_from(id, offset) && failed.attempts <= self.failed.attempts(offset) {
+            return false;
+        }
         let waits = self.failed.waiting_in(offset, offset.next()).count() > 0;
         self.holds(id, offset)
             || !self.knows_leases_of(id)

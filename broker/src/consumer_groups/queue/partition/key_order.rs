@@ -48,8 +48,8 @@ impl KeyOrder {
 
     /// Starts over, because records before the tracked ones were reopened.
     pub(super) fn restart(&mut self, start: Offset) {
-        let end = self.end.min(start);
-        *self = Self::new(end);
+        let first = self.keys.keys().next().copied().unwrap_or(self.end);
+        *self = Self::new(first.min(start));
     }
 
     /// Whether no further key can be read, and no record can be leased. `delayed`: how many open

@@ -28,6 +28,7 @@ mod delays;
 mod failed_attempts;
 mod failures;
 mod free_records;
+mod jobs;
 mod key_order;
 mod member_leases;
 mod missed;
@@ -599,6 +600,7 @@ impl QueuePartition {
             failed.extend(self.failed.listed(from, to));
             leases.held.insert(from, to);
         }
+        self.end_revocations(id, records);
         failed
     }
 

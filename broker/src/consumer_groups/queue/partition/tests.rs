@@ -1,5 +1,7 @@
 //! Tests of single rules of a work queue partition, against the cursors of its log.
 
+mod jobs;
+
 use std::num::NonZeroU64;
 
 use quorate_protocol::{Bounded, ConsumerGroupId, FailedRecord, Text};

@@ -2,6 +2,7 @@
 //! executes the actions that it returns.
 
 mod assignments;
+mod jobs;
 mod partitions;
 mod reads;
 mod writes;
@@ -13,8 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_net::memory::Holder;
 use quorate_protocol::{
-    Announce, End, ErrorCode, GroupJoined, GroupOrder, Message, Offset, Recall, Settle, Settled,
-    Text, Unassign,
+    Announce, End, ErrorCode, GroupJoined, GroupOrder, JobState, Message, Offset, Recall, Settle,
+    Settled, Text, Unassign,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -29,6 +30,7 @@ use crate::consumer_groups::strategy::events::{
     Action, JoinRefusal, Joining, Led, Ownership, PartitionKey, QueueEvent, ReceiptAnswers,
     StreamNumber, UnusedAnswers, WorkCounts,
 };
+use crate::consumer_groups::strategy::jobs::{FirstJobs, JobChange, JobFilter, JobRefusal};
 use crate::metadata::{ConsumerGroup, Watch};
 use crate::partition::Partition;
 use crate::partition::cursors::CursorChange;
@@ -45,10 +47,20 @@ pub(crate) type KnownMember = (Joining, bool);
 
 type CountsSender = oneshot::Sender<BTreeMap<PartitionKey, WorkCounts>>;
 
+/// A request to retry or finish a record.
+pub(crate) struct JobRequest {
+    pub(crate) partition: PartitionKey,
+    pub(crate) change: JobChange,
+    /// Receives the state of the record before the change.
+    pub(crate) decided: oneshot::Sender<Result<JobState, JobRefusal>>,
+    /// Receives the result of the write.
+    pub(crate) stored: oneshot::Sender<ErrorCode>,
+}
+
 /// A message to a dispatcher.
 pub(crate) enum Input {
     Join {
-        joining: Joining,
+        joining: Box<Joining>,
         frames: mpsc::Sender<Bytes>,
         answer: oneshot::Sender<Result<StreamNumber, JoinRefusal>>,
     },
@@ -69,6 +81,8 @@ pub(crate) enum Input {
     Queue(QueueEvent),
     Members(oneshot::Sender<Vec<KnownMember>>),
     Count(CountsSender),
+    Jobs(PartitionKey, JobFilter, oneshot::Sender<FirstJobs>),
+    ChangeJob(JobRequest),
     /// Answers given with receipts. `unused` receives those that had no effect, and `stored` the
     /// result of the write.
     SettleReceipts {
@@ -141,6 +155,8 @@ pub(crate) struct Dispatcher {
     crashes: BTreeMap<PartitionKey, (Crashes, Duration)>,
     /// Pending requests for counts, with their deadlines.
     counting: Vec<(Duration, CountsSender)>,
+    /// Requests that wait until the state of their record is certain, with their deadlines.
+    job_requests: Vec<(Duration, JobRequest)>,
     parked_lines: Sampler,
     /// When each warning may be logged again.
     warnings: BTreeMap<&'static str, Duration>,
@@ -175,6 +191,7 @@ impl Dispatcher {
             reads: JoinSet::new(),
             crashes: BTreeMap::new(),
             counting: Vec::new(),
+            job_requests: Vec::new(),
             parked_lines: Sampler::new(PARKED_LINES_MAX),
             warnings: BTreeMap::new(),
         }
@@ -192,7 +209,9 @@ impl Dispatcher {
             let wall = Duration::from_micros(self.groups.shared.parts.clock.now_micros());
             let now = self.now();
             self.strategy.set_clock(now, wall);
+            let deadline = self.decide_job_requests(now);
             let (actions, wake) = self.strategy.poll(now);
+            let wake = deadline.map_or(wake, |deadline| deadline.min(wake));
             for action in actions {
                 self.act(action);
             }
@@ -312,7 +331,7 @@ impl Dispatcher {
                 frames,
                 answer,
             } => {
-                let joined = self.join(now, joining, frames);
+                let joined = self.join(now, *joining, frames);
                 // The client may have disconnected meanwhile.
                 if answer.send(joined).is_err()
                     && let Ok(stream) = joined
@@ -335,6 +354,11 @@ impl Dispatcher {
                 self.refresh();
                 self.counting.push((now + COUNT_TIME_MAX, answer));
             }
+            Input::Jobs(partition, filter, answer) => {
+                // The request may have timed out.
+                let _ = answer.send(self.jobs(now, partition, &filter));
+            }
+            Input::ChangeJob(request) => self.add_job_request(now, request),
             Input::Settle(stream, settle) => self.settle(now, stream, &settle),
             Input::Queue(event) => self.strategy.take_event(now, event),
             Input::Closed { stream, finished } => {
@@ -378,14 +402,10 @@ impl Dispatcher {
         joining: Joining,
         frames: mpsc::Sender<Bytes>,
     ) -> Result<StreamNumber, JoinRefusal> {
-        let member = joining.member;
-        let client = joining.client.clone();
         let stream = self.strategy.join(now, joining)?;
         self.refresh();
         self.frames.insert(stream, frames);
         self.send(stream, &self.settings());
-        let group = &self.group.name;
-        tracing::info!(group, %member, client, "member joined the consumer group");
         Ok(stream)
     }
 

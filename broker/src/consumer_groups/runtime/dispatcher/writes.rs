@@ -18,12 +18,13 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 impl Dispatcher {
-    pub(super) fn write(&mut self, key: PartitionKey, changes: Vec<CursorChange>) {
+    pub(super) fn write(&mut self, key: PartitionKey, mut changes: Vec<CursorChange>) {
         let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
             return;
         };
         let log_start = *partition.log_start().borrow();
         self.strategy.forget_parked(key, log_start);
+        self.drop_late_failures(&partition, &mut changes);
         self.log_failures(&partition, &changes);
         self.groups.note_sessions(&partition, term, &changes);
         let group = Arc::clone(&self.group);
@@ -69,7 +70,9 @@ impl Dispatcher {
                         tracing::warn!(group, partition, %offset, attempts, reason, suppressed, "record parked");
                     }
                 }
-                CursorChange::Fail { .. } | CursorChange::Lease { .. } => has_failures = true,
+                CursorChange::Fail { .. }
+                | CursorChange::Lease { .. }
+                | CursorChange::Retry { .. } => has_failures = true,
                 _ => {}
             }
         }

@@ -1,0 +1,170 @@
+//! Lists, retries and finishes single records of a work queue partition.
+//!
+//! A retry *revokes* a running record from its member. The log names that member, because it may
+//! miss its notice, and then claim the record from the next leader or report its failure there.
+
+use std::time::Duration;
+
+use quorate_protocol::{JobState, MemberId, Offset, RangeSet};
+
+use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::strategy::jobs::{
+    FirstJobs, JOBS_AT_ONCE, JobFilter, JobRefusal, KnownJob,
+};
+use crate::partition::cursors::CursorChange;
+
+impl QueuePartition {
+    /// The first jobs that are not parked. `wall_start` is the Unix time at monotonic time 0.
+    pub(crate) fn jobs(&self, filter: &JobFilter, wall_start: Duration) -> FirstJobs {
+        let mut first = FirstJobs::default();
+        if filter.wants(JobState::RUNNING) {
+            for (id, leases) in &self.members {
+                let held = leases.held.within(filter.from, self.end);
+                let offsets = held.flat_map(|(from, to)| from.get()..to.get());
+                first.add(offsets.map(|offset| self.held_job(*id, Offset::new(offset))));
+            }
+            first.is_loading = self.is_unclaimed(filter.from, self.end);
+        }
+        if filter.wants(JobState::RUNNING) || filter.wants(JobState::RETRYING) {
+            let failed = self.failed.jobs(filter.from, wall_start);
+            let waits = |job: &KnownJob| job.due.is_some() || self.free.all().contains(job.offset);
+            first.add(failed.filter(|job| filter.wants(job.state) && waits(job)));
+        }
+        if filter.wants(JobState::DELAYED) {
+            let delayed = self.delayed.first(filter.from, JOBS_AT_ONCE).into_iter();
+            first.add(delayed.map(|offset| KnownJob::new(offset, JobState::DELAYED)));
+            first.is_loading |= self.is_counting() && first.jobs.len() < JOBS_AT_ONCE;
+        }
+        first
+    }
+
+    /// Whether a member that has not claimed yet may hold a record in a range.
+    fn is_unclaimed(&self, from: Offset, to: Offset) -> bool {
+        let mut free = self.free.all().within(from, to.min(self.unknown_below));
+        free.next().is_some()
+    }
+
+    fn held_job(&self, id: MemberId, offset: Offset) -> KnownJob {
+        KnownJob {
+            attempts: self.failed.attempts(offset).saturating_add(1),
+            ..KnownJob::new(offset, JobState::RUNNING).with_holder(id, false)
+        }
+    }
+
+    /// The member to which a record is leased.
+    pub(crate) fn holder_of(&self, offset: Offset) -> Option<MemberId> {
+        let mut members = self.members.iter();
+        members.find_map(|(id, leases)| leases.held.contains(offset).then_some(*id))
+    }
+
+    /// The state of one record. `wall_start` is the Unix time at monotonic time 0.
+    pub(crate) fn job(&self, offset: Offset, wall_start: Duration) -> Result<KnownJob, JobRefusal> {
+        let end = offset.next();
+        let is_free = self.free.all().contains(offset);
+        let writing = self.writing.as_ref();
+        let is_reopening = self.reopening.contains(offset)
+            || writing.is_some_and(|writing| writing.reopened.contains(offset));
+        let is_untimed = is_free && offset >= self.timed_below && self.is_counting();
+        let is_known = self.is_loaded() && offset < self.end;
+        if !is_known || is_reopening || is_untimed || self.is_unclaimed(offset, end) {
+            return Err(JobRefusal::Undecided);
+        }
+        if let Some(id) = self.holder_of(offset) {
+            return Ok(self.held_job(id, offset));
+        }
+        let failed = self.failed.jobs(offset, wall_start).next();
+        if let Some(job) = failed.filter(|job| job.offset == offset) {
+            return Ok(job);
+        }
+        let state = if is_free {
+            JobState::WAITING
+        } else if self.parked.contains(offset) {
+            JobState::PARKED
+        } else if self.delayed.within(offset, end).next().is_some() {
+            JobState::DELAYED
+        } else {
+            return Err(JobRefusal::Done);
+        };
+        Ok(KnownJob::new(offset, state))
+    }
+
+    /// Settles an unfinished record, and takes it from its member.
+    pub(crate) fn finish_job(&mut self, offset: Offset) {
+        self.take_from_holder(offset);
+        self.settle_range(offset, offset.next());
+        self.changes.push(CursorChange::Finish { offset });
+    }
+
+    /// Makes an unfinished record due, and takes it from its member. Its running attempt counts as
+    /// failed, so that the receipt of that attempt is no longer valid.
+    pub(crate) fn retry_job(&mut self, job: &KnownJob) {
+        let KnownJob {
+            offset, attempts, ..
+        } = *job;
+        let holder = job.holder.as_ref().map(|holder| holder.id);
+        let revoked_from = holder.or_else(|| self.failed.revoked.get(&offset).copied());
+        self.take_from_holder(offset);
+        self.drop_records(offset, offset.next());
+        self.failed.add(offset, attempts, None);
+        self.failed
+            .revoked
+            .extend(revoked_from.map(|id| (offset, id)));
+        if job.state == JobState::PARKED {
+            self.reopening.insert(offset, offset.next());
+        } else {
+            self.reclaim(offset, offset.next());
+        }
+        self.changes.push(CursorChange::Retry {
+            offset,
+            attempts,
+            revoked_from,
+        });
+    }
+
+    pub(crate) fn take_from_holder(&mut self, offset: Offset) {
+        if let Some(id) = self.holder_of(offset) {
+            self.take_held(id, offset, offset.next());
+        }
+    }
+
+    pub(super) fn is_revoked_from(&self, id: MemberId, offset: Offset) -> bool {
+        self.failed.revoked.get(&offset) == Some(&id)
+    }
+
+    /// The records in these ranges that were revoked from a member.
+    fn revoked_in(
+        &self,
+        id: MemberId,
+        ranges: impl Iterator<Item = (Offset, Offset)>,
+    ) -> Vec<Offset> {
+        if self.failed.revoked.is_empty() {
+            return Vec::new();
+        }
+        let revoked = ranges.flat_map(|(from, to)| self.failed.revoked.range(from..to));
+        revoked
+            .filter_map(|(offset, from)| (*from == id).then_some(*offset))
+            .collect()
+    }
+
+    /// The records in these ranges that were revoked from a member and not leased to it again.
+    pub(crate) fn lost_by(
+        &self,
+        id: MemberId,
+        ranges: impl Iterator<Item = (Offset, Offset)>,
+    ) -> Vec<Offset> {
+        let mut lost = self.revoked_in(id, ranges);
+        lost.retain(|offset| self.holder_of(*offset) != Some(id));
+        lost
+    }
+
+    /// Lets the next leader accept the claim of a member that gets revoked records again.
+    pub(super) fn end_revocations(&mut self, id: MemberId, leased: &RangeSet) {
+        for offset in self.revoked_in(id, leased.iter()) {
+            self.changes.push(CursorChange::Retry {
+                offset,
+                attempts: self.failed.attempts(offset),
+                revoked_from: None,
+            });
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! An operator sees each unfinished record with its holder, and changes just that one.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use quorate::JobState::{Delayed, Parked, Retrying, Running, Waiting};
+use quorate::{Client, ErrorCode, Job, JobPage, JobQuery, JobState, Message, RecordAddress};
+use quorate_broker::InitMode;
+use quorate_certs::Role;
+use quorate_tests::eventually;
+
+use crate::brokers::Brokers;
+use crate::failing_jobs::{member, next, position, publish, start};
+use crate::world::Site;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+fn distant_time() -> SystemTime {
+    UNIX_EPOCH + Duration::from_secs(1 << 33)
+}
+
+fn at(offset: u64) -> RecordAddress {
+    format!("jobs/0@{offset}").parse().unwrap()
+}
+
+/// Waits until the jobs of a group have these offsets and states.
+async fn listed(client: &Client, group: &str, expected: &[(u64, JobState)]) -> Vec<Job> {
+    eventually("the expected jobs", async || {
+        let page = client.admin().jobs(group, &JobQuery::default()).await;
+        let jobs = page.ok()?.complete().ok()?.jobs;
+        let found = jobs.iter().map(|job| (job.address.offset.get(), job.state));
+        found.eq(expected.iter().copied()).then_some(jobs)
+    })
+    .await
+}
+
+#[quorate_tests::test]
+async fn job_in_each_state_is_listed_and_retried_alone() {
+    for order in ["none", "key"] {
+        let site = Site::new();
+        let (_broker, client) = start(&site, 3).await;
+        let delayed = Message::new("x")
+            .key("k".repeat(257))
+            .deliver_at(distant_time());
+        publish(&client, [delayed].into_iter()).await;
+        let mut group = member(&client, order)
+            .set("group.member", "pod-7")
+            .await
+            .unwrap();
+        let hung = next(&mut group).await;
+        next(&mut group).await.nack_because("busy", Some(HOUR));
+        next(&mut group).await.reject("bad");
+        group.commit().await.unwrap();
+        let all = [(0, Running), (1, Retrying), (2, Parked), (3, Delayed)];
+        let jobs = listed(&client, order, &all).await;
+        let holder = jobs[0].holder.as_ref().unwrap();
+        assert_eq!(holder.name.as_deref(), Some("pod-7"));
+        assert!(holder.address.as_ref().unwrap().contains("127.0.0.1"));
+        let admin = client.admin();
+        let described = admin.group(order).await.unwrap().members.remove(0);
+        assert_eq!(
+            (&described.name, &described.address),
+            (&holder.name, &holder.address)
+        );
+        let failures: Vec<_> = jobs
+            .iter()
+            .map(|job| (job.attempts.unwrap(), job.reason.as_deref()))
+            .collect();
+        assert_eq!(
+            failures,
+            [(1, None), (1, Some("busy")), (1, Some("bad")), (0, None)]
+        );
+        assert!(jobs[1].due > Some(jobs[1].appended + HOUR / 2));
+        assert_eq!(jobs[3].due, Some(distant_time()));
+        assert!(jobs[3].key_truncated && jobs[3].key.as_ref().unwrap().len() == 256);
+
+        for (number, attempt) in [(3, 1), (2, 1), (1, 2), (0, 2)] {
+            let (offset, state) = all[number];
+            let mut query = JobQuery::default();
+            query.states = vec![state];
+            let filtered = admin.jobs(order, &query).await.unwrap().found.jobs;
+            assert_eq!((filtered.len(), &filtered[0].address), (1, &at(offset)));
+            assert_eq!(admin.retry_job(order, &at(offset)).await.unwrap(), state);
+            let again = next(&mut group).await;
+            assert_eq!((again.offset.get(), again.attempt()), (offset, attempt));
+            again.ack_wait().await.unwrap();
+            listed(&client, order, &all[..number]).await;
+        }
+        assert!(!hung.try_ack());
+    }
+}
+
+#[quorate_tests::test]
+async fn hung_job_is_retried_and_finished_in_any_order() {
+    for order in ["partition", "none", "key"] {
+        let site = Site::new();
+        let (_broker, client) = start(&site, 2).await;
+        let admin = client.admin();
+        let mut group = member(&client, order).await.unwrap();
+        let first = next(&mut group).await;
+        next(&mut group).await.ack_wait().await.unwrap();
+        assert!(
+            listed(&client, order, &[(0, Running)]).await[0]
+                .holder
+                .is_some()
+        );
+        assert_eq!(admin.retry_job(order, &at(0)).await.unwrap(), Running);
+        let second = next(&mut group).await;
+        assert_eq!(second.offset.get(), 0);
+        first.reject("late");
+        assert_eq!(admin.finish_job(order, &at(0)).await.unwrap(), Running);
+        second.reject("late");
+        client.publish("jobs", "x").await.unwrap();
+        let last = next(&mut group).await;
+        assert_eq!(last.offset.get(), 2, "no finished job is repeated");
+        last.ack_wait().await.unwrap();
+        let position = position(&client, order).await;
+        assert_eq!((position.lag, position.aside), (0, 0));
+        for offset in [0, 3] {
+            let refused = admin.retry_job(order, &at(offset)).await.unwrap_err();
+            assert_eq!(refused.code(), ErrorCode::PRECONDITION_FAILED);
+        }
+    }
+}
+
+#[quorate_tests::test]
+async fn owner_ends_its_backoff_and_skips_a_finished_job() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 3).await;
+    let (admin, name) = (client.admin(), "partition");
+    let mut group = member(&client, name).await.unwrap();
+    next(&mut group).await.nack(Some(HOUR));
+    listed(&client, name, &[(0, Retrying)]).await;
+    assert_eq!(admin.finish_job(name, &at(1)).await.unwrap(), Waiting);
+    assert_eq!(admin.retry_job(name, &at(0)).await.unwrap(), Retrying);
+    for expected in [(0, 2), (2, 1)] {
+        let job = next(&mut group).await;
+        assert_eq!((job.offset.get(), job.attempt()), expected);
+        job.ack_wait().await.unwrap();
+    }
+}
+
+#[quorate_tests::test]
+async fn changes_outlast_a_crash_and_end_receipts() {
+    let brokers = Brokers::new(1);
+    let mut runs = brokers.start_cluster(1).await;
+    let client = brokers.application(&runs).await;
+    let admin = client.admin();
+    admin.create_topic("jobs").await.unwrap();
+    let delayed = || Message::new("x").deliver_at(distant_time());
+    let messages = [
+        Message::new("x"),
+        Message::new("x"),
+        delayed(),
+        delayed(),
+        delayed(),
+    ];
+    publish(&client, messages.into_iter()).await;
+    let mut group = member(&client, "none").await.unwrap();
+    let mut receipts = Vec::new();
+    for _ in 0..2 {
+        let receipt = next(&mut group).await.into_receipt().unwrap();
+        client.settle("none").hold(receipt, HOUR).await.unwrap();
+        receipts.push(receipt);
+    }
+    group.close().await;
+    for (offset, was) in [(0, Running), (2, Delayed)] {
+        assert_eq!(admin.retry_job("none", &at(offset)).await.unwrap(), was);
+        assert_eq!(
+            admin.finish_job("none", &at(offset + 1)).await.unwrap(),
+            was
+        );
+    }
+    runs.remove(0).kill();
+    runs.push(brokers.begin(1, InitMode::Open, &[1]));
+    runs[0].ready().await.unwrap();
+    let client = brokers.application(&runs).await;
+    for receipt in receipts {
+        let late = client.settle("none").reject(receipt, "late").await;
+        assert_eq!(late.unwrap().lost, [receipt]);
+    }
+    listed(
+        &client,
+        "none",
+        &[(0, Retrying), (2, Retrying), (4, Delayed)],
+    )
+    .await;
+}
+
+#[quorate_tests::test]
+async fn pages_merge_the_partitions_of_all_brokers_by_age() {
+    const JOBS: u32 = 120;
+    let brokers = Brokers::new(3);
+    let runs = brokers.start_cluster(3).await;
+    let client = brokers.application(&runs).await;
+    let admin = client.admin();
+    admin.create_topic("jobs").partitions(4).await.unwrap();
+    for _ in 0..4 {
+        // The last partition has more jobs than a broker looks up at once.
+        let messages = (0..JOBS / 4).map(|at| Message::new("x").partition((at / 3).min(3)));
+        publish(&client, messages).await;
+    }
+    let mut group = member(&client, "none").await.unwrap();
+    for _ in 0..JOBS {
+        next(&mut group).await.reject("bad");
+    }
+    group.commit().await.unwrap();
+    let mut query = JobQuery::default();
+    let mut all = Vec::new();
+    for limit in [7, 50].into_iter().cycle() {
+        query.limit = limit;
+        let page = admin
+            .jobs("none", &query)
+            .await
+            .unwrap()
+            .complete()
+            .unwrap();
+        all.extend(page.jobs.into_iter().map(|job| (job.appended, job.address)));
+        let Some(next) = page.next else { break };
+        query.after = Some(next.to_string().parse().unwrap());
+    }
+    assert_eq!(all.len(), JOBS as usize);
+    assert!(all.is_sorted_by(|left, right| left < right));
+    for limit in [0, JobPage::LIMIT_MAX + 1] {
+        query.limit = limit;
+        let refused = admin.jobs("none", &query).await.unwrap_err();
+        assert_eq!(refused.code(), ErrorCode::INVALID_ARGUMENT);
+    }
+}
+
+#[quorate_tests::test]
+async fn monitor_sees_no_contents_and_changes_need_level_six() {
+    let mut brokers = Brokers::new(1);
+    brokers.set_newest_level(1, 5);
+    let runs = brokers.start_cluster(1).await;
+    let client = brokers.application(&runs).await;
+    let admin = client.admin();
+    admin.create_topic("jobs").await.unwrap();
+    let rules = admin.change_access().remove(1);
+    rules.allow("client/watch", "monitor", "*").await.unwrap();
+    publish(&client, [Message::new("x").key("alice")].into_iter()).await;
+    let mut group = member(&client, "none").await.unwrap();
+    next(&mut group).await.reject("alice has no account");
+    let monitor = brokers.application_of(&runs, Role::Client, "watch").await;
+    for (viewer, is_hidden, refusal) in [
+        (&client, false, ErrorCode::FEATURE_NOT_FINALIZED),
+        (&monitor, true, ErrorCode::AUTHORIZATION_FAILED),
+    ] {
+        let job = listed(viewer, "none", &[(0, Parked)]).await.remove(0);
+        let parked = viewer.admin().list_aside("none", None).await.unwrap();
+        let hidden = [
+            job.contents_hidden,
+            job.key.is_none(),
+            job.reason.is_none(),
+            parked.records[0].reason.is_none(),
+        ];
+        assert_eq!(hidden, [is_hidden; 4]);
+        let refused = viewer.admin().finish_job("none", &at(0)).await;
+        assert_eq!(refused.unwrap_err().code(), refusal);
+    }
+}

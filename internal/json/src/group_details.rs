@@ -1,0 +1,79 @@
+//! A consumer group with the processes of its members.
+
+use quorate::{GroupDescription, Partial};
+use serde::Serialize;
+
+use crate::group::{GroupDescriptionView, GroupMemberView, GroupPartitionView};
+
+/// The output of `quorate group describe --json`.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct GroupDetailsView {
+    /// Its name.
+    pub name: String,
+    /// `active` if it has members, otherwise `empty`.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["active", "empty"])))]
+    pub state: &'static str,
+    /// The highest generation of any partition.
+    pub generation: u32,
+    /// The settings that all members share.
+    pub settings: std::collections::BTreeMap<String, String>,
+    /// The members.
+    pub members: Vec<MemberDetailsView>,
+    /// The partitions that the group has consumed.
+    pub partitions: Vec<GroupPartitionView>,
+    /// Topic names and patterns of members that match no topic.
+    pub unknown_topics: Vec<String>,
+    /// Only in a partial result: which partitions are left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub incomplete: Option<String>,
+}
+
+/// A member of a consumer group.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct MemberDetailsView {
+    /// The other fields.
+    #[serde(flatten)]
+    pub member: GroupMemberView,
+    /// Its `group.member`.
+    pub name: Option<String>,
+    /// Its `client.client_id`.
+    pub client_id: Option<String>,
+    /// The IP address and port from which it has joined.
+    pub address: Option<String>,
+}
+
+impl From<&GroupDescription> for GroupDetailsView {
+    fn from(group: &GroupDescription) -> Self {
+        let view = GroupDescriptionView::from(group);
+        let members = view.members.into_iter().zip(&group.members);
+        let members = members.map(|(member, described)| MemberDetailsView {
+            member,
+            name: described.name.clone(),
+            client_id: described.client_id.clone(),
+            address: described.address.clone(),
+        });
+        Self {
+            name: view.name,
+            state: view.state,
+            generation: view.generation,
+            settings: view.settings,
+            members: members.collect(),
+            partitions: view.partitions,
+            unknown_topics: view.unknown_topics,
+            incomplete: None,
+        }
+    }
+}
+
+impl From<&Partial<GroupDescription>> for GroupDetailsView {
+    fn from(group: &Partial<GroupDescription>) -> Self {
+        Self {
+            incomplete: group.missing.as_ref().map(ToString::to_string),
+            ..(&group.found).into()
+        }
+    }
+}
