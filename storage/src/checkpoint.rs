@@ -208,17 +208,19 @@ impl CheckpointStore {
     /// Removes the checkpoints below an index.
     ///
     /// # Errors
-    /// `Temporary`: nothing was removed.
+    /// `Temporary`: some of them stay, which does no harm.
     /// `Fatal`: the volume must not be used until the broker has restarted.
     pub fn remove_below(&self, index: LogIndex) -> Result<(), WriteError> {
         let fatal = |path: &Path, source| WriteError::Fatal {
             path: path.into(),
             source,
         };
-        let listed = self
-            .storage
-            .list(&self.dir)
-            .map_err(|error| Fault::of(&self.dir, error))?;
+        let temporary = |path: &Path, source| WriteError::Temporary {
+            path: path.into(),
+            source,
+        };
+        let listed = self.storage.list(&self.dir);
+        let listed = listed.map_err(|error| temporary(&self.dir, error))?;
         let old: Vec<LogIndex> = listed
             .iter()
             .filter_map(|entry| checkpoint_index(&entry.name))
@@ -228,7 +230,7 @@ impl CheckpointStore {
             let path = checkpoint_path(&self.dir, *old);
             self.storage
                 .remove(&path)
-                .map_err(|error| fatal(&path, error))?;
+                .map_err(|error| temporary(&path, error))?;
         }
         if old.is_empty() {
             return Ok(());
@@ -253,7 +255,7 @@ pub(crate) fn read_whole(storage: &dyn Storage, path: &Path) -> io::Result<Optio
 }
 
 impl Checkpoint {
-    fn encode(&self, identity: LogIdentity) -> Vec<u8> {
+    pub(crate) fn encode(&self, identity: LogIdentity) -> Vec<u8> {
         let len = |part: &Bytes| field_u32(part.len());
         FieldWriter::new(FIXED_LEN + self.membership.len() + self.state.len() + 4)
             .bytes(MAGIC)

@@ -176,6 +176,14 @@ pub fn read_file(
     Ok(Some(bytes))
 }
 
+/// Removes a file's name, unless another program has done so.
+pub(crate) fn remove_if_exists(storage: &dyn Storage, path: &Path) -> io::Result<()> {
+    match storage.remove(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 /// Creates a directory, and its parent if needed. Both names are durable when this returns, even if
 /// an earlier process created them and crashed before it could flush them.
 pub(crate) fn create_dir_durably(storage: &dyn Storage, path: &Path) -> Result<(), Fault> {

@@ -337,7 +337,11 @@ impl Journal {
             save(newer.into())?;
             *generations = newer;
         }
-        generation::remove_except(&*self.storage, &self.root, generations.numbers())?;
+        // No start reads what stays, and the next rotation removes it.
+        let removed = generation::remove_except(&*self.storage, &self.root, generations.numbers());
+        if let Err(error) = removed {
+            tracing::warn!(%error, "could not remove an old file; will retry");
+        }
         Ok(())
     }
 

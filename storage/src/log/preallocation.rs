@@ -207,9 +207,9 @@ impl Job {
         if self.frontier.lock().stopped || !ample {
             return Ok(());
         }
-        let file = match self.storage.open(&self.path, Access::Write) {
-            Err(error) if is_temporary(&error) => return Ok(()),
-            opened => opened?,
+        // Nothing was written yet, and the log works without zeros.
+        let Ok(file) = self.storage.open(&self.path, Access::Write) else {
+            return Ok(());
         };
         if self.write_zeros(&*file)? {
             file.sync_data()?;

@@ -15,7 +15,7 @@ use crate::compacted::PassError;
 use crate::compacted::key_index::KeyIndex;
 use crate::compacted::manifest::Manifest;
 use crate::compacted::view::CompactedView;
-use crate::file::{Access, Fault, FileCache, IoPool, ListedCache, Storage};
+use crate::file::{Access, Fault, FileCache, IoPool, ListedCache, Storage, remove_if_exists};
 use crate::identity::LogIdentity;
 use crate::ids::IdFiles;
 
@@ -282,14 +282,10 @@ impl Drop for SegmentPin {
 /// Removes files, some of which may already be gone. After an error or a crash, the remaining ones
 /// are part of the log again at the next start, which trims it again.
 fn remove_files(storage: &dyn Storage, dir: &Path, paths: &[PathBuf]) {
-    let removed = paths.iter().try_for_each(|path| {
-        if storage.exists(path)? {
-            storage.remove(path)?;
-        }
-        Ok(())
-    });
+    let removed = paths
+        .iter()
+        .try_for_each(|path| remove_if_exists(storage, path));
     if let Err(error) = removed.and_then(|()| storage.sync_dir(dir)) {
-        let error: std::io::Error = error;
         tracing::warn!(dir = %dir.display(), %error, "could not remove trimmed segments; will retry at the next start");
     }
 }

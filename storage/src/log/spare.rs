@@ -4,7 +4,10 @@
 //! Spares have temporary names, so opening the log removes them. A log keeps at most as many as it
 //! has rolled segments between two removals, and none if it is idle or the volume is low on space.
 //! They hold deleted records, so they expire.
+//!
+//! A file that cannot be removed or recycled endangers no entry, so that is no error of the log.
 
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,7 +15,7 @@ use quorate_protocol::{HybridTime, LogIndex};
 
 use super::preallocation::has_ample_space;
 use super::segment_file::{first_page, put_sector};
-use crate::file::{Fault, Staged, Storage, TEMPORARY};
+use crate::file::{Fault, Staged, Storage, TEMPORARY, remove_if_exists};
 use crate::segment::{DurableMark, LogCursor, REUSE_SECTOR, SegmentHeader, encode_reuse};
 
 /// How long the bytes of a removed segment stay, in a spare file and then after the frames of the
@@ -32,25 +35,25 @@ pub(crate) struct SpareFiles {
     idle: (LogIndex, Duration),
     /// How many segments were begun since the last removal because the one before was full.
     begun: usize,
+    /// Files that are still to be removed, in this order: the log must have no gap after a restart.
+    unremoved: VecDeque<PathBuf>,
+    /// The last removal has failed, and was logged.
+    has_failed: bool,
 }
 
 impl SpareFiles {
     /// Notes that a segment begins. `full`: because the one before is full, so the log is busy.
-    pub(crate) fn note_begun(&mut self, storage: &dyn Storage, full: bool) -> Result<(), Fault> {
+    pub(crate) fn note_begun(&mut self, storage: &dyn Storage, full: bool) {
         if full {
             self.begun += 1;
-            return Ok(());
+        } else {
+            self.discard(storage);
         }
-        self.discard(storage)
     }
 
     /// Removes the files of segments, the oldest first: after a crash, the log must have no gap.
     /// Keeps those that the log may need before the next removal. The caller flushes the directory.
-    pub(crate) fn remove(
-        &mut self,
-        storage: &dyn Storage,
-        removed: Vec<PathBuf>,
-    ) -> Result<(), Fault> {
+    pub(crate) fn remove(&mut self, storage: &dyn Storage, removed: Vec<PathBuf>) {
         let mut wanted = std::mem::take(&mut self.begun).saturating_sub(self.files.len());
         if !removed
             .first()
@@ -59,22 +62,33 @@ impl SpareFiles {
             wanted = 0;
         }
         for (number, path) in removed.into_iter().enumerate() {
-            let done = if number < wanted {
-                let spare = path.with_extension(TEMPORARY);
-                let renamed = storage.rename(&path, &spare);
+            let spare = path.with_extension(TEMPORARY);
+            let is_wanted = number < wanted && self.unremoved.is_empty();
+            if is_wanted && storage.rename(&path, &spare).is_ok() {
                 self.files.push((spare, Duration::ZERO));
-                renamed
             } else {
-                storage.remove(&path)
-            };
-            done.map_err(|error| Fault::fatal(&path, error))?;
+                self.unremoved.push_back(path);
+            }
         }
-        Ok(())
+        self.remove_queued(storage);
+    }
+
+    fn remove_queued(&mut self, storage: &dyn Storage) {
+        while let Some(path) = self.unremoved.front() {
+            if let Err(error) = remove_if_exists(storage, path) {
+                if !std::mem::replace(&mut self.has_failed, true) {
+                    tracing::warn!(path = %path.display(), %error, "could not remove an old file; will retry");
+                }
+                return;
+            }
+            self.unremoved.pop_front();
+        }
+        self.has_failed = false;
     }
 
     /// Whether no bytes of removed segments are kept.
     pub(crate) fn is_empty(&self) -> bool {
-        self.files.is_empty() && self.reused.is_none()
+        self.files.is_empty() && self.reused.is_none() && self.unremoved.is_empty()
     }
 
     /// Advances the age, and removes the files that have expired; with `low`, all. `end` is the end
@@ -85,7 +99,7 @@ impl SpareFiles {
         elapsed: Duration,
         end: LogIndex,
         low: bool,
-    ) -> Result<bool, Fault> {
+    ) -> bool {
         self.idle = match self.idle {
             (known, idle) if known == end => (end, idle.saturating_add(elapsed)),
             _ => (end, Duration::ZERO),
@@ -97,22 +111,20 @@ impl SpareFiles {
         let all = low || self.idle.1 >= IDLE_MAX;
         let has_expired = |age: Duration| all || age >= AGE_MAX;
         let expired = self.files.partition_point(|(_, age)| has_expired(*age));
-        self.remove_oldest(storage, expired)?;
-        Ok(self.reused.take_if(|age| has_expired(*age)).is_some())
+        self.remove_oldest(storage, expired);
+        self.reused.take_if(|age| has_expired(*age)).is_some()
     }
 
     /// Removes all files.
-    pub(crate) fn discard(&mut self, storage: &dyn Storage) -> Result<(), Fault> {
+    pub(crate) fn discard(&mut self, storage: &dyn Storage) {
         self.begun = 0;
-        self.remove_oldest(storage, self.files.len())
+        self.remove_oldest(storage, self.files.len());
     }
 
-    fn remove_oldest(&mut self, storage: &dyn Storage, count: usize) -> Result<(), Fault> {
-        self.files.drain(..count).try_for_each(|(path, _)| {
-            storage
-                .remove(&path)
-                .map_err(|error| Fault::fatal(&path, error))
-        })
+    fn remove_oldest(&mut self, storage: &dyn Storage, count: usize) {
+        let oldest = self.files.drain(..count).map(|(path, _)| path);
+        self.unremoved.extend(oldest);
+        self.remove_queued(storage);
     }
 
     /// Makes a spare file an empty segment, which still has its temporary name. Also returns its
@@ -126,7 +138,11 @@ impl SpareFiles {
         let Some((spare, _)) = self.files.last() else {
             return Ok(None);
         };
-        let staged = Staged::reuse(storage, spare, path)?;
+        let Ok(staged) = Staged::reuse(storage, spare, path) else {
+            // A cleaner of temporary files may have deleted it. A new file serves as well.
+            self.discard(storage);
+            return Ok(None);
+        };
         self.reused = self.files.pop().map(|(_, age)| age);
         let stale = staged.len()?;
         let start = LogCursor::start(header, HybridTime::new(0));

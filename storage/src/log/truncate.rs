@@ -55,9 +55,10 @@ impl LogWriter {
         let end = self.active_file.end.position.saturating_add(first_len);
         // Compacted topics should take little space.
         let is_busy = end > self.config.segment_bytes.get() && !self.config.compacted;
-        self.spares.note_begun(&*self.shared.storage, is_busy)?;
+        self.spares.note_begun(&*self.shared.storage, is_busy);
         let (next, footer, seal) = {
-            let crc = self.active_file.frames_crc()?;
+            let crc = self.active_file.frames_crc();
+            let crc = crc.map_err(|fault| self.read_failed(fault))?;
             let state = self.shared.state.read();
             let active = &state.active;
             assert!(
@@ -141,7 +142,8 @@ impl LogWriter {
             (start..self.active_file.end.next_index).contains(&first),
             "the first entry to remove is in the log"
         );
-        let reopened = self.reopen_segment_before(first)?;
+        let reopened = self.reopen_segment_before(first);
+        let reopened = reopened.map_err(|fault| self.read_failed(fault))?;
         if let Some(reopened) = &reopened {
             self.clear_successor_marks(&reopened.active_file)?;
         }
@@ -221,7 +223,8 @@ impl LogWriter {
 
     /// The position before an entry of the log.
     pub(crate) fn position_before(&self, first: LogIndex) -> Result<LogCursor, Fault> {
-        match self.reopen_segment_before(first)? {
+        let reopened = self.reopen_segment_before(first);
+        match reopened.map_err(|fault| self.read_failed(fault))? {
             Some(reopened) => Ok(reopened.end),
             None => self.locate_in_active(first),
         }
@@ -237,7 +240,17 @@ impl LogWriter {
                 |index| nearest(&active.header, index, first),
             )
         };
-        seek(&self.active_file, start, first)
+        seek(&self.active_file, start, first).map_err(|fault| self.read_failed(fault))
+    }
+
+    /// A failed read has changed nothing, so the write is repeated. The volume learns of it, so
+    /// that the replica is rebuilt if the error stays.
+    fn read_failed(&self, fault: Fault) -> Fault {
+        let Fault::Fatal { path, source } = fault else {
+            return fault;
+        };
+        self.shared.storage.report_unreadable(&path, &source);
+        Fault::Temporary { path, source }
     }
 
     /// Makes the segment that keeps entries the active one; returns the later segments, newest

@@ -27,7 +27,7 @@
 //! | error | the log | the writer |
 //! |---|---|---|
 //! | `Invalid` | is unchanged: all entries are checked before the first is written | goes on |
-//! | `Temporary`: no space, or too many open files | has none of the new entries; those that they replace may be gone | goes on, and the caller repeats the write |
+//! | `Temporary`: no space, too many open files, or a failed read | has none of the new entries; those that they replace may be gone | goes on, and the caller repeats the write |
 //! | `Fatal` | is as after a crash | refuses all further calls (`failed`) |
 //!
 //! A failed flush is always fatal and is never repeated: the kernel may have dropped the pages, and
@@ -164,13 +164,11 @@ impl LogWriter {
         };
         let Some(last) = last else { return Ok(()) };
         let path = checkpoint_path(&self.shared.dir, last);
-        let saved = self.shared.storage.exists(&path);
-        if matches!(saved, Ok(false)) {
+        // A checkpoint that cannot be looked up replaces no segment either.
+        if !matches!(self.shared.storage.exists(&path), Ok(true)) {
             return Err(TrimError::NoCheckpoint { index: last, path });
         }
-        let done = saved
-            .map_err(|error| Fault::fatal(&path, error))
-            .and_then(|_| self.remove_segments_up_to(last));
+        let done = self.remove_segments_up_to(last);
         self.remember_failure(done).map_err(|fault| match fault {
             Fault::Temporary { path, source } | Fault::Fatal { path, source } => {
                 TrimError::Fatal { path, source }
@@ -193,15 +191,10 @@ impl LogWriter {
         let storage = &*self.shared.storage;
         let low = disk_low || !has_ample_space(storage, &self.active_file.path);
         let end = self.active_file.end.next_index;
-        let expired = self.spares.expire(storage, elapsed, end, low);
-        let done = expired.and_then(|reused_expired| {
-            if reused_expired {
-                self.active_file.cut_stale_bytes()
-            } else {
-                Ok(())
-            }
-        });
-        self.remember_failure(done)?;
+        if self.spares.expire(storage, elapsed, end, low) {
+            let done = self.active_file.cut_stale_bytes();
+            self.remember_failure(done)?;
+        }
         Ok(!self.spares.is_empty())
     }
 
@@ -216,7 +209,7 @@ impl LogWriter {
         // First, because the journal drops its copies of a closed log, also if a later step finds
         // no space.
         self.flush()?;
-        self.spares.discard(&*self.shared.storage)?;
+        self.spares.discard(&*self.shared.storage);
         self.active_file.write_mark(self.active_file.durable)?;
         self.active_file.set_len(self.active_file.end.position)?;
         self.active_file.sync_all()?;
@@ -408,7 +401,7 @@ impl LogWriter {
     /// Removes what a call wrote before the volume was full.
     fn undo_writes(&mut self, undo: LogIndex) -> Result<(), Fault> {
         // The volume is full, and the write is repeated: it needs the space of the spare files.
-        self.spares.discard(&*self.shared.storage)?;
+        self.spares.discard(&*self.shared.storage);
         if undo < self.active_file.end.next_index {
             return self.truncate(undo);
         }
@@ -437,7 +430,7 @@ impl LogWriter {
             }
             self.shared.remove_index(index_path(&self.shared.dir, base));
         }
-        self.spares.remove(&*self.shared.storage, unused)?;
+        self.spares.remove(&*self.shared.storage, unused);
         self.shared.sync_dir()
     }
 }

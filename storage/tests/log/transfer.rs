@@ -104,7 +104,7 @@ fn begin(
     export: &SnapshotExport,
 ) -> Result<SnapshotImport, SnapshotImportError> {
     let files = export.files();
-    SnapshotImport::begin(storage, &dir(), files[0].last, files)
+    SnapshotImport::begin(storage, &dir(), files[0].base, files)
 }
 
 fn verify(
@@ -760,4 +760,42 @@ proptest! {
             prop_assert!(export.read(file, about.len, 10).unwrap().is_empty());
         }
     }
+}
+
+#[test]
+fn later_checkpoint_stands_in_for_a_missing_one() {
+    let source = Source::new(30);
+    let (reader, checkpoints) = (&source.opened.reader, &source.opened.checkpoints);
+    checkpoints.remove_below(source.point.next()).unwrap();
+    let point = (source.point, Term::new(1));
+    let export = || reader.export_with_later_checkpoint(checkpoints, point, reader.last_index());
+    assert!(matches!(export(), Err(SnapshotExportError::Absent { .. })));
+    let base = reader.segments()[2].base_index.get();
+    let chain = seed_of(&source.memory, base);
+
+    let (_, storage, _) = receiver(&[]);
+    checkpoints
+        .write(&checkpoint_at(reader, base - 1, !chain))
+        .unwrap();
+    let mut wrong = export().unwrap();
+    transfer(
+        &mut begin(&storage, &wrong).unwrap(),
+        &mut wrong,
+        1000,
+        usize::MAX,
+    );
+    let refused = verify(&storage, &wrong);
+    assert!(matches!(refused, Err(SnapshotImportError::Damaged { .. })));
+
+    checkpoints
+        .write(&checkpoint_at(reader, base - 1, chain))
+        .unwrap();
+    let (_, storage, opened) = receiver(&uncommitted(2));
+    let mut right = export().unwrap();
+    let snapshot = receive(&storage, &mut right);
+    drop(opened.writer);
+    let new = installed(&storage, &snapshot, &opened.reader);
+    assert!(same(&all_entries(&new.reader), source.entries_of(&right)));
+    assert_eq!(new.recovery.newest.index, index(base - 1));
+    assert!(new.recovery.newest.log_start >= reader.log_start());
 }

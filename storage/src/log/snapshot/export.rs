@@ -101,10 +101,59 @@ impl LogReader {
             return Err(SnapshotExportError::Absent { index: point });
         }
         let found = sealed_after(shared, point, commit)?;
+        self.export_files(pin, point, (point, bytes), found)
+    }
+
+    /// As [`export_snapshot`](Self::export_snapshot), for a log that lacks the checkpoint at
+    /// `point`: exports the same segments with the first checkpoint at the end of one of them.
+    ///
+    /// # Errors
+    /// As for `export_snapshot`. `Absent` also if there is no such checkpoint.
+    #[doc(hidden)]
+    pub fn export_with_later_checkpoint(
+        &self,
+        checkpoints: &CheckpointStore,
+        (point, term): (LogIndex, Term),
+        commit: LogIndex,
+    ) -> Result<SnapshotExport, SnapshotExportError> {
+        let shared = self.shared();
+        let pin = SegmentPin::new(shared, point.next());
+        let absent = || SnapshotExportError::Absent { index: point };
+        let found = sealed_after(shared, point, commit)?;
+        let first = found.first().map(|(page, _)| page.header);
+        let first = first
+            .filter(|first| first.term_before == term)
+            .ok_or_else(absent)?;
+        let failed = |error| export_error(error, point);
+        let saved = checkpoints.indices().map_err(failed)?;
+        let mut ends = found.iter().map(|(_, footer)| footer.last_index);
+        let index = ends
+            .find(|end| saved.binary_search(end).is_ok())
+            .ok_or_else(absent)?;
+        let mut checkpoint = checkpoints.load(index).map_err(failed)?;
+        // The receiver must know that retention has removed the earlier segments, and the entry
+        // that says so may not be in the snapshot.
+        let start = shared
+            .compacted()
+            .map_or(first.base_offset, |view| view.manifest.start);
+        checkpoint.log_start = checkpoint.log_start.max(start);
+        let bytes = Bytes::from(checkpoint.encode(shared.identity));
+        self.export_files(pin, point, (index, bytes), found)
+    }
+
+    /// Lists the checkpoint at `index`, the segments after `point`, and the files that follow them.
+    fn export_files(
+        &self,
+        pin: SegmentPin,
+        point: LogIndex,
+        (index, bytes): (LogIndex, Bytes),
+        found: Vec<(FirstPage, Footer)>,
+    ) -> Result<SnapshotExport, SnapshotExportError> {
+        let shared = self.shared();
         let mut files = vec![SnapshotFile {
             kind: SnapshotFileKind::CHECKPOINT,
             base: point,
-            last: point,
+            last: index,
             len: bytes.len() as u64,
             crc: crc32c(&bytes),
         }];

@@ -205,9 +205,13 @@ fn check_list(point: LogIndex, files: &[SnapshotFile]) -> Result<(), &'static st
     let Some((checkpoint, segments)) = files.split_first() else {
         return Err("the list is empty");
     };
+    // A sender that lacks the checkpoint at `point` sends the one at the end of a segment.
+    let ends_there = |file: &SnapshotFile| {
+        file.kind == SnapshotFileKind::SEGMENT && file.last == checkpoint.last
+    };
     let at_point = checkpoint.kind == SnapshotFileKind::CHECKPOINT
         && checkpoint.base == point
-        && checkpoint.last == point;
+        && (checkpoint.last == point || segments.iter().any(ends_there));
     if !at_point || checkpoint.len > CHECKPOINT_BYTES_MAX {
         return Err("the first file is not the requested checkpoint");
     }

@@ -28,7 +28,9 @@ pub struct SnapshotVerifier {
     term: Term,
     files: Vec<SnapshotFile>,
     verified: usize,
-    /// What must follow the first file, and what must follow all verified files.
+    /// What must follow the checkpoint.
+    after_checkpoint: Option<NextSegment>,
+    /// The first segment, and what must follow all verified files.
     start: Option<NextSegment>,
     end: Option<NextSegment>,
 }
@@ -74,6 +76,7 @@ impl SnapshotVerifier {
             term,
             files: files.into(),
             verified: 0,
+            after_checkpoint: None,
             start: None,
             end: None,
         }
@@ -104,17 +107,21 @@ impl SnapshotVerifier {
                 self.verified += 1;
                 continue;
             }
-            let end = match self.verify(file, &path) {
+            let (start, end) = match self.verify(file, &path) {
                 Err(VerifyError::Content(why)) => {
                     let removed = self.storage.remove(&path);
                     removed.map_err(|error| Fault::fatal(&path, error))?;
                     return Err(SnapshotImportError::Damaged { path, why });
                 }
                 Err(VerifyError::Volume(fault)) => return Err(fault.into()),
-                Ok(end) => end,
+                Ok(span) => span,
             };
             self.flush(&path)?;
-            self.start.get_or_insert(end);
+            self.after_checkpoint.get_or_insert(end);
+            // Without a segment, the log begins after the checkpoint.
+            if self.verified <= 1 {
+                self.start = Some(start);
+            }
             self.end = Some(end);
             self.verified += 1;
         }
@@ -168,9 +175,16 @@ impl SnapshotVerifier {
         file.sync_all().map_err(|error| Fault::fatal(path, error))
     }
 
-    fn verify(&self, file: &SnapshotFile, path: &Path) -> Result<NextSegment, VerifyError> {
+    /// Returns where the file begins and ends in the log.
+    fn verify(
+        &self,
+        file: &SnapshotFile,
+        path: &Path,
+    ) -> Result<(NextSegment, NextSegment), VerifyError> {
         match (&self.end, file.kind) {
-            (None, SnapshotFileKind::CHECKPOINT) => self.checkpoint(file, path),
+            (None, SnapshotFileKind::CHECKPOINT) => {
+                self.checkpoint(file, path).map(|next| (next, next))
+            }
             (Some(end), SnapshotFileKind::SEGMENT) => self.segment(file, path, end),
             _ => Err(VerifyError::Content(
                 "it is at the wrong position in the list",
@@ -186,7 +200,8 @@ impl SnapshotVerifier {
             "its length or checksum differs from the list",
         ))?;
         let checkpoint = Checkpoint::decode(bytes, self.identity).map_err(VerifyError::Content)?;
-        if (checkpoint.index, checkpoint.term) != (file.last, self.term) {
+        let is_later = file.last > file.base;
+        if checkpoint.index != file.last || (!is_later && checkpoint.term != self.term) {
             return Err(VerifyError::Content("it belongs to a different entry"));
         }
         Ok(NextSegment {
@@ -200,8 +215,17 @@ impl SnapshotVerifier {
         file: &SnapshotFile,
         path: &Path,
         before: &NextSegment,
-    ) -> Result<NextSegment, VerifyError> {
+    ) -> Result<(NextSegment, NextSegment), VerifyError> {
         let opening = OpenedSegment::at(&*self.storage, path, file.base, self.identity)?;
+        let mut before = *before;
+        if self.verified == 1 && file.base < before.header.base_index {
+            // The checkpoint is a later one, and is compared with the segment that ends there.
+            before.header = SegmentHeader {
+                term_before: self.term,
+                ..opening.header
+            };
+            before.time = HybridTime::new(0);
+        }
         if opening.header != before.header {
             return Err(VerifyError::Content(
                 "it does not continue the previous file",
@@ -224,10 +248,15 @@ impl SnapshotVerifier {
                 "its first page or footer does not match its frames",
             ));
         }
-        Ok(NextSegment {
-            header: segment.successor(),
-            time: segment.end.time,
-        })
+        let (header, time) = (segment.successor(), segment.end.time);
+        let saved = self
+            .after_checkpoint
+            .expect("the checkpoint is first")
+            .header;
+        if saved.base_index == header.base_index && saved != header {
+            return Err(VerifyError::Content("it does not end at the checkpoint"));
+        }
+        Ok((before, NextSegment { header, time }))
     }
 
     /// Whether the file has exactly this first page and, after its frames, exactly this footer.

@@ -1,0 +1,91 @@
+//! An open file whose descriptor can be replaced by that of a copy.
+
+use std::io;
+use std::io::IoSlice;
+use std::ops::Range;
+use std::sync::Arc;
+
+use parking_lot::{Mutex, RwLock};
+
+use crate::file::File;
+
+/// Whether the next start would find what is written to a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum NameState {
+    Named,
+    /// It has no name, and could not be copied yet.
+    Deleted,
+    /// A flush has failed while it was restored, with this error. The kernel reports an error only
+    /// once, so the writer learns it from here.
+    FlushFailed(String),
+}
+
+/// A file that is open for writing.
+#[derive(Debug)]
+pub(super) struct RestorableFile {
+    /// Shared by changes of the file, and exclusive while it is copied. Reads never wait for it.
+    pub(super) state: RwLock<NameState>,
+    pub(super) descriptor: Mutex<Arc<dyn File>>,
+}
+
+impl RestorableFile {
+    pub(super) fn new(descriptor: Arc<dyn File>) -> Arc<Self> {
+        Arc::new(Self {
+            state: RwLock::new(NameState::Named),
+            descriptor: Mutex::new(descriptor),
+        })
+    }
+
+    pub(super) fn current(&self) -> Arc<dyn File> {
+        Arc::clone(&self.descriptor.lock())
+    }
+
+    fn change(&self, change: impl FnOnce(&dyn File) -> io::Result<()>) -> io::Result<()> {
+        match &*self.state.read() {
+            NameState::Named | NameState::Deleted => change(&*self.current()),
+            NameState::FlushFailed(why) => Err(io::Error::other(why.clone())),
+        }
+    }
+}
+
+impl File for RestorableFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.current().read_at(buffer, position)
+    }
+
+    fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
+        self.current().read_at_nowait(buffer, position)
+    }
+
+    fn write_vectored_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
+        match &*self.state.read() {
+            NameState::Named => self.current().write_vectored_at(slices, position),
+            // Writers repeat a write that finds no space, and keep the file open meanwhile.
+            NameState::Deleted => Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                "the file was deleted, and is not restored yet",
+            )),
+            NameState::FlushFailed(why) => Err(io::Error::other(why.clone())),
+        }
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.change(|file| file.sync_data())
+    }
+
+    fn sync_all(&self) -> io::Result<()> {
+        self.change(|file| file.sync_all())
+    }
+
+    fn release_cache(&self, range: Range<u64>) {
+        self.current().release_cache(range);
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.change(|file| file.set_len(len))
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.current().len()
+    }
+}
