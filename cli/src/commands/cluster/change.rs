@@ -176,7 +176,7 @@ async fn make(change: &Change, settings: &Settings, output: &Output) -> Result<E
             drain_wait::until_nothing_is_led(&client.admin(), &[id], &subject).await?;
         }
         if matches!(change, Change::Finalize(_)) && !done.changed {
-            warn_of_older_brokers(client, output).await?;
+            check_older_brokers(client, output).await?;
         }
         Ok((done.changed, done.detail))
     };
@@ -202,15 +202,50 @@ async fn make(change: &Change, settings: &Settings, output: &Output) -> Result<E
 }
 
 /// Brokers that nobody has restarted yet answer that their level is the newest. That is no error,
-/// because a script may use this command for a cluster that stays at the earlier version.
-async fn warn_of_older_brokers(client: &Client, output: &Output) -> Result<(), Failure> {
-    if client.admin().cluster_status().await?.feature_level < *FEATURE_LEVELS.end() {
+/// because a script may use this command for a cluster that stays at the earlier version. But
+/// they answer the same in the middle of an upgrade.
+async fn check_older_brokers(client: &Client, output: &Output) -> Result<(), Failure> {
+    let status = client.admin().cluster_status().await?;
+    if status.feature_level < *FEATURE_LEVELS.end() {
+        let versions = status.brokers.iter().map(|one| (&*one.name, &*one.version));
+        let older = not_upgraded(versions);
+        if !older.is_empty() {
+            let message = format!(
+                "the upgrade is not complete: an earlier version runs on {}",
+                older.join(", ")
+            );
+            return Err(Failure::new(
+                quorate::ErrorCode::PRECONDITION_FAILED,
+                Exit::Failed,
+                message,
+            )
+            .with_help(
+                "install the new version there, restart those brokers, and finalize again",
+            ));
+        }
         output.remark(
             "the brokers run an earlier version than this command",
             "to upgrade, install the new version on every host, and run `quorate cluster restart --rolling` first",
         );
     }
     Ok(())
+}
+
+/// The names of the brokers whose version is of an earlier minor release than another's. The
+/// version of a broker that is down may be unknown.
+fn not_upgraded<'a>(brokers: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<&'a str> {
+    let known = brokers.filter_map(|(name, version)| {
+        let mut numbers = version
+            .split('.')
+            .map_while(|part| part.parse::<u32>().ok());
+        Some((name, (numbers.next()?, numbers.next()?)))
+    });
+    let known: Vec<_> = known.collect();
+    let newest = known.iter().map(|(_, release)| *release).max();
+    let older = known
+        .into_iter()
+        .filter(|(_, release)| Some(*release) < newest);
+    older.map(|(name, _)| name).collect()
 }
 
 impl Change {
@@ -303,4 +338,17 @@ pub(super) async fn find(client: &Client, named: &str) -> Result<BrokerId, Failu
         Failure::usage(format!("no broker is named {named}"))
             .with_help(format!("the cluster has {}", known.join(", ")))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finalize_names_the_brokers_of_an_earlier_release() {
+        let older =
+            |versions: [&'static str; 3]| not_upgraded(["a", "b", "c"].into_iter().zip(versions));
+        assert_eq!(older(["0.9.0", "0.10.0", "0.9.1"]), ["a", "c"]);
+        assert!(older(["0.5.0", "", "0.5.1"]).is_empty());
+    }
 }
