@@ -20,6 +20,7 @@ use crate::lifecycle::crash_loop::RunningFile;
 use crate::lifecycle::reload::Reloader;
 use crate::metadata::{LocalStatus, Metadata, Reload, Topology};
 use crate::monitor::Monitor;
+use crate::monitor::deleted_files::DeletedFileWatch;
 use crate::monitor::failures::{Exit, storage_exit};
 use crate::monitor::raft_groups::RaftGroups;
 use crate::peers::Peers;
@@ -57,6 +58,7 @@ pub struct Broker {
     pub(crate) local_status: Arc<Sender<LocalStatus>>,
     pub(crate) own_state: Arc<OwnState>,
     pub(crate) environment: Environment,
+    pub(crate) deleted_files: DeletedFileWatch,
     pub(crate) monitor: Monitor,
     pub(crate) reload: Arc<Notify>,
     /// Keeps the data directory locked while anything may write to it.
@@ -244,9 +246,10 @@ impl Broker {
         if !ends_within(&self.sessions, TASK_END_TIME_MAX).await {
             tracing::warn!("sessions still running after the shutdown deadline");
         }
+        let unrestored = self.deleted_files.restore_all().await;
         self.groups.partitions.shutdown().await;
         self.groups.metadata.shutdown().await;
-        let poison = self.groups.poison();
+        let poison = self.groups.poison().or(unrestored);
         // The monitor holds components that must be dropped now.
         self.monitor.close();
         let Self {

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_net::memory::MemoryAccount;
-use quorate_protocol::internal::levels::{BROKER_HEARTBEAT_LEVEL, JOURNAL_LEVEL};
+use quorate_protocol::internal::levels::{
+    BROKER_HEARTBEAT_LEVEL, JOURNAL_LEVEL, LATER_CHECKPOINT_LEVEL,
+};
 use quorate_protocol::{ByteSize, HybridTime, StorageId};
 use quorate_storage::{DataDir, KnownStarts, StateLogLocation, Storage};
 use tokio::runtime::Handle;
@@ -161,8 +163,8 @@ async fn start(
     Ok(broker)
 }
 
-/// Lets the partitions use the journal and broker heartbeats, each as soon as no version without it
-/// can be started in the cluster.
+/// Lets the groups use the journal, broker heartbeats and snapshots with a later checkpoint, each
+/// as soon as no version without it can be started in the cluster.
 async fn follow_level(mut level: watch::Receiver<u16>, groups: RaftGroups) {
     if level
         .wait_for(|level| *level >= JOURNAL_LEVEL)
@@ -177,6 +179,14 @@ async fn follow_level(mut level: watch::Receiver<u16>, groups: RaftGroups) {
         .is_ok()
     {
         groups.partitions.permit_broker_heartbeats();
+    }
+    if level
+        .wait_for(|level| *level >= LATER_CHECKPOINT_LEVEL)
+        .await
+        .is_ok()
+    {
+        groups.metadata.permit_later_checkpoints();
+        groups.partitions.permit_later_checkpoints();
     }
 }
 
@@ -320,6 +330,7 @@ impl Startup {
             exit,
             groups,
             environment: self.environment.clone(),
+            deleted_files: self.disk.deleted_files(),
             monitor,
             reload: Arc::clone(&self.reload),
             data,
@@ -328,6 +339,8 @@ impl Startup {
 
     fn disk_faults(&self, metadata: &Metadata) -> DiskFaults {
         DiskFaults {
+            deleted_files: self.disk.deleted_files(),
+            failed_probes: [0; 2],
             device: Arc::clone(&self.device),
             health: Arc::clone(&self.disk.health),
             data_dir: self.data.root().to_owned(),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_storage::{IoPool, ReservedStorage, Space, Storage};
+use quorate_storage::{IoPool, ReservedStorage, RestoringStorage, Space, Storage};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -13,6 +13,7 @@ use crate::clock::Clock;
 use crate::config;
 use crate::metadata::LocalStatus;
 use crate::metrics::{Metrics, float};
+use crate::monitor::deleted_files::DeletedFileWatch;
 use crate::monitor::watched_storage::{DiskHealth, WatchedStorage};
 use crate::session::Service;
 
@@ -30,6 +31,7 @@ const DISK_HYSTERESIS_PERCENT: u8 = 2;
 #[derive(Clone)]
 pub(crate) struct Disk {
     storage: ReservedStorage,
+    restoring: Arc<RestoringStorage>,
     pub(crate) health: Arc<DiskHealth>,
     /// Notified when enough was written that the free space should be checked.
     check_due: Arc<Notify>,
@@ -41,17 +43,23 @@ impl Disk {
         let check_due = Arc::new(Notify::new());
         let notify = Arc::clone(&check_due);
         let check = Box::new(move || notify.notify_one());
+        let storage = ReservedStorage::new(storage, dir.join(RESERVE_FILE), check);
         Self {
-            storage: ReservedStorage::new(storage, dir.join(RESERVE_FILE), check),
+            restoring: Arc::new(RestoringStorage::new(Arc::new(storage.clone()), dir)),
+            storage,
             health: Arc::new(DiskHealth::new(clock)),
             check_due,
         }
     }
 
+    pub(crate) fn deleted_files(&self) -> DeletedFileWatch {
+        DeletedFileWatch::new(Arc::clone(&self.restoring), self.volume())
+    }
+
     /// The volume that the broker works with.
     pub(crate) fn volume(&self) -> Arc<dyn Storage> {
         Arc::new(WatchedStorage {
-            inner: Arc::new(self.storage.clone()),
+            inner: Arc::clone(&self.restoring) as _,
             health: Arc::clone(&self.health),
         })
     }

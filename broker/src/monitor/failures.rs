@@ -82,7 +82,7 @@ impl FailureWatch {
             biased;
             () = self.stop.cancelled() => return,
             poison = storage_failed(&groups) => poison,
-            poison = disk.run() => poison,
+            never = disk.run() => match never {},
             () = metadata.halted() => {
                 tracing::error!("the metadata group failed; the broker exits");
                 self.report.send_replace(Some(Exit::MetadataHalted));

@@ -6,6 +6,7 @@
 pub(crate) mod clock_skew;
 mod compatibility;
 pub(crate) mod components;
+pub(crate) mod deleted_files;
 pub(crate) mod disk;
 mod disk_activity;
 pub(crate) mod disk_faults;

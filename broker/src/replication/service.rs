@@ -335,6 +335,11 @@ impl<M: StateMachine> Replication<M> {
         self.0.io.permit_journal();
     }
 
+    /// Lets a leader that lacks the checkpoint at the start of its log send a later one.
+    pub(crate) fn permit_later_checkpoints(&self) {
+        self.0.transfers.permit_later_checkpoints();
+    }
+
     /// Lets idle groups share one heartbeat for each pair of brokers, which only feature level 4
     /// understands.
     pub(crate) fn permit_broker_heartbeats(&self) {

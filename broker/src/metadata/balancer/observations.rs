@@ -13,6 +13,9 @@ use crate::metrics::float;
 
 /// The largest part of a disk, above its warning threshold, that only a repair may fill.
 const RESERVE_PERCENT: u64 = 10;
+/// How often a move may copy the size of its new replicas. Beyond that, retention or compaction
+/// removes the records faster than they are copied.
+const COPIES_MAX: u64 = 3;
 
 /// The times of the balancer. All but the first are multiples of the setting `settle`.
 #[derive(Debug, Clone, Copy)]
@@ -98,6 +101,16 @@ pub(super) struct MoveMark {
     pub(super) plan: Vec<ReplicaId>,
     pub(super) queued: bool,
     pub(super) copied: u64,
+}
+
+/// The copied bytes that count as progress of a move whose new replicas need `bytes`.
+pub(super) const fn useful_bytes(copied: u64, bytes: u64) -> u64 {
+    // A constant, because the size changes all the time.
+    if copied > bytes.saturating_mul(COPIES_MAX) {
+        0
+    } else {
+        copied
+    }
 }
 
 /// Everything that one leader of group 0 has observed.
@@ -284,5 +297,10 @@ mod tests {
         assert_eq!([record(1, true, 0), record(2, true, 0)], [1, 2]);
         assert_eq!([record(3, false, 0), record(4, false, 0)], [3, 3]);
         assert_eq!([record(5, false, 9), record(6, false, 9)], [5, 5]);
+        // The fourth copy is no progress, also while the size of the partition changes.
+        let outrun = [(7, 300, 100), (8, 301, 100), (9, 900, 120)];
+        let since =
+            outrun.map(|(now, copied, bytes)| record(now, false, useful_bytes(copied, bytes)));
+        assert_eq!(since, [7, 8, 8]);
     }
 }

@@ -214,7 +214,7 @@ impl ClusterSurvey<'_> {
         let stalled = self.stalled().next().map(|first| {
             let text = format!(
                 "{} without progress for {} s, such as that of {}: see `quorate cluster balance`; start the brokers that are \
-                 down, and free the disks that are full{}",
+                 down, free the disks that are full, and let copies run faster than the partition is written{}",
                 counted(self.stalled().count(), "move"),
                 self.times.stall.as_secs(),
                 self.topology.label(first),

@@ -8,7 +8,9 @@ use std::time::Duration;
 use quorate_protocol::{BalanceSettings, BrokerId, GroupId, MoveReason};
 
 use crate::metadata::balancer::command::AutomaticStep;
-use crate::metadata::balancer::observations::{BalancerTimes, MoveMark, Observations};
+use crate::metadata::balancer::observations::{
+    BalancerTimes, MoveMark, Observations, useful_bytes,
+};
 use crate::metadata::balancer::planner::{
     Allowed, BrokerInput, ClusterInput, PartitionInput, PlannedStep, RATE_FLOOR,
 };
@@ -219,7 +221,8 @@ impl<'a> ClusterSurvey<'a> {
     }
 
     pub(super) fn move_marks(&self) -> Vec<(GroupId, MoveMark)> {
-        let marks = self.moving().filter_map(|(partition, _)| {
+        let marks = self.moving().filter_map(|(partition, input)| {
+            let bytes = input.bytes.saturating_mul(input.arriving.len() as u64);
             let group = partition.group;
             let planned = self.topology.assignment(partition)?.planned();
             let mark = MoveMark {
@@ -229,7 +232,7 @@ impl<'a> ClusterSurvey<'a> {
                     .seen
                     .traffic
                     .get(&group)
-                    .map_or(0, |traffic| traffic.copied),
+                    .map_or(0, |traffic| useful_bytes(traffic.copied, bytes)),
             };
             Some((group, mark))
         });

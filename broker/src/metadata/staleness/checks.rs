@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::alarms::AlarmKind;
 use crate::clock::Clock;
 use crate::metadata::reconciler::context::ReconcilerContext;
-use crate::metadata::staleness::read_index::check;
+use crate::metadata::staleness::read_index::{CHECK_TIME_MAX, check};
 use crate::metadata::staleness::standing::{CheckResults, Standing};
 use crate::metrics::Metrics;
 
@@ -74,6 +74,7 @@ impl StalenessChecks {
 
     /// Runs until it is dropped.
     pub(crate) async fn run(self: Arc<Self>, context: ReconcilerContext) {
+        let mut previous = self.clock.monotonic();
         loop {
             let mut callers = std::mem::take(&mut *self.waiting.lock());
             callers.retain(|caller| !caller.is_closed());
@@ -81,11 +82,16 @@ impl StalenessChecks {
             if let Err(obstacle) = check(&context.proposer, !callers.is_empty()).await {
                 self.waiting.lock().append(&mut callers);
                 let (now, other_is_current) = (self.clock.monotonic(), other_is_current(&context));
+                // Only a pause makes a check end later than its timers allow.
+                let gap = now.saturating_sub(std::mem::replace(&mut previous, now));
+                let pause = gap.saturating_sub(INTERVAL + CHECK_TIME_MAX);
+                self.results.lock().note_pause(pause);
                 self.results.lock().note_failure(now, other_is_current);
                 self.publish(&context, obstacle);
                 sleep(PAUSE_AFTER_FAILURE).await;
                 continue;
             }
+            previous = began;
             *self.results.lock() = CheckResults::passed(began);
             self.publish(&context, "");
             for caller in callers {

@@ -15,7 +15,7 @@ use crate::peers::{BoxFuture, PeerError, RequestHandler};
 use crate::replication::RaftRole;
 
 /// How long a check may take.
-const CHECK_TIME_MAX: Duration = Duration::from_secs(2);
+pub(super) const CHECK_TIME_MAX: Duration = Duration::from_secs(2);
 const NO_ANSWER: &str = "the metadata leader or its majority does not answer";
 const NOT_APPLIED: &str = "it does not receive or store the newest changes";
 

@@ -31,6 +31,8 @@ pub(super) struct CheckResults {
     pub(super) confirmed_at: Duration,
     /// When the last check that has failed ended.
     failed_at: Duration,
+    /// How long the broker was paused between those two.
+    paused: Duration,
     /// Since when this broker is behind while another one is current.
     other_current_since: Option<Duration>,
 }
@@ -41,8 +43,14 @@ impl CheckResults {
         Self {
             confirmed_at: began,
             failed_at: began,
+            paused: Duration::ZERO,
             other_current_since: None,
         }
+    }
+
+    /// Leaves out time in which the broker did not run, and so could not check.
+    pub(super) fn note_pause(&mut self, pause: Duration) {
+        self.paused += pause;
     }
 
     pub(super) fn note_failure(&mut self, now: Duration, other_is_current: bool) {
@@ -64,7 +72,9 @@ impl CheckResults {
     }
 
     const fn failing_for(&self) -> Duration {
-        self.failed_at.saturating_sub(self.confirmed_at)
+        self.failed_at
+            .saturating_sub(self.confirmed_at)
+            .saturating_sub(self.paused)
     }
 }
 
@@ -87,6 +97,16 @@ mod tests {
         assert_eq!(after(&[(4_001, true)]).standing(), Standing::Behind);
         assert!(!after(&[(10_000, false)]).needs_alarm());
         assert!(after(&[(10_001, false)]).needs_alarm());
+    }
+
+    #[test]
+    fn pause_does_not_make_a_broker_behind() {
+        let mut results = after(&[]);
+        results.note_pause(Duration::from_secs(60));
+        results.note_failure(Duration::from_millis(64_000), true);
+        assert_eq!(results.standing(), Standing::Current);
+        results.note_failure(Duration::from_millis(64_001), true);
+        assert_eq!(results.standing(), Standing::Behind);
     }
 
     #[test]

@@ -699,6 +699,12 @@ impl<M: StateMachine> IoScheduler<M> {
         self.in_background(&*storage, move || io.checkpoint_now(&files, job));
     }
 
+    fn postpone_checkpoint(&self, files: &GroupFiles, job: CheckpointJob) {
+        files.queue.lock().checkpoints.push(job);
+        self.waits_for_space.store(true, Ordering::Relaxed);
+        self.inbox.wake();
+    }
+
     fn checkpoint_now(&self, files: &GroupFiles, job: CheckpointJob) {
         if self.is_poisoned() {
             return;
@@ -721,10 +727,11 @@ impl<M: StateMachine> IoScheduler<M> {
                 epoch,
                 index,
             }),
-            Err(WriteError::Temporary { .. }) => {
-                files.queue.lock().checkpoints.push(job);
-                self.waits_for_space.store(true, Ordering::Relaxed);
-                self.inbox.wake();
+            Err(WriteError::Temporary { .. }) => self.postpone_checkpoint(files, job),
+            // The next attempt writes a new file. But the log depends on flushes of the directory.
+            Err(WriteError::Fatal { path, source }) if path != files.dir => {
+                tracing::warn!(path = %path.display(), error = %source, "could not write a checkpoint; will retry");
+                self.postpone_checkpoint(files, job);
             }
             // The volume is intact, and the log has everything that the checkpoint would have.
             Err(error @ WriteError::Invalid { .. }) => {

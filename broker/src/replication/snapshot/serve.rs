@@ -6,6 +6,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,9 +14,12 @@ use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::{
     Bounded, Crc32c, DecodeError, ErrorCode, GroupId, LogIndex, Message, ReplicaId,
     SNAPSHOT_CHUNK_BYTES_MAX, SnapshotChunk, SnapshotDone, SnapshotFile, SnapshotFileKind,
-    SnapshotManifest, SnapshotOpen, SnapshotResume,
+    SnapshotManifest, SnapshotOpen, SnapshotResume, Term,
 };
-use quorate_storage::{CheckpointError, IoPool, SnapshotExport, SnapshotExportError, Storage};
+use quorate_storage::{
+    CheckpointError, CheckpointStore, IoPool, LogReader, SnapshotExport, SnapshotExportError,
+    Storage,
+};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::metrics;
@@ -67,6 +71,8 @@ pub(super) struct OutgoingTransfers {
     pub(super) slots: Semaphore,
     pub(super) account: MemoryAccount,
     pub(super) sent_bytes: metrics::Counter,
+    /// Every receiver accepts a checkpoint at the end of a segment of the snapshot.
+    pub(super) sends_later_checkpoints: AtomicBool,
 }
 
 /// Reads the chunks of a snapshot in order, and checks each file that it reads from its start. A
@@ -174,7 +180,8 @@ impl OutgoingTransfers {
         let point = (open.index, open.term);
         let commit: LogIndex = transfer.status.borrow().commit;
         let dir = transfer.spec.dir.clone();
-        let work = move || match reader.export_snapshot(&checkpoints, point, commit) {
+        let sends_later = self.sends_later_checkpoints.load(Ordering::Relaxed);
+        let work = move || match export(&reader, &checkpoints, point, commit, sends_later) {
             // Retention removes the segments before their checkpoint, so this one is missing.
             Err(SnapshotExportError::Absent { index })
                 if matches!(checkpoints.load(index), Err(CheckpointError::Absent { .. }))
@@ -234,6 +241,22 @@ impl OutgoingTransfers {
             stream::send(stream, vec![prefix, chunk.bytes]).await?;
         }
         Ok(sent)
+    }
+}
+
+/// Lists the files of a snapshot. Blocks on disk I/O.
+fn export(
+    reader: &LogReader,
+    checkpoints: &CheckpointStore,
+    point: (LogIndex, Term),
+    commit: LogIndex,
+    sends_later: bool,
+) -> Result<SnapshotExport, SnapshotExportError> {
+    match reader.export_snapshot(checkpoints, point, commit) {
+        Err(SnapshotExportError::Absent { .. }) if sends_later => {
+            reader.export_with_later_checkpoint(checkpoints, point, commit)
+        }
+        exported => exported,
     }
 }
 

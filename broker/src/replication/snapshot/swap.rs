@@ -114,8 +114,8 @@ fn swap(
 
 fn of_open(error: OpenError) -> SwapFailure {
     match error {
-        OpenError::Io { path, source } => of_volume(path, &source),
-        error @ OpenError::Temporary { .. } => {
+        // The replica is closed, and its next opening recovers the log as a start does.
+        error @ (OpenError::Io { .. } | OpenError::Temporary { .. }) => {
             SwapFailure::Replica(Halt::ReadFailed(error.to_string()))
         }
         other => SwapFailure::Replica(Halt::Broken(other.to_string())),

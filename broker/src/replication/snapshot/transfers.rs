@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -80,6 +81,7 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         let outgoing = OutgoingTransfers {
             account: parts.account.clone(),
             sent_bytes: bytes("out"),
+            sends_later_checkpoints: AtomicBool::new(false),
             rate: RateLimiter::new(Arc::clone(&parts.now), config.snapshot_bytes_per_second),
             throttle: Arc::new(CopyThrottle::new(Arc::clone(&parts.routes))),
             slots: Semaphore::new(config.snapshots_served_max.min(fitting)),
@@ -92,6 +94,12 @@ impl<M: StateMachine> SnapshotTransfers<M> {
             tail_bytes_max: usize::try_from(config.tail_bytes_max.get()).unwrap_or(usize::MAX),
             parts,
         })
+    }
+
+    pub(in crate::replication) fn permit_later_checkpoints(&self) {
+        self.outgoing
+            .sends_later_checkpoints
+            .store(true, Ordering::Relaxed);
     }
 
     pub(in crate::replication) const fn throttle(&self) -> &Arc<CopyThrottle> {
@@ -243,7 +251,7 @@ impl<M: StateMachine> SnapshotTransfers<M> {
                 })) = error
                 {
                     let error = source.to_string();
-                    self.parts.io.fail(Poison { path, error });
+                    self.discard_failed(transfer, Poison { path, error }).await;
                 }
                 transfer.end(&install, None);
                 self.staged(install, false);
@@ -252,6 +260,20 @@ impl<M: StateMachine> SnapshotTransfers<M> {
                     self.discard(transfer, guard).await;
                 }
             }
+        }
+    }
+
+    /// No receipt depends on received files. But a second flush of one would hide that the first
+    /// has failed, so the volume fails unless they are gone. So it does if the directory, which is
+    /// that of the log, cannot be flushed.
+    async fn discard_failed(&self, transfer: &GroupTransfer, failure: Poison) {
+        let storage = transfer.reader.storage();
+        let (volume, dir) = (Arc::clone(storage), transfer.spec.dir.clone());
+        let is_of_directory = failure.path == dir;
+        let work = move || discard_incoming(&*volume, &dir);
+        let discarded = disk_task::run(&**storage, IoPool::Flush, work).await;
+        if is_of_directory || !matches!(discarded, Ok(Ok(()))) {
+            self.parts.io.fail(failure);
         }
     }
 

@@ -1,0 +1,45 @@
+//! Another program deletes the data directory of a running broker.
+
+use std::fs;
+
+use quorate_broker::{Broker, InitMode};
+use quorate_protocol::Start;
+use quorate_tests::{PATIENCE, eventually};
+
+use crate::world::{Site, broker_and_client};
+
+/// Removes all names at once, so that the broker creates none in between.
+fn delete_data_dir(site: &Site) {
+    let away = site.data_dir().with_extension("deleted");
+    fs::rename(site.data_dir(), &away).unwrap();
+    fs::remove_dir_all(away).unwrap();
+}
+
+#[quorate_tests::test]
+async fn receipts_survive_the_deletion_of_the_data_directory() {
+    let site = Site::new();
+    let (broker, mut client) = broker_and_client(&site).await;
+    let topic = client.create_topic("orders").await;
+    let mut producer = client.producer(topic).await;
+    producer.publish(&["before"]).await;
+    delete_data_dir(&site);
+    producer.publish(&["meanwhile"]).await;
+    let state_log = site.data_dir().join("state/partitions");
+    eventually("a restored file", async || state_log.exists().then_some(())).await;
+    producer.publish(&["after"]).await;
+    drop((producer, client));
+    broker.shut_down(PATIENCE).await.unwrap();
+
+    // A stop does not wait for the next regular check.
+    let start = || Broker::start(site.config(), InitMode::Open, site.environment());
+    let broker = start().await.unwrap();
+    fs::remove_file(&state_log).unwrap();
+    broker.shut_down(PATIENCE).await.unwrap();
+
+    let broker = start().await.unwrap();
+    let client = site.client(broker.client_address()).await;
+    let mut subscriber = client.subscribe(topic, Start::Earliest, 1 << 20).await;
+    let records = subscriber.take(3).await;
+    let values: Vec<_> = records.into_iter().map(|(_, value)| value).collect();
+    assert_eq!(values, ["before", "meanwhile", "after"]);
+}
