@@ -70,7 +70,7 @@ export class Client {
     return get(this.#gateways, topic, key, this.#signalOf(options));
   }
 
-  /** Creates a topic. Also succeeds if it exists with the same settings. */
+  /** Creates a topic. Also succeeds if it exists, unless one of the given settings differs. */
   async createTopic(topic: string, settings?: OrNull<TopicSettings> | null, options?: OrNull<CallOptions>): Promise<CreatedTopic> {
     return createTopic(this.#gateways, topic, settings ?? {}, this.#signalOf(options));
   }

@@ -2,9 +2,11 @@
 
 use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::request::Parts;
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use crate::problem::Problem;
+use crate::request::message::decode;
 
 /// The `{name}` of a topic in a path.
 #[derive(Debug)]
@@ -54,5 +56,24 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParameter
         let query = Query::<T>::from_request_parts(parts, state).await;
         let Query(parameters) = query.map_err(|error| Problem::invalid(error.body_text()))?;
         Ok(Self(parameters))
+    }
+}
+
+/// The bytes of a parameter that is given as text in `name`, or in `name_base64`.
+pub(crate) fn bytes_parameter(
+    name: &str,
+    text: Option<&str>,
+    base64: Option<&str>,
+) -> Result<Option<Bytes>, Problem> {
+    match (text, base64) {
+        (None, None) => Ok(None),
+        (None, Some(encoded)) => decode(encoded).map(Some).map_err(Problem::invalid),
+        // The parser of the query replaces other bytes than UTF-8, which gives another value.
+        (Some(text), None) if !text.contains(char::REPLACEMENT_CHARACTER) => {
+            Ok(Some(Bytes::copy_from_slice(text.as_bytes())))
+        }
+        _ => Err(Problem::invalid(format!(
+            "give either `{name}` as UTF-8, or `{name}_base64`"
+        ))),
     }
 }

@@ -23,12 +23,6 @@ pub(crate) struct GroupSettingsBody(pub(crate) Settings);
 #[serde(try_from = "BTreeMap<String, Value>")]
 pub(crate) struct Settings(Vec<(String, String)>);
 
-impl Settings {
-    pub(crate) fn contains_key(&self, name: &str) -> bool {
-        self.0.iter().any(|(given, _)| given == name)
-    }
-}
-
 impl TryFrom<BTreeMap<String, Value>> for Settings {
     type Error = String;
 

@@ -1,19 +1,20 @@
 //! Lists, describes, creates, changes and deletes topics.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use quorate::{CreateTopic, ErrorCode, TopicDescription, TopicSettings};
+use quorate::{CreateTopic, ErrorCode, Flush, TopicSettings, TopicSummary};
 use quorate_json::{AlteredView, CreatedView, KeyPartitionView, TopicDetailsView, TopicsView};
-use quorate_protocol::{partition_of_key, rpc};
+use quorate_protocol::{TopicSetting, partition_of_key, rpc};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
-use crate::request::message::decode;
-use crate::request::parameters::{QueryParameters, TopicPath};
+use crate::request::parameters::{QueryParameters, TopicPath, bytes_parameter};
 use crate::request::settings::TopicSettingsBody;
 use crate::routes::{Guard, Routes};
 
@@ -83,16 +84,9 @@ async fn partition(
     TopicPath(topic): TopicPath,
     QueryParameters(parameters): QueryParameters<KeyParameters>,
 ) -> Result<Json<KeyPartitionView>, Problem> {
-    let key = match (parameters.key, parameters.key_base64) {
-        (None, Some(encoded)) => decode(&encoded).map_err(Problem::invalid)?,
-        // The parser of the query replaces other bytes than UTF-8, which gives another key.
-        (Some(key), None) if !key.contains(char::REPLACEMENT_CHARACTER) => key.into(),
-        _ => {
-            return Err(Problem::invalid(
-                "give either `key` as UTF-8, or `key_base64`",
-            ));
-        }
-    };
+    let KeyParameters { key, key_base64 } = parameters;
+    let key = bytes_parameter("key", key.as_deref(), key_base64.as_deref())?
+        .ok_or_else(|| Problem::invalid("give either `key` as UTF-8, or `key_base64`"))?;
     let found = app.admin_for(&caller).topic(&topic).await?;
     let partition = partition_of_key(&key, found.summary.partitions);
     Ok(Json(KeyPartitionView { topic, partition }))
@@ -120,7 +114,7 @@ async fn remove(
 
 /// Creates a topic. Repeating the request has no effect.
 ///
-/// If the topic exists with other settings, the status is 409.
+/// If the topic exists with another value of a setting that the body names, the status is 409.
 ///
 /// * status 201: The topic was created.
 /// * status 200: The topic already existed with these settings.
@@ -131,21 +125,25 @@ async fn create(
     body: JsonBody<TopicSettingsBody>,
 ) -> Result<(StatusCode, Json<CreatedView>), Problem> {
     let (TopicSettingsBody(settings), _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
-    let has_replicas = settings.contains_key("replicas");
-    let mut wanted = app.admin_for(&caller).create_topic(&topic);
-    for (name, value) in settings {
-        wanted = wanted.set(&format!("topic.{name}"), &value);
-    }
-    match wanted.clone().await {
+    let named: Vec<_> = settings.into_iter().collect();
+    let request = app.admin_for(&caller).create_topic(&topic);
+    match with_named(request.clone(), &named).await {
         Ok(created) => {
             let view = CreatedView::from(&created);
             Ok((StatusCode::CREATED, Json(view)))
         }
         Err(error) if error.code() == ErrorCode::ALREADY_EXISTS => {
-            // The caller gets only settings that it has named itself.
             let found = app.unrestricted_client().admin().topic(&topic).await?;
-            if !is_same(&wanted, has_replicas, &found) {
-                return Err(error.into());
+            let differences = differences(request, &named, &found.summary);
+            if !differences.is_empty() {
+                if !app.may_see(&caller, &topic) {
+                    return Err(error.into());
+                }
+                let detail = format!(
+                    "the topic {topic} already exists with {}: leave out what differs, or see `quorate topic set`",
+                    differences.join("; ")
+                );
+                return Err(Problem::of(error.code(), detail));
             }
             Ok((StatusCode::OK, Json(CreatedView::existing(&found))))
         }
@@ -183,19 +181,67 @@ async fn alter(
     Ok(Json(AlteredView::from(&wanted.await?)))
 }
 
-/// Compares the number of replicas only if the request names one: its default depends on how many
-/// brokers there were when the topic was created. The default cap on message ids depends on the
-/// feature level at that time.
-fn is_same(wanted: &CreateTopic, has_replicas: bool, found: &TopicDescription) -> bool {
-    let summary = &found.summary;
-    let (partitions, replicas) = wanted.shape();
+fn with_named(request: CreateTopic, named: &[(String, String)]) -> CreateTopic {
+    named.iter().fold(request, |request, (name, value)| {
+        request.set(&format!("topic.{name}"), value)
+    })
+}
+
+/// The named settings that have another value in the topic. An operator may have changed the
+/// others, so they are not compared with their defaults.
+fn differences(
+    request: CreateTopic,
+    named: &[(String, String)],
+    found: &TopicSummary,
+) -> Vec<String> {
+    let wanted = with_named(request, named);
+    let (partitions, replicas) = match wanted.shape() {
+        // The default depends on how many brokers there were when the topic was created.
+        (partitions, 0) => (partitions, found.replicas),
+        shape => shape,
+    };
     let mut settings = wanted.settings();
-    if (settings.dedup_ids_max, summary.settings.dedup_ids_max)
+    // At an earlier feature level, a request without a cap got this one.
+    if (settings.dedup_ids_max, found.settings.dedup_ids_max)
         == (TopicSettings::NO_DEDUP_CAP, TopicSettings::LEGACY_DEDUP_CAP)
     {
-        settings.dedup_ids_max = summary.settings.dedup_ids_max;
+        settings.dedup_ids_max = found.settings.dedup_ids_max;
     }
-    partitions == summary.partitions
-        && (!has_replicas || replicas == summary.replicas)
-        && settings == summary.settings
+    let is_named = |name: &str| named.iter().any(|(given, _)| given == name);
+    setting_texts(found.partitions, found.replicas, &found.settings)
+        .into_iter()
+        .zip(setting_texts(partitions, replicas, &settings))
+        .filter(|((name, has), (_, wants))| is_named(name) && has != wants)
+        .map(|((name, has), (_, wants))| format!("{name} = {has}, not {wants}"))
+        .collect()
+}
+
+/// The name and the value of every setting.
+fn setting_texts(
+    partitions: u32,
+    replicas: u32,
+    settings: &TopicSettings,
+) -> [(&'static str, String); TopicSetting::ALL.len()] {
+    let millis = |time: Duration| time.as_millis().to_string();
+    let flush = match settings.flush {
+        Flush::Interval(every) => format!("interval:{every:?}"),
+        _ => "batch".to_owned(),
+    };
+    let cap = match settings.dedup_ids_max {
+        TopicSettings::NO_DEDUP_CAP => "none".to_owned(),
+        cap => cap.to_string(),
+    };
+    [
+        ("partitions", partitions.to_string()),
+        ("replicas", replicas.to_string()),
+        ("retention_bytes", settings.retention_bytes.to_string()),
+        ("retention_time_ms", millis(settings.retention_time)),
+        ("storage", format!("{:?}", settings.storage).to_lowercase()),
+        ("flush", flush),
+        ("ack", format!("{:?}", settings.ack).to_lowercase()),
+        ("dedup_window_ms", millis(settings.dedup_window)),
+        ("dedup_ids_max", cap),
+        ("segment_age_ms", millis(settings.segment_age)),
+        ("record_bytes_max", settings.record_bytes_max.to_string()),
+    ]
 }

@@ -178,3 +178,45 @@ async fn setting_may_be_a_whole_float_and_is_named_if_refused() {
         200
     );
 }
+
+#[quorate_tests::test]
+async fn repeated_put_compares_only_the_settings_that_it_names() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    let (topic, named) = ("/v1/topics/audit", r#"{"partitions":2}"#);
+    assert_eq!(admin.put(topic, named).await.status, 201);
+    let changed = r#"{"retention_time_ms":"1h"}"#;
+    assert_eq!(admin.patch(topic, changed).await.status, 200);
+    for body in [named, changed, "{}", r#"{"replicas":0}"#] {
+        assert_eq!(admin.put(topic, body).await.status, 200, "{body}");
+    }
+    for (name, has, wants) in [
+        ("partitions", "2", "1"),
+        ("retention_time_ms", "3600000", "0"),
+        ("retention_bytes", "0", "1073741824"),
+        ("storage", "file", "compacted"),
+        ("ack", "quorum", "leader"),
+        ("dedup_window_ms", "3600000", "60000"),
+        ("dedup_ids_max", "none", "1000"),
+        ("segment_age_ms", "604800000", "60000"),
+        ("record_bytes_max", "1048576", "4096"),
+    ] {
+        let refused = admin.put(topic, json!({ name: wants }).to_string()).await;
+        assert_eq!(refused.status, 409, "{refused:?}");
+        let detail = refused.json()["detail"].to_string();
+        let expected = format!("with {name} = {has}, not {wants}:");
+        assert!(detail.contains(&expected), "{detail}");
+    }
+}
+
+#[quorate_tests::test]
+async fn array_as_a_body_is_refused_with_the_expected_form() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    assert_eq!(admin.put("/v1/topics/audit", "{}").await.status, 201);
+    let body = r#" [{"value":"a"}]"#;
+    let refused = admin.post("/v1/topics/audit/records", body).await;
+    assert_eq!(refused.status, 400);
+    let detail = refused.json()["detail"].to_string();
+    assert!(detail.contains("array: send an object"), "{detail}");
+}
