@@ -11,6 +11,7 @@ export class Problem extends Error {
     this.code = body.code;
     this.help = body.help;
     this.retryable = body.retryable ?? (status === 0 || status >= 500);
+    this.retryAfterMs = body.retry_after_ms;
     this.outcome = body.outcome;
   }
 }

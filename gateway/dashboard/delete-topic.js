@@ -1,7 +1,7 @@
 // Deletes a topic after the user has typed its name.
 import { call, topicPath } from "./api.js";
 import { Dialog } from "./dialog.js";
-import { count } from "./format.js";
+import { bytes } from "./format.js";
 import { Component, html } from "./html.js";
 
 export class DeleteTopic extends Component {
@@ -16,7 +16,7 @@ export class DeleteTopic extends Component {
     return html`
       <${Dialog} title="Delete ${topic.name}?" verb="Delete topic" danger ready=${typed === topic.name}
                  act=${() => this.remove()} close=${close}>
-        <p>All ${count(topic.records)} messages are removed from every broker. This cannot be undone.</p>
+        <p>All its messages (${bytes(topic.bytes)}) are removed from every broker. This cannot be undone.</p>
         <label>Type <b>${topic.name}</b> to confirm
           <input value=${typed} autofocus autocomplete="off" spellcheck="false"
                  onInput=${(event) => this.setState({ typed: event.target.value })} /></label>

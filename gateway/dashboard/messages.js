@@ -1,19 +1,18 @@
-// Shows stored messages page by page. The URL fragment holds the position.
+// Shows stored messages page by page. The URL fragment holds the position and the search.
 import { count, plural } from "./format.js";
 import { Component, html } from "./html.js";
-import { readPage } from "./pages.js";
+import { PageReader } from "./pages.js";
 import { ProblemNote } from "./problem.js";
-import { Record, RecordTitles, contains, keyed, positionOf } from "./record.js";
+import { Record, RecordTitles, keyed, positionOf } from "./record.js";
 import { link } from "./route.js";
+import { SearchForm, SearchStatus, filterOf } from "./search.js";
 
-/** With more partitions than this, only one is shown at a time. */
+/** With more partitions than this, only one is shown at a time, except in a search. */
 const MERGED_PARTITIONS_MAX = 32;
-/** The most pages that one search reads before the user has to continue it. */
-const SEARCH_PAGES_MAX = 100;
+const PROGRESS_EVERY_MS = 250;
 
 export class Messages extends Component {
-  /** `looked`: the number of messages searched without a match, and where the search stopped. */
-  state = { page: null, problem: null, wanted: "", loading: false, searching: false, looked: null };
+  state = { page: null, problem: null, loading: false };
 
   componentDidMount() {
     this.load();
@@ -32,10 +31,11 @@ export class Messages extends Component {
 
   get position() {
     const { query } = this.props.route;
-    const all = this.props.topic.partition_list;
-    const asked = query.get("partition") ?? (all.length > MERGED_PARTITIONS_MAX ? "0" : null);
+    const filter = filterOf(query);
+    const merges = filter !== null || this.props.topic.partition_list.length <= MERGED_PARTITIONS_MAX;
+    const asked = query.get("partition") ?? (merges ? null : "0");
     const from = query.get("from") ?? "newest";
-    return { from, asked, at: query.get("at"), down: from === "newest" };
+    return { from, asked, merges, filter, at: query.get("at"), down: from === "newest" };
   }
 
   get partitions() {
@@ -43,63 +43,47 @@ export class Messages extends Component {
     return this.props.topic.partition_list.filter((one) => asked === null || String(one.partition) === asked);
   }
 
-  async load() {
-    this.reading?.abort();
-    const reading = this.reading = new AbortController();
-    this.setState({ loading: true, searching: false, looked: null });
+  load() {
     const { topic } = this.props;
     this.known = topic.records;
-    const { from, at, down } = this.position;
+    const { from, at, down, filter } = this.position;
     const { partitions } = this;
     const begin = { newest: "latest", oldest: "earliest" }[from] ?? from;
     const positions = Object.fromEntries(partitions.map((one) => [one.partition, begin]));
-    try {
-      const page = await readPage(topic.name, partitions, { ...positions, ...readPositions(at) }, down, reading.signal);
-      this.setState({ page, problem: null, loading: false });
-    } catch (problem) {
-      if (problem.name !== "AbortError") this.setState({ page: null, problem, loading: false });
-    }
+    this.reader = new PageReader(topic.name, partitions, { ...positions, ...readPositions(at) }, down, filter);
+    this.read();
   }
 
-  /** Reads further pages until one has a match. */
-  async search() {
+  /** Reads the page, or the rest of it. A search shows its matches as it finds them. */
+  async read() {
     this.reading?.abort();
-    const reading = this.reading = new AbortController();
-    const { topic } = this.props;
-    const { page, wanted } = this.state;
-    let { count = 0, next = page.next } = this.state.looked ?? {};
-    this.setState({ searching: true });
+    const { signal } = this.reading = new AbortController();
+    const { reader } = this;
+    const { filter } = this.position;
+    const show = () => {
+      if (filter && !signal.aborted) this.setState({ page: reader.page });
+    };
+    this.setState({ loading: true, problem: null });
+    show();
+    const timer = setInterval(show, PROGRESS_EVERY_MS);
     try {
-      for (let turned = 0; next && turned < SEARCH_PAGES_MAX; turned += 1) {
-        const found = await readPage(topic.name, this.partitions, next, this.position.down, reading.signal);
-        if (found.records.some((record) => contains(record, wanted))) {
-          this.go({ at: writePositions(next) });
-          return;
-        }
-        count += found.records.length;
-        next = found.next;
-        this.setState({ looked: { count, next } });
-      }
-      this.setState({ searching: false });
+      await reader.read(signal);
+      this.setState({ page: reader.page, loading: false });
     } catch (problem) {
-      if (problem.name !== "AbortError") this.setState({ problem, searching: false });
+      if (!signal.aborted) this.setState({ page: filter && reader.page, problem, loading: false });
+    } finally {
+      clearInterval(timer);
     }
-  }
-
-  /** Sets the search text and stops a running search. */
-  setSearch(wanted) {
-    this.stop();
-    this.setState({ wanted, looked: null });
   }
 
   stop() {
-    if (this.state.searching) this.reading.abort();
-    this.setState({ searching: false });
+    this.reading.abort();
+    this.setState({ page: this.reader.page, loading: false });
   }
 
-  go(query) {
-    const { from, asked } = this.position;
-    const address = link(["topics", this.props.topic.name, "messages"], { partition: asked, from, ...query });
+  go(changes) {
+    const query = { ...Object.fromEntries(this.props.route.query), at: null, ...changes };
+    const address = link(["topics", this.props.topic.name, "messages"], query);
     if (address === location.hash) this.load();
     else location.hash = address;
   }
@@ -110,46 +94,44 @@ export class Messages extends Component {
     return down && !at && this.state.page ? Math.max(0, this.props.topic.records - this.known) : 0;
   }
 
-  render({ topic }, { page, problem, wanted, loading, searching, looked }) {
-    const { from, asked, at, down } = this.position;
-    const { fresh } = this;
-    const records = page?.records.filter((record) => !wanted || contains(record, wanted)) ?? [];
+  /** The part of the topic that this page covers, in words that follow "message". */
+  get scope() {
+    const { from, asked, at } = this.position;
+    const isWhole = !at && (from === "newest" || from === "oldest");
+    return (asked === null ? "" : ` of partition ${asked}`) + (isWhole ? "" : " from this position on");
+  }
+
+  render({ topic }, { page, problem, loading }) {
+    const { from, asked, merges, filter, at, down } = this.position;
+    const { fresh, scope } = this;
+    const records = page?.records ?? [];
     return html`
       <div class="tools">
         <${From} key=${from} from=${from} go=${(from) => this.go({ from })} />
-        ${topic.partitions > 1 && html`<${ChoosePartition} topic=${topic} asked=${asked} go=${(partition) => this.go({ partition })} />`}
-        <input type="search" class="find" placeholder="Find in messages" aria-label="Find in messages"
-               value=${wanted} onInput=${(event) => this.setSearch(event.target.value)} />
+        ${topic.partitions > 1 && html`<${ChoosePartition} ...${{ topic, asked, merges }} go=${(partition) => this.go({ partition })} />`}
+        <${SearchForm} filter=${filter} go=${(search) => this.go(search)} />
         <button onClick=${() => this.load()} disabled=${loading}>${fresh ? `Show ${count(fresh)} new` : "Refresh"}</button>
       </div>
-      ${problem && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
-      ${page?.records.length === 0 && html`<${Nothing} topic=${topic} from=${from} />`}
-      ${page?.records.length > 0 && html`
-        <ol class="records ${loading ? "loading" : ""} ${keyed(records)}">
-          ${records.length > 0 && html`<${RecordTitles} />`}
+      ${problem && html`<${ProblemNote} problem=${problem} again=${() => this.read()} />`}
+      ${filter && page && html`<${SearchStatus} ...${{ filter, page, scope }} running=${loading}
+        stop=${() => this.stop()} resume=${() => this.read()} />`}
+      ${!filter && !loading && page?.records.length === 0 && html`<${Nothing} topic=${topic} scope=${scope} />`}
+      ${records.length > 0 && html`
+        <ol class="records ${loading && !filter ? "loading" : ""} ${keyed(records)}">
+          <${RecordTitles} />
           ${records.map((record) => html`<${Record} key=${positionOf(record)} record=${record}
             open=${from === `offset:${record.offset}` && !at} />`)}
-        </ol>
-        ${wanted && html`<${Search} ...${{ wanted, searching, looked, found: records.length, more: looked ? looked.next : page.next }}
-          turn=${() => (searching ? this.stop() : this.search())} />`}
+        </ol>`}
+      ${page?.complete && (records.length > 0 || at) && html`
         <div class="pager">
           ${at && html`<button onClick=${() => history.back()}>Back</button>`}
           <button disabled=${!page.next} onClick=${() => this.go({ at: writePositions(page.next) })}>
             ${down ? "Older" : "Newer"}</button>
-          <span class="quiet">${wanted ? `${records.length} of ` : ""}${plural(page.records.length, "message")}
+          <span class="quiet">${plural(records.length, "message")}
             ${page.next ? "" : down ? ", to the oldest" : ", to the newest"}</span>
         </div>`}`;
   }
 }
-
-/** The result of the search on this page, and a button to search further pages. */
-const Search = ({ wanted, found, more, looked, searching, turn }) => html`
-  <p class="search quiet">
-    <span role="status">${looked
-      ? `“${wanted}” is not in the next ${plural(looked.count, "message")}.`
-      : found === 0 && `No message on this page contains “${wanted}”.`}</span>
-    ${more && html`<button onClick=${turn}>${searching ? "Stop searching" : "Search further"}</button>`}
-  </p>`;
 
 const STARTS = { newest: "Newest first", oldest: "Oldest first", offset: "From offset", time: "From time" };
 
@@ -192,17 +174,17 @@ function valueOf(from) {
   return new Date(date - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 }
 
-const ChoosePartition = ({ topic, asked, go }) => html`
+const ChoosePartition = ({ topic, asked, merges, go }) => html`
   <select aria-label="Partition" value=${asked ?? ""} onChange=${(event) => go(event.target.value)}>
-    ${topic.partitions <= MERGED_PARTITIONS_MAX && html`<option value="">All partitions</option>`}
+    ${merges && html`<option value="">All partitions</option>`}
     ${topic.partition_list.map(({ partition }) => html`<option value=${partition}>Partition ${partition}</option>`)}
   </select>`;
 
-const Nothing = ({ topic, from }) => (topic.records === 0
+const Nothing = ({ topic, scope }) => (topic.records === 0
   ? html`<div class="empty"><p>No messages yet. Publish one under
       <a href=${link(["topics", topic.name, "live"])}>Live</a>, or in a terminal:</p>
       <pre>quorate pub ${topic.name} hello</pre></div>`
-  : html`<p class="empty">There are no messages ${from === "newest" ? "here" : "from this position on"}.</p>`);
+  : html`<p class="empty">No messages${scope} are stored.</p>`);
 
 const writePositions = (positions) => Object.entries(positions).map((pair) => pair.join(":")).join(".");
 

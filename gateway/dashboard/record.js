@@ -1,5 +1,5 @@
 // One message: a single line, with all details when it is opened.
-import { content, hexDump } from "./bytes.js";
+import { content, decode, hexDump } from "./bytes.js";
 import { bytes, moment } from "./format.js";
 import { Component, html } from "./html.js";
 import { formatJson } from "./json.js";
@@ -13,10 +13,23 @@ export const positionOf = (record) => `${record.partition}@${record.offset}`;
 /** The CSS class of a list with a column for keys; empty if no message has a key. */
 export const keyed = (records) => (records.some((record) => record?.key || record?.key_base64) ? "keyed" : "");
 
-/** Whether any text of the message contains `wanted`. */
+/** The live view filters the same messages ten times a second, so each is decoded once. */
+const texts = new WeakMap();
+
+/** Whether any part of the message contains `wanted`, also amid bytes that are not text. */
 export function contains(record, wanted) {
-  const all = [record.key, record.value, record.id, JSON.stringify(record.headers)];
-  return all.some((text) => text?.toLowerCase().includes(wanted.toLowerCase()));
+  if (!texts.has(record)) texts.set(record, lowerCaseTexts(record));
+  return texts.get(record).some((text) => text.includes(wanted.toLowerCase()));
+}
+
+function lowerCaseTexts(record) {
+  const headers = Object.entries(record.headers ?? {}).flat(2);
+  const binary = [record.key_base64, record.value_base64, ...headers.map((part) => part?.base64)];
+  const all = [
+    ...[record.key, record.value, record.id, ...headers].filter((part) => typeof part === "string"),
+    ...binary.filter(Boolean).map((base64) => new TextDecoder().decode(decode(base64))),
+  ];
+  return all.map((text) => text.toLowerCase());
 }
 
 /** The column titles, as the first item of a list of messages. */

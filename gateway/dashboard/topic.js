@@ -34,7 +34,7 @@ const ACKS = {
 };
 
 const Facts = ({ topic, perSecond }) => html`
-  <span><b>${count(topic.records)}</b> messages</span>
+  <span><b>${count(topic.records)}</b> messages published</span>
   <span class="pace"><b>${rate(perSecond)}</b> /s</span>
   <span><b>${bytes(topic.bytes)}</b></span>
   <span>${plural(topic.partitions, "partition")}, ${plural(topic.replicas, "replica")} each</span>

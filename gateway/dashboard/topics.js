@@ -3,9 +3,19 @@ import { bytes, count, plural, rate } from "./format.js";
 import { Component, html } from "./html.js";
 import { NewTopic } from "./new-topic.js";
 import { link } from "./route.js";
+import { SortedTable } from "./sorted-table.js";
 import { Spark } from "./spark.js";
 
-const SHOWN = 200;
+const COLUMNS = [
+  { title: "Topic", field: "name" },
+  { title: "Messages/s", field: "rate", classes: "number" },
+  { title: "Last 5 minutes", classes: "wide lately" },
+  { title: "Published", field: "records", classes: "number wide" },
+  { title: "On disk", field: "bytes", classes: "number wide" },
+  { title: "Subscribers", field: "subscribers", classes: "number wide" },
+  { title: "Partitions", field: "partitions", classes: "number wide" },
+  { title: "Replicas", field: "replicas" },
+];
 
 export class Topics extends Component {
   state = { wanted: "", creating: false };
@@ -21,10 +31,8 @@ export class Topics extends Component {
         ${caller.may_create && html`
           <button class="main" onClick=${() => this.setState({ creating: true })}>New topic</button>`}
       </div>
-      ${topics.length === 0 ? html`<${NoTopics} caller=${caller} />` : html`<${TopicTable} topics=${found.slice(0, SHOWN)} pulse=${pulse} />`}
+      ${topics.length === 0 ? html`<${NoTopics} caller=${caller} />` : html`<${TopicTable} topics=${found} pulse=${pulse} />`}
       ${topics.length > 0 && found.length === 0 && html`<p class="empty">No topic name contains “${wanted}”.</p>`}
-      ${found.length > SHOWN && html`
-        <p class="quiet">${plural(found.length - SHOWN, "more topic")}: enter a part of the name above.</p>`}
       ${creating && html`
         <${NewTopic} brokers=${cluster?.brokers.length} close=${() => this.setState({ creating: false })} />`}`;
   }
@@ -40,18 +48,8 @@ const NoTopics = ({ caller }) => !caller.may_create ? html`
 export function TopicTable({ topics, pulse }) {
   if (topics.length === 0 && pulse.now.topics.length === 0) return html`<${NoTopics} caller=${pulse.now.caller} />`;
   return html`
-    <div class="scroll"><table class="topics">
-      <thead><tr>
-        <th>Topic</th>
-        <th class="number">Messages/s</th><th class="wide lately">Last 5 minutes</th>
-        <th class="number wide">Messages</th>
-        <th class="number wide">On disk</th>
-        <th class="number wide">Subscribers</th>
-        <th class="number wide">Partitions</th>
-        <th>Replicas</th>
-      </tr></thead>
-      <tbody>${topics.map((topic) => html`<${Row} key=${topic.name} topic=${topic} pulse=${pulse} />`)}</tbody>
-    </table></div>`;
+    <${SortedTable} label="Topics" classes="topics" columns=${COLUMNS} items=${topics}
+                    row=${(topic) => html`<${Row} key=${topic.name} topic=${topic} pulse=${pulse} />`} />`;
 }
 
 function Row({ topic, pulse }) {

@@ -199,7 +199,14 @@ impl Problem {
         self
     }
 
-    fn with_retry_after(mut self, wait: Duration) -> Self {
+    /// For a request of which a part may have been applied. `progress` says what is known.
+    pub(crate) fn partly_applied(mut self, progress: &str) -> Self {
+        self.detail = shortened(format!("{progress}: {}", self.detail));
+        self.outcome = Outcome::Unknown;
+        self
+    }
+
+    pub(crate) fn with_retry_after(mut self, wait: Duration) -> Self {
         self.retry_after = Some(wait);
         self
     }
@@ -229,6 +236,13 @@ impl Problem {
         self.code.is_retryable() || self.retry_after.is_some()
     }
 
+    /// Whether a publish may succeed later, also with a new producer or at another gateway.
+    pub(crate) fn is_temporary(&self) -> bool {
+        let is_of_producer = self.code.class() == ErrorCode::PRODUCER_FENCED.class()
+            || self.code == ErrorCode::TOPIC_MISMATCH;
+        self.is_retryable() || self.status.is_server_error() || is_of_producer
+    }
+
     /// How long to wait before the same request; `None`: unknown.
     pub(crate) const fn retry_after(&self) -> Option<Duration> {
         self.retry_after
@@ -239,12 +253,21 @@ impl Problem {
         outcome_name(self.outcome)
     }
 
+    /// The protocol's titles name certificates, but a caller may have a token or a login.
+    fn title(&self) -> &'static str {
+        match self.code {
+            ErrorCode::IDENTITY_REJECTED => "the credentials are missing or not accepted",
+            ErrorCode::REVOKED => "the credentials are no longer valid",
+            code => code.info().map_or("error", |info| info.title),
+        }
+    }
+
     /// The fields of `application/problem+json`.
     pub(crate) fn details(&self) -> ProblemDetails<'_> {
         let code = self.code().to_string();
         ProblemDetails {
             r#type: format!("{TYPE_PREFIX}{code}"),
-            title: self.code().info().map_or("error", |info| info.title),
+            title: self.title(),
             status: self.status().as_u16(),
             detail: self.detail(),
             code,
@@ -397,7 +420,8 @@ pub(crate) async fn render(request: Request, next: Next) -> Response {
     let mut written = problem.write(versioned);
     // Keeps headers that inner layers added, such as those for CORS.
     for (name, value) in response.headers() {
-        if !written.headers().contains_key(name) && name != header::CONTENT_LENGTH {
+        let is_new = !written.headers().contains_key(name) || name == header::WWW_AUTHENTICATE;
+        if is_new && name != header::CONTENT_LENGTH {
             written.headers_mut().append(name.clone(), value.clone());
         }
     }
@@ -407,6 +431,14 @@ pub(crate) async fn render(request: Request, next: Next) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn title_of_a_401_fits_every_kind_of_credentials() {
+        let withdrawn = Problem::of(ErrorCode::REVOKED, "this token was withdrawn");
+        for problem in [Problem::unauthorized("this token is unknown"), withdrawn] {
+            assert!(problem.details().title.starts_with("the credentials"));
+        }
+    }
 
     #[test]
     fn error_code_maps_to_documented_status() {

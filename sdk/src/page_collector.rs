@@ -93,6 +93,7 @@ impl PageCollector {
         Some(Page {
             next: Some(self.cursor(self.records.last()?.offset.next())),
             tail: self.tail,
+            topic_id: self.topic,
             records: std::mem::take(&mut self.records),
         })
     }
@@ -182,6 +183,7 @@ impl PageCollector {
         Page {
             next: (cut && next < stop).then_some(self.cursor(next)),
             tail: end.high_watermark,
+            topic_id: self.topic,
             records,
         }
     }

@@ -155,7 +155,9 @@ impl Record {
     }
 
     /// A copy that does not keep the memory of the other records of its batch.
-    pub(crate) fn detached(&self) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn detached(&self) -> Self {
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         let headers = self
             .headers
@@ -267,6 +269,9 @@ pub struct Page {
     pub next: Option<Cursor>,
     /// The high watermark of the partition: the first offset that is not committed.
     pub tail: Offset,
+    /// For the cursors of the HTTP gateway's search.
+    #[doc(hidden)]
+    pub topic_id: TopicId,
 }
 
 /// Where the next page starts. Its text form can be stored. It belongs to one topic: a later topic
@@ -277,6 +282,26 @@ pub struct Cursor {
     pub(crate) offset: Offset,
     /// None for texts in the first version of the format.
     pub(crate) topic: Option<TopicId>,
+}
+
+impl Cursor {
+    /// A cursor at any offset, for the HTTP gateway's search.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(topic: Option<TopicId>, partition: u32, offset: u64) -> Self {
+        Self {
+            partition: PartitionId::new(partition),
+            offset: Offset::new(offset),
+            topic,
+        }
+    }
+
+    /// The first offset of the next page.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn offset(&self) -> u64 {
+        self.offset.get()
+    }
 }
 
 impl fmt::Display for Cursor {

@@ -4,6 +4,7 @@ use quorate_tests::could_not_run;
 use rustix::process::Signal;
 
 use crate::browser::Browser;
+use crate::jobs::{StuckQueue, wait_for_states};
 use crate::process::{Home, JsonProcess, kill};
 
 /// Opens a browser; returns `None` and prints a note if there is none on this machine.
@@ -65,7 +66,8 @@ fn dashboard_shows_new_messages_and_a_dead_broker() {
     browser.click(".pager button", "Older");
     browser.see(".records .line", "message 70");
     browser.write(".find", "order");
-    browser.click(".search button", "Search further");
+    browser.click(".search-form button", "Search");
+    browser.see(".search", "Searched 122 messages.");
     browser.click(".records .line", "order");
     // Formatted JSON with all digits of the number.
     browser.see(".details pre", "\"order\": 9007199254740993\n");
@@ -109,7 +111,13 @@ fn dashboard_resets_and_deletes_a_consumer_group() {
     browser.click(".groups a", "billing");
     browser.see(".facts", "2 messages behind");
     browser.click("main button", "Move positions");
-    browser.see(".plan", "Up to 3 messages will be delivered again");
+    browser.click("dialog option", "Skip all messages");
+    browser.see("dialog .problem", "skips 2 unfinished messages");
+    browser.see("dialog button:disabled", "Move positions");
+    browser.click(".consent", "Give up");
+    browser.see("dialog button:enabled", "Move positions");
+    browser.click("dialog option", "Replay the last hour");
+    browser.see(".plan", "3 messages will be delivered again");
     browser.click("dialog button", "Move positions");
     browser.see(".facts", "5 messages behind");
     let work = [
@@ -213,7 +221,7 @@ fn dashboard_shows_a_team_only_its_own() {
     browser.click(".lagging a", "a.billing");
     browser.see(".facts", "2 messages behind");
     browser.click("main button", "Move positions");
-    browser.see(".plan", "Up to 3 messages will be delivered again");
+    browser.see(".plan", "3 messages will be delivered again");
     browser.click("dialog button", "Move positions");
     browser.see(".facts", "5 messages behind");
     browser.click("nav a", "Topics");
@@ -278,4 +286,106 @@ fn dashboard_shows_an_administrator_everything() {
     browser.write(".find", "topic.create");
     browser.see(".listing tbody tr:first-child", "wide");
     assert_eq!(browser.console_errors(), Vec::<String>::new());
+}
+
+#[quorate_tests::test]
+fn dashboard_lists_jobs_and_changes_one() {
+    let home = Home::new();
+    let Some(browser) = window("dashboard_lists_jobs_and_changes_one", &home) else {
+        return;
+    };
+    let _queue = StuckQueue::start(&home);
+    let open_group = |principal| {
+        log_in(&browser, &home, principal);
+        browser.click("nav a", "Groups");
+        browser.click(".groups a", "mailer");
+        browser.see(".jobs", "pod-7")
+    };
+    let monitored = open_group("client/watch");
+    assert!(
+        !monitored.contains("order-") && !monitored.contains("Retry now"),
+        "{monitored}"
+    );
+    assert!(open_group("client/oncall").contains("order-0"));
+    browser.see(".scroll[tabindex='0'][aria-label=Members]", "eu-west");
+    assert_eq!(browser.overflow_at(360), 0);
+    browser.click(".jobs button", "Mark as done");
+    browser.see("dialog", "The handler in pod-7 is not interrupted");
+    browser.click("dialog button:enabled", "Mark as done");
+    browser.see(".result", "jobs/0@0 was running, and is marked as done");
+    browser.click(".tabs a", "Delayed");
+    browser.see(".jobs tbody tr:only-child", "jobs/0@3");
+    browser.click(".jobs button", "Retry now");
+    browser.click("dialog button", "Retry now");
+    browser.see(".board", "No job is delayed");
+    wait_for_states(&home, &["parked", "retrying"]);
+
+    // One more than a page has.
+    let published = home.run(&["pub", "jobs", "reminder", "--delay=1h", "--count=26"]);
+    assert_eq!(published.code, 0, "{}", published.stderr);
+    browser.click(".pager button:enabled", "Newer");
+    browser.click(".jobs tbody tr:only-child a", "jobs/0@30");
+    browser.see(".details pre", "reminder");
+    assert_eq!(browser.console_errors(), Vec::<String>::new());
+}
+
+#[quorate_tests::test]
+fn dashboard_sorts_topics_across_pages() {
+    let home = Home::new();
+    let Some(browser) = window("dashboard_sorts_topics_across_pages", &home) else {
+        return;
+    };
+    let mut dev = cluster(&home, "1");
+    let ready = dev.event("ready");
+    // One more than a page has.
+    for number in 100..300 {
+        home.json(&["topic", "create", &format!("t{number}"), "--partitions=1"]);
+    }
+    home.json(&["topic", "create", "wide", "--partitions=2"]);
+    browser.open(ready["dashboard_url"].as_str().unwrap());
+    browser.click("nav a", "Topics");
+    browser.click(".pager button", "Next");
+    browser.see(".topics tbody tr:only-child", "wide");
+    browser.click(".topics th button", "Partitions");
+    browser.see(".pager", "1–200 of 201");
+    browser.see(".topics tbody tr:first-child", "wide");
+}
+
+#[quorate_tests::test]
+fn dashboard_search_reads_everything_and_can_stop() {
+    let home = Home::new();
+    let Some(browser) = window("dashboard_search_reads_everything_and_can_stop", &home) else {
+        return;
+    };
+    let mut dev = cluster(&home, "1");
+    dev.event("ready");
+    // One more partition than the page merges without a search.
+    home.json(&["topic", "create", "orders", "--partitions", "33"]);
+    let publish = |arguments: &[&str]| {
+        let published = home.run(&[&["pub", "orders", "--partition", "32"], arguments].concat());
+        assert_eq!(published.code, 0, "{}", published.stderr);
+    };
+    // Paging back crosses a long range of offsets without results, as it does after compaction.
+    publish(&["Saffron", "--sequence", "--count", "120"]);
+    publish(&[&"x".repeat(200), "--count", "10000"]);
+    log_in(&browser, &home, "client/shop");
+    browser.click("nav a", "Topics");
+    browser.click(".topics a", "orders");
+    browser.see(".facts", "10,120 messages published");
+    browser.see(".empty", "No messages of partition 0 are stored");
+
+    home.json(&["quota", "set", "client/shop", "--deliver", "100KiB/s"]);
+    browser.write(".find", "saffron");
+    browser.click(".search-form button", "Search");
+    browser.see(".search", "Waiting for your quota");
+    browser.click(".search button", "Stop");
+    browser.see(".search", "The others have not been read");
+    home.json(&["quota", "remove", "client/shop"]);
+    browser.click(".search button", "Continue");
+    for (newest, oldest) in [("Saffron 120", "Saffron 71"), ("Saffron 70", "Saffron 21")] {
+        browser.see(".record:nth-child(2)", newest);
+        browser.see(".record:last-child", oldest);
+        browser.click(".pager button", "Older");
+    }
+    browser.see(".pager", "20 messages, to the oldest");
 }

@@ -1,4 +1,4 @@
-//! Reads JSON request bodies, with limits on size, memory and time.
+//! Reads request bodies, with limits on size, memory and time.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -84,6 +84,33 @@ impl<T: DeserializeOwned> JsonBody<T> {
     }
 }
 
+/// A request with a body of any type, for messages to publish.
+#[derive(Debug)]
+pub(crate) struct RawBody(Request);
+
+impl<S: Send + Sync> FromRequest<S> for RawBody {
+    type Rejection = Infallible;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Infallible> {
+        Ok(Self(request))
+    }
+}
+
+impl RawBody {
+    pub(crate) fn headers(&self) -> &HeaderMap {
+        self.0.headers()
+    }
+
+    /// Reads the bytes as they were sent. The permit counts them.
+    pub(crate) async fn read(
+        self,
+        memory: &CallerMemory,
+        bytes_max: usize,
+    ) -> Result<(Bytes, MemoryPermit), Problem> {
+        receive(self.0.into_body(), memory, Purpose::HttpBodies, bytes_max).await
+    }
+}
+
 /// Reads the body of a request whose route has none.
 pub(crate) async fn read_unexpected(body: Body, memory: &CallerMemory) -> Result<Bytes, Problem> {
     let (bytes, permit) = receive(body, memory, Purpose::Requests, DOCUMENT_BYTES_MAX).await?;
@@ -102,8 +129,13 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     if !is_shallow(bytes) {
         return Err(Problem::invalid("the body is nested too deeply"));
     }
-    serde_json::from_slice(bytes)
-        .map_err(|error| Problem::invalid(format!("the body is invalid: {error}")))
+    serde_json::from_slice(bytes).map_err(|error| match bytes.trim_ascii_start() {
+        // serde takes the items for the fields of the object, so its error is about the first item.
+        [b'[', ..] => Problem::invalid(
+            r#"the body is a JSON array: send an object, such as {"records":[{"value":..}]} to publish"#,
+        ),
+        _ => Problem::invalid(format!("the body is invalid: {error}")),
+    })
 }
 
 fn is_json(headers: &HeaderMap) -> bool {

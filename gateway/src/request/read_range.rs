@@ -4,6 +4,7 @@ use quorate::Read;
 use serde::Deserialize;
 
 use crate::problem::Problem;
+use crate::request::search_cursor::SearchCursor;
 
 /// The largest number of records in one page.
 const RECORDS_MAX: u32 = 10_000;
@@ -13,7 +14,7 @@ const RECORDS_MAX: u32 = 10_000;
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ReadRange {
-    /// The partition; default 0.
+    /// The partition; default 0. A search reads all partitions by default.
     pub(crate) partition: Option<u32>,
     /// earliest, latest, offset:N, time:T or last:N; T is RFC 3339 or -1h.
     pub(crate) from: Option<String>,
@@ -34,11 +35,28 @@ pub(crate) struct ReadRange {
     /// this many milliseconds, up to 60,000, for a partition whose leader does not respond. Default
     /// 0: no order.
     pub(crate) ordered_within_ms: Option<u64>,
+    /// Searches for the records with exactly this key.
+    pub(crate) key: Option<String>,
+    /// The same as `key`, for any bytes.
+    pub(crate) key_base64: Option<String>,
+    /// Searches for the records whose key, value or headers contain the bytes of this text, or
+    /// whose id it is.
+    pub(crate) contains: Option<String>,
+    /// The same as `contains`, for any bytes.
+    pub(crate) contains_base64: Option<String>,
+    /// With `contains`: ignores the case of the letters A to Z.
+    pub(crate) ignore_case: Option<bool>,
 }
 
 impl ReadRange {
     /// Sets these parameters on `read`.
     pub(crate) fn apply(self, mut read: Read) -> Result<Read, Problem> {
+        let cursor = self.cursor.as_deref();
+        if cursor.is_some_and(|cursor| SearchCursor::parse(cursor).is_ok()) {
+            return Err(Problem::invalid(
+                "the `cursor` belongs to a search: repeat its `key` or `contains`",
+            ));
+        }
         let starts = [
             self.from.is_some(),
             self.cursor.is_some(),

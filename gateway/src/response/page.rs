@@ -16,16 +16,24 @@ use crate::response::json_response::JsonResponse;
 
 /// A page is in memory as batches, as decoded records and as JSON.
 const COPIES: u64 = 3;
-/// Enough for the largest page of the SDK.
-const RESERVED_BYTES_MAX: u64 = COPIES * (16 << 20);
+/// The largest page of the SDK.
+const PAGE_BYTES_MAX: u32 = 16 << 20;
 /// A page is sent in pieces of this size, so that the connection never copies all of it.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// Takes memory for a page of history, and returns the decoded bytes at which it ends. A page gets
 /// an eighth of the room, so pages become shorter before a reader has to wait.
 pub(crate) async fn reserve(memory: &CallerMemory) -> Result<(MemoryPermit, u32), Problem> {
+    reserve_up_to(memory, PAGE_BYTES_MAX).await
+}
+
+/// Like [`reserve`], for a page of at most `page_bytes`, which is more than a batch.
+pub(crate) async fn reserve_up_to(
+    memory: &CallerMemory,
+    page_bytes: u32,
+) -> Result<(MemoryPermit, u32), Problem> {
     let share = memory.account.room(Purpose::HttpPages) / 8;
-    let bytes = share.clamp(2 * BATCH_BYTES, RESERVED_BYTES_MAX);
+    let bytes = share.clamp(2 * BATCH_BYTES, COPIES * u64::from(page_bytes));
     let Ok(bytes_max) = u32::try_from(bytes / COPIES) else {
         unreachable!("a page has at most 16 MiB");
     };

@@ -1,4 +1,4 @@
-//! The fuzz target `http`: the parsers of query strings, headers and JSON bodies.
+//! The fuzz targets `http` and `ingest`: the parsers of query strings, headers and bodies.
 //!
 //! The input is a query string, then a line for each header, an empty line and the body. Each part
 //! goes to the parsers of all routes. Whatever they refuse must get a status from 400 to 499.
@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use quorate::LoanReceipt;
-use quorate_net::memory::MemoryAccount;
+use quorate_net::memory::{MemoryAccount, Purpose};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -19,16 +19,24 @@ use crate::live::fuzzing::refusals;
 use crate::memory::CallerMemory;
 use crate::problem::Problem;
 use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
+use crate::request::ingest::gzip;
+use crate::request::ingest::head::IngestHead;
 use crate::request::json::compact;
 use crate::request::message::{KeyValue, PublishRequest, RequestDefaults};
 use crate::request::parameters::QueryParameters;
 use crate::request::read_range::ReadRange;
+use crate::request::search_cursor::SearchCursor;
+use crate::request::search_filter::SearchFilter;
 use crate::request::settings::Settings;
 use crate::request::settlement::Settle;
 use crate::response::sse::{LAST_EVENT_ID, wants_events};
 use crate::rest::etag::ETagList;
-use crate::rest::{compatibility, group_effects, groups, publish, read, topics, work, work_stream};
+use crate::rest::{
+    compatibility, group_effects, group_moves, groups, jobs, publish, read, topics, work,
+    work_stream,
+};
 use crate::routes::authenticate::bearer;
+use crate::routes::webhooks;
 
 /// Parses one request.
 ///
@@ -39,6 +47,50 @@ pub fn http(input: &[u8]) {
         return;
     };
     check_compact(&body);
+    runtime().block_on(Box::pin(async {
+        let range = parse_queries(&head).await;
+        let defaults = parse_headers(&head.headers, range);
+        parse_bodies(&head, &body, &defaults).await;
+    }));
+}
+
+/// Parses one request of the route `ingest`.
+///
+/// # Panics
+/// The input has found a bug.
+pub fn ingest(input: &[u8]) {
+    if let Some((parts, body)) = split(input) {
+        accepted(runtime().block_on(parse_ingest(parts, body)));
+    }
+}
+
+async fn parse_ingest(mut parts: Parts, mut body: Bytes) -> Result<(), Problem> {
+    webhooks::prepare(&mut parts.headers)?;
+    let QueryParameters(parameters) = QueryParameters::from_request_parts(&mut parts, &()).await?;
+    let head = IngestHead::parse(parameters, &parts.headers)?;
+    if gzip::is_used(&parts.headers)? {
+        let memory = CallerMemory::new(&MemoryAccount::default(), "client/fuzzer");
+        let mut permit = memory.take(Purpose::HttpBodies, 1).await?;
+        body = gzip::decode(body, DOCUMENT_BYTES_MAX, &memory, &mut permit).await?;
+        assert!(body.len() <= DOCUMENT_BYTES_MAX);
+    }
+    // The values are parts of the body, in order, and only separators are left out.
+    let mut left_out = Vec::new();
+    let mut rest = &*body;
+    for message in head.messages(&body, head.values(&body, DOCUMENT_BYTES_MAX)?) {
+        let value = message.value_bytes();
+        if !body.is_empty() {
+            let (before, from_value) = rest.split_at(value.as_ptr().addr() - rest.as_ptr().addr());
+            left_out.extend_from_slice(before);
+            (_, rest) = from_value.split_at(value.len());
+        }
+    }
+    let is_separator = |byte: &u8| byte.is_ascii_whitespace() || b"[,]\xef\xbb\xbf".contains(byte);
+    assert!(left_out.iter().chain(rest).all(is_separator));
+    Ok(())
+}
+
+fn runtime() -> tokio::runtime::Runtime {
     // Reading a body has a timeout.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -46,11 +98,7 @@ pub fn http(input: &[u8]) {
     let Ok(runtime) = runtime else {
         unreachable!("a runtime with only a timer needs nothing from the system");
     };
-    runtime.block_on(Box::pin(async {
-        let range = parse_queries(&head).await;
-        let defaults = parse_headers(&head.headers, range);
-        parse_bodies(&head, &body, &defaults).await;
-    }));
+    runtime
 }
 
 /// `None` if the HTTP library would refuse the request.
@@ -95,11 +143,15 @@ async fn parse_queries(head: &Parts) -> ReadRange {
     query::<group_effects::EffectsQuery>(head).await;
     query::<groups::DescriptionQuery>(head).await;
     query::<groups::ParkedQuery>(head).await;
+    query::<jobs::JobParameters>(head).await;
     query::<publish::PublishParameters>(head).await;
     query::<read::DeleteParameters>(head).await;
     query::<topics::ChangeQuery>(head).await;
     query::<work_stream::StreamParameters>(head).await;
-    query(head).await.unwrap_or_default()
+    let range: ReadRange = query(head).await.unwrap_or_default();
+    accepted(SearchFilter::of(&range));
+    accepted(range.cursor.as_deref().map(SearchCursor::parse).transpose());
+    range
 }
 
 fn parse_headers(headers: &HeaderMap, range: ReadRange) -> RequestDefaults {
@@ -123,9 +175,11 @@ fn parse_headers(headers: &HeaderMap, range: ReadRange) -> RequestDefaults {
 
 async fn parse_bodies(head: &Parts, body: &Bytes, defaults: &RequestDefaults) {
     json::<compatibility::NewTopic>(head, body).await;
-    json::<groups::NewPosition>(head, body).await;
+    json::<group_moves::NewPosition>(head, body).await;
+    json::<group_moves::ReplayRequest>(head, body).await;
     json::<groups::RecordsAside>(head, body).await;
     json::<groups::RecordsToDrop>(head, body).await;
+    json::<jobs::RecordToChange>(head, body).await;
     json::<work::Take>(head, body).await;
     json::<Settings>(head, body).await;
     if let Some(settle) = json::<Settle>(head, body).await {
@@ -155,5 +209,10 @@ mod tests {
     #[test]
     fn fuzz_corpus_of_http_passes() {
         quorate_tests::replay_corpus("http", super::http);
+    }
+
+    #[test]
+    fn fuzz_corpus_of_ingest_passes() {
+        quorate_tests::replay_corpus("ingest", super::ingest);
     }
 }

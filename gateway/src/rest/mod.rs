@@ -6,13 +6,17 @@ mod etag;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod group_effects;
+mod group_moves;
 mod groups;
 mod health;
+mod ingest;
+mod jobs;
 mod keys;
 mod openapi;
 mod publish;
 mod quotas;
 mod read;
+mod search;
 mod topics;
 mod work;
 mod work_stream;
@@ -27,6 +31,9 @@ pub(crate) fn routes() -> Routes {
         .merge(topics::routes())
         .merge(groups::routes())
         .merge(group_effects::routes())
+        .merge(group_moves::routes())
+        .merge(jobs::routes())
+        .merge(ingest::routes())
         .merge(keys::routes())
         .merge(work::routes())
         .merge(quotas::routes())

@@ -12,9 +12,11 @@ use crate::live;
 use crate::problem::Problem;
 use crate::request::parameters::{QueryParameters, TopicPath};
 use crate::request::read_range::ReadRange;
+use crate::request::search_filter::SearchFilter;
 use crate::response::json_response::JsonResponse;
 use crate::response::{page, sse};
 use crate::rest::publish;
+use crate::rest::search::search;
 use crate::routes::{Guard, Routes};
 
 pub(super) fn routes() -> Routes {
@@ -82,6 +84,9 @@ async fn delete(
 /// Reads a page of a partition's history. With `Accept: text/event-stream`, follows the topic as
 /// server-sent events.
 ///
+/// With `key` or `contains`, searches the topic. One request reads only a part of it, so a page may
+/// be empty: repeat the request with `cursor` until `next` is null.
+///
 /// * request header `Last-Event-ID`: With text/event-stream: the `id` of the last event that the
 ///   client received. The stream continues after it. An id of a topic that was deleted and created
 ///   again gets 409.
@@ -96,6 +101,14 @@ async fn read(
     headers: HeaderMap,
     QueryParameters(range): QueryParameters<ReadRange>,
 ) -> Result<JsonResponse<PageView<'static>>, Problem> {
+    if let Some(filter) = SearchFilter::of(&range)? {
+        if sse::wants_events(&headers) {
+            return Err(Problem::invalid(
+                "event streams have no filter: `key` and `contains` are for pages only",
+            ));
+        }
+        return Box::pin(search(&app, &caller, &topic, range, filter)).await;
+    }
     if sse::wants_events(&headers) {
         let events = live::events(&app, &caller, &topic, &headers, range).await?;
         return Ok(JsonResponse::raw(events));

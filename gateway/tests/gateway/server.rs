@@ -115,16 +115,34 @@ impl TestHost {
     }
 }
 
+fn direction(limit: QuotaLimit) -> Direction {
+    match limit {
+        QuotaLimit::Publish => Direction::Publish,
+        _ => Direction::Deliver,
+    }
+}
+
 impl Host for TestHost {
+    fn check_quota(&self, caller: &Caller, limit: QuotaLimit) -> Result<(), OverQuota> {
+        let principal = self.principal(caller.principal()).unwrap();
+        let checked = self.1.check(&principal, direction(limit));
+        checked.map_err(|refusal| OverQuota {
+            detail: refusal.detail,
+            retry_after: refusal.retry_after,
+        })
+    }
+
+    fn charge_quota(&self, caller: &Caller, limit: QuotaLimit, bytes: u64) {
+        let principal = self.principal(caller.principal()).unwrap();
+        self.1.charge(&principal, direction(limit), bytes);
+    }
+
     fn memory(&self) -> Option<MemoryAccount> {
         Some(self.2.clone())
     }
 
     fn quota_turns(&self, caller: &Caller, limit: QuotaLimit) -> Option<Box<dyn QuotaTurns>> {
-        let direction = match limit {
-            QuotaLimit::Publish => Direction::Publish,
-            _ => Direction::Deliver,
-        };
+        let direction = direction(limit);
         let principal = self.principal(caller.principal()).unwrap();
         Some(Box::new(TestTurns(Throttle::new(
             &self.1,

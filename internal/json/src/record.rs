@@ -124,6 +124,23 @@ pub struct PageView<'a> {
     next: Option<String>,
     /// The first offset that is not committed.
     tail: u64,
+    /// Only in a search: how many records this request has compared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    searched: Option<u64>,
+}
+
+impl<'a> PageView<'a> {
+    /// The matches among `searched` records.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_search(found: &'a [Record], next: Option<String>, tail: u64, searched: u64) -> Self {
+        Self {
+            records: found.iter().map(RecordView).collect(),
+            next,
+            tail,
+            searched: Some(searched),
+        }
+    }
 }
 
 impl<'a> From<&'a Page> for PageView<'a> {
@@ -132,6 +149,7 @@ impl<'a> From<&'a Page> for PageView<'a> {
             records: page.records.iter().map(RecordView).collect(),
             next: page.next.as_ref().map(ToString::to_string),
             tail: page.tail.get(),
+            searched: None,
         }
     }
 }

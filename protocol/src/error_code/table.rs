@@ -148,11 +148,11 @@ const TABLE: &[ErrorInfo] = table! {
         cause "The current time is outside the validity period of the certificate, or a clock is wrong.",
         fix "Issue a new certificate with `quorate cert issue ROLE NAME --ca DIR`, or correct the clock. Running clients load replaced files automatically.";
     IDENTITY_REJECTED: "the certificate has no acceptable identity",
-        cause "The certificate matches none of the broker's identity rules; without rules, it does not have exactly one name of the form `spiffe://CLUSTER/ROLE/NAME`. Or it names another cluster, has a role that is not allowed here, or is signed by an unknown CA.",
-        fix "Issue a certificate for this cluster and role with `quorate cert issue ROLE NAME --ca DIR`, or test the rules with `quorate cert show FILE --config FILE`.";
+        cause "The certificate matches none of the broker's identity rules; without rules, it does not have exactly one name of the form `spiffe://CLUSTER/ROLE/NAME`. Or it names another cluster, has a role that is not allowed here, or is signed by an unknown CA. Over HTTP, the token or login may be missing, unknown or expired.",
+        fix "Issue a certificate for this cluster and role with `quorate cert issue ROLE NAME --ca DIR`, or test the rules with `quorate cert show FILE --config FILE`. Over HTTP, get a new token or login link.";
     REVOKED: "the certificate was revoked",
-        cause "An administrator revoked this certificate or identity.",
-        fix "Ask the administrator for a new certificate.";
+        cause "An administrator revoked this certificate or identity. Over HTTP, the token may be withdrawn or expired.",
+        fix "Ask the administrator for a new certificate or token.";
     AUTH_TIMEOUT: "the client did not authenticate in time",
         cause "The connection was opened, but the greeting or the certificate did not arrive within a few seconds.",
         fix "Check the network, and check that only clients connect to the client port of the broker.";

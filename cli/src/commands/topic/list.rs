@@ -46,7 +46,7 @@ async fn list(settings: &Settings, output: &Output) -> Result<Exit, Failure> {
         "NAME",
         "PARTITIONS",
         "REPLICAS",
-        "RECORDS",
+        "PUBLISHED",
         "BYTES",
         "SUBSCRIBERS",
     ];
