@@ -1,16 +1,15 @@
-//! Creates, lists, describes, changes, resets, redrives and deletes consumer groups.
+//! Creates, lists, describes, changes, redrives and deletes consumer groups.
 //!
 //! A call that needs a partition without a leader waits up to 3 s for one, and then fails with
 //! `QUORATE_E_LEADER_UNKNOWN`.
 
 use std::ffi::c_char;
 
-use quorate::{Admin, ConfigureGroup, Start};
-use quorate_json::{ConfiguredGroupView, GroupDetailsView, GroupListView, ResetView};
+use quorate::{Admin, ConfigureGroup};
+use quorate_json::{ConfiguredGroupView, GroupDetailsView, GroupListView};
 
 use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};
 use crate::admin_call::AdminCall;
-use crate::failure::Failure;
 use crate::group_parked::{quorate_group_aside_page, write_count};
 use crate::strings::write_json;
 use crate::{boundary, call, settings};
@@ -150,7 +149,7 @@ pub unsafe extern "C" fn quorate_group_alter(
 }
 
 /// Returns the first 1,024 records that a consumer group has parked in `*json`, in the format of
-/// `quorate group aside --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
+/// `quorate group parked --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
 /// all topics.
 /// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
 /// from any thread, but not from a callback.
@@ -170,58 +169,6 @@ pub unsafe extern "C" fn quorate_group_aside(
 ) -> quorate_status_t {
     // SAFETY: guaranteed by the caller.
     unsafe { quorate_group_aside_page(client, group, topic, std::ptr::null(), 0, timeout_ms, json) }
-}
-
-/// Moves a consumer group to another position: "earliest", "latest", "offset:N", "time:T" or
-/// "last:N". Its members may be connected; they continue there at once. If `topic` is NULL, the
-/// positions in all topics that the group has consumed are moved. If `dry_run` is not 0, nothing is
-/// changed. If `json` is not NULL, it receives the old and new positions, in the format of
-/// `quorate group reset --json`, to be freed with `quorate_string_free`.
-/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
-/// from any thread, but not from a callback.
-///
-/// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
-/// `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,
-/// `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some positions may have been
-/// moved; the call can be repeated.
-///
-/// # Safety
-/// `group`, `topic` and `start` are NULL or NUL-terminated. `json` is NULL or points to memory for
-/// a string.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn quorate_group_reset(
-    client: *mut quorate_client_t,
-    group: *const c_char,
-    topic: *const c_char,
-    start: *const c_char,
-    dry_run: i32,
-    timeout_ms: i32,
-    json: *mut *mut c_char,
-) -> quorate_status_t {
-    call::guard(|caller| {
-        // SAFETY: guaranteed by the caller.
-        let out = unsafe { boundary::optional_out(json) };
-        let call = AdminCall::new(caller, client, timeout_ms)?;
-        // SAFETY: guaranteed by the caller.
-        let group = unsafe { boundary::text(group, "group") }?;
-        // SAFETY: guaranteed by the caller.
-        let start = unsafe { boundary::text(start, "start") }?;
-        let start: Start = start.parse().map_err(Failure::invalid)?;
-        let mut request = call.admin().reset_group(group, start);
-        // SAFETY: guaranteed by the caller.
-        if let Some(topic) = unsafe { boundary::optional_text(topic, "topic") }? {
-            request = request.topic(topic);
-        }
-        let hint = "some positions may have been moved; repeat the call";
-        let (call, request) = match dry_run {
-            0 => (call.changing(hint), request),
-            _ => (call, request.dry_run()),
-        };
-        let group = group.to_owned();
-        call.run(request, move |moved| {
-            write_json(out, &ResetView::new(&group, dry_run == 0, &moved))
-        })
-    })
 }
 
 /// Redelivers the parked records of a consumer group. If `topic` is NULL, those of all

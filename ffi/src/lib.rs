@@ -26,6 +26,7 @@ pub mod failure;
 mod fork;
 pub mod group;
 pub mod group_admin;
+pub mod group_moves;
 pub mod group_parked;
 mod group_reader;
 mod handle;

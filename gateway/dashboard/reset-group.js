@@ -1,4 +1,4 @@
-// Resets a consumer group to another position, after showing which positions would move.
+// Replays or resets a consumer group, after showing the brokers' counts for that change.
 import { call, groupPath } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { Effects, effectsOf } from "./effects.js";
@@ -6,9 +6,14 @@ import { count, plural } from "./format.js";
 import { Component, html } from "./html.js";
 import { ProblemNote } from "./problem.js";
 
-const STARTS = [
-  ["earliest", "the oldest message"], ["latest", "new messages only"], ["time:-1h", "an hour ago"],
-  ["time:-1d", "a day ago"], ["", "another position"],
+/** A choice without a start takes the typed one. */
+const CHOICES = [
+  { route: "reset", start: "earliest", words: "Start again with the oldest message" },
+  { route: "replay", start: "time:-1h", words: "Replay the last hour" },
+  { route: "replay", start: "time:-1d", words: "Replay the last day" },
+  { route: "replay", words: "Replay from another position" },
+  { route: "reset", start: "latest", words: "Skip all messages" },
+  { route: "reset", words: "Reset to another position" },
 ];
 /** Positions that are listed; the others are only counted. */
 const SHOWN = 8;
@@ -16,7 +21,7 @@ const SHOWN = 8;
 const TYPING_MS = 300;
 
 export class ResetGroup extends Component {
-  state = { start: STARTS[0][0], typed: "", topic: "", plan: null, problem: null };
+  state = { choice: "0", typed: "", scope: "", plan: null, agreed: false, problem: null };
 
   componentDidMount() {
     this.preview();
@@ -27,82 +32,88 @@ export class ResetGroup extends Component {
     this.asking?.abort();
   }
 
-  get wish() {
-    const { start, typed, topic } = this.state;
-    return { to: start || typed, ...(topic && { topic }) };
+  /** The route and the body for the input; null without a position. */
+  get request() {
+    const { choice, typed, scope } = this.state;
+    const { route, start = typed } = CHOICES[choice];
+    if (!start) return null;
+    return { route, body: { [route === "reset" ? "to" : "from"]: start, ...(scope && JSON.parse(scope)) } };
   }
 
   /** Requests a dry run. The button is enabled only while its result matches the input. */
   async preview() {
-    this.asking?.abort();
-    this.setState({ plan: null, problem: null });
-    if (!this.wish.to) return;
+    const { request } = this;
+    if (!request) return;
     const { signal } = (this.asking = new AbortController());
     try {
-      const plan = await this.ask({ dry_run: true }, signal);
-      const effects = await effectsOf(this.props.group.name, { of: "reset", ...this.wish }, signal);
-      if (!signal.aborted) this.setState({ plan: { ...plan, effects } });
+      const plan = await this.ask(request, { dry_run: true }, signal);
+      const deletions = request.route === "reset"
+        ? await effectsOf(this.props.group.name, { of: "reset", ...request.body }, signal)
+        : [];
+      if (!signal.aborted) this.setState({ plan: { ...plan, request, losses: [...plan.warnings, ...deletions] } });
     } catch (problem) {
       if (!signal.aborted) this.setState({ problem });
     }
   }
 
-  ask(more, signal) {
-    return call("POST", `${groupPath(this.props.group.name)}/reset`, { body: { ...this.wish, ...more }, signal });
+  ask({ route, body }, more, signal) {
+    return call("POST", `${groupPath(this.props.group.name)}/${route}`, { body: { ...body, ...more }, signal });
   }
 
   choose(field, wait = 0) {
     return (event) => {
-      this.setState({ [field]: event.target.value, plan: null });
+      this.asking?.abort();
+      this.setState({ [field]: event.target.value, plan: null, agreed: false, problem: null });
       clearTimeout(this.timer);
       this.timer = setTimeout(() => this.preview(), wait);
     };
   }
 
-  render({ group, close }, { start, typed, topic, plan, problem }) {
+  render({ group, close }, { choice, typed, scope, plan, agreed, problem }) {
     const topics = [...new Set(group.partitions.map((at) => at.topic))];
+    const givesUp = plan?.losses.length > 0;
     return html`
-      <${Dialog} title="Move positions of ${group.name}" verb="Move positions" ready=${plan !== null}
-                 act=${() => this.ask({})} close=${close}>
-        <div class="pair">
-          <label>Continue with
-            <select value=${start} onChange=${this.choose("start")}>
-              ${STARTS.map(([value, words]) => html`<option value=${value}>${words}</option>`)}
-            </select></label>
-          <label>Topic
-            <select value=${topic} onChange=${this.choose("topic")}>
-              <option value="">all</option>
-              ${topics.map((name) => html`<option value=${name}>${name}</option>`)}
-            </select></label>
-        </div>
-        ${start === "" && html`
+      <${Dialog} title="Move positions of ${group.name}" verb="Move positions" danger=${givesUp}
+                 ready=${plan !== null && (agreed || !givesUp)} act=${() => this.ask(plan.request)} close=${close}>
+        <label>Change
+          <select value=${choice} onChange=${this.choose("choice")}>
+            ${CHOICES.map(({ words }, index) => html`<option value=${String(index)}>${words}</option>`)}
+          </select></label>
+        ${!CHOICES[choice].start && html`
           <label>Position
             <input value=${typed} onInput=${this.choose("typed", TYPING_MS)} autocomplete="off" spellcheck="false"
                    placeholder="offset:42" />
             <small>offset:N, last:N, or time:T with a time such as 2026-01-31T12:00:00Z or -30m</small></label>`}
+        <label>Topic or partition
+          <select value=${scope} onChange=${this.choose("scope")}>
+            <option value="">all</option>
+            ${topics.map((topic) => html`<option value=${JSON.stringify({ topic })}>${topic}</option>`)}
+            ${group.partitions.map(({ topic, partition }) => html`
+              <option value=${JSON.stringify({ topic, partition })}>${topic}/${partition}</option>`)}
+          </select></label>
         ${problem && html`<${ProblemNote} problem=${problem} />`}
-        ${plan && html`<${Plan} positions=${plan.positions} /><${Effects} effects=${plan.effects} />`}
+        ${plan && html`<${Plan} positions=${plan.positions} counts=${plan.counts} /><${Effects} effects=${plan.losses} />`}
+        ${givesUp && html`
+          <label class="consent">
+            <input type="checkbox" checked=${agreed} onChange=${(event) => this.setState({ agreed: event.target.checked })} />
+            Give up these messages</label>`}
       <//>`;
   }
 }
 
-function Plan({ positions }) {
+function Plan({ positions, counts }) {
   const moved = positions.filter((at) => at.from !== at.to);
-  if (moved.length === 0) return html`<p class="plan quiet">The group is already there: no position changes.</p>`;
-  const sum = (distance) => moved.reduce((all, at) => all + Math.max(0, distance(at)), 0);
-  const again = sum((at) => at.from - at.to);
-  const skipped = sum((at) => at.to - at.from);
   return html`
     <div class="plan">
-      <p>${again > 0 && html`<b>Up to ${plural(again, "message")}</b> will be delivered again. `}
-        ${skipped > 0 && html`<b>Up to ${plural(skipped, "message")}</b> will be skipped.`}</p>
-      <table>
+      ${counts && html`
+        <p><b>${counts.upper_bounds && "Up to "}${plural(counts.repeated, "message")}</b> will be delivered again.</p>`}
+      ${moved.length > 0 && html`<table>
         <thead><tr><th>Partition</th><th class="number">Position now</th><th class="number">Then</th></tr></thead>
         <tbody>${moved.slice(0, SHOWN).map((at) => html`<tr>
           <th scope="row">${at.topic}/${at.partition}</th>
           <td class="number">${count(at.from)}</td><td class="number">${count(at.to)}</td>
         </tr>`)}</tbody>
-      </table>
+      </table>`}
       ${moved.length > SHOWN && html`<p class="quiet">and ${plural(moved.length - SHOWN, "more partition")}</p>`}
     </div>`;
 }

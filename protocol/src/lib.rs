@@ -24,6 +24,7 @@ mod filter;
 mod frame;
 mod gateway;
 mod group_admin;
+mod group_moves;
 mod group_position;
 mod group_settings;
 mod hello;
@@ -114,6 +115,8 @@ pub use group_admin::{
     GroupSurvey, GroupWork, ListAside, ListGroupMembers, ListGroups, ListParked, MovedPosition,
     ParkedList, ParkedRecord, PartitionWork, SetGroup, SurveyGroup, TopicSurvey,
 };
+#[doc(hidden)]
+pub use group_moves::{GroupMoved, MoveCounts, MoveGroup};
 pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionError};
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart, retry_wait};
 pub use hello::{
@@ -184,9 +187,9 @@ pub use session::{InitProducer, MetadataReply, MetadataRequest, ProducerGranted}
 pub use spelling::{edit_distance, similar_names};
 pub use spool::{FindSpool, SpoolFound, SpoolPosition};
 pub use stream::{
-    COMPACTED_KEY_BYTES_MAX, DELIVER_AT_HEADER, EXPIRES_HEADER, EndPosition, FindNewest,
-    NEWEST_BYTES_MAX, NewestFound, NewestParams, ProduceParams, ReadParams, SlowPolicy, Start,
-    StartPosition, StreamAccept, StreamOpen, StreamReject, StreamType, SubscribeParams,
+    COMPACTED_KEY_BYTES_MAX, DEAD_LETTER_HEADERS, DELIVER_AT_HEADER, EXPIRES_HEADER, EndPosition,
+    FindNewest, NEWEST_BYTES_MAX, NewestFound, NewestParams, ProduceParams, ReadParams, SlowPolicy,
+    Start, StartPosition, StreamAccept, StreamOpen, StreamReject, StreamType, SubscribeParams,
     UnknownPosition, Until,
 };
 pub use subscribe::{

@@ -221,7 +221,11 @@ def test_groups_are_administrated(topic: str) -> None:
                 (await group.__anext__()).ack()
                 await group.commit()
             moved = await client.admin.reset_group(topic, "earliest", topic=topic)
+            assert moved["positions"][0].pop("counts")["repeated"] == 1
             assert moved["positions"] == [{"topic": topic, "partition": 0, "from": 1, "to": 0}]
+            moved = await client.admin.reset_group(topic, "latest", topic=topic, partition=0)
+            assert moved["warnings"] == ["skips 3 unfinished messages"]
+            assert (await client.admin.replay_group(topic, "last:2"))["counts"]["repeated"] == 2
             assert topic in [known["name"] for known in await client.admin.list_groups()]
             await client.admin.delete_group(topic)
             with pytest.raises(quorate.UnknownGroupError):

@@ -64,9 +64,10 @@ pub use admin::{
     Job, JobCounts, JobCursor, JobHolder, JobPage, JobQuery, JobState, JoinTokenSummary,
     JoinedBroker, JoinedCluster, MetadataStatus, MoveProgress, MoveReason, MovedPosition,
     NewGatewayToken, NewJoinToken, Partial, PartitionCounts, PartitionDescription, PartitionHealth,
-    ProducerName, Quota, QuotaReport, QuotaUse, RecordAddress, RedriveDeadLetters, ResetGroup,
-    Revocation, RevocationReport, Revoke, SetBalancing, SetQuota, SetTopicQuota, TopicDescription,
-    TopicQuota, TopicQuotaUse, TopicSummary, UsedAccess, UsedAccessReport, ZoneStatus,
+    ProducerName, Quota, QuotaReport, QuotaUse, RecordAddress, RedriveDeadLetters, ResetCounts,
+    ResetGroup, Revocation, RevocationReport, Revoke, SetBalancing, SetQuota, SetTopicQuota,
+    TopicDescription, TopicQuota, TopicQuotaUse, TopicSummary, UsedAccess, UsedAccessReport,
+    ZoneStatus,
 };
 #[doc(hidden)]
 pub use broker_link::BrokerLink;

@@ -17,6 +17,7 @@ mod strategy;
 
 use std::sync::Arc;
 
+pub(crate) use admin::move_plan::MoveKind;
 pub(crate) use admin::viewer::Viewer;
 pub(crate) use runtime::membership::{MemberClient, Membership};
 pub use runtime::service::{ConsumerGroups, GroupError, GroupParts};

@@ -218,6 +218,8 @@ async fn dead_letters_of_a_group_are_moved_back_once() {
     assert_eq!(letters().await.unwrap(), 1);
 
     admin.delete_topic("jobs").await.unwrap();
+    let preview = admin.redrive_dead_letters("none").dry_run().await;
+    assert_eq!(preview.unwrap_err().code(), ErrorCode::UNKNOWN_TOPIC);
     let refused = admin.redrive_dead_letters("none").await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::UNKNOWN_TOPIC, "{refused}");
     admin.create_topic("jobs").await.unwrap();

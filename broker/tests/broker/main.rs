@@ -29,6 +29,7 @@ mod greeting;
 mod group_admin;
 mod group_answers;
 mod group_limits;
+mod group_moves;
 mod group_settings;
 mod groups;
 mod jobs;

@@ -329,6 +329,10 @@ async fn team_sees_and_changes_only_its_own_groups() {
     let reason = "it consumes a topic that this client may not consume";
     assert_denied(&ops.delete_group("shared").await.unwrap_err(), reason);
     assert_denied(
+        &ops.check_group_deletion("shared").await.unwrap_err(),
+        reason,
+    );
+    assert_denied(
         &ops.reset_group("shared", Start::Earliest)
             .await
             .unwrap_err(),

@@ -53,16 +53,20 @@ const ROWS: &[&[Way]] = &[
     &[Ask(Op::CLUSTER_STATUS), Http("GET /v1/cluster", "", "")],
     &[Http("GET /metrics", "", "")],
     &[Ask(Op::LIST_GROUP_PAGE), Ask(Op::LIST_GROUPS), Http("GET /v1/groups", "", "")],
-    &[Ask(Op::DESCRIBE_GROUP_WORK), Ask(Op::DESCRIBE_GROUP), Ask(Op::LIST_GROUP_MEMBERS), Ask(Op::SURVEY_GROUP), Http("GET /v1/groups/{name}", "", ""), Http("GET /v1/groups/{name}/effects", "?of=delete", "")],
+    &[Ask(Op::DESCRIBE_GROUP_WORK), Ask(Op::DESCRIBE_GROUP), Ask(Op::LIST_GROUP_MEMBERS), Ask(Op::LIST_MEMBER_PROCESSES), Ask(Op::SURVEY_GROUP), Http("GET /v1/groups/{name}", "", ""), Http("GET /v1/groups/{name}/effects", "?of=delete", "")],
     &[Ask(Op::LIST_PARKED), Ask(Op::LIST_ASIDE), Http("GET /v1/groups/{name}/aside", "", "")],
     &[CreateGroup, Http("PUT /v1/groups/{name}", "", r#"{"order":"none"}"#)],
     &[Ask(Op::SET_GROUP), Http("PATCH /v1/groups/{name}", "", r#"{"order":"none"}"#)],
     &[Ask(Op::CHANGE_GROUP), Http("DELETE /v1/groups/{name}", "", "")],
-    &[Change(GroupChangeKind::RESET), Http("POST /v1/groups/{name}/reset", "", r#"{"to":"earliest","topic":"walk"}"#)],
+    &[Ask(Op::REPLAY_GROUP), Http("POST /v1/groups/{name}/replay", "", r#"{"from":"earliest","topic":"walk"}"#)],
+    &[Change(GroupChangeKind::RESET), Ask(Op::RESET_GROUP), Http("POST /v1/groups/{name}/reset", "", r#"{"to":"earliest","topic":"walk"}"#)],
     &[Change(GroupChangeKind::REDRIVE), Http("POST /v1/groups/{name}/redrive", "", r#"{"topic":"walk"}"#)],
     &[Ask(Op::DROP_PARKED), Http("POST /v1/groups/{name}/drop", "", r#"{"records":["walk/0@0"]}"#)],
+    &[Ask(Op::LIST_JOBS), Http("GET /v1/groups/{name}/jobs", "", "")],
+    &[Ask(Op::RETRY_JOB), Http("POST /v1/groups/{name}/retry", "", r#"{"record":"walk/0@0"}"#)],
+    &[Ask(Op::FINISH_JOB), Http("POST /v1/groups/{name}/done", "", r#"{"record":"walk/0@0"}"#)],
     &[Ask(Op::ANSWER_LEASES), Ask(Op::SETTLE_LOANS), Http("POST /v1/groups/{name}/settle", "", r#"{"ack":["RECEIPT"]}"#)],
-    &[Publish("walk"), Http("POST /v1/topics/{name}/records", "", r#"{"records":[{"value":"x"}]}"#), Socket(r#"{"type":"publish","topic":"walk","message":{"payload":"x"}}"#)],
+    &[Publish("walk"), Http("POST /v1/topics/{name}/records", "", r#"{"records":[{"value":"x"}]}"#), Http("POST /v1/topics/{name}/ingest", "", "1"), Socket(r#"{"type":"publish","topic":"walk","message":{"payload":"x"}}"#)],
     &[Publish("keys"), Http("PUT /v1/topics/{name}/keys/{key}", "", r#"{"value":"x"}"#), Http("DELETE /v1/topics/{name}/keys/{key}", "", "")],
     &[Read, Http("GET /v1/topics/{name}/records", "", "")],
     &[Subscribe, Events("GET /v1/topics/{name}/records", ""), Socket(r#"{"type":"subscribe","topic":"walk","client_id":"c"}"#)],
@@ -118,10 +122,20 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
         CreateGroup => Op::SET_GROUP,
         _ => Op::CHANGE_GROUP,
     };
+    if matches!(op, Op::RESET_GROUP | Op::REPLAY_GROUP) {
+        let request = MoveGroup {
+            name: Text::clipped("crew"),
+            topic: Text::clipped("walk"),
+            partition: None,
+            start: Start::Earliest.into(),
+            dry_run: false,
+        };
+        return (op, request.to_bytes());
+    }
     let zeros = (0..256).map(|length| Bytes::from(vec![0; length]));
     let is_added = |zeros: &Bytes| matches!(AddedRequest::decode(op, zeros), Ok(Some(_)));
     if let Some(zeros) = zeros.clone().find(is_added) {
-        return (op, zeros);
+        return (op, job_body(op, &zeros).unwrap_or(zeros));
     }
     let mut decoded =
         zeros.filter_map(|zeros| Some((ClientRequest::decode(op, &zeros).ok()??, zeros)));
@@ -171,6 +185,24 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
         request => group_body(way, request, walk).unwrap_or(zeros),
     };
     (op, body)
+}
+
+fn job_body(op: Op, zeros: &Bytes) -> Option<Bytes> {
+    let (topic, name) = (Text::clipped("walk"), Text::clipped("crew"));
+    Some(match AddedRequest::decode(op, zeros).unwrap()? {
+        AddedRequest::ListJobs(r, _) => ListJobs {
+            name,
+            limit: 1,
+            ..r
+        }
+        .to_bytes(),
+        AddedRequest::ListMemberProcesses(r, _) => ListGroupMembers { name, ..r }.to_bytes(),
+        AddedRequest::RetryJob(r, _) | AddedRequest::FinishJob(r, _) => {
+            let at = PartitionCursor { topic, ..r.at };
+            ChangeJob { name, at, ..r }.to_bytes()
+        }
+        _ => return None,
+    })
 }
 
 fn group_body(way: Way, request: ClientRequest, walk: TopicId) -> Option<Bytes> {
@@ -405,7 +437,7 @@ fn principals(way: Way) -> (Option<&'static str>, Option<&'static str>) {
         Permission::InitProducer => (Some("client/other"), Some("gateway/any")),
         Permission::Describe => (Some("client/all"), Some("client/other")),
         Permission::DescribeGroup | Permission::ManageGroup
-            if !matches!(way, Ask(Op::DROP_PARKED)) =>
+            if !matches!(way, Ask(Op::DROP_PARKED | Op::RETRY_JOB | Op::FINISH_JOB)) =>
         {
             (Some("client/all"), Some("client/none"))
         }
@@ -712,6 +744,9 @@ async fn hidden_topic_gets_the_answer_of_a_missing_one() {
                 r#"{"dead_letters":true,"dry_run":true}"#,
             ),
             ("POST /v1/groups/own/drop", r#"{"records":["hidden/0@0"]}"#),
+            ("GET /v1/groups/own/jobs?topic=hidden", ""),
+            ("POST /v1/groups/own/retry", r#"{"record":"hidden/0@0"}"#),
+            ("POST /v1/groups/own/done", r#"{"record":"hidden/0@0"}"#),
             ("POST /v1/groups/own/take", r#"{"topics":["hidden"]}"#),
         ] {
             let answer = caller.request(request, body).await;

@@ -124,15 +124,19 @@ fn change_of_a_group_counts_what_release_deletes() {
     for topic in ["set", "reset", "delete"] {
         fill(&home, topic, 100, 10);
         let slowest = if topic == "set" { 30 } else { 0 };
-        assert_eq!(
-            begin(&format!("{topic}-slow"), "release=false", topic, slowest),
-            ""
-        );
-        assert_eq!(
-            begin(topic, &format!("release={}", topic != "set"), topic, 60),
-            ""
-        );
+        let slow = begin(&format!("{topic}-slow"), "release=false", topic, slowest);
+        assert_eq!(slow.is_empty(), slowest == 0, "{slow}");
+        let fast = begin(topic, &format!("release={}", topic != "set"), topic, 60);
+        assert_says(&fast, "warning: the reset skips 60 unfinished messages");
+        assert!(!slow.contains("deletes") && !fast.contains("deletes"));
     }
+    let replay = run(
+        &home,
+        "group replay set --from offset:50 --topic set --partition 0",
+    );
+    let row = replay.stdout.lines().last().unwrap().split_whitespace();
+    assert_eq!(Vec::from_iter(row), ["set/0", "60", "50", "10", "0", "0"]);
+    assert_eq!(replay.stderr, "");
     assert_says(
         &run(&home, "group set set release=true --dry-run").stdout,
         "deletes 30 records of topic set",

@@ -7,7 +7,7 @@ use crate::compilers::{C_STANDARDS, CPP_STANDARDS, Language, compilers};
 use crate::support;
 
 /// The source files, in the order of the header.
-const SOURCES: [&str; 25] = [
+const SOURCES: [&str; 26] = [
     "abi.rs",
     "status.rs",
     "failure.rs",
@@ -31,6 +31,7 @@ const SOURCES: [&str; 25] = [
     "requester.rs",
     "admin.rs",
     "group_admin.rs",
+    "group_moves.rs",
     "group_parked.rs",
     "strings.rs",
 ];

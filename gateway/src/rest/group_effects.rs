@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use quorate::{RecordAddress, Start};
+use quorate::RecordAddress;
 use quorate_protocol::rpc;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,8 @@ use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::parameters::{GroupPath, QueryParameters};
-use crate::rest::groups::{RESET, changing, named};
+use crate::rest::group_moves::{restrict, start};
+use crate::rest::groups::{address, changing, named};
 use crate::routes::{Guard, Routes};
 
 pub(super) fn routes() -> Routes {
@@ -25,14 +26,17 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct EffectsQuery {
-    /// The change: release, reset, drop or delete.
+    /// The change: release, reset, drop, done or delete.
     #[cfg_attr(test, schemars(required))]
     of: Option<String>,
     /// For reset: where the group would continue.
     to: Option<String>,
     /// For reset: only this topic.
     topic: Option<String>,
-    /// For drop: the parked records, each as TOPIC/PARTITION@OFFSET, separated by commas.
+    /// For reset: only this partition of the topic.
+    partition: Option<u32>,
+    /// For drop: the parked records, each as TOPIC/PARTITION@OFFSET, separated by commas. For done:
+    /// one record.
     records: Option<String>,
 }
 
@@ -57,6 +61,9 @@ async fn effects(
     // The previews of the client are empty for a group that does not exist, or that the caller may
     // not see.
     admin.partial_group(&group).await?;
+    if wanted.partition.is_some() && wanted.topic.is_none() {
+        return Err(Problem::invalid("`partition` needs of=reset and a `topic`"));
+    }
     let effects = match (
         wanted.of.as_deref(),
         wanted.to,
@@ -72,16 +79,18 @@ async fn effects(
         }
         (Some("delete"), None, None, None) => admin.effects_of_group_deletion(&group).await,
         (Some("reset"), Some(to), topic, None) => {
-            let to: Start = to
-                .parse()
-                .map_err(|problem| Problem::invalid(format!("`to`: {problem}")))?;
-            let mut reset = admin.reset_group(&group, to).dry_run();
-            if let Some(topic) = named(topic.as_deref())? {
+            let reset = admin.reset_group(&group, start("to", &to)?).dry_run();
+            let topic = named(topic.as_deref())?;
+            if topic.is_some() {
                 // The topic is looked up with the broker's rights, which would reveal whether it
                 // exists.
-                app.authorize(&caller, RESET, changing(&group, Some(topic)))?;
-                reset = reset.topic(topic);
+                app.authorize(
+                    &caller,
+                    rpc::RESET_GROUP.spec.audit_name,
+                    changing(&group, topic),
+                )?;
             }
+            let reset = restrict(reset, topic, wanted.partition);
             admin.effects_of_reset(&group, &reset.await?).await
         }
         (Some("drop"), None, None, Some(records)) => {
@@ -91,9 +100,14 @@ async fn effects(
                 records.map_err(|problem| Problem::invalid(format!("`records`: {problem}")))?;
             admin.effects_of_drop(&group, &records).await
         }
+        (Some("done"), None, None, Some(record)) => {
+            admin
+                .effects_of_finish(&group, &address("records", &record)?)
+                .await
+        }
         _ => {
             return Err(Problem::invalid(
-                "name the change: of=release, of=delete, of=reset with `to`, or of=drop with `records`",
+                "name the change: of=release, of=delete, of=reset with `to`, or of=drop or of=done with `records`",
             ));
         }
     };

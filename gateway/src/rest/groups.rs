@@ -1,15 +1,12 @@
-//! Creates, lists, describes, changes, resets, redrives and deletes consumer groups, and lists and
+//! Creates, lists, describes, changes, redrives and deletes consumer groups, and lists and
 //! drops their parked records.
-
-use std::str::FromStr;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use quorate::{AsideRecords, ConfigureGroup, ConfiguredGroup, RecordAddress, Start};
+use quorate::{AsideRecords, ConfigureGroup, ConfiguredGroup, RecordAddress};
 use quorate_json::{
-    AsideView, ConfiguredGroupView, DropView, GroupDescriptionView, GroupListView, RedriveView,
-    ResetView,
+    AsideView, ConfiguredGroupView, DropView, GroupDetailsView, GroupListView, RedriveView,
 };
 use quorate_protocol::{Access, Permission, rpc};
 use serde::{Deserialize, Serialize};
@@ -23,8 +20,7 @@ use crate::request::settings::GroupSettingsBody;
 use crate::response::json_response::JsonResponse;
 use crate::routes::{Guard, Routes};
 
-/// Action names in the audit log.
-pub(super) const RESET: &str = "group.reset";
+/// The action name in the audit log.
 const REDRIVE: &str = "group.redrive";
 
 pub(super) fn routes() -> Routes {
@@ -55,11 +51,6 @@ pub(super) fn routes() -> Routes {
             "/v1/groups/{name}/drop",
             Guard::request(rpc::DROP_PARKED).with_topic_in_body(),
             drop_parked,
-        )
-        .post(
-            "/v1/groups/{name}/reset",
-            Guard::request_named(rpc::CHANGE_GROUP, RESET).with_topic_in_body(),
-            reset,
         )
         .post(
             "/v1/groups/{name}/redrive",
@@ -105,9 +96,9 @@ async fn describe(
     caller: Caller,
     GroupPath(group): GroupPath,
     QueryParameters(wanted): QueryParameters<DescriptionQuery>,
-) -> Result<Json<GroupDescriptionView>, Problem> {
+) -> Result<Json<GroupDetailsView>, Problem> {
     let group = app.admin_for(&caller).partial_group(&group).await?;
-    let view = GroupDescriptionView::from(&group);
+    let view = GroupDetailsView::from(&group);
     wanted.check(group.missing)?;
     Ok(Json(view))
 }
@@ -172,7 +163,7 @@ pub(super) struct ParkedQuery {
     limit: Option<usize>,
 }
 
-fn address(field: &str, text: &str) -> Result<RecordAddress, Problem> {
+pub(super) fn address(field: &str, text: &str) -> Result<RecordAddress, Problem> {
     text.parse()
         .map_err(|problem| Problem::invalid(format!("`{field}`: {problem}")))
 }
@@ -259,45 +250,6 @@ async fn remove(
     app.admin_for(&caller).delete_group(&group).await?;
     let deleted = true;
     Ok(Json(GroupDeletion { group, deleted }))
-}
-
-/// The fields are named like the options of `quorate group reset`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub(super) struct NewPosition {
-    /// Where the group continues: earliest, latest, offset:N, time:T or last:N.
-    to: String,
-    /// Only this topic. Default: all topics that the group has consumed.
-    topic: Option<String>,
-    /// Only return the positions, change nothing.
-    dry_run: Option<bool>,
-}
-
-/// Moves a consumer group to another position. Its members may be connected.
-///
-/// * status 200: The positions that were moved, or would be.
-async fn reset(
-    State(app): State<App>,
-    caller: Caller,
-    GroupPath(group): GroupPath,
-    body: JsonBody<NewPosition>,
-) -> Result<Json<ResetView>, Problem> {
-    let (wanted, _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
-    let topic = named(wanted.topic.as_deref())?;
-    app.authorize(&caller, RESET, changing(&group, topic))?;
-    let to = Start::from_str(&wanted.to)
-        .map_err(|problem| Problem::invalid(format!("`to`: {problem}")))?;
-    let mut reset = app.admin_for(&caller).reset_group(&group, to);
-    if let Some(topic) = topic {
-        reset = reset.topic(topic);
-    }
-    let dry_run = wanted.dry_run.unwrap_or_default();
-    if dry_run {
-        reset = reset.dry_run();
-    }
-    let positions = reset.await?;
-    Ok(Json(ResetView::new(&group, !dry_run, &positions)))
 }
 
 /// The access needed to change a consumer group in one topic, or in all.

@@ -26,8 +26,11 @@ async fn billing(admin: &mut HttpClient, client: &Client) -> Group {
     group
 }
 
-fn positions(from: u64, to: u64) -> Value {
-    json!([{"topic":"orders","partition":0,"from":from,"to":to}])
+fn moved_by(changed: bool, [from, to]: [u64; 2], counts: [u64; 3], warnings: &[&str]) -> Value {
+    let [repeated, skipped, parked] = counts;
+    let counts = json!({"repeated":repeated,"skipped":skipped,"forgotten_parked":parked,"forgotten_delayed":0});
+    let positions = json!([{"topic":"orders","partition":0,"from":from,"to":to,"counts":counts}]);
+    json!({"name":"billing","changed":changed,"positions":positions,"counts":counts,"warnings":warnings})
 }
 
 #[quorate_tests::test]
@@ -74,14 +77,18 @@ async fn dry_run_of_a_reset_moves_nothing() {
     let planned = admin
         .post(path, r#"{"to":"earliest","dry_run":true}"#)
         .await;
-    let expected = json!({"name":"billing","changed":false,"positions":positions(3, 0)});
+    let expected = moved_by(false, [3, 0], [3, 0, 0], &[]);
     assert_eq!(planned.json(), expected);
     let body = r#"{"to":"offset:4","topic":"orders","dry_run":null}"#;
     let moved = admin.post(path, body).await;
-    let expected = json!({"name":"billing","changed":true,"positions":positions(3, 4)});
+    let warnings = ["skips 1 unfinished message", "forgets 1 parked message"];
+    let expected = moved_by(true, [3, 4], [0, 1, 1], &warnings);
     assert_eq!(moved.json(), expected);
     let described = admin.get("/v1/groups/billing").await.json();
     assert_eq!(described["partitions"][0]["committed"], 4);
+    let body = r#"{"from":"offset:1","topic":"orders","partition":0}"#;
+    let replayed = admin.post("/v1/groups/billing/replay", body).await;
+    assert_eq!(replayed.json(), moved_by(true, [4, 1], [3, 0, 0], &[]));
 }
 
 #[quorate_tests::test]
@@ -286,5 +293,42 @@ async fn read_only_copy_is_not_changed_over_http() {
             (409, &json!("QRT-0411")),
             "{problem}"
         );
+    }
+}
+
+#[quorate_tests::test]
+async fn jobs_are_paged_retried_and_finished_over_http() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    let client = client(&server).await;
+    let group = billing(&mut admin, &client).await;
+    let jobs = |query: &str| format!("/v1/groups/billing/jobs?{query}");
+    let first = admin
+        .get(&jobs("state=running,parked&limit=1"))
+        .await
+        .json();
+    assert_eq!(first["jobs"][0]["reason"], "no such customer", "{first}");
+    let after = format!("after={}", first["next"].as_str().unwrap());
+    let rest = admin.get(&jobs(&after)).await.json();
+    assert_eq!(rest["jobs"][0]["record"], "orders/0@3", "{rest}");
+    assert!(rest["jobs"][0]["holder"]["address"].is_string(), "{rest}");
+    for wrong in ["state=waiting", "state=", "limit=501", "after=7", "topic="] {
+        assert_eq!(admin.get(&jobs(wrong)).await.status, 400, "{wrong}");
+    }
+    group.close().await;
+    for (action, record, status) in [
+        ("retry", "orders/0@2", 200),
+        ("done", "orders/0@4", 200),
+        ("done", "orders/0@4", 409),
+        ("retry", "orders/0@5", 409),
+        ("retry", "orders@2", 400),
+    ] {
+        let path = format!("/v1/groups/billing/{action}");
+        let answer = admin.post(&path, json!({ "record": record }).to_string());
+        assert_eq!(answer.await.status, status, "{action} {record}");
+    }
+    let described = admin.get("/v1/groups/billing").await.json();
+    for (name, expected) in [("lag", 2), ("aside", 0)] {
+        assert_eq!(described["partitions"][0][name], expected, "{described}");
     }
 }

@@ -147,7 +147,7 @@ pub struct ConfiguredGroupView<'a> {
     pub settings: &'a std::collections::BTreeMap<String, String>,
 }
 
-/// The output of `quorate group aside --json`.
+/// The output of `quorate group parked --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AsideView<'a> {
@@ -187,7 +187,7 @@ pub struct DropView<'a> {
     pub records: u64,
 }
 
-/// The output of `quorate group reset --json`.
+/// A [`GroupMoveView`](crate::GroupMoveView) without its counts.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ResetView {

@@ -15,6 +15,7 @@ mod cluster;
 mod event;
 mod group;
 mod group_details;
+mod group_move;
 mod job;
 mod outcome;
 mod quota;
@@ -39,6 +40,7 @@ pub use group::{
     OwnedPartitionView, RedriveView, ResetView,
 };
 pub use group_details::{GroupDetailsView, MemberDetailsView};
+pub use group_move::{CountedPositionView, GroupMoveView, ResetCountsView};
 pub use job::{JobChangeView, JobHolderView, JobView, JobsView};
 pub use outcome::outcome_name;
 pub use quota::{QuotaListView, QuotaView, TopicQuotaView};

@@ -115,3 +115,5 @@ pub const CHECK_PROGRESS_LEVEL: u16 = 6;
 pub const JOB_ACTIONS_LEVEL: u16 = 6;
 /// Cursors store the reasons of failed records that are not parked.
 pub const RETRY_REASONS_LEVEL: u16 = 6;
+/// A consumer group can be replayed.
+pub const REPLAY_LEVEL: u16 = 6;

@@ -5,8 +5,8 @@ use crate::bounded::Text;
 use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::{
-    access, admin, balance, certificate, cluster, copy, debug, gateway, group_admin, history, jobs,
-    join, leases, producer_names, quota, revocation, session, spool, stream, zones,
+    access, admin, balance, certificate, cluster, copy, debug, gateway, group_admin, group_moves,
+    history, jobs, join, leases, producer_names, quota, revocation, session, spool, stream, zones,
 };
 
 operations! {
@@ -233,6 +233,14 @@ operations! {
         #[doc(hidden)]
         LIST_MEMBER_PROCESSES = 153: ListMemberProcesses(group_admin::ListGroupMembers) -> jobs::MemberProcesses,
             Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
+        /// Reset a consumer group as `CHANGE_GROUP` does, and count the records that change.
+        #[doc(hidden)]
+        RESET_GROUP = 154: ResetGroup(group_moves::MoveGroup) -> group_moves::GroupMoved,
+            Change, ManageGroup, "group.reset", |r| Resource::group(&r.name).in_topic(&r.topic);
+        /// Deliver records of a consumer group again, and keep the state of all earlier ones.
+        #[doc(hidden)]
+        REPLAY_GROUP = 155: ReplayGroup(group_moves::MoveGroup) -> group_moves::GroupMoved,
+            Change, ManageGroup, "group.replay", |r| Resource::group(&r.name).in_topic(&r.topic);
     };
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its

@@ -624,6 +624,9 @@ structs! {
     JobContents { key key_truncated reason }
     ChangeJob { name at offset }
     JobChanged { was }
+    MoveGroup { name topic partition start dry_run }
+    GroupMoved { positions }
+    MoveCounts { repeated skipped forgotten_parked forgotten_delayed skipped_may_be_delayed upper_bounds }
     AnswerLeases { answers held hold_ms park }
     LeasesAnswered { settled topic dead_letter generation to_copy }
     PeerHello { min_version max_version features kinds cluster broker storage incarnation starts
@@ -906,6 +909,8 @@ wire_types! {
         JobList: "job_list",
         ChangeJob: "change_job",
         JobChanged: "job_changed",
+        MoveGroup: "move_group",
+        GroupMoved: "group_moved",
         SettleLoans: "settle_loans",
         LoansSettled: "loans_settled",
         AnswerLeases: "answer_leases",

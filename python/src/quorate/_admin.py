@@ -16,6 +16,12 @@ from quorate._library import quick
 Json = dict[str, Any]
 
 
+def _partition_or_all(partition: int | None) -> int:
+    if partition is None:
+        return -1
+    return _arguments.integer(partition, "partition", 0, _arguments.PARTITION_MAX)
+
+
 class Admin:
     """Administration of a cluster, as `client.admin`.
 
@@ -86,9 +92,7 @@ class Admin:
             dry_run: only return what would be deleted.
         """
         start = text(_options.position(before), "before")
-        number = -1
-        if partition is not None:
-            number = _arguments.integer(partition, "partition", 0, _arguments.PARTITION_MAX)
+        number = _partition_or_all(partition)
         function = quick.quorate_topic_delete_records
         return await self._json(
             function, text(topic, "topic"), start, number, flag(dry_run, "dry_run")
@@ -159,20 +163,50 @@ class Admin:
         to: _options.Position,
         *,
         topic: str | None = None,
+        partition: int | None = None,
         dry_run: bool = False,
     ) -> Json:
-        """Moves a consumer group to another position. Returns the old and new positions.
+        """Moves a consumer group to another position, and gives up the unfinished work before it.
+
+        Returns the old and new `positions`, and the `counts` of repeated, skipped and forgotten
+        records.
 
         Args:
             group: its name. Members may be connected; they continue there at once.
             to: `earliest`, `latest`, `offset:N`, `time:T`, `last:N` or a time.
             topic: move the positions of this topic only.
+            partition: only this partition of `topic`.
             dry_run: change nothing.
         """
-        only = optional_text(topic, "topic")
-        start = text(_options.position(to), "to")
         return await self._json(
-            quick.quorate_group_reset, text(group, "group"), only, start, flag(dry_run, "dry_run")
+            quick.quorate_group_reset_partition,
+            text(group, "group"),
+            optional_text(topic, "topic"),
+            _partition_or_all(partition),
+            text(_options.position(to), "to"),
+            flag(dry_run, "dry_run"),
+        )
+
+    async def replay_group(
+        self,
+        group: str,
+        start: _options.Position,
+        *,
+        topic: str | None = None,
+        partition: int | None = None,
+        dry_run: bool = False,
+    ) -> Json:
+        """Delivers the records from `start` on again, and keeps all unfinished work.
+
+        The arguments and the result are those of `reset_group`.
+        """
+        return await self._json(
+            quick.quorate_group_replay,
+            text(group, "group"),
+            optional_text(topic, "topic"),
+            _partition_or_all(partition),
+            text(_options.position(start), "start"),
+            flag(dry_run, "dry_run"),
         )
 
     async def redrive_group(

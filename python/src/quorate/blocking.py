@@ -618,6 +618,7 @@ class Admin:
     list_groups = _waiting(_admin.Admin.list_groups)
     describe_group = _waiting(_admin.Admin.describe_group)
     reset_group = _waiting(_admin.Admin.reset_group)
+    replay_group = _waiting(_admin.Admin.replay_group)
     redrive_group = _waiting(_admin.Admin.redrive_group)
     create_group = _waiting(_admin.Admin.create_group)
     alter_group = _waiting(_admin.Admin.alter_group)

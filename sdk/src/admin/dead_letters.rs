@@ -114,7 +114,7 @@ struct Redriven {
 }
 
 impl RedriveDeadLetters {
-    /// Only counts the dead letters.
+    /// Only counts the dead letters, and checks their original topics.
     pub fn dry_run(mut self) -> Self {
         self.dry_run = true;
         self
@@ -267,10 +267,12 @@ impl RedriveDeadLetters {
             let mut page = read.clone().await?;
             page.records.retain(|letter| Some(place(letter)) > passed);
             if self.dry_run {
-                let letters = page.records.iter();
-                done.letters += letters
-                    .filter_map(|letter| dead_letter::origin::<RecordAddress>(letter, &self.name))
-                    .count();
+                for letter in &page.records {
+                    if let Some(origin) = dead_letter::origin(letter, &self.name) {
+                        self.destination(&origin, done).await?;
+                        done.letters += 1;
+                    }
+                }
             } else if let Some(last) = page.records.last() {
                 let positions = self.open_positions(&positions_topic(topic), done).await?;
                 let (unmoved, moved) = self.move_page(&page.records, done).await;
@@ -333,13 +335,13 @@ impl RedriveDeadLetters {
         })
     }
 
-    async fn send(
+    /// The original topic of a dead letter, and its producer.
+    async fn destination<'a>(
         &self,
-        letter: &Record,
         origin: &RecordAddress,
-        done: &mut Redriven,
-    ) -> Result<Delivery> {
-        let (producer, topic) = match done.producers.entry(origin.topic.clone()) {
+        done: &'a mut Redriven,
+    ) -> Result<&'a mut (Producer, Arc<TopicInfo>)> {
+        Ok(match done.producers.entry(origin.topic.clone()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let checked = self
@@ -356,7 +358,16 @@ impl RedriveDeadLetters {
                     .await?;
                 new.insert((self.producer(&origin.topic).await?, topic))
             }
-        };
+        })
+    }
+
+    async fn send(
+        &self,
+        letter: &Record,
+        origin: &RecordAddress,
+        done: &mut Redriven,
+    ) -> Result<Delivery> {
+        let (producer, topic) = self.destination(origin, done).await?;
         let copy = dead_letter::copy(letter).derived(letter, ID_NUMBER);
         let exists = topic
             .partitions

@@ -357,13 +357,35 @@ impl Admin {
     /// There is no such group, or this client is not authorized. If no answer comes within
     /// `client.request_timeout_ms`, the outcome of the error is `Unknown`.
     pub async fn delete_group(&self, name: &str) -> Result<()> {
+        self.request_group_deletion(name, false).await
+    }
+
+    /// The dry run of [`Self::delete_group`].
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// The deletion would be refused.
+    #[doc(hidden)]
+    pub async fn check_group_deletion(&self, name: &str) -> Result<()> {
+        self.request_group_deletion(name, true).await
+    }
+
+    async fn request_group_deletion(&self, name: &str, dry_run: bool) -> Result<()> {
         let request = ChangeGroup {
             kind: GroupChangeKind::DELETE,
             name: group_name(name)?,
             topic: Text::default(),
             start: StartPosition { kind: 0, value: 0 },
-            dry_run: false,
+            dry_run,
         };
+        if dry_run {
+            let link = self.handle.core.pool.any_in_time().await?;
+            return self
+                .ask_link(&link, rpc::CHANGE_GROUP, &request)
+                .await
+                .map(drop);
+        }
         let lost_answer = LostAnswer {
             maybe_done: format!("the group {name} may have been deleted"),
             check_with: "quorate group list".to_owned(),

@@ -11,6 +11,7 @@ mod delete_records;
 mod description;
 mod gateway_tokens;
 mod group_changes;
+mod group_moves;
 mod group_settings;
 mod groups;
 mod history;
@@ -43,7 +44,7 @@ pub use description::{
     Broker, Cluster, CreatedTopic, PartitionDescription, TopicDescription, TopicSummary,
 };
 pub use gateway_tokens::{GatewayTokenKind, GatewayTokenSummary, NewGatewayToken};
-pub use group_changes::{MovedPosition, ResetGroup};
+pub use group_moves::{MovedPosition, ResetCounts, ResetGroup};
 pub use group_settings::{ConfigureGroup, ConfiguredGroup};
 pub use groups::{GroupDescription, GroupMember, GroupPartition, GroupSummary, JobCounts};
 pub use history::HistoryEntry;

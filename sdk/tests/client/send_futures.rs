@@ -25,6 +25,7 @@ fn futures_of_admin_are_send() {
         is_send(Admin::balance_dry_run(any()));
         is_send(Admin::check_broker_start(any(), any()));
         is_send(Admin::cluster(any()));
+        is_send(Admin::check_group_deletion(any(), any()));
         is_send(Admin::cluster_partitions(any()));
         is_send(Admin::cluster_status(any()));
         is_send(Admin::cluster_status_at(any(), any()));

@@ -210,6 +210,8 @@ pub(crate) fn run(input: &[u8]) {
         0x16: JobList,
         0x17: ChangeJob,
         0x18: JobChanged,
+        0x19: MoveGroup,
+        0x1A: GroupMoved,
         0xE2: ForCaller,
         0xF5: CreateCopy,
         0xF6: PromoteCopy,

@@ -104,7 +104,10 @@ fn first_generation(partition: &Partition, now_us: u64) -> Option<CursorChange> 
 
 /// The first record of a group in a partition that it has not consumed yet. In a partition that is
 /// younger than the group, that may be a record that was removed: the group then gets a gap.
-async fn first_offset(partition: &Partition, group: &ConsumerGroup) -> Result<Offset, ErrorCode> {
+pub(crate) async fn first_offset(
+    partition: &Partition,
+    group: &ConsumerGroup,
+) -> Result<Offset, ErrorCode> {
     let is_younger = group
         .later_partitions
         .is_some_and(|first| partition.spec().group >= first);

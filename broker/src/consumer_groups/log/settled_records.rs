@@ -26,7 +26,10 @@ impl SettledRecords {
         changes: &[CursorChange],
     ) -> Option<Self> {
         let is_reset = |change: &CursorChange| {
-            matches!(change, CursorChange::Reset { .. } | CursorChange::Reopen)
+            matches!(
+                change,
+                CursorChange::Reset { .. } | CursorChange::Replay { .. } | CursorChange::Reopen
+            )
         };
         let is_parked =
             |change: &&CursorChange| matches!(change, CursorChange::Fail { parked: true, .. });

@@ -491,7 +491,9 @@ impl PartitionedGroup {
             .map(|partition| &mut partition.queue);
         let mut changes = queue.map(std::mem::take).unwrap_or_default();
         for change in &mut changes {
-            if let CursorChange::Reset { generation, .. } = change {
+            if let CursorChange::Reset { generation, .. }
+            | CursorChange::Replay { generation, .. } = change
+            {
                 *last = last.saturating_add(1);
                 *generation = Generation::new(*last);
             }

@@ -36,7 +36,10 @@ impl Metadata {
         };
         let directory = self.shared.proposer.directory();
         if dry_run {
-            let detail = Text::clipped(&format!("{} reads its configuration again", record.name));
+            let detail = Text::clipped(&format!(
+                "{} reads its configuration again; a dry run does not check it",
+                record.name
+            ));
             return Ok(ClusterChanged {
                 changed: true,
                 detail,

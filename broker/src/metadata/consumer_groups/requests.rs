@@ -8,9 +8,12 @@ use quorate_protocol::{
 };
 
 use crate::auth::Principal;
-use crate::metadata::consumer_groups::state::{ConsumerGroup, GroupCommand, unknown_group};
+use crate::metadata::consumer_groups::state::{
+    ConsumerGroup, GroupCommand, LastUses, unknown_group,
+};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
+use crate::metadata::history::state::HistoryEntry;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::topics::validate;
@@ -37,6 +40,22 @@ impl Metadata {
                 let command = GroupCommand::Use(part.iter().copied().collect());
                 self.propose(Command::Group(command)).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Adds the entry of this handle to the history, for a change of positions. These are not in
+    /// the metadata, so the entry is attached to a command without effect.
+    pub(crate) async fn note_positions(&self, detail: String) -> Result<(), MetadataError> {
+        if let Some(entry) = self.entry.as_deref()
+            && self.feature_level() >= GROUP_USES_LEVEL
+        {
+            let noting = self.noting(HistoryEntry {
+                detail,
+                ..entry.clone()
+            });
+            let command = Command::Group(GroupCommand::Use(LastUses::new()));
+            noting.propose_and_apply(command).await?;
         }
         Ok(())
     }

@@ -119,11 +119,11 @@ impl Metadata {
     pub async fn delete_topic(&self, request: &DeleteTopic) -> Result<TopicDeleted, MetadataError> {
         let name = validate::topic_name(request.name.as_str())?;
         if request.dry_run {
-            let topology = self.topology();
-            let topic = topology
-                .topic_named(&name)
-                .ok_or_else(|| MetadataError::unknown_topic(name.as_str()))?;
-            return Ok(TopicDeleted { id: topic.id });
+            let mut state = self.shared.applied.state.read().clone();
+            return match state.apply(Command::DeleteTopic { name })? {
+                Effect::TopicDeleted { id, .. } => Ok(TopicDeleted { id }),
+                _ => Err(unexpected_effect()),
+            };
         }
         match self.propose(Command::DeleteTopic { name }).await? {
             Effect::TopicDeleted { id, epoch } => {

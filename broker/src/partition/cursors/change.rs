@@ -21,6 +21,7 @@
 //! | 20 retry (level 6) | offset, attempts, u128 member or 0 |
 //! | 21 finish (level 6) | offset |
 //! | 22 back off (level 6) | offset, attempts, time of the failure, delay in ms, reason |
+//! | 23 replay (level 6) | offset, generation |
 //!
 //! [`CursorChange`] has their effects. A parked record counts as settled.
 
@@ -47,6 +48,7 @@ const SET: u8 = 12;
 const RETRY: u8 = 20;
 const FINISH: u8 = 21;
 const BACK_OFF: u8 = 22;
+const REPLAY: u8 = 23;
 
 /// Changes and runs in one control record.
 const CHANGES_MAX: usize = 65_536;
@@ -114,6 +116,12 @@ pub(crate) enum CursorChange {
     /// The group continues at another offset, and the owner has to be assigned again.
     Reset {
         next: Offset,
+        generation: Generation,
+    },
+    /// The records from an offset on are unsettled, and the owner has to be assigned again. Earlier
+    /// records and all failed attempts stay as they are. From feature level 6 on.
+    Replay {
+        from: Offset,
         generation: Generation,
     },
     /// Removes the cursor.
@@ -204,6 +212,7 @@ impl CursorChange {
             Self::Hold { .. } => HOLD,
             Self::Reopen => REOPEN,
             Self::Reset { .. } => RESET,
+            Self::Replay { .. } => REPLAY,
             Self::End => END,
             Self::Park { .. } => PARK,
             Self::Lease { .. } => LEASE,
@@ -271,7 +280,11 @@ fn encode_change(change: &CursorChange, writer: &mut Writer) {
             writer.u128(member.get());
             writer.varint(u64::from(*session_ms));
         }
-        CursorChange::Reset { next, generation } => {
+        CursorChange::Reset { next, generation }
+        | CursorChange::Replay {
+            from: next,
+            generation,
+        } => {
             writer.varint(next.get());
             writer.varint(u64::from(generation.get()));
         }
@@ -375,6 +388,10 @@ fn decode_change(tag: u8, reader: &mut Reader<'_>) -> Result<CursorChange, Codec
         },
         RESET => CursorChange::Reset {
             next: Offset::new(reader.varint()?),
+            generation: Generation::new(reader.varint_u32()?),
+        },
+        REPLAY => CursorChange::Replay {
+            from: Offset::new(reader.varint()?),
             generation: Generation::new(reader.varint_u32()?),
         },
         END => CursorChange::End,

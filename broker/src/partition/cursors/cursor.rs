@@ -1,6 +1,7 @@
 //! The position of one consumer group in one partition.
 
 mod jobs;
+mod replay;
 
 use std::collections::BTreeMap;
 
@@ -277,7 +278,7 @@ impl GroupCursor {
         }
     }
 
-    pub(super) fn apply(&mut self, change: CursorChange) {
+    pub(crate) fn apply(&mut self, change: CursorChange) {
         match change {
             CursorChange::Own {
                 generation,
@@ -327,6 +328,7 @@ impl GroupCursor {
             CursorChange::Defer { block, due_us } => self.details.defer(block, due_us),
             CursorChange::Hold { member, session_ms } => self.hold(member, session_ms),
             CursorChange::Reopen => self.reopen(),
+            CursorChange::Replay { from, generation } => self.replay(from, generation),
             CursorChange::Retry {
                 offset,
                 attempts,

@@ -247,6 +247,10 @@ mod tests {
                 member: MemberId::new(member),
                 session_ms,
             }),
+            (offset(), 0_u32..9).prop_map(|(from, generation)| CursorChange::Replay {
+                from,
+                generation: Generation::new(generation),
+            }),
             Just(CursorChange::Reopen),
             (offset(), 1_u32..20).prop_map(|(offset, attempts)| CursorChange::Park {
                 offset,

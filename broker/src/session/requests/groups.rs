@@ -11,7 +11,7 @@ use quorate_protocol::{
     ErrorCode, GroupChangeKind, GroupChanged, GroupDescription, GroupList, GroupMembers, GroupSet,
     GroupSettings, GroupSurvey, GroupWork, JobChanged, JobList, LeasesAnswered, ListAside,
     ListGroupMembers, ListGroups, ListJobs, ListParked, LoansSettled, MemberProcesses, ParkedList,
-    Permission, SetGroup, SettleLoans, Start, SurveyGroup, TaggedReply, Text,
+    Permission, SetGroup, SettleLoans, SurveyGroup, TaggedReply, Text,
 };
 
 use crate::consumer_groups::{ConsumerGroups, JobAction, Viewer};
@@ -51,7 +51,7 @@ async fn viewer_of<'a>(session: &'a Session, name: &Text<128>) -> Result<Viewer<
 }
 
 /// Refuses a change of a whole group, unless the client may consume all topics that the group does.
-async fn check_owner(session: &Session, group: &ConsumerGroup) -> Result<(), Refusal> {
+pub(super) async fn check_owner(session: &Session, group: &ConsumerGroup) -> Result<(), Refusal> {
     let topology = session.service().topology();
     let manage = Permission::ManageGroup;
     session.check(Access::to(manage).in_group(&group.name))?;
@@ -77,7 +77,10 @@ async fn check_owner(session: &Session, group: &ConsumerGroup) -> Result<(), Ref
 
 /// A reset gives a group positions in a topic. In another team's group, these would lock that team
 /// out of changing it.
-async fn check_new_position(session: &Session, group: &ConsumerGroup) -> Result<(), Refusal> {
+pub(super) async fn check_new_position(
+    session: &Session,
+    group: &ConsumerGroup,
+) -> Result<(), Refusal> {
     let viewer = viewer(session);
     let creator = group.authors.group.as_deref();
     let is_of_a_team = creator.is_some_and(|name| name.starts_with("client/"));
@@ -97,7 +100,11 @@ async fn check_new_position(session: &Session, group: &ConsumerGroup) -> Result<
 }
 
 /// Skipping records in a group with `release` deletes them.
-fn check_skipping(session: &Session, group: &ConsumerGroup, topic: &str) -> Result<(), Refusal> {
+pub(super) fn check_skipping(
+    session: &Session,
+    group: &ConsumerGroup,
+    topic: &str,
+) -> Result<(), Refusal> {
     let topology = session.service().topology();
     let names = topology.topics().map(|topic| topic.name.as_str());
     let mut concerned = names.filter(|name| {
@@ -295,12 +302,6 @@ pub(super) async fn change(
     // A deletion concerns all topics, whichever the request names.
     if wanted.topic.is_empty() || wanted.kind == GroupChangeKind::DELETE {
         check_owner(session, &group).await?;
-    }
-    if wanted.kind == GroupChangeKind::RESET {
-        check_new_position(session, &group).await?;
-        if !matches!(Start::try_from(wanted.start), Ok(Start::Earliest)) {
-            check_skipping(session, &group, wanted.topic.as_str())?;
-        }
     }
     let changed = groups(session).change(wanted, &running.metadata).await?;
     if !wanted.dry_run {

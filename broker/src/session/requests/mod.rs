@@ -5,6 +5,7 @@ mod access;
 mod audited;
 mod cluster;
 mod gateway;
+mod group_moves;
 mod groups;
 mod join;
 mod quotas;
@@ -25,7 +26,7 @@ use quorate_protocol::{
 
 use crate::audit::AuditedAction;
 use crate::auth::Role;
-use crate::consumer_groups::JobAction;
+use crate::consumer_groups::{JobAction, MoveKind};
 use crate::metadata::{HistoryEntry, Topology};
 use crate::session::connection::Session;
 use crate::session::consume::newest;
@@ -62,6 +63,9 @@ impl DecodedRequest {
     fn is_audited(&self) -> bool {
         match self {
             Self::Client(request) => audited::is_audited(request),
+            Self::Added(
+                AddedRequest::ResetGroup(wanted, _) | AddedRequest::ReplayGroup(wanted, _),
+            ) => !wanted.dry_run,
             Self::Added(request) => request.spec().effect == OpEffect::Change,
         }
     }
@@ -335,6 +339,12 @@ async fn execute_added(at: &Running<'_>, request: &AddedRequest) -> Result<Bytes
         AddedRequest::ListMemberProcesses(r, rpc) => {
             rpc.reply(&groups::processes(at.session, r).await?)
         }
+        AddedRequest::ResetGroup(r, rpc) => {
+            rpc.reply(&group_moves::execute(at, r, MoveKind::Reset).await?)
+        }
+        AddedRequest::ReplayGroup(r, rpc) => {
+            rpc.reply(&group_moves::execute(at, r, MoveKind::Replay).await?)
+        }
         AddedRequest::ListJobs(r, rpc) => rpc.reply(&groups::jobs(at.session, r).await?),
         AddedRequest::RetryJob(r, rpc) => {
             rpc.reply(&groups::change_job(at, r, JobAction::Retry).await?)
@@ -375,6 +385,9 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::ListAside(r, rpc) => rpc.reply(&groups::aside(session, r).await?),
         R::ListParked(r, rpc) => rpc.reply(&groups::parked(session, r).await?),
         R::SurveyGroup(r, rpc) => rpc.reply(&groups::survey(session, r).await?),
+        R::ChangeGroup(r, rpc) if r.kind == GroupChangeKind::RESET => {
+            rpc.reply(&group_moves::reset_without_counts(at, r).await?)
+        }
         R::ChangeGroup(r, rpc) => rpc.reply(&groups::change(at, r).await?),
         R::SetGroup(r, rpc) => rpc.reply(&groups::set(at, r).await?),
         R::DropParked(r, rpc) => rpc.reply(&groups::drop_parked(at, r).await?),

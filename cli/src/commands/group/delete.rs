@@ -47,10 +47,6 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             );
             return delete(&admin, &names, &question, arguments, output).await;
         }
-        if arguments.dry_run {
-            // Fails if there is no such group.
-            admin.partial_group(name).await?;
-        }
         let question = format!("delete group {name} and its positions? Its members are stopped");
         delete(
             &admin,
@@ -101,8 +97,12 @@ async fn delete(
     let deleted = !arguments.dry_run;
     let (mut done, mut refused) = (0, 0);
     for group in &names {
-        if deleted
-            && let Err(error) = admin.delete_group(group).await
+        let result = if deleted {
+            admin.delete_group(group).await
+        } else {
+            admin.check_group_deletion(group).await
+        };
+        if let Err(error) = result
             // A matching group may have been deleted since the preview.
             && !(error.code() == ErrorCode::UNKNOWN_GROUP && is_pattern(&arguments.name))
         {
@@ -112,7 +112,7 @@ async fn delete(
                 refused += 1;
                 continue;
             }
-            if done == 0 {
+            if done == 0 || !deleted {
                 return Err(error.into());
             }
             output.failure(&Failure::from(error));
@@ -130,9 +130,10 @@ async fn delete(
         }
     }
     if refused > 0 {
+        let verb = if deleted { "were" } else { "would be" };
         let all = names.len();
         output.note(format_args!(
-            "{done} of {all} groups were deleted; an administrator can delete the others"
+            "{done} of {all} groups {verb} deleted; an administrator can delete the others"
         ));
         return Ok(if done == 0 {
             Exit::Failed

@@ -1,12 +1,14 @@
 //! `quorate group`: creates, lists, describes, changes and deletes consumer groups.
 
-mod aside;
 mod configure;
 mod delete;
 mod describe;
 mod drop;
 mod incomplete;
+mod job_change;
+mod jobs;
 mod list;
+mod parked;
 mod redrive;
 mod reset;
 
@@ -25,10 +27,19 @@ pub(crate) enum Command {
     Describe(describe::Arguments),
     /// Change settings of a group; its members may be connected
     Set(configure::Arguments),
-    /// Reset a group to another position; its members may be connected
+    /// Deliver the messages from a position on again, and keep all unfinished work
+    Replay(reset::ReplayArguments),
+    /// Reset a group to another position, and give up the unfinished work before it
     Reset(reset::Arguments),
+    /// List the running, retrying, delayed and parked messages of a group, oldest first
+    Jobs(jobs::Arguments),
+    /// Deliver one unfinished message now, whatever its state
+    Retry(job_change::Arguments),
+    /// Mark one unfinished message as done, whatever its state
+    Done(job_change::DoneArguments),
     /// List the messages that a group has parked, with attempts and reasons
-    Aside(aside::Arguments),
+    #[command(alias = "aside")]
+    Parked(parked::Arguments),
     /// Redeliver a group's parked messages or its dead letters
     Redrive(redrive::Arguments),
     /// Mark parked messages as done
@@ -43,9 +54,13 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
     match command {
         Command::Create(arguments) => configure::run(&configure::CREATE, &arguments, invocation),
         Command::Set(arguments) => configure::run(&configure::SET, &arguments, invocation),
-        Command::Aside(arguments) => aside::run(&arguments, invocation),
+        Command::Jobs(arguments) => jobs::run(&arguments, invocation),
+        Command::Retry(arguments) => job_change::retry(&arguments, invocation),
+        Command::Done(arguments) => job_change::finish(&arguments, invocation),
+        Command::Parked(arguments) => parked::run(&arguments, invocation),
         Command::List(arguments) => list::run(arguments, invocation),
         Command::Describe(arguments) => describe::run(arguments, invocation),
+        Command::Replay(arguments) => reset::replay(&arguments, invocation),
         Command::Reset(arguments) => reset::run(&arguments, invocation),
         Command::Redrive(arguments) => redrive::run(&arguments, invocation),
         Command::Drop(arguments) => drop::run(&arguments, invocation),

@@ -1,9 +1,10 @@
-//! `quorate group reset NAME --to START`: resets a consumer group to another position.
+//! `quorate group reset` and `quorate group replay`: move the positions of a consumer group.
 
-use quorate::{Client, Start};
-use quorate_json::ResetView;
+use quorate::{ResetGroup, Start};
+use quorate_json::{GroupMoveView, ResetCountsView};
+use quorate_protocol::quantity::counted;
 
-use crate::client::settings::{ConnectionOptions, Settings};
+use crate::client::settings::ConnectionOptions;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
@@ -13,68 +14,161 @@ use crate::process::runtime;
 /// Arguments of `group reset`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Name of the group
-    name: String,
     /// New position: earliest, latest, offset:N, time:T or last:N. T is a time such as
     /// 2026-01-31T12:00:00Z, or a relative time such as -1h
     #[arg(long, value_name = "START", allow_hyphen_values = true, value_parser = values::start)]
     to: Start,
-    /// Only this topic [default: all that the group has consumed]
-    #[arg(long, value_name = "TOPIC")]
-    topic: Option<String>,
-    /// Show the positions, change nothing
-    #[arg(long)]
-    dry_run: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
+    options: PositionOptions,
+}
+
+/// Arguments of `group replay`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ReplayArguments {
+    /// First message to repeat: earliest, offset:N, time:T or last:N. T is a time such as
+    /// 2026-01-31T12:00:00Z, or a relative time such as -1h
+    #[arg(long, value_name = "START", allow_hyphen_values = true, value_parser = values::start)]
+    from: Start,
+    #[command(flatten)]
+    options: PositionOptions,
+}
+
+#[derive(Debug, clap::Args)]
+struct PositionOptions {
+    /// Name of the group
+    name: String,
+    /// Only this topic [default: all that the group has consumed]
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Only this partition of the topic
+    #[arg(long, value_name = "N", requires = "topic")]
+    partition: Option<u32>,
+    /// Show the positions and count the messages, change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
     connection: ConnectionOptions,
 }
 
-pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let settings = invocation.settings(&arguments.connection)?;
-    runtime::run(reset(arguments, &settings, &invocation.output))
+impl PositionOptions {
+    fn restrict(&self, mut request: ResetGroup) -> ResetGroup {
+        if let Some(topic) = &self.topic {
+            request = request.topic(topic);
+        }
+        if let Some(partition) = self.partition {
+            request = request.partition(partition);
+        }
+        request
+    }
 }
 
-async fn reset(
-    arguments: &Arguments,
-    settings: &Settings,
-    output: &Output,
-) -> Result<Exit, Failure> {
-    let work = async |client: &Client| {
-        let mut reset = client.admin().reset_group(&arguments.name, arguments.to);
-        if let Some(topic) = &arguments.topic {
-            reset = reset.topic(topic);
-        }
+pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    let (options, output) = (&arguments.options, &invocation.output);
+    let settings = invocation.settings(&options.connection)?;
+    runtime::run(settings.with_client(async |client| {
+        let (admin, name) = (client.admin(), &options.name);
+        let reset = options.restrict(admin.reset_group(name, arguments.to));
         let planned = reset.clone().dry_run().await?;
-        let effects = client
-            .admin()
-            .effects_of_reset(&arguments.name, &planned)
-            .await;
-        let question = format!("reset group {}?", arguments.name);
-        output.confirm_effects(&effects, &question, arguments.yes || arguments.dry_run)?;
-        Ok(if arguments.dry_run {
+        let deletions = admin.effects_of_reset(name, &planned).await;
+        let preview = GroupMoveView::new(name, false, &planned);
+        warn("the reset", &preview, output);
+        output.warn_of_deletions(&deletions);
+        if options.dry_run {
+            return print(&preview, output);
+        }
+        let is_harmless = preview.warnings.is_empty() && deletions.is_empty();
+        if !is_harmless && !arguments.yes && !output.confirm(&format!("reset group {name}?"))? {
+            return Err(Failure::silent(Exit::Failed));
+        }
+        let result = GroupMoveView::new(name, true, &reset.await?);
+        if result.warnings != preview.warnings {
+            warn(
+                "the numbers have changed meanwhile: the reset",
+                &result,
+                output,
+            );
+        }
+        print(&result, output)
+    }))
+}
+
+pub(super) fn replay(
+    arguments: &ReplayArguments,
+    invocation: &Invocation,
+) -> Result<Exit, Failure> {
+    let (options, output) = (&arguments.options, &invocation.output);
+    let settings = invocation.settings(&options.connection)?;
+    runtime::run(settings.with_client(async |client| {
+        let name = &options.name;
+        let replay = options.restrict(client.admin().replay_group(name, arguments.from));
+        // Otherwise one broker could act on a start that another one refuses.
+        let planned = replay.clone().dry_run().await?;
+        let moved = if options.dry_run {
             planned
         } else {
-            reset.await?
-        })
-    };
-    let positions = settings.with_client(work).await?;
-    let view = ResetView::new(&arguments.name, !arguments.dry_run, &positions);
+            replay.await?
+        };
+        print(&GroupMoveView::new(name, !options.dry_run, &moved), output)
+    }))
+}
+
+/// Warns if work is given up.
+fn warn(subject: &str, view: &GroupMoveView, output: &Output) {
+    if view.warnings.is_empty() {
+        return;
+    }
+    let mut effects = view.warnings.clone();
+    if let Some(counts) = view.counts.filter(|counts| counts.repeated > 0) {
+        let bound = if counts.upper_bounds { "up to " } else { "" };
+        effects.push(format!(
+            "repeats {bound}{}",
+            counted(counts.repeated, "message")
+        ));
+    }
+    output.remark(
+        &format!("{subject} {}", effects.join(", and ")),
+        "`quorate group replay` only repeats messages, and `quorate group done` skips a single one",
+    );
+}
+
+fn print(view: &GroupMoveView, output: &Output) -> Result<Exit, Failure> {
     if output.is_json() {
-        output.object(&view)?;
+        output.object(view)?;
         return Ok(Exit::Done);
     }
     let rows = view.positions.iter().map(|moved| {
+        let cell = |count: fn(&ResetCountsView) -> u64| match &moved.counts {
+            None => "?".to_owned(),
+            Some(counts) if counts.upper_bounds => format!("<={}", count(counts)),
+            Some(counts) => count(counts).to_string(),
+        };
+        let at = &moved.position;
         vec![
-            format!("{}/{}", moved.topic, moved.partition),
-            moved.from.to_string(),
-            moved.to.to_string(),
+            format!("{}/{}", at.topic, at.partition),
+            at.from.to_string(),
+            at.to.to_string(),
+            cell(|counts| counts.repeated),
+            cell(|counts| counts.skipped),
+            cell(|counts| {
+                counts
+                    .forgotten_parked
+                    .saturating_add(counts.forgotten_delayed)
+            }),
         ]
     });
-    output.table(&["PARTITION", "FROM", "TO"], rows.collect())?;
-    if arguments.dry_run {
+    let titles = [
+        "PARTITION",
+        "FROM",
+        "TO",
+        "REPEATED",
+        "SKIPPED",
+        "FORGOTTEN",
+    ];
+    output.table(&titles, rows.collect())?;
+    if !view.changed {
         output.note("nothing was changed (--dry-run)");
     }
     Ok(Exit::Done)

@@ -327,8 +327,13 @@ static void administration(quorate_client_t *client) {
   IS(quorate_group_list(client, 0, &json), QUORATE_E_WOULD_BLOCK);
   OK(quorate_group_reset(client, "billing", "orders", "offset:2", 1, WAIT, &json));
   CHECK(strstr(json, "{\"name\":\"billing\",\"changed\":false,") == json);
-  CHECK(strstr(json, "\"from\":7,\"to\":2}") != NULL);
+  CHECK(strstr(json, "\"from\":7,\"to\":2,\"counts\":{\"repeated\":5,") != NULL);
   quorate_string_free(json);
+  OK(quorate_group_replay(client, "billing", "orders", 0, "offset:3", 1, WAIT, &json));
+  CHECK(strstr(json, "\"repeated\":4,") != NULL);
+  quorate_string_free(json);
+  IS(quorate_group_reset_partition(client, "billing", "orders", 9, "latest", 0, WAIT, NULL),
+     QUORATE_E_UNKNOWN_PARTITION);
   CHECK(shows(client, "billing", "\"committed\":7,"));
   OK(quorate_group_reset(client, "billing", NULL, "offset:2", 0, WAIT, NULL));
   CHECK(shows(client, "billing", "\"committed\":2,"));

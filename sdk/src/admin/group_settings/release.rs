@@ -9,7 +9,7 @@ use quorate_protocol::quantity::counted;
 use quorate_protocol::{ErrorCode, Offset, PartitionId};
 
 use crate::admin::Admin;
-use crate::admin::group_changes::MovedPosition;
+use crate::admin::group_moves::MovedPosition;
 use crate::admin::groups::GroupDescription;
 use crate::admin::parked::{AsideRecords, RecordAddress};
 use crate::config::Storage;
@@ -24,6 +24,7 @@ enum Proposed<'a> {
     Release,
     Reset(&'a [MovedPosition]),
     Drop(&'a [RecordAddress]),
+    Finish(&'a RecordAddress),
     /// With these other groups.
     Deletion(&'a [&'a str]),
 }
@@ -60,6 +61,13 @@ impl Admin {
     /// If this future is dropped, the requests are cancelled.
     pub async fn effects_of_drop(&self, group: &str, records: &[RecordAddress]) -> Vec<String> {
         self.effects(group, Proposed::Drop(records)).await
+    }
+
+    /// Like [`Self::effects_of_reset`], for [`Self::finish_job`]. The number is an upper bound.
+    ///
+    /// If this future is dropped, the requests are cancelled.
+    pub async fn effects_of_finish(&self, group: &str, record: &RecordAddress) -> Vec<String> {
+        self.effects(group, Proposed::Finish(record)).await
     }
 
     /// Like [`Self::effects_of_reset`], for [`Self::delete_group`].
@@ -163,10 +171,16 @@ impl Admin {
                 }
             }
             Proposed::Drop(records) => needs = self.needs(&own, records).await?,
+            Proposed::Finish(record) => {
+                needs = self
+                    .needs(&after_finish(own, record), std::slice::from_ref(record))
+                    .await?;
+            }
             Proposed::Deletion(_) => needs = GroupNeeds::default(),
         }
         after.push(needs);
-        self.describe_released(topics, &before, &after).await
+        self.describe_released(change, topics, &before, &after)
+            .await
     }
 
     /// Every broker knows the settings of every group, so this needs no leaders.
@@ -222,10 +236,15 @@ impl Admin {
 
     async fn describe_released(
         &self,
+        change: Proposed<'_>,
         topics: BTreeSet<&String>,
         before: &[GroupNeeds],
         after: &[GroupNeeds],
     ) -> Result<Vec<String>> {
+        let bound = match change {
+            Proposed::Finish(_) => "up to ",
+            _ => "",
+        };
         let mut effects = Vec::new();
         for topic in topics {
             let described = self.topic(topic).await?;
@@ -238,12 +257,26 @@ impl Admin {
             if records > 0 && described.summary.settings.storage != Storage::Compacted {
                 let records = counted(records, "record");
                 effects.push(format!(
-                    "deletes {records} of topic {topic}, which no group needs then (`release`)"
+                    "deletes {bound}{records} of topic {topic}, which no group needs then (`release`)"
                 ));
             }
         }
         Ok(effects)
     }
+}
+
+/// The furthest positions that a group can have once a record is done. If that is the first
+/// unsettled one of its partition, the others may be the last records there.
+fn after_finish(mut group: GroupDescription, record: &RecordAddress) -> GroupDescription {
+    for at in &mut group.partitions {
+        let is_first = (&at.topic, at.partition, at.committed)
+            == (&record.topic, record.partition, record.offset);
+        if is_first {
+            let others = at.lag.saturating_sub(1);
+            at.committed = Offset::new(at.tail.get().saturating_sub(others));
+        }
+    }
+    group
 }
 
 fn releases(group: &GroupDescription) -> bool {

@@ -15,7 +15,10 @@ use library::consumer::quorate_consumer_commit;
 use library::group::{quorate_consumer_assignment, quorate_consumer_fetch, quorate_group_join};
 use library::group_admin::{
     quorate_group_alter, quorate_group_aside, quorate_group_create, quorate_group_delete,
-    quorate_group_describe, quorate_group_list, quorate_group_redrive, quorate_group_reset,
+    quorate_group_describe, quorate_group_list, quorate_group_redrive,
+};
+use library::group_moves::{
+    quorate_group_replay, quorate_group_reset, quorate_group_reset_partition,
 };
 use library::group_parked::{
     quorate_group_aside_page, quorate_group_drop, quorate_group_redrive_dead_letters,
@@ -215,9 +218,26 @@ pub fn reset(given: &mut Given<'_>) {
     let dry_run = i32::from(given.byte());
     let timeout = given.timeout();
     let mut json = null_mut();
-    // SAFETY: the texts are NULL or NUL-terminated, `json` is writable.
-    let reset = unsafe {
-        quorate_group_reset(client, group, topic, start, dry_run, timeout, &raw mut json)
+    // The function and the partition come from the byte of `dry_run`, so the corpus stays valid.
+    let (function, partition) = (dry_run / 2 % 3, i64::from(dry_run / 6 % 4) - 2);
+    let (dry_run, out) = (dry_run % 2, &raw mut json);
+    let reset = if function == 0 {
+        // SAFETY: the texts are NULL or NUL-terminated, `json` is writable.
+        unsafe { quorate_group_reset(client, group, topic, start, dry_run, timeout, out) }
+    } else if function == 1 {
+        // SAFETY: as above.
+        unsafe {
+            quorate_group_reset_partition(
+                client, group, topic, partition, start, dry_run, timeout, out,
+            )
+        }
+    } else {
+        // SAFETY: as above.
+        unsafe {
+            quorate_group_replay(
+                client, group, topic, partition, start, dry_run, timeout, out,
+            )
+        }
     };
     assert_eq!(is_ok(reset), !json.is_null());
     handles().add(HandleKind::Text, json);

@@ -616,6 +616,9 @@ impl QueuePartition {
             match change {
                 CursorChange::Reset {
                     generation: next, ..
+                }
+                | CursorChange::Replay {
+                    generation: next, ..
                 } => {
                     generation = Generation::new(generation.get().saturating_add(1));
                     *next = generation;
@@ -625,6 +628,11 @@ impl QueuePartition {
                 }
                 _ => {}
             }
+        }
+        if generation != self.generation.unwrap_or_default() {
+            // The stored due time of a block would also withhold its reopened records.
+            self.changes
+                .retain(|change| !matches!(change, CursorChange::Defer { .. }));
         }
         self.writing = Some(Writing {
             requests: std::mem::take(&mut self.requests),

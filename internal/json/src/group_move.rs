@@ -1,0 +1,140 @@
+//! What a reset or a replay does to the records of a consumer group.
+
+use quorate::{MovedPosition, ResetCounts};
+use serde::Serialize;
+
+use crate::group::{MovedPositionView, ResetView};
+
+/// The output of `quorate group reset --json` and `quorate group replay --json`.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct GroupMoveView {
+    /// The group.
+    pub name: String,
+    /// Whether the positions were moved, not only planned.
+    pub changed: bool,
+    /// The positions.
+    pub positions: Vec<CountedPositionView>,
+    /// The sums over all positions; null if one of them has no counts.
+    pub counts: Option<ResetCountsView>,
+    /// The unfinished work that is given up, as sentences without their subject.
+    pub warnings: Vec<String>,
+}
+
+/// A position that was moved.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct CountedPositionView {
+    /// The other fields.
+    #[serde(flatten)]
+    pub position: MovedPositionView,
+    /// Null if the partition's leader is older than version 0.6.
+    pub counts: Option<ResetCountsView>,
+}
+
+/// The stored records whose state changes. None is counted twice.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ResetCountsView {
+    /// Done or parked records that are delivered again.
+    pub repeated: u64,
+    /// Waiting, running or retrying records that count as done.
+    pub skipped: u64,
+    /// Parked records that count as done.
+    pub forgotten_parked: u64,
+    /// Records before their delivery time that count as done.
+    pub forgotten_delayed: u64,
+    /// Only if true: `skipped` has records whose delivery times were not read.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skipped_may_be_delayed: bool,
+    /// Only if true: the numbers may include records that compaction has removed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub upper_bounds: bool,
+}
+
+impl GroupMoveView {
+    /// The positions of a group that were moved, or would be.
+    #[must_use]
+    pub fn new(name: &str, changed: bool, moved: &[MovedPosition]) -> Self {
+        let known = ResetCountsView::sum(moved.iter().filter_map(|at| at.counts));
+        let is_complete = moved.iter().all(|at| at.counts.is_some());
+        let view = ResetView::new(name, changed, moved);
+        let positions = view.positions.into_iter().zip(moved);
+        let positions = positions.map(|(position, at)| CountedPositionView {
+            position,
+            counts: at.counts.map(|counts| ResetCountsView::sum([counts])),
+        });
+        Self {
+            name: view.name,
+            changed,
+            positions: positions.collect(),
+            counts: is_complete.then_some(known),
+            warnings: known.warnings(is_complete),
+        }
+    }
+}
+
+impl ResetCountsView {
+    fn sum(all: impl IntoIterator<Item = ResetCounts>) -> Self {
+        all.into_iter().fold(Self::default(), |sum, counts| Self {
+            repeated: sum.repeated.saturating_add(counts.repeated),
+            skipped: sum.skipped.saturating_add(counts.skipped),
+            forgotten_parked: sum.forgotten_parked.saturating_add(counts.forgotten_parked),
+            forgotten_delayed: sum
+                .forgotten_delayed
+                .saturating_add(counts.forgotten_delayed),
+            skipped_may_be_delayed: sum.skipped_may_be_delayed || counts.skipped_may_be_delayed,
+            upper_bounds: sum.upper_bounds || counts.upper_bounds,
+        })
+    }
+
+    fn warnings(&self, is_complete: bool) -> Vec<String> {
+        let bound = if self.upper_bounds { "up to " } else { "" };
+        let doubt = if self.skipped_may_be_delayed {
+            ", which may include delayed ones"
+        } else {
+            ""
+        };
+        let mut warnings = Vec::new();
+        for (verb, count, state, remark) in [
+            ("skips", self.skipped, "unfinished", doubt),
+            ("forgets", self.forgotten_parked, "parked", ""),
+            ("forgets", self.forgotten_delayed, "delayed", ""),
+        ] {
+            if count > 0 {
+                let noun = if count == 1 { "message" } else { "messages" };
+                warnings.push(format!("{verb} {bound}{count} {state} {noun}{remark}"));
+            }
+        }
+        if !is_complete {
+            let unknown = "gives up all unfinished, parked and delayed messages before the new position and repeats all later ones; a broker before version 0.6 cannot count them";
+            warnings.push(unknown.to_owned());
+        }
+        warnings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_say_what_is_not_known() {
+        let mut counts = ResetCountsView {
+            repeated: 7,
+            ..ResetCountsView::default()
+        };
+        assert!(counts.warnings(true).is_empty());
+        assert!(counts.warnings(false)[0].ends_with("cannot count them"));
+        counts.skipped = 2;
+        counts.skipped_may_be_delayed = true;
+        counts.upper_bounds = true;
+        assert_eq!(
+            counts.warnings(true),
+            ["skips up to 2 unfinished messages, which may include delayed ones"]
+        );
+    }
+}
