@@ -44,7 +44,7 @@ function ZoneLoss({ cluster: { brokers, partitions, zones, survives_zone_loss: s
 }
 
 export const BrokerTable = ({ cluster, full }) => html`
-  <div class="scroll"><table class="cards brokers">
+  <div class="scroll" tabindex="0" role="group" aria-label="Brokers"><table class="cards brokers">
     <thead><tr>
       <th>Broker</th><th>State</th>
       <th class="number">Leaders</th><th class="number">Replicas</th>
@@ -95,7 +95,7 @@ function Leaders({ cluster }) {
   if (partitions.length === 0) return html`<p class="quiet">There are no topics yet.</p>`;
   const topics = Map.groupBy(partitions, (partition) => partition.topic);
   return html`
-    <div class="scroll"><table class="leaders">
+    <div class="scroll" tabindex="0" role="group" aria-label="Leaders"><table class="leaders">
       <thead><tr><th>Topic</th>${cluster.brokers.map((broker) => html`<th>${broker.name}</th>`)}</tr></thead>
       <tbody>${[...topics].map(([topic, partitions]) => html`
         <tr key=${topic}>

@@ -1,9 +1,11 @@
-// One consumer group: its position in each partition, its members and its settings.
+// One consumer group: its jobs, its position in each partition, its members and its settings.
 import { groupPath } from "./api.js";
 import { DeleteGroup } from "./delete-group.js";
 import { count, duration, plural } from "./format.js";
 import { Incomplete, Members } from "./groups.js";
 import { html } from "./html.js";
+import { Jobs } from "./jobs.js";
+import { Member, nameOf, principalOf } from "./member.js";
 import { PolledView } from "./polled.js";
 import { ProblemNote } from "./problem.js";
 import { RedriveGroup } from "./redrive-group.js";
@@ -14,7 +16,7 @@ export class Group extends PolledView {
   state = { found: null, problem: null, dialog: null };
   path = `${groupPath(this.props.name)}?partial=true`;
 
-  render({ name, pulse }, { found: group, problem, dialog }) {
+  render({ name, pulse, route }, { found: group, problem, dialog }) {
     const open = (dialog) => () => this.setState({ dialog });
     const close = open(null);
     return html`
@@ -32,6 +34,7 @@ export class Group extends PolledView {
       ${group?.unknown_topics.length > 0 && html`
         <p class="warn">Members consume topics that do not exist: ${group.unknown_topics.join(", ")}.</p>`}
       ${group && html`
+        <${Jobs} group=${group} pulse=${pulse} route=${route} />
         <section>
           <h2>Partitions</h2>
           <${Partitions} group=${group} />
@@ -56,32 +59,27 @@ function Facts({ group }) {
   return html`
     <span><b>${count(sum("lag"))}</b> messages behind</span>
     ${partitions.some((one) => one.waiting !== null) && ["waiting", "running", "delayed"].map((state) => html`
-      <span><b>${count(sum(state))}</b> ${state}</span>`)}
+      <span><b>${count(sum(state))}</b> ${state === "delayed" ? "retrying or delayed" : state}</span>`)}
     <span><b>${duration(oldest)}</b> behind</span>
     <span><b>${count(sum("aside"))}</b> parked</span>
     <${Members} members=${members.length} lag=${sum("lag")} unit=${members.length === 1 ? " member" : " members"} />
     <span>${plural(partitions.length, "partition")}</span>`;
 }
 
-const short = (id) => html`<code title=${id}>${id.slice(0, 8)}</code>`;
-
-/** `client/till` instead of `spiffe://CLUSTER/client/till`. */
-const nameOf = (principal) => principal?.replace(/^spiffe:\/\/[^/]*\//, "");
-
 function Partitions({ group }) {
   if (group.partitions.length === 0) return html`<p class="quiet">The group has consumed no partition yet.</p>`;
-  const clients = new Map(group.members.map((member) => [member.id, member.client]));
+  const members = new Map(group.members.map((member) => [member.id, member]));
   return html`
-    <div class="scroll"><table class="cards">
+    <div class="scroll" tabindex="0" role="group" aria-label="Partitions"><table class="cards">
       <thead><tr>
         <th>Partition</th><th>Owner</th><th class="number">Position</th><th class="number">End</th>
         <th class="number">Messages behind</th><th class="number">Time behind</th><th class="number">Parked</th>
       </tr></thead>
       <tbody>${group.partitions.map((at) => html`<tr key=${`${at.topic}/${at.partition}`}>
         <th scope="row">${at.topic}/${at.partition}</th>
-        <td data-name="Owner">${at.member === null
+        <td class="names" data-name="Owner">${at.member === null
           ? html`<span class="quiet">none</span>`
-          : html`<span>${short(at.member)} ${nameOf(clients.get(at.member))}</span>`}</td>
+          : html`<${Member} member=${members.get(at.member) ?? { id: at.member }} />`}</td>
         <td class="number" data-name="Position"><a href=${messagesAt(at)}>${count(at.committed)}</a></td>
         <td class="number" data-name="End">${count(at.tail)}</td>
         <td class="number" data-name="Messages behind">${count(at.lag)}</td>
@@ -99,11 +97,13 @@ function MemberTable({ group }) {
     return html`<p class="quiet">The group has no members. It continues at its positions when one joins.</p>`;
   }
   return html`
-    <div class="scroll"><table class="cards">
-      <thead><tr><th>Member</th><th>Client</th><th>State</th><th>Partitions</th></tr></thead>
+    <div class="scroll" tabindex="0" role="group" aria-label="Members"><table class="cards">
+      <thead><tr><th>Member</th><th>Client id</th><th>Address</th><th>Principal</th><th>State</th><th>Partitions</th></tr></thead>
       <tbody>${group.members.map((member) => html`<tr key=${member.id}>
-        <th scope="row">${short(member.id)}</th>
-        <td data-name="Client" title=${member.client}>${nameOf(member.client)}</td>
+        <th scope="row" class="names" title=${member.id}>${nameOf(member)}</th>
+        <td class="names" data-name="Client id">${member.client_id}</td>
+        <td class="names" data-name="Address">${member.address}</td>
+        <td class="names" data-name="Principal" title=${member.client}>${principalOf(member)}</td>
         <td data-name="State"><span class="state ${member.connected ? "up" : ""}">
           ${member.connected ? "connected" : "not connected"}</span></td>
         <td class="names" data-name="Partitions">${placesOf(member.partitions)}</td>

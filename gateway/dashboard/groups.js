@@ -1,11 +1,19 @@
 // The list of consumer groups.
-import { count, duration, plural } from "./format.js";
+import { count, duration } from "./format.js";
 import { html } from "./html.js";
 import { PolledView } from "./polled.js";
 import { ProblemNote } from "./problem.js";
 import { link } from "./route.js";
+import { SortedTable } from "./sorted-table.js";
 
-const SHOWN = 200;
+const COLUMNS = [
+  { title: "Group", field: "name" },
+  { title: "Members", field: "members" },
+  { title: "Messages behind", field: "lag", classes: "number" },
+  { title: "Time behind", field: "lag_seconds", classes: "number" },
+  { title: "Parked", field: "aside", classes: "number" },
+  { title: "Topics" },
+];
 
 export class Groups extends PolledView {
   state = { found: null, problem: null, wanted: "" };
@@ -23,10 +31,8 @@ export class Groups extends PolledView {
       ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
       <${Incomplete} found=${found} />
       ${found && groups.length === 0 && html`<${NoGroups} />`}
-      ${matching.length > 0 && html`<${GroupTable} groups=${matching.slice(0, SHOWN)} />`}
-      ${groups.length > 0 && matching.length === 0 && html`<p class="empty">No group name contains “${wanted}”.</p>`}
-      ${matching.length > SHOWN && html`
-        <p class="quiet">${plural(matching.length - SHOWN, "more group")}: enter a part of the name above.</p>`}`;
+      ${matching.length > 0 && html`<${GroupTable} groups=${matching} />`}
+      ${groups.length > 0 && matching.length === 0 && html`<p class="empty">No group name contains “${wanted}”.</p>`}`;
   }
 }
 
@@ -41,14 +47,8 @@ const NoGroups = () => html`
   </div>`;
 
 export const GroupTable = ({ groups }) => html`
-  <div class="scroll"><table class="cards groups">
-    <thead><tr>
-      <th>Group</th><th>Members</th>
-      <th class="number">Messages behind</th><th class="number">Time behind</th><th class="number">Parked</th>
-      <th>Topics</th>
-    </tr></thead>
-    <tbody>${groups.map((group) => html`<${Row} key=${group.name} group=${group} />`)}</tbody>
-  </table></div>`;
+  <${SortedTable} label="Consumer groups" classes="cards groups" columns=${COLUMNS} items=${groups}
+                  row=${(group) => html`<${Row} key=${group.name} group=${group} />`} />`;
 
 function Row({ group }) {
   const known = (value, format) => (value === null ? "–" : format(value));

@@ -37,7 +37,7 @@ export class Listing extends PolledView {
 }
 
 export const Table = ({ head, rows, numbers = [] }) => html`
-  <div class="scroll"><table class="cards listing">
+  <div class="scroll" tabindex="0" role="group" aria-label=${head.join(", ")}><table class="cards listing">
     <thead><tr>${head.map((name, at) => html`<th class=${numbers.includes(at) ? "number" : ""}>${name}</th>`)}</tr></thead>
     <tbody>${rows.map((row) => html`<tr>${row.map((cell, at) => html`
       <td class=${numbers.includes(at) ? "number" : "names"} data-name=${head[at]}><span>${cell}</span></td>`)}</tr>`)}</tbody>

@@ -12,7 +12,7 @@ export class Partitions extends Component {
   render({ topic, pulse }, { deleting }) {
     const { cluster, caller } = pulse.now;
     return html`
-      <div class="scroll"><table class="cards">
+      <div class="scroll" tabindex="0" role="group" aria-label="Partitions"><table class="cards">
         <thead><tr>
           <th>Partition</th><th>Leader</th><th>Replicas</th><th class="number">Lag</th>
           <th class="number">Term</th><th class="number">Oldest</th><th class="number">Next offset</th>

@@ -1,6 +1,9 @@
 //! `quorate producer`: lists and deletes the names of producers.
 
+use std::collections::BTreeMap;
+
 use quorate::{Admin, ProducerName};
+use quorate_protocol::ErrorCode;
 use quorate_protocol::quantity::counted;
 use serde::Serialize;
 
@@ -59,6 +62,14 @@ struct NameOutput {
     principal: Option<String>,
     name: String,
     last_opened: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member: Option<NamedMember>,
+}
+
+#[derive(Clone, Serialize)]
+struct NamedMember {
+    group: String,
+    name: String,
 }
 
 #[derive(Serialize)]
@@ -80,12 +91,16 @@ pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<Exit, Fa
         let found = admin
             .producer_names(scope.principal.as_deref(), name)
             .await?;
-        let names = Vec::from_iter(found.into_iter().map(NameOutput::from));
+        let mut names = Vec::from_iter(found.into_iter().map(NameOutput::from));
+        if let Err(error) = add_members(&admin, &mut names).await {
+            let message = format!("members of groups are listed only by their hashes: {error}");
+            output.remark(&message, "quorate group list");
+        }
         if names.is_empty() {
             output.note(format_args!("no name of a producer matches {name}"));
         } else if !output.is_json() {
             let rows = names.iter().map(NameOutput::row).collect();
-            output.table(&["PRINCIPAL", "NAME", "LAST OPENED"], rows)?;
+            output.table(&["PRINCIPAL", "NAME", "LAST OPENED", "MEMBER"], rows)?;
             output.flush()?;
         }
         let deleted = match command {
@@ -99,6 +114,37 @@ pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<Exit, Fa
         }
         Ok(Exit::Done)
     }))
+}
+
+/// The cluster stores only a hash of a member's name, so this looks for it among the present
+/// members of all groups.
+async fn add_members(admin: &Admin, names: &mut [NameOutput]) -> quorate::Result<()> {
+    if !names
+        .iter()
+        .any(|listed| listed.name.starts_with("member-"))
+    {
+        return Ok(());
+    }
+    let mut present = BTreeMap::new();
+    let groups = admin.groups().await?;
+    for group in groups.iter().filter(|group| group.members > 0) {
+        let members = match admin.group(&group.name).await {
+            // The group was deleted meanwhile.
+            Err(error) if error.code() == ErrorCode::UNKNOWN_GROUP => continue,
+            described => described?.members,
+        };
+        for name in members.into_iter().filter_map(|member| member.name) {
+            let group = group.name.clone();
+            present.insert(
+                ProducerName::of_member(&group, &name),
+                NamedMember { group, name },
+            );
+        }
+    }
+    for listed in names {
+        listed.member = present.get(&listed.name).cloned();
+    }
+    Ok(())
 }
 
 /// Returns whether names were deleted.
@@ -135,6 +181,7 @@ impl From<ProducerName> for NameOutput {
             principal: found.principal,
             name: found.name,
             last_opened: found.last_opened.map(quorate_json::timestamp),
+            member: None,
         }
     }
 }
@@ -144,6 +191,15 @@ impl NameOutput {
         let known = |text: &Option<String>| text.as_deref().unwrap_or("-").to_owned();
         // Any client can choose a name, with any characters.
         let name = self.name.escape_debug().to_string();
-        vec![known(&self.principal), name, known(&self.last_opened)]
+        let member = self
+            .member
+            .as_ref()
+            .map(|member| format!("{} of group {}", member.name.escape_debug(), member.group));
+        vec![
+            known(&self.principal),
+            name,
+            known(&self.last_opened),
+            known(&member),
+        ]
     }
 }

@@ -5,11 +5,10 @@ use std::time::SystemTime;
 use quorate_json::timestamp;
 pub(crate) use quorate_protocol::quantity::counted;
 
-/// The time of day in UTC, with milliseconds.
-pub(crate) fn time_of_day(time: SystemTime) -> String {
-    let text = timestamp(time);
-    let time = text.split_once('T').map_or(text.as_str(), |(_, time)| time);
-    time.chars().take("00:00:00.000".len()).collect()
+/// The date and the time in UTC with milliseconds, in a form that `--from time:` accepts.
+pub(crate) fn record_time(time: SystemTime) -> String {
+    let length = "1970-01-01T00:00:00.000".len();
+    format!("{:.length$}Z", timestamp(time))
 }
 
 /// Text with control characters escaped, so that it cannot move the cursor or change colours.
@@ -29,6 +28,16 @@ pub(crate) fn visible(bytes: &[u8]) -> String {
         })
 }
 
+/// A duration, rounded down to a unit that keeps the number short.
+pub(crate) fn rounded_time(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds}s"),
+        120..7_200 => format!("{}m", seconds / 60),
+        7_200..172_800 => format!("{}h", seconds / 3_600),
+        _ => format!("{}d", seconds / 86_400),
+    }
+}
+
 /// A cell of a table: the value, or `-` if it is unknown.
 pub(crate) fn if_known(is_known: bool, value: impl ToString) -> String {
     if is_known {
@@ -45,9 +54,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_of_day_has_three_decimals() {
+    fn record_time_has_date_milliseconds_and_zone() {
         let time = UNIX_EPOCH + Duration::from_micros(1_700_000_000_123_400);
-        assert_eq!(time_of_day(time), "22:13:20.123");
+        assert_eq!(record_time(time), "2023-11-14T22:13:20.123Z");
+    }
+
+    #[test]
+    fn times_use_a_suitable_unit() {
+        assert_eq!(rounded_time(59), "59s");
+        assert_eq!(rounded_time(3_600), "60m");
+        assert_eq!(rounded_time(200_000), "2d");
     }
 
     #[test]

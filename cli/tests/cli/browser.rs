@@ -107,6 +107,17 @@ impl Browser {
             .to_owned()
     }
 
+    /// How many pixels of the page or of a table are off a screen of this width.
+    pub(crate) fn overflow_at(&self, width: u32) -> i64 {
+        let screen =
+            json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+        let command = json!({ "cmd": "Emulation.setDeviceMetricsOverride", "params": screen });
+        self.post("/goog/cdp/execute", &command);
+        let script = "return Math.max(...[...document.querySelectorAll('html, .scroll')]
+            .map((one) => one.scrollWidth - one.clientWidth));";
+        self.run(script, &json!([])).as_i64().unwrap()
+    }
+
     /// Errors and warnings in the browser's console since the last call. Violations of the content
     /// security policy are included.
     pub(crate) fn console_errors(&self) -> Vec<String> {

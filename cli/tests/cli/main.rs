@@ -9,6 +9,7 @@
 
 mod access;
 mod access_walk;
+mod apply;
 mod arguments;
 #[cfg(feature = "tools")]
 mod balance;
@@ -32,6 +33,7 @@ mod http;
 mod https;
 mod identity_rules;
 mod javascript;
+mod jobs;
 mod joining;
 mod limits;
 mod lockout;
@@ -39,6 +41,7 @@ mod long_links;
 mod machines;
 mod manifests;
 mod messages;
+mod monitoring;
 mod networks;
 mod own_ca;
 mod patterns;
@@ -46,6 +49,7 @@ mod power_cuts;
 mod process;
 mod quotas;
 mod readme;
+mod records;
 mod secrets;
 mod service;
 mod single_sign_on;

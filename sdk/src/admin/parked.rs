@@ -244,7 +244,7 @@ impl Admin {
             let checked = self.change_at(*broker, rpc::DROP_PARKED, request).await;
             checked.map_err(|error| match error.code() {
                 ErrorCode::PRECONDITION_FAILED => {
-                    error.with_help(format!("quorate group aside {name}"))
+                    error.with_help(format!("quorate group parked {name}"))
                 }
                 _ => error,
             })?;

@@ -7,6 +7,7 @@ use quorate_protocol::{ListProducerNames, SelectProducerNames, Text, rpc};
 use crate::admin::{Admin, LostAnswer, Repeat, if_unknown_before};
 use crate::clock::time_of;
 use crate::error::{Error, Result};
+use crate::group::stored_member_name;
 
 /// A name that a principal has used as `producer.name`. A name of a group member is listed as
 /// `member-` and a hash.
@@ -21,6 +22,15 @@ pub struct ProducerName {
     /// When a producer with this name was last opened; it may still be running. `None` if that was
     /// below feature level 5.
     pub last_opened: Option<SystemTime>,
+}
+
+impl ProducerName {
+    /// The name under which a member of a group is listed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_member(group: &str, member: &str) -> String {
+        stored_member_name(group, member)
+    }
 }
 
 impl Admin {

@@ -314,16 +314,20 @@ fn random_member() -> MemberId {
     MemberId::new(random_id() | 1 << 64)
 }
 
+/// Names of members are kept with those of producers; the hash keeps the two apart and short.
+pub(crate) fn stored_member_name(group: &str, member: &str) -> String {
+    let hash = MessageId::hash(format!("{group}\n{member}").as_bytes());
+    format!("member-{hash}")
+}
+
 /// The id of a named member, and an epoch that fences earlier processes with this name.
 async fn claim(
     handle: &ClientHandle,
     group: &str,
     member: &str,
 ) -> Result<(MemberId, ProducerEpoch)> {
-    // Names of members are kept with those of producers; the hash keeps the two apart and short.
-    let name = MessageId::hash(format!("{group}\n{member}").as_bytes());
     let request = InitProducer {
-        name: Some(Text::clipped(&format!("member-{name}"))),
+        name: Some(Text::clipped(&stored_member_name(group, member))),
         resume: None,
     };
     let granted = handle.core.init_producer(&request).await?;

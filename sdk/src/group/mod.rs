@@ -28,6 +28,7 @@ mod state;
 mod warning_limit;
 
 pub use builder::JoinGroup;
+pub(crate) use builder::stored_member_name;
 pub(crate) use name::group_name;
 pub use owned::BatchWait;
 pub use partitioned::notice_queue::PartitionChange;

@@ -22,6 +22,9 @@ use crate::process::signals::Stop;
 pub(crate) struct Arguments {
     #[command(flatten)]
     connection: ConnectionOptions,
+    /// List every partition [default: of more than 32, only those that are not healthy]
+    #[arg(long)]
+    all: bool,
     /// Repeat until Ctrl-C
     #[arg(long)]
     watch: bool,
@@ -35,16 +38,16 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let settings = invocation.settings(&arguments.connection)?;
     let output = &invocation.output;
     if arguments.watch {
-        let show = |report: &StatusReport| report.show(output);
+        let show = |report: &StatusReport| report.show(output, arguments.all);
         runtime::run(watch(arguments.interval, &settings, output, fetch, show))
     } else {
-        runtime::run(once(&settings, output))
+        runtime::run(once(&settings, output, arguments.all))
     }
 }
 
-async fn once(settings: &Settings, output: &Output) -> Result<Exit, Failure> {
+async fn once(settings: &Settings, output: &Output, all: bool) -> Result<Exit, Failure> {
     let report = settings.with_client(fetch).await?;
-    report.show(output)?;
+    report.show(output, all)?;
     if report.is_down() {
         Ok(Exit::Failed)
     } else {

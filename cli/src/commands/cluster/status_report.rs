@@ -2,12 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use quorate_json::{LagView, MetadataView, PartitionCountsView, ZoneView, ZonedClusterView};
+use quorate_json::{
+    LagView, MetadataView, PartitionCountsView, PartitionHealthView, ZoneView, ZonedClusterView,
+};
 use quorate_protocol::quantity::rounded_size;
 
 use crate::commands::acl::OpenCluster;
 use crate::failure::Failure;
 use crate::output::{Output, encoding};
+
+/// A longer table of partitions would push the health and the brokers off the screen.
+const LISTED_MAX: usize = 32;
 
 /// The status of a cluster.
 #[derive(Debug)]
@@ -25,7 +30,8 @@ impl StatusReport {
         self.cluster.status.health == "down"
     }
 
-    pub(super) fn show(&self, output: &Output) -> Result<(), Failure> {
+    /// `all`: lists the healthy partitions even if there are many.
+    pub(super) fn show(&self, output: &Output, all: bool) -> Result<(), Failure> {
         let brokers = self
             .cluster
             .status
@@ -42,8 +48,13 @@ impl StatusReport {
             return output.object(&self.cluster);
         }
         let MetadataView { leader, term, .. } = &self.cluster.status.metadata;
+        // Some alarms, such as that of a slow disk, leave the health `ok`.
+        let alarms = match self.cluster.status.alarms.len() {
+            0 => String::new(),
+            count => format!("; see {} below", encoding::counted(count, "alarm")),
+        };
         output.line(format_args!(
-            "cluster `{}`: {}, metadata led by {} in term {term}",
+            "cluster `{}`: {}, metadata led by {} in term {term}{alarms}",
             self.cluster.status.cluster,
             self.cluster.status.health,
             one(*leader),
@@ -58,7 +69,7 @@ impl StatusReport {
         if self.cluster.balancer_paused {
             output.line("the balancer is paused: continue with quorate cluster balance resume")?;
         }
-        self.show_partitions(output)?;
+        self.show_partitions(output, all)?;
         for alarm in &self.cluster.status.alarms {
             output.line(format_args!("alarm {}: {}", alarm.code, alarm.text))?;
         }
@@ -96,7 +107,7 @@ impl StatusReport {
                     broker.clock_offset_us, broker.clock_error_us
                 )),
                 known(rounded_size(broker.disk_free_bytes)),
-                known(time(broker.uptime_s)),
+                known(encoding::rounded_time(broker.uptime_s)),
             ];
             row.extend(has_zones.then(|| zoned.zone.as_deref().unwrap_or("-").to_owned()));
             row
@@ -104,7 +115,7 @@ impl StatusReport {
         output.table(&head, rows.collect())
     }
 
-    fn show_partitions(&self, output: &Output) -> Result<(), Failure> {
+    fn show_partitions(&self, output: &Output, all: bool) -> Result<(), Failure> {
         let PartitionCountsView {
             total,
             leaderless,
@@ -114,7 +125,13 @@ impl StatusReport {
             "{}, {leaderless} without a leader, {under_replicated} under-replicated",
             encoding::counted(*total, "partition"),
         ))?;
-        if self.cluster.status.partition_list.is_empty() {
+        let partitions = &self.cluster.status.partition_list;
+        let shown = listed(partitions, all);
+        if shown.len() < partitions.len() {
+            let healthy = encoding::counted(partitions.len() - shown.len(), "healthy partition");
+            output.line(format_args!("--all also lists the {healthy}"))?;
+        }
+        if shown.is_empty() {
             return Ok(());
         }
         let head = [
@@ -126,7 +143,7 @@ impl StatusReport {
             "LAG",
             "HIGH WATERMARK",
         ];
-        let rows = self.cluster.status.partition_list.iter().map(|partition| {
+        let rows = shown.iter().map(|partition| {
             vec![
                 format!("{}/{}", partition.topic, partition.partition),
                 one(partition.leader),
@@ -139,6 +156,17 @@ impl StatusReport {
         });
         output.table(&head, rows.collect())
     }
+}
+
+/// The partitions of the table: of many, only those that need attention.
+fn listed(partitions: &[PartitionHealthView], all: bool) -> Vec<&PartitionHealthView> {
+    let all = all || partitions.len() <= LISTED_MAX;
+    let is_healthy =
+        |at: &PartitionHealthView| at.leader.is_some() && at.in_sync.len() >= at.replicas.len();
+    partitions
+        .iter()
+        .filter(|at| all || !is_healthy(at))
+        .collect()
 }
 
 /// The column `STATE`. A broker that is being removed or is cordoned can have any state besides.
@@ -206,15 +234,6 @@ fn lags(lags: &[LagView]) -> String {
     }
 }
 
-fn time(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds}s"),
-        120..7_200 => format!("{}m", seconds / 60),
-        7_200..172_800 => format!("{}h", seconds / 3_600),
-        _ => format!("{}d", seconds / 86_400),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -237,10 +256,24 @@ mod tests {
     }
 
     #[test]
-    fn times_use_a_suitable_unit() {
-        assert_eq!(time(59), "59s");
-        assert_eq!(time(3_600), "60m");
-        assert_eq!(time(200_000), "2d");
+    fn healthy_partitions_are_left_out_of_a_long_list() {
+        let healthy = |partition| PartitionHealthView {
+            topic: "orders".to_owned(),
+            partition,
+            leader: Some(1),
+            term: 1,
+            replicas: vec![1, 2],
+            in_sync: vec![1, 2],
+            lags: Vec::new(),
+            high_watermark: 0,
+        };
+        let mut partitions: Vec<_> = (0..).map(healthy).take(LISTED_MAX + 1).collect();
+        partitions[3].leader = None;
+        partitions[7].in_sync = vec![1];
+        let shown = listed(&partitions, false);
+        assert_eq!(Vec::from_iter(shown.iter().map(|at| at.partition)), [3, 7]);
+        assert_eq!(listed(&partitions, true).len(), LISTED_MAX + 1);
+        assert_eq!(listed(&partitions[1..], false).len(), LISTED_MAX);
     }
 
     #[test]

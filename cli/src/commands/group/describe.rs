@@ -1,12 +1,14 @@
 //! `quorate group describe NAME`: shows the members and positions of a consumer group.
 
-use quorate_json::{GroupDescriptionView, GroupPartitionView};
+use std::collections::BTreeMap;
+
+use quorate_json::{GroupDetailsView, GroupPartitionView, MemberDetailsView};
 
 use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::group::incomplete::report;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
-use crate::output::Output;
+use crate::output::{Output, encoding};
 use crate::process::runtime;
 
 /// Arguments of `group describe`.
@@ -27,7 +29,7 @@ async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Ex
     let described = settings
         .with_client(async |client| Ok(client.admin().partial_group(name).await?))
         .await?;
-    let view = GroupDescriptionView::from(&described);
+    let view = GroupDetailsView::from(&described);
     if output.is_json() {
         output.object(&view)?;
     } else {
@@ -40,20 +42,16 @@ async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Ex
     Ok(report(output, described.missing))
 }
 
-fn print(group: &GroupDescriptionView, output: &Output) -> Result<(), Failure> {
+fn print(group: &GroupDetailsView, output: &Output) -> Result<(), Failure> {
     output.line(&group.name)?;
     for (name, value) in &group.settings {
         output.line(format_args!("  {name:<18} {value}"))?;
     }
-    for member in &group.members {
-        let state = if member.connected {
-            ""
-        } else {
-            ", not connected"
-        };
-        let id = &member.id;
-        let client = &member.client;
-        output.line(format_args!("  member {id}  {client}{state}"))?;
+    let mut names = BTreeMap::new();
+    for details in &group.members {
+        let id = &details.member.id;
+        output.line(format_args!("  member {id}  {}", process(details)))?;
+        names.extend(details.name.as_ref().map(|name| (id, name)));
     }
     let mut head = vec![
         "PARTITION",
@@ -61,18 +59,37 @@ fn print(group: &GroupDescriptionView, output: &Output) -> Result<(), Failure> {
         "END",
         "LAG",
         "LAG TIME",
-        "ASIDE",
+        "PARKED",
         "MEMBER",
     ];
     let is_queue = group.partitions.iter().any(|at| at.waiting.is_some());
     if is_queue {
         head.extend(["WAITING", "RUNNING", "DELAYED"]);
     }
-    let rows = group.partitions.iter().map(|at| row(at, is_queue));
+    let rows = group.partitions.iter().map(|at| row(at, &names, is_queue));
     output.table(&head, rows.collect())
 }
 
-fn row(at: &GroupPartitionView, is_queue: bool) -> Vec<String> {
+/// What identifies the process of a member. Clients choose their names, with any characters.
+fn process(details: &MemberDetailsView) -> String {
+    let labelled = |label, value: &Option<String>| Some(format!("{label} {}", value.as_ref()?));
+    let parts = [
+        Some(details.member.client.clone()),
+        labelled("name", &details.name),
+        labelled("client id", &details.client_id),
+        labelled("address", &details.address),
+        (!details.member.connected).then(|| "not connected".to_owned()),
+    ];
+    let parts: Vec<_> = parts.into_iter().flatten().collect();
+    encoding::visible(parts.join(", ").as_bytes())
+}
+
+/// `names`: those of the named members, by id.
+fn row(at: &GroupPartitionView, names: &BTreeMap<&String, &String>, is_queue: bool) -> Vec<String> {
+    let owner = match &at.member {
+        Some(id) => encoding::visible(names.get(id).unwrap_or(&id).as_bytes()),
+        None => "none".to_owned(),
+    };
     let mut row = vec![
         format!("{}/{}", at.topic, at.partition),
         at.committed.to_string(),
@@ -80,7 +97,7 @@ fn row(at: &GroupPartitionView, is_queue: bool) -> Vec<String> {
         at.lag.to_string(),
         format!("{:.1} s", at.lag_seconds),
         at.aside.to_string(),
-        at.member.clone().unwrap_or_else(|| "none".to_owned()),
+        owner,
     ];
     if is_queue {
         let known = |count: Option<u64>| count.map_or_else(|| "-".to_owned(), |n| n.to_string());

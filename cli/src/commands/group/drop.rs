@@ -14,7 +14,7 @@ use crate::process::runtime;
 pub(crate) struct Arguments {
     /// Name of the group
     name: String,
-    /// Messages that `quorate group aside` lists, such as jobs/0@17. They stay in their topic, and
+    /// Messages that `quorate group parked` lists, such as jobs/0@17. They stay in their topic, and
     /// a redrive does not deliver them
     #[arg(required = true, value_name = "TOPIC/PARTITION@OFFSET")]
     records: Vec<RecordAddress>,

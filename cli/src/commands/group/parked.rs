@@ -1,4 +1,4 @@
-//! `quorate group aside NAME`: lists the messages that a consumer group has parked.
+//! `quorate group parked NAME`: lists the messages that a consumer group has parked.
 
 use std::num::NonZeroUsize;
 
@@ -12,7 +12,7 @@ use crate::invocation::Invocation;
 use crate::output::{Output, encoding};
 use crate::process::runtime;
 
-/// Arguments of `group aside`.
+/// Arguments of `group parked`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// Name of the group

@@ -1,0 +1,230 @@
+//! The unfinished jobs of a consumer group, with the commands and over HTTP.
+
+use quorate_tests::eventually_blocking;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::https::HttpsCaller;
+use crate::process::{Home, JsonProcess, read};
+
+const HANDLER: &str = r#"
+case $(cat)/$QUORATE_ATTEMPT in
+  hangs/1) exec sleep 600 ;;
+  bad/*) exit 65 ;;
+  fails/1) exit 1 ;;
+esac"#;
+
+/// A broker with the work queue `mailer`, whose member is `pod-7`. The jobs `jobs/0@0` to `@4` are
+/// running, parked, retrying, delayed and done. `client/watch` may only monitor.
+pub(crate) struct StuckQueue {
+    worker: JsonProcess,
+    dev: JsonProcess,
+    ready: Value,
+}
+
+impl StuckQueue {
+    pub(crate) fn start(home: &Home) -> Self {
+        let audit = format!("logging.audit_file={}", home.text_path("audit.log"));
+        let mut dev = home.command(&words("dev --nodes 1 --base-port 0 --json"));
+        let mut dev =
+            JsonProcess::start(dev.args(["--data", &home.text_path("dev"), "--set", &audit]));
+        let ready = dev.event("ready");
+        for command in [
+            "acl allow client/watch monitor",
+            "acl allow client/oncall consume jobs",
+            "acl remove 1",
+            "topic create jobs --partitions 1",
+            "group create mailer order=none retry_backoff_ms=600000",
+            "pub jobs hangs --key order-0",
+            "pub jobs bad --key order-1",
+            "pub jobs fails --key order-2",
+            "pub jobs later --key order-3\u{1b}[2J --delay 1h",
+            "pub jobs good --key order-4",
+        ] {
+            text(home, command);
+        }
+        let mut work = home.command(&words("work jobs --group mailer --parallel 4 --json"));
+        work.args(words(
+            "--set group.member=pod-7 --set client.client_id=eu-west",
+        ));
+        let worker = JsonProcess::start(work.args(["--", "sh", "-c", HANDLER]));
+        let mut queue = Self { worker, dev, ready };
+        for _ in 0..3 {
+            queue.worker.next();
+        }
+        wait_for_states(home, &["running", "parked", "retrying", "delayed"]);
+        queue
+    }
+}
+
+impl Drop for StuckQueue {
+    fn drop(&mut self) {
+        // After SIGTERM, the worker would wait for its handler.
+        self.worker.end(Signal::KILL);
+    }
+}
+
+fn words(command: &str) -> Vec<&str> {
+    command.split(' ').collect()
+}
+
+/// The standard output of a command that must succeed.
+fn text(home: &Home, command: &str) -> String {
+    let ran = home.run(&words(command));
+    assert_eq!(ran.code, 0, "{command}: {}", ran.stderr);
+    ran.stdout
+}
+
+fn states(page: &Value) -> Vec<&str> {
+    let jobs = page["jobs"].as_array().unwrap().iter();
+    jobs.map(|job| job["state"].as_str().unwrap()).collect()
+}
+
+pub(crate) fn wait_for_states(home: &Home, expected: &[&str]) {
+    eventually_blocking(&format!("jobs that are {expected:?}"), || {
+        let ran = home.run(&words("group jobs mailer --json"));
+        (ran.code == 0 && states(&ran.objects()[0]) == expected).then_some(())
+    });
+}
+
+#[quorate_tests::test]
+fn commands_show_each_job_and_its_holder() {
+    let home = Home::new();
+    let _queue = StuckQueue::start(&home);
+    for (command, expected) in [
+        ("group jobs mailer --state running", "pod-7 at 127.0.0.1:"),
+        ("group jobs mailer --state parked", "exit status 65"),
+        ("group jobs mailer --state delayed", r"order-3\u{1b}[2J"),
+        (
+            "group describe mailer",
+            "name pod-7, client id eu-west, address 127.0.0.1:",
+        ),
+        ("producer list", "pod-7 of group mailer"),
+    ] {
+        let shown = text(&home, command);
+        assert!(shown.contains(expected), "{command}: {shown}");
+    }
+    let list = |options: &str| home.json(&words(&format!("group jobs mailer {options}")));
+    assert_eq!(
+        states(&list("--state delayed,parked")),
+        ["parked", "delayed"]
+    );
+    let first = list("--limit 3");
+    let after = format!("--after {}", first["next"].as_str().unwrap());
+    let note = home.run(&words("group jobs mailer --limit 3")).stderr;
+    assert!(note.contains(&after), "{note}");
+    let rest = list(&after);
+    assert_eq!(states(&rest), ["delayed"]);
+    assert_eq!(rest["next"], Value::Null);
+    for wrong in ["--state=waiting", "--limit=0", "--limit=501", "--after=7"] {
+        assert_eq!(
+            home.run(&["group", "jobs", "mailer", wrong]).code,
+            2,
+            "{wrong}"
+        );
+    }
+    let parked = home.json(&words("group parked mailer"));
+    assert_eq!(parked["total"], 1);
+    assert_eq!(home.json(&words("group aside mailer")), parked);
+}
+
+#[quorate_tests::test]
+fn retry_and_done_change_only_the_named_job() {
+    let home = Home::new();
+    let mut queue = StuckQueue::start(&home);
+    let done = text(&home, "group done mailer jobs/0@0");
+    assert_eq!(
+        done,
+        "jobs/0@0 of group mailer was running, and is marked as done\n"
+    );
+    wait_for_states(&home, &["parked", "retrying", "delayed"]);
+    for (offset, was) in [(3, "delayed"), (2, "retrying")] {
+        let record = format!("jobs/0@{offset}");
+        let expected = json!({"name":"mailer","record":record,"action":"retry","was":was});
+        assert_eq!(home.json(&["group", "retry", "mailer", &record]), expected);
+        assert_eq!(queue.worker.next()["offset"], offset);
+    }
+    wait_for_states(&home, &["parked"]);
+    for action in ["retry", "done"] {
+        assert_eq!(home.run(&["group", action, "mailer", "jobs/0@4"]).code, 1);
+        assert_eq!(home.run(&["group", action, "mailer", "jobs@1"]).code, 2);
+    }
+}
+
+#[quorate_tests::test]
+fn done_warns_of_the_records_that_release_deletes() {
+    let home = Home::new();
+    let _queue = StuckQueue::start(&home);
+    text(&home, "group set mailer release=true");
+    // The running job keeps all later records.
+    for offset in [3, 2, 1, 0] {
+        let ran = home.run(&["group", "done", "mailer", &format!("jobs/0@{offset}")]);
+        assert_eq!(ran.code, 0, "{}", ran.stderr);
+        if offset == 0 {
+            assert!(ran.stderr.contains("deletes up to 5 records"), "{ran:?}");
+        } else {
+            assert!(!ran.stderr.contains("deletes"), "{ran:?}");
+        }
+    }
+}
+
+#[quorate_tests::test]
+async fn monitor_sees_no_contents_and_actions_are_audited() {
+    let home = Home::new();
+    let mut queue = StuckQueue::start(&home);
+    let gateway = queue.ready["brokers"][0]["gateway"].as_str().unwrap();
+    let [watch, oncall] = ["watch", "oncall"].map(|name| {
+        text(
+            &home,
+            &format!("cert issue client {name} --ca dev/certs --out {name}"),
+        );
+        HttpsCaller::new(gateway.parse().unwrap(), &home.path(name))
+    });
+    for (caller, is_hidden) in [(&watch, true), (&oncall, false)] {
+        let (status, body) = caller.request("GET /v1/groups/mailer/jobs", "").await;
+        assert_eq!(status, 200, "{body}");
+        let page: Value = serde_json::from_str(&body).unwrap();
+        assert_eq!(page["jobs"][0]["holder"]["name"], "pod-7");
+        assert_eq!(page["jobs"][1]["contents_hidden"], is_hidden);
+        assert_eq!(page["jobs"][1]["reason"].is_null(), is_hidden);
+        assert_eq!(body.contains("order-"), !is_hidden, "{body}");
+    }
+    let shown = text(
+        &home,
+        "group jobs mailer --cert-file watch/cert.pem --key-file watch/key.pem",
+    );
+    assert!(
+        shown.contains("(hidden)") && !shown.contains("order-"),
+        "{shown}"
+    );
+    for (action, record) in [("retry", "jobs/0@2"), ("done", "jobs/0@1")] {
+        let request = format!("POST /v1/groups/mailer/{action}");
+        let body = json!({ "record": record }).to_string();
+        assert_eq!(watch.request(&request, &body).await.0, 403);
+        assert_eq!(oncall.request(&request, &body).await.0, 200);
+    }
+    text(&home, "group done mailer jobs/0@3");
+    wait_for_states(&home, &["running"]);
+
+    assert_eq!(queue.dev.end(Signal::TERM), Some(0));
+    let log = read(&home.path("audit.log"));
+    let lines: Vec<Value> = log
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    for (principal, action, changed) in [
+        ("client/watch", "group.retry", None),
+        ("client/watch", "group.done", None),
+        ("client/oncall", "group.retry", Some("jobs/0@2")),
+        ("client/oncall", "group.done", Some("jobs/0@1")),
+        ("admin/admin", "group.done", Some("jobs/0@3")),
+    ] {
+        let is_wanted = |line: &&Value| line["principal"] == principal && line["do"] == action;
+        let line = lines.iter().find(is_wanted).expect(&log);
+        assert_eq!(line["result"] == "ok", changed.is_some(), "{line}");
+        assert!(
+            changed.is_none_or(|record| line["detail"] == record),
+            "{line}"
+        );
+    }
+}
