@@ -73,7 +73,7 @@ pub use crate::listener::{GatewayCertificate, TlsConfigError};
 pub use crate::live::fuzzing::websocket as fuzz_websocket;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
-pub use crate::rest::fuzzing::http as fuzz_http;
+pub use crate::rest::fuzzing::{http as fuzz_http, ingest as fuzz_ingest};
 #[doc(hidden)]
 pub use crate::tunnel_host::{
     DistrustFuture, TunnelHost, TunnelLimits, TunnelRefusal, TunnelTarget,

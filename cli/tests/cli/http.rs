@@ -211,11 +211,27 @@ fn caller_over_its_quota_gets_429_and_nothing_is_stored() {
         full.contains("quota `topic:orders` allows") && full.contains("\"retryable\":false"),
         "{full}"
     );
+    let full = call("/ingest", &publish);
+    assert!(full.starts_with("HTTP/1.1 409"), "{full}");
     let listed = call("/../../quotas", &[]);
     assert!(
         listed.contains("\"pattern\":\"orders\",\"bytes\":1048576"),
         "{listed}"
     );
+
+    // A few hundred bytes use up the quota, because they count as decoded.
+    home.json(&["topic", "create", "hooks"]);
+    home.json(&["quota", "set", "*", "--publish", "2KiB/s"]);
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
+    std::io::Write::write_all(&mut encoder, &vec![0; 500_000]).unwrap();
+    std::fs::write(home.path("body.gz"), encoder.finish().unwrap()).unwrap();
+    let file = format!("@{}", home.path("body.gz").display());
+    let gzipped = ["-H", "Content-Encoding: gzip", "--data-binary", &file];
+    let first = call("/../hooks/ingest", &gzipped);
+    assert!(first.starts_with("HTTP/1.1 200"), "{first}");
+    let refused = call("/../hooks/ingest", &gzipped);
+    assert!(refused.starts_with("HTTP/1.1 503"), "{refused}");
+    assert!(refused.contains("retry-after: "), "{refused}");
 }
 
 #[quorate_tests::test]

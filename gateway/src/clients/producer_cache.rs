@@ -29,6 +29,9 @@ type ProducerKey = (Option<String>, String);
 pub(crate) enum Batching {
     /// Each message has its own outcome.
     Independent,
+    /// Like `Independent`, but none is sent unless the topic allows all, and flushes before it
+    /// acknowledges.
+    Checked,
     /// In one batch, so all messages have the same outcome.
     Atomic,
 }
@@ -228,9 +231,14 @@ async fn send(
     batching: Batching,
     is_accepted: &AtomicBool,
 ) -> Vec<Result<Receipt, Error>> {
+    if batching == Batching::Checked
+        && let Err(error) = producer.check_durable(messages).await
+    {
+        return vec![Err(error); messages.len()];
+    }
     let mut accepted: Vec<Result<Delivery, Error>> = Vec::with_capacity(messages.len());
     match batching {
-        Batching::Independent => {
+        Batching::Independent | Batching::Checked => {
             for message in messages {
                 let delivery = producer.send(message.clone()).await;
                 if delivery.is_ok() {

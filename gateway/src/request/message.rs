@@ -19,12 +19,12 @@ use crate::problem::Problem;
 use crate::request::json::{CONTENT_TYPE, JSON, compact, null_as_default, present, time_to_live};
 
 /// The most messages of one request.
-const MESSAGES_MAX: usize = 10_000;
+pub(super) const MESSAGES_MAX: usize = 10_000;
 /// The most headers of one message.
 const HEADERS_MAX: usize = 256;
 /// The memory of a message with its delivery and result, and of a header, without their text.
-const MESSAGE_OVERHEAD: usize = 512;
-const HEADER_OVERHEAD: usize = 96;
+pub(super) const MESSAGE_OVERHEAD: usize = 512;
+pub(super) const HEADER_OVERHEAD: usize = 96;
 /// The longest time to live of a message, in milliseconds: 100 years.
 const TTL_MS_MAX: u64 = 100 * 365 * 86_400_000;
 

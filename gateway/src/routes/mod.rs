@@ -7,6 +7,7 @@ pub(crate) mod quota;
 pub(crate) mod request_log;
 #[cfg_attr(test, path = "tests/signature.rs")]
 mod signature;
+pub(crate) mod webhooks;
 
 use axum::handler::Handler;
 use axum::routing::{MethodFilter, MethodRouter, on};
@@ -31,6 +32,7 @@ struct Route {
     handler: MethodRouter<App>,
     sends_events: bool,
     has_dry_run_query: bool,
+    is_for_webhooks: bool,
     /// The method and the signature of the handler, if the route is in the OpenAPI document.
     documented: Option<(&'static str, signature::Signature)>,
 }
@@ -81,6 +83,7 @@ impl Routes {
             handler: on(method, handler),
             sends_events: false,
             has_dry_run_query: false,
+            is_for_webhooks: false,
             documented: None,
         });
         self
@@ -89,6 +92,11 @@ impl Routes {
     /// Declares that the handler of the last route reads `dry_run` from the query string.
     pub(crate) fn with_dry_run_query(self) -> Self {
         self.with_last(|route| route.has_dry_run_query = true)
+    }
+
+    /// Gives the last route the authentication and the statuses of [`webhooks`].
+    pub(crate) fn for_webhooks(self) -> Self {
+        self.with_last(|route| route.is_for_webhooks = true)
     }
 
     fn with_last(mut self, change: impl FnOnce(&mut Route)) -> Self {
@@ -118,6 +126,9 @@ impl Routes {
                 .route_layer(middleware::from_fn_with_state(guard, enforce));
             if route.sends_events {
                 handler = handler.route_layer(middleware::from_fn(sse::report_failure));
+            }
+            if route.is_for_webhooks {
+                handler = handler.route_layer(middleware::from_fn(webhooks::adapt));
             }
             router.route(route.path, handler)
         })

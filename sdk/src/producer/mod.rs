@@ -13,6 +13,7 @@ mod lane;
 mod message_limit;
 mod partitioner;
 mod permit;
+mod precheck;
 mod publish;
 mod rebuild;
 mod registry;

@@ -74,6 +74,13 @@ static TARGETS: &[FuzzTarget] = &[
         run: quorate_gateway::fuzz_http,
         heap: (4096, 4 << 20),
     },
+    // Each gzip member, of at least 20 bytes, gets a new decoder.
+    #[cfg(fuzzing)]
+    FuzzTarget {
+        name: "ingest",
+        run: quorate_gateway::fuzz_ingest,
+        heap: (8192, 16 << 20),
+    },
     // LZ4 expands a byte to at most 255.
     #[cfg(fuzzing)]
     FuzzTarget {

@@ -86,6 +86,7 @@ listed! {
         Tunnel = "tunnel",
         Renewal = "request for a certificate",
         Request = "HTTP request",
+        Ingest = "`ingest`, with a token or JWT as the Basic password",
         Events = "event stream",
         WebSocket = "WebSocket",
         Dashboard = "dashboard",
@@ -226,15 +227,17 @@ pub(super) fn accepts(door: Door, (credential, source): Row) -> Result<(), Exemp
             },
             Token | Jwt | Link | Login | Receipt => "it is no certificate",
         },
-        Door::Request | Door::Events | Door::WebSocket | Door::Dashboard => match credential {
-            Client | Admin | Token | Jwt | Login => return Ok(()),
-            Link if door == Door::Dashboard => return Ok(()),
-            Link => "a link only logs in",
-            Receipt if door == Door::Request => return Ok(()),
-            Receipt => "only `settle` takes the receipts of another connection",
-            Broker => "a broker is never a caller",
-            Gateway | JoinToken | BrokerToken => "its role has no right on topics",
-        },
+        Door::Request | Door::Ingest | Door::Events | Door::WebSocket | Door::Dashboard => {
+            match credential {
+                Client | Admin | Token | Jwt | Login => return Ok(()),
+                Link if door == Door::Dashboard => return Ok(()),
+                Link => "a link only logs in",
+                Receipt if door == Door::Request => return Ok(()),
+                Receipt => "only `settle` takes the receipts of another connection",
+                Broker => "a broker is never a caller",
+                Gateway | JoinToken | BrokerToken => "its role has no right on topics",
+            }
+        }
     };
     Err(Unrelated(reason))
 }
@@ -250,6 +253,7 @@ pub(super) const fn reaches(way: Way, door: Door) -> Result<(), Exemption> {
         | Door::Tunnel
         | Door::Renewal
         | Door::Request
+        | Door::Ingest
         | Door::Events
         | Door::WebSocket
         | Door::Dashboard => Ok(()),

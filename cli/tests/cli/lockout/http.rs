@@ -4,6 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use futures_util::{SinkExt, StreamExt};
 use quorate_tests::eventually;
 use rustls_pki_types::ServerName;
@@ -132,6 +134,17 @@ impl HttpVisit {
                 (page["topics"][0]["name"] == TOPIC)
                     .then_some(())
                     .ok_or_else(hidden)
+            }
+            (Door::Ingest, _) => {
+                let request = format!("POST /v1/topics/{TOPIC}/ingest?key={KEY}");
+                let credentials = match credentials.strip_prefix("Authorization: Bearer ") {
+                    Some(token) => {
+                        let pair = STANDARD.encode(format!("holder:{}", token.trim()));
+                        format!("Authorization: Basic {pair}\r\n")
+                    }
+                    None => credentials,
+                };
+                self.send(&request, &credentials, "1").await.map(drop)
             }
             (_, Credential::Receipt) => {
                 let request = format!("POST /v1/groups/{}/settle", holder.name());

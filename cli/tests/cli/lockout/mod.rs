@@ -95,7 +95,7 @@ impl<'a> Trial<'a> {
             }
             Door::PeerPort => Visit::Quic(QuicVisit::as_peer(site, holder, stays).await?),
             Door::Tunnel => Visit::Tunnel(TunnelVisit::connect(site, holder).await?.into()),
-            Door::Request | Door::Events | Door::Dashboard => {
+            Door::Request | Door::Ingest | Door::Events | Door::Dashboard => {
                 Visit::Http(HttpVisit::connect(site, holder).await?.into())
             }
             Door::WebSocket => Visit::Socket(SocketVisit::connect(site, holder).await?.into()),

@@ -17,8 +17,8 @@ const JSON: &str = "application/json";
 
 const DESCRIPTION: &str = "Publish and read records and inspect a Quorate cluster over HTTPS. Any \
     broker serves any partition. While the quota of a caller is used up, requests that publish or \
-    return records get 429 with `Retry-After`; event streams and WebSockets wait, and count as \
-    connections.";
+    return records get 429 with `Retry-After`, or 503 from `ingest`; event streams and \
+    WebSockets wait, and count as connections.";
 
 #[test]
 fn openapi_is_fresh() {
@@ -40,6 +40,10 @@ fn document() -> Value {
             paths[route.path][method] =
                 operation(route.path, route.guard, &signature, &mut schemas);
             paths[route.path][method]["operationId"] = operation_ids::of(method, route.path).into();
+            if route.is_for_webhooks {
+                paths[route.path][method]["security"] =
+                    json!([{"certificate": []}, {"token": []}, {"password": []}]);
+            }
         }
     }
     json!({
@@ -56,6 +60,7 @@ fn document() -> Value {
             "securitySchemes": {
                 "certificate": {"type": "mutualTLS"},
                 "token": {"type": "http", "scheme": "bearer"},
+                "password": {"type": "http", "scheme": "basic", "description": "The password is a token."},
             },
             "schemas": websocket::components(schemas),
         },
@@ -77,6 +82,11 @@ fn operation(path: &str, guard: Guard, signature: &Signature, schemas: &mut Sche
     }
     if let Some(schema) = types.request {
         operation["requestBody"] = json!({"required": true, "content": {JSON: {"schema": schema}}});
+    }
+    if types.takes_any_body {
+        let bytes = json!({"schema": {"type": "string", "format": "binary"}});
+        operation["requestBody"]["content"] =
+            json!({"application/octet-stream": bytes, "*/*": bytes});
     }
     for (status, description) in comment.items("status") {
         let response = &mut operation["responses"][status];

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::request::body::JsonBody;
+use crate::request::body::{JsonBody, RawBody};
 use crate::request::parameters::{GroupPath, QueryParameters, TopicPath};
 use crate::response::json_response::JsonResponse;
 use crate::routes::tests::query;
@@ -34,6 +34,7 @@ pub(crate) struct Signature {
 pub(crate) struct HandlerTypes {
     pub(super) query: Vec<Value>,
     pub(super) request: Option<Value>,
+    pub(super) takes_any_body: bool,
     pub(super) response: Option<Value>,
     pub(super) is_fallible: bool,
 }
@@ -94,6 +95,12 @@ impl<T: JsonSchema + DeserializeOwned> Describe for QueryParameters<T> {
 impl<T: JsonSchema> Describe for JsonBody<T> {
     fn describe(types: &mut HandlerTypes, schemas: &mut Schemas) {
         types.request = Some(schemas.request::<T>());
+    }
+}
+
+impl Describe for RawBody {
+    fn describe(types: &mut HandlerTypes, _: &mut Schemas) {
+        types.takes_any_body = true;
     }
 }
 

@@ -1,0 +1,252 @@
+//! What the URL and the headers of a request say about its messages: format, key, ids and headers.
+
+use axum::http::{HeaderMap, HeaderName, header};
+use bytes::Bytes;
+use quorate::{Message, MessageId};
+use serde::Deserialize;
+
+use crate::problem::Problem;
+use crate::request::ingest::cloud_event::{self, BATCHED, HEADER_PREFIX, STRUCTURED, unquoted};
+use crate::request::ingest::split::{BodySplit, BodyValue, ValueSyntax};
+use crate::request::json::{CONTENT_TYPE, JSON, is_json_type};
+use crate::request::message::{HEADER_OVERHEAD, MESSAGE_OVERHEAD};
+
+const NDJSON: [&str; 5] = [
+    "application/x-ndjson",
+    "application/ndjson",
+    "application/jsonl",
+    "application/jsonlines",
+    "application/x-jsonlines",
+];
+/// The headers that carry credentials. A subprotocol can be a token.
+const SECRET_HEADERS: [&str; 5] = [
+    "authorization",
+    "proxy-authorization",
+    "cookie",
+    "set-cookie",
+    "sec-websocket-protocol",
+];
+/// The namespace of request ids that are not UUIDs. Stored ids depend on it, so it never changes.
+const REQUEST_IDS: MessageId = MessageId::new(0xd4a8_06f1_5b7e_4c39_9a20_e6c3_71b8_f52d);
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct IngestParameters {
+    /// One message for the body, for each line, or for each element of a JSON array; default: by
+    /// the content type.
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
+    #[cfg_attr(test, schemars(extend("enum" = ["none", "lines", "array"])))]
+    split: Option<BodySplit>,
+    /// The key of all messages.
+    key: Option<String>,
+    /// The request header whose value is the key of all messages.
+    key_header: Option<String>,
+    /// The request header that identifies the request, such as a delivery id.
+    id_header: Option<String>,
+    /// The request headers to store with each message, separated by commas.
+    keep_headers: Option<String>,
+}
+
+/// Where the ids of a request's messages come from.
+#[derive(Clone, Copy, Debug)]
+enum MessageIds {
+    /// The only message has this id.
+    Single(MessageId),
+    /// Message i gets the UUIDv5 of this id and i, as on the JSON route.
+    Numbered(MessageId),
+    /// A value that is a CloudEvent has an id, and others have none.
+    OfValues,
+}
+
+#[derive(Debug)]
+pub(crate) struct IngestHead {
+    split: BodySplit,
+    syntax: ValueSyntax,
+    ids: MessageIds,
+    key: Option<Bytes>,
+    headers: Vec<(String, Bytes)>,
+}
+
+impl IngestHead {
+    pub(crate) fn parse(
+        parameters: IngestParameters,
+        headers: &HeaderMap,
+    ) -> Result<Self, Problem> {
+        let media_type = media_type(headers);
+        let has_events = [STRUCTURED, BATCHED].contains(&media_type.as_str());
+        let is_ndjson = NDJSON.contains(&media_type.as_str());
+        let binary_event = if has_events {
+            None
+        } else {
+            cloud_event::id_in_headers(headers).map_err(Problem::invalid)?
+        };
+        let split = match parameters.split {
+            Some(split) => split,
+            None if media_type == BATCHED => BodySplit::Array,
+            None if is_ndjson && binary_event.is_none() => BodySplit::Lines,
+            None => BodySplit::None,
+        };
+        let (syntax, value_type) = match split {
+            BodySplit::None if media_type == STRUCTURED => (ValueSyntax::CloudEvent, None),
+            BodySplit::None => (ValueSyntax::Any, None),
+            _ if has_events => (ValueSyntax::CloudEvent, Some(STRUCTURED)),
+            BodySplit::Lines if !is_ndjson && !is_json_type(media_type.as_bytes()) => {
+                (ValueSyntax::Any, None)
+            }
+            BodySplit::Lines | BodySplit::Array => (ValueSyntax::Json, Some(JSON)),
+        };
+        let ids = match (&parameters.id_header, binary_event) {
+            (Some(name), _) => numbered_by(headers, name)?,
+            (None, Some(id)) if split == BodySplit::None => MessageIds::Single(id),
+            (None, Some(id)) => MessageIds::Numbered(id),
+            _ if syntax != ValueSyntax::CloudEvent && headers.contains_key("idempotency-key") => {
+                numbered_by(headers, "idempotency-key")?
+            }
+            _ => MessageIds::OfValues,
+        };
+        let key = match (parameters.key, &parameters.key_header) {
+            (Some(_), Some(_)) => {
+                return Err(Problem::invalid("give `key` or `key_header`, not both"));
+            }
+            (None, Some(name)) => Some(Bytes::copy_from_slice(only_value(headers, name)?)),
+            (key, None) => key.map(Bytes::from),
+        };
+        let listed = parameters.keep_headers.unwrap_or_default();
+        let mut head = Self {
+            split,
+            syntax,
+            ids,
+            key,
+            headers: kept_headers(headers, &listed, binary_event.is_some())?,
+        };
+        let sent_type = headers.get(header::CONTENT_TYPE);
+        let sent_type = sent_type.map(|value| Bytes::copy_from_slice(value.as_bytes()));
+        head.set_header(CONTENT_TYPE, value_type.map(Bytes::from).or(sent_type));
+        Ok(head)
+    }
+
+    /// Gives all messages this header, if there is a value.
+    pub(crate) fn set_header(&mut self, name: &str, value: Option<Bytes>) {
+        if let Some(value) = value {
+            self.headers.retain(|(kept, _)| kept != name);
+            self.headers.push((name.to_owned(), value));
+        }
+    }
+
+    /// The values of a decoded body. `bytes_max` limits the copies of the key and the headers,
+    /// with which a small request could store a large amount.
+    pub(crate) fn values<'a>(
+        &self,
+        body: &'a [u8],
+        bytes_max: usize,
+    ) -> Result<Vec<BodyValue<'a>>, Problem> {
+        let values = self.split.values(body, self.syntax)?;
+        let count = values.len();
+        if self.copied_bytes(count) > bytes_max {
+            return Err(Problem::too_large(format!(
+                "the keys and headers of {count} messages are larger than {bytes_max} bytes: send fewer messages, or keep fewer headers"
+            )));
+        }
+        Ok(values)
+    }
+
+    /// The size of the keys and headers of this many messages.
+    pub(crate) fn copied_bytes(&self, count: usize) -> usize {
+        let headers = self.headers.iter();
+        let headers: usize = headers.map(|(name, value)| name.len() + value.len()).sum();
+        count * (headers + self.key.as_ref().map_or(0, Bytes::len))
+    }
+
+    /// The memory of this many messages beyond the estimate from the length of the body.
+    pub(crate) fn overhead(&self, count: usize) -> u64 {
+        // As on the JSON route, the overhead of a message includes its content type.
+        let each = MESSAGE_OVERHEAD + self.headers.len().saturating_sub(1) * HEADER_OVERHEAD;
+        (count.saturating_sub(1) * each + 2 * self.copied_bytes(count)) as u64
+    }
+
+    /// `values` must be those of `body`.
+    pub(crate) fn messages(&self, body: &Bytes, values: Vec<BodyValue<'_>>) -> Vec<Message> {
+        let messages = values.into_iter().enumerate().map(|(at, value)| {
+            let mut message = Message::new(body.slice_ref(value.bytes));
+            let id = match self.ids {
+                MessageIds::Single(id) => Some(id),
+                MessageIds::Numbered(id) => Some(MessageId::named(id, at.to_string().as_bytes())),
+                MessageIds::OfValues => value.event_id,
+            };
+            if let Some(id) = id {
+                message = message.id(id);
+            }
+            if let Some(key) = &self.key {
+                message = message.key(key.clone());
+            }
+            for (name, value) in &self.headers {
+                message = message.header(name.clone(), value.clone());
+            }
+            message
+        });
+        messages.collect()
+    }
+}
+
+/// The content type in lower case and without parameters; empty if there is none.
+pub(crate) fn media_type(headers: &HeaderMap) -> String {
+    let value = headers.get(header::CONTENT_TYPE);
+    let name = value.and_then(|value| value.as_bytes().split(|byte| *byte == b';').next());
+    String::from_utf8_lossy(name.unwrap_or_default().trim_ascii()).to_ascii_lowercase()
+}
+
+/// Every header that the URL names passes here.
+fn storable(name: &str) -> Result<HeaderName, Problem> {
+    let name = HeaderName::try_from(name.trim())
+        .map_err(|_| Problem::invalid(format!("{name:?} in the URL is not a header name")))?;
+    if SECRET_HEADERS.contains(&name.as_str()) {
+        return Err(Problem::invalid(format!(
+            "the header {name} has credentials, which are never stored: remove it from the URL"
+        )));
+    }
+    Ok(name)
+}
+
+fn only_value<'a>(headers: &'a HeaderMap, name: &str) -> Result<&'a [u8], Problem> {
+    let mut values = headers.get_all(storable(name)?).iter();
+    match (values.next(), values.next()) {
+        (Some(value), None) => Ok(value.as_bytes()),
+        (Some(_), Some(_)) => Err(Problem::invalid(format!(
+            "the header {name} is repeated: send it once"
+        ))),
+        (None, _) => Err(Problem::invalid(format!(
+            "the header {name} is missing: send it, or remove it from the URL"
+        ))),
+    }
+}
+
+fn numbered_by(headers: &HeaderMap, name: &str) -> Result<MessageIds, Problem> {
+    let value = unquoted(only_value(headers, name)?);
+    // An unset variable in the sender's template would make all its requests duplicates.
+    if value.is_empty() {
+        return Err(Problem::invalid(format!(
+            "the header {name} is empty: give each request its own id"
+        )));
+    }
+    let uuid = str::from_utf8(&value)
+        .ok()
+        .and_then(|text| text.parse().ok());
+    let id = uuid.unwrap_or_else(|| MessageId::named(REQUEST_IDS, &value));
+    Ok(MessageIds::Numbered(id))
+}
+
+fn kept_headers(
+    headers: &HeaderMap,
+    listed: &str,
+    is_binary_event: bool,
+) -> Result<Vec<(String, Bytes)>, Problem> {
+    let listed = listed.split_terminator(',').map(storable);
+    let listed = listed.collect::<Result<Vec<_>, _>>()?;
+    let is_attribute = |name: &str| is_binary_event && name.starts_with(HEADER_PREFIX);
+    let kept = headers
+        .iter()
+        .filter(|(name, _)| listed.contains(name) || is_attribute(name.as_str()))
+        .map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())));
+    Ok(kept.collect())
+}
