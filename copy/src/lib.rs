@@ -9,6 +9,8 @@ mod backup;
 pub mod clock;
 mod completeness;
 mod create;
+#[doc(hidden)]
+pub mod definitions;
 mod error;
 mod format;
 mod mirror;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_protocol::ErrorCode;
 use tokio::sync::OnceCell;
 
+use crate::definitions;
 use crate::error::{Error, Result};
 use crate::mirror::route::MirrorRoute;
 use crate::mirror::standby::OwnTopics;
@@ -172,10 +173,7 @@ impl<'a> TargetGroups<'a> {
 
 /// The settings of `group` that `own` lacks.
 fn differences(group: &GroupPoint, own: &GroupPoint) -> Vec<String> {
-    let changed = group
-        .settings
-        .iter()
-        .filter(|(name, value)| own.settings.get(*name) != Some(value));
+    let changed = definitions::differences(&group.settings, &own.settings).into_iter();
     let texts = changed.map(|(name, value)| match (name.as_str(), value.as_str()) {
         ("release", "true") => {
             "release=true, which deletes the records that it has finished".to_owned()

@@ -1,8 +1,9 @@
 //! One topic of a mirror: its settings, its records, and then its positions.
 
 use quorate::copy::TopicDefinition;
-use quorate_protocol::{AckLevel, StorageMode, TopicId, TopicSettings};
+use quorate_protocol::{StorageMode, TopicId, TopicSettings};
 
+use crate::definitions::{changeable, differences};
 use crate::error::{Error, Result};
 use crate::mirror::route::MirrorRoute;
 use crate::point::{PartitionPoint, TopicPoint};
@@ -242,48 +243,21 @@ async fn follow_settings(
     topic: &TopicPoint,
     present: &TopicSettings,
 ) -> Result<()> {
-    let changes = changeable(&topic.settings)
-        .into_iter()
-        .zip(changeable(present));
-    let changes: Vec<_> = changes
-        .filter(|(wanted, present)| wanted != present)
-        .collect();
+    let changes = differences(&changeable(&topic.settings), &changeable(present));
     if changes.is_empty() {
         return Ok(());
     }
     let mut request = target.client().admin().alter_topic(&topic.name);
-    for ((name, value), _) in changes {
-        request = request.set(name, &value);
+    for (name, value) in &changes {
+        request = request.set(name, value);
     }
     request.await?;
     Ok(())
 }
 
-/// The settings that can be changed in an existing topic, as text.
-fn changeable(settings: &TopicSettings) -> [(&'static str, String); 7] {
-    let ack = match settings.ack {
-        AckLevel::NONE => "none",
-        AckLevel::LEADER => "leader",
-        _ => "quorum",
-    };
-    let cap = match settings.dedup_ids_max {
-        TopicSettings::NO_DEDUP_CAP => "none".to_owned(),
-        cap => cap.to_string(),
-    };
-    [
-        ("retention_bytes", settings.retention_bytes.to_string()),
-        ("retention_time_ms", settings.retention_time_ms.to_string()),
-        ("ack", ack.to_owned()),
-        ("dedup_window_ms", settings.dedup_window_ms.to_string()),
-        ("dedup_ids_max", cap),
-        ("segment_age_ms", settings.segment_age_ms.to_string()),
-        ("record_bytes_max", settings.record_bytes_max.to_string()),
-    ]
-}
-
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::{Offset, TopicSetting};
+    use quorate_protocol::Offset;
 
     use super::*;
     use crate::point::PositionPoint;
@@ -326,18 +300,6 @@ mod tests {
                 .start
                 .get(),
             10
-        );
-    }
-
-    #[test]
-    fn every_setting_that_can_change_is_followed() {
-        let fields = TopicSetting::ALL
-            .iter()
-            .filter(|setting| setting.tag().is_some());
-        let names: Vec<_> = fields.map(|setting| setting.name).collect();
-        assert_eq!(
-            names,
-            changeable(&TopicSettings::default()).map(|(name, _)| name)
         );
     }
 }
