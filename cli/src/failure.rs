@@ -67,6 +67,8 @@ pub(crate) struct Failure {
     outcome: Outcome,
     exit: Exit,
     index: Option<u64>,
+    /// Whether the message names a line of the input, which replaces the index in the text.
+    has_line: bool,
     silent: bool,
     /// Whether the generic cause of the error code applies to this error.
     has_general_cause: bool,
@@ -84,6 +86,7 @@ impl Failure {
             outcome: Outcome::NotApplied,
             exit,
             index: None,
+            has_line: false,
             silent: false,
             has_general_cause: true,
         }
@@ -179,6 +182,13 @@ impl Failure {
         self
     }
 
+    /// Names what has failed, for a command that works on many things.
+    #[must_use]
+    pub(crate) fn about(mut self, subject: impl fmt::Display) -> Self {
+        self.message = format!("{subject}: {}", self.message);
+        self
+    }
+
     /// Marks the outcome as unknown: the request may have been applied despite the error.
     #[must_use]
     pub(crate) fn with_unknown_outcome(mut self) -> Self {
@@ -191,6 +201,21 @@ impl Failure {
     pub(crate) fn with_index(mut self, index: u64) -> Self {
         self.index = Some(index);
         self
+    }
+
+    /// Names the line of the input, counted from 1, if there is one.
+    #[must_use]
+    pub(crate) fn with_line(mut self, line: Option<u64>) -> Self {
+        if let Some(line) = line {
+            self.message = format!("line {line}: {}", self.message);
+            self.has_line = true;
+        }
+        self
+    }
+
+    /// Whether the error names a line of the input.
+    pub(crate) const fn has_line(&self) -> bool {
+        self.has_line
     }
 
     /// For a command that answers a question: a script must not take its failure for a "no".
@@ -256,7 +281,7 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error[{}]: ", self.code)?;
-        if let Some(index) = self.index {
+        if let Some(index) = self.index.filter(|_| !self.has_line) {
             write!(f, "message {index}: ")?;
         }
         f.write_str(&self.message)?;

@@ -112,6 +112,7 @@ fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
         Command::Acl(command) => commands::acl::run(command, invocation),
         Command::Spool(command) => commands::spool::run(command, invocation),
         Command::Quota(command) => commands::quota::run(command, invocation),
+        Command::Apply(arguments) => commands::apply::run(&arguments, invocation),
         Command::Cert(command) => commands::cert::run(command, invocation),
         Command::Cluster(command) => commands::cluster::run(command, invocation),
         Command::Backup(command) => commands::backup::run(command, invocation),

@@ -99,6 +99,10 @@ const ATTEMPTS_MAX: u64 = 1_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 impl GroupSettings {
+    /// The names of all settings.
+    #[doc(hidden)]
+    pub const NAMES: [&str; 7] = NAMES;
+
     /// Whether a consumer group has a setting of this name.
     pub fn has(name: &str) -> bool {
         NAMES.contains(&name)

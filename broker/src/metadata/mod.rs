@@ -49,6 +49,8 @@ pub use handle::{Metadata, MetadataHealth};
 pub use history::state::HistoryEntry;
 pub(crate) use join_tokens::state::{JoinToken, USES_MAX as JOIN_TOKEN_USES_MAX};
 pub(crate) use quorum::directory::members_from_seeds;
+#[doc(hidden)]
+pub use quotas::requests::{check_quota, check_topic_quota};
 pub(crate) use reports::cluster_status::{CERTIFICATE_SHARE, certificate_warning_s};
 pub(crate) use reports::consumers::TopicConsumers;
 pub use reports::describe;

@@ -4,9 +4,9 @@ use clap::{ArgAction, Args, Parser, Subcommand};
 
 use crate::client::settings::{PrivateKey, Target};
 use crate::commands::{
-    acl, audit, backup, cert, cluster, completions, ctx, debug, dev, doctor, explain, gateway, get,
-    group, join, manifests, manual, mirror, producer, publish, quota, read, spool, sub, topic,
-    work,
+    acl, apply, audit, backup, cert, cluster, completions, ctx, debug, dev, doctor, explain,
+    gateway, get, group, join, manifests, manual, mirror, producer, publish, quota, read, spool,
+    sub, topic, work,
 };
 use crate::input::values;
 use crate::server::serve;
@@ -123,6 +123,8 @@ pub(crate) enum Command {
     /// Limit the rates and connections of clients, and what topics store
     #[command(subcommand)]
     Quota(quota::Command),
+    /// Create and change the topics, groups, quotas and access rules that a file describes
+    Apply(apply::Arguments),
     /// Redeem a join token for a certificate and a context
     Join(join::Arguments),
     /// Issue, renew, revoke and show certificates

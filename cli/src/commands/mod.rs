@@ -1,6 +1,7 @@
 //! The commands; each has a file or a directory.
 
 pub(crate) mod acl;
+pub(crate) mod apply;
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod cert;

@@ -30,35 +30,42 @@ pub(crate) enum Command {
 
 /// Arguments of `quota set`.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("limits").required(true).multiple(true))]
 pub(crate) struct SetArguments {
     /// For rates and connections: client/NAME, a prefix such as 'client/team-a/*', or '*'. For what
     /// is stored: topic:NAME, a prefix such as 'topic:team-a.*', or 'topic:*'. All that match share
     /// the quota; the longest pattern wins
     name: String,
-    /// Publish rate limit per broker, such as 20MiB/s, or none
-    #[arg(long, value_name = "RATE", group = "limits")]
-    publish: Option<RateLimit>,
-    /// Delivery rate limit per broker, such as 100MiB/s, or none
-    #[arg(long, value_name = "RATE", group = "limits")]
-    deliver: Option<RateLimit>,
-    /// Connection limit per broker, or none
-    #[arg(long, value_name = "N", group = "limits")]
-    connections: Option<CountLimit>,
-    /// Limit on the bytes that the topics store, counting one replica, such as 100GiB, or none
-    #[arg(long, value_name = "SIZE", group = "limits")]
-    bytes: Option<SizeLimit>,
-    /// Limit on the number of topics, or none
-    #[arg(long, value_name = "N", group = "limits")]
-    topics: Option<CountLimit>,
-    /// Limit on the partitions of all the topics, or none
-    #[arg(long, value_name = "N", group = "limits")]
-    partitions: Option<CountLimit>,
-    /// Fewest replicas that a topic may be given, or none
-    #[arg(long, value_name = "N", group = "limits")]
-    min_replicas: Option<CountLimit>,
+    #[command(flatten)]
+    limits: LimitOptions,
     #[command(flatten)]
     cluster: ClusterArguments,
+}
+
+/// The limits to change.
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = true)]
+pub(super) struct LimitOptions {
+    /// Publish rate limit per broker, such as 20MiB/s, or none
+    #[arg(long, value_name = "RATE")]
+    pub(super) publish: Option<RateLimit>,
+    /// Delivery rate limit per broker, such as 100MiB/s, or none
+    #[arg(long, value_name = "RATE")]
+    pub(super) deliver: Option<RateLimit>,
+    /// Connection limit per broker, or none
+    #[arg(long, value_name = "N")]
+    pub(super) connections: Option<CountLimit>,
+    /// Limit on the bytes that the topics store, counting one replica, such as 100GiB, or none
+    #[arg(long, value_name = "SIZE")]
+    pub(super) bytes: Option<SizeLimit>,
+    /// Limit on the number of topics, or none
+    #[arg(long, value_name = "N")]
+    pub(super) topics: Option<CountLimit>,
+    /// Limit on the partitions of all the topics, or none
+    #[arg(long, value_name = "N")]
+    pub(super) partitions: Option<CountLimit>,
+    /// Fewest replicas that a topic may be given, or none
+    #[arg(long, value_name = "N")]
+    pub(super) min_replicas: Option<CountLimit>,
 }
 
 /// Arguments of `quota remove`.
@@ -79,7 +86,7 @@ pub(crate) struct ClusterArguments {
 
 /// Bytes per second, or no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct RateLimit(Option<u64>);
+pub(super) struct RateLimit(pub(super) Option<u64>);
 
 impl FromStr for RateLimit {
     type Err = &'static str;
@@ -96,7 +103,7 @@ impl FromStr for RateLimit {
 
 /// Bytes, or no limit.
 #[derive(Debug, Clone, Copy)]
-struct SizeLimit(Option<u64>);
+pub(super) struct SizeLimit(pub(super) Option<u64>);
 
 impl FromStr for SizeLimit {
     type Err = &'static str;
@@ -111,7 +118,7 @@ impl FromStr for SizeLimit {
 
 /// A number, or no limit.
 #[derive(Debug, Clone, Copy)]
-struct CountLimit(Option<u32>);
+pub(super) struct CountLimit(pub(super) Option<u32>);
 
 impl FromStr for CountLimit {
     type Err = String;
@@ -125,10 +132,11 @@ impl FromStr for CountLimit {
 impl SetArguments {
     /// Refuses the limits of the other kind of quota.
     fn check(&self) -> Result<(), Failure> {
+        let limits = &self.limits;
         let of_principals =
-            self.publish.is_some() || self.deliver.is_some() || self.connections.is_some();
-        let counts = [self.topics, self.partitions, self.min_replicas];
-        let of_topics = self.bytes.is_some() || counts.iter().any(Option::is_some);
+            limits.publish.is_some() || limits.deliver.is_some() || limits.connections.is_some();
+        let counts = [limits.topics, limits.partitions, limits.min_replicas];
+        let of_topics = limits.bytes.is_some() || counts.iter().any(Option::is_some);
         let is_topic = self.name.starts_with(TOPIC_QUOTA_PREFIX);
         let (message, example) = if is_topic && of_principals {
             (
@@ -163,11 +171,15 @@ pub(crate) fn run(mut command: Command, invocation: &Invocation) -> Result<Exit,
         match &command {
             Command::Set(arguments) => match arguments.name.strip_prefix(TOPIC_QUOTA_PREFIX) {
                 Some(pattern) => {
-                    let quota = set_of_topics(&admin, pattern, arguments).await?;
+                    let quota = set_of_topics(&admin, pattern, &arguments.limits).await?;
                     print_of_topics(&quota, "has", output)?;
                     warn_if_reached(&quota, output);
                 }
-                None => print(&set(&admin, arguments).await?, "has", output)?,
+                None => {
+                    let quota =
+                        set_of_principals(&admin, &arguments.name, &arguments.limits).await?;
+                    print(&quota, "has", output)?;
+                }
             },
             Command::List(_) => {
                 let report = admin.quotas().await?;
@@ -190,36 +202,40 @@ pub(crate) fn run(mut command: Command, invocation: &Invocation) -> Result<Exit,
     }))
 }
 
-async fn set(admin: &Admin, arguments: &SetArguments) -> quorate::Result<Quota> {
-    let mut change = admin.set_quota(&arguments.name);
-    if let Some(RateLimit(rate)) = arguments.publish {
+pub(super) async fn set_of_principals(
+    admin: &Admin,
+    principals: &str,
+    limits: &LimitOptions,
+) -> quorate::Result<Quota> {
+    let mut change = admin.set_quota(principals);
+    if let Some(RateLimit(rate)) = limits.publish {
         change = change.publish(rate);
     }
-    if let Some(RateLimit(rate)) = arguments.deliver {
+    if let Some(RateLimit(rate)) = limits.deliver {
         change = change.deliver(rate);
     }
-    if let Some(CountLimit(count)) = arguments.connections {
+    if let Some(CountLimit(count)) = limits.connections {
         change = change.connections(count);
     }
     change.await
 }
 
-async fn set_of_topics(
+pub(super) async fn set_of_topics(
     admin: &Admin,
     pattern: &str,
-    arguments: &SetArguments,
+    limits: &LimitOptions,
 ) -> quorate::Result<TopicQuota> {
     let mut change = admin.set_topic_quota(pattern);
-    if let Some(SizeLimit(bytes)) = arguments.bytes {
+    if let Some(SizeLimit(bytes)) = limits.bytes {
         change = change.bytes(bytes);
     }
-    if let Some(CountLimit(count)) = arguments.topics {
+    if let Some(CountLimit(count)) = limits.topics {
         change = change.topics(count);
     }
-    if let Some(CountLimit(count)) = arguments.partitions {
+    if let Some(CountLimit(count)) = limits.partitions {
         change = change.partitions(count);
     }
-    if let Some(CountLimit(count)) = arguments.min_replicas {
+    if let Some(CountLimit(count)) = limits.min_replicas {
         change = change.min_replicas(count);
     }
     change.await

@@ -2,6 +2,6 @@
 
 mod apply;
 pub(super) mod meter;
-mod requests;
+pub(super) mod requests;
 pub(super) mod state;
 pub(super) mod topic_state;

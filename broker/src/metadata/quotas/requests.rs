@@ -26,17 +26,7 @@ impl Metadata {
     /// change was not committed.
     pub async fn change_quota(&self, wanted: &ChangeQuota) -> Result<QuotaText, MetadataError> {
         self.require_feature_level(QUOTAS_LEVEL).await?;
-        check_principals(wanted.principals.as_str()).map_err(|error| {
-            MetadataError::invalid(format!(
-                "{error}; the name of a quota on topics begins with `topic:`"
-            ))
-        })?;
-        let mut rates = wanted.publish.into_iter().chain(wanted.deliver);
-        if let Some(rate) = rates.find(|rate| (1..RATE_MIN).contains(rate)) {
-            return Err(MetadataError::invalid(format!(
-                "{rate} B/s is below the lowest rate of a quota, {RATE_MIN} B/s: name a unit, as in 20MiB/s"
-            )));
-        }
+        check_quota(wanted).map_err(MetadataError::invalid)?;
         let command = QuotaCommand {
             principals: wanted.principals.as_str().to_owned(),
             publish: wanted.publish,
@@ -95,7 +85,29 @@ impl Metadata {
     }
 }
 
-fn check_topic_quota(wanted: &ChangeTopicQuota) -> Result<(), String> {
+/// Checks the change of a quota of principals.
+///
+/// # Errors
+/// The pattern or a rate is not valid.
+#[doc(hidden)]
+pub fn check_quota(wanted: &ChangeQuota) -> Result<(), String> {
+    check_principals(wanted.principals.as_str())
+        .map_err(|error| format!("{error}; the name of a quota on topics begins with `topic:`"))?;
+    let mut rates = wanted.publish.into_iter().chain(wanted.deliver);
+    match rates.find(|rate| (1..RATE_MIN).contains(rate)) {
+        Some(rate) => Err(format!(
+            "{rate} B/s is below the lowest rate of a quota, {RATE_MIN} B/s: name a unit, as in 20MiB/s"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Checks the change of a quota of topics.
+///
+/// # Errors
+/// The pattern or a limit is not valid.
+#[doc(hidden)]
+pub fn check_topic_quota(wanted: &ChangeTopicQuota) -> Result<(), String> {
     let pattern = wanted.pattern.as_str();
     // `*` may stand for a letter, so the rest follows the rules of names.
     let name = pattern.strip_suffix('*').map(|start| format!("{start}x"));

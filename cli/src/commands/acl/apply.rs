@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate::AccessRule;
+use quorate::{AccessRule, Admin, ChangeAccess};
 use quorate_broker::auth::Actions;
 use quorate_json::RuleView;
 use serde::Serialize;
@@ -31,7 +31,7 @@ pub(crate) struct Arguments {
 
 /// A rule that has no id yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct WantedRule {
+pub(crate) struct WantedRule {
     denies: bool,
     principals: String,
     /// In the broker's canonical form.
@@ -44,6 +44,54 @@ impl WantedRule {
     fn is(&self, rule: &AccessRule) -> bool {
         let own = (self.denies, &self.principals, &self.on, &self.note);
         own == (rule.denies, &rule.principals, &rule.on, &rule.note) && self.actions == rule.actions
+    }
+}
+
+/// What makes the rules of a cluster those of a file. Unchanged rules keep their ids.
+#[derive(Debug)]
+pub(crate) struct RulesDifference {
+    version: u64,
+    missing: Vec<WantedRule>,
+    pub(crate) removed: Vec<AccessRule>,
+}
+
+impl RulesDifference {
+    pub(crate) async fn of(admin: &Admin, wanted: &[WantedRule]) -> quorate::Result<Self> {
+        let present = admin.access_rules().await?;
+        let mut missing = wanted.to_vec();
+        let mut removed = Vec::new();
+        for rule in present.rules {
+            match missing.iter().position(|wanted| wanted.is(&rule)) {
+                Some(at) => drop(missing.remove(at)),
+                None => removed.push(rule),
+            }
+        }
+        Ok(Self {
+            version: present.version,
+            missing,
+            removed,
+        })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.missing.is_empty() && self.removed.is_empty()
+    }
+
+    /// The request fails if the rules have changed since they were compared.
+    pub(crate) fn request(&self, admin: &Admin) -> ChangeAccess {
+        let mut change = admin.change_access().if_version(self.version);
+        for rule in &self.removed {
+            change = change.remove(rule.id);
+        }
+        for rule in &self.missing {
+            change = if rule.denies {
+                change.deny(&rule.principals, &rule.actions, &rule.on)
+            } else {
+                change.allow(&rule.principals, &rule.actions, &rule.on)
+            };
+            change = change.note(&rule.note);
+        }
+        change
     }
 }
 
@@ -62,29 +110,10 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let output = &invocation.output;
     runtime::run(async {
         let changed = settings.with_client(async |client| {
-            let present = client.admin().access_rules().await?;
-            let mut change = client.admin().change_access().if_version(present.version);
-            // Unchanged rules keep their ids.
-            let mut missing = wanted.clone();
-            let mut removed = Vec::new();
-            for rule in &present.rules {
-                match missing.iter().position(|wanted| wanted.is(rule)) {
-                    Some(at) => drop(missing.remove(at)),
-                    None => {
-                        change = change.remove(rule.id);
-                        removed.push(rule.clone());
-                    }
-                }
-            }
-            for rule in &missing {
-                change = if rule.denies {
-                    change.deny(&rule.principals, &rule.actions, &rule.on)
-                } else {
-                    change.allow(&rule.principals, &rule.actions, &rule.on)
-                };
-                change = change.note(&rule.note);
-            }
-            Ok((mode.apply_to(change).await?, removed))
+            let admin = client.admin();
+            let difference = RulesDifference::of(&admin, &wanted).await?;
+            let added = mode.apply_to(difference.request(&admin)).await?;
+            Ok((added, difference.removed))
         });
         let (added, removed) = changed.await?;
         print(&added, &removed, wanted.len() - added.len(), mode, output)?;
@@ -141,8 +170,15 @@ fn read(text: &str) -> Result<Vec<WantedRule>, String> {
         return Err("it is empty; to remove all rules, write `rule = []`".to_owned());
     }
     let file: RulesFile = toml::from_str(text).map_err(|error| error.to_string())?;
+    wanted_rules(file.rule)
+}
+
+/// One rule for each topic and each group that the rules of a file name.
+pub(crate) fn wanted_rules(
+    rules: impl IntoIterator<Item = FileRule>,
+) -> Result<Vec<WantedRule>, String> {
     let mut wanted = Vec::new();
-    for rule in file.rule {
+    for rule in rules {
         let FileRule {
             allow,
             deny,

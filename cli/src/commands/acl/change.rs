@@ -17,17 +17,17 @@ use crate::process::runtime;
 
 /// How a change of the rules is applied.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct ChangeMode {
+pub(crate) struct ChangeMode {
     /// Check the change, but do not make it
     #[arg(long)]
-    pub(super) dry_run: bool,
+    pub(crate) dry_run: bool,
     /// Roll the change back after this time, unless `quorate acl keep` confirms it first
     #[arg(long, value_name = "DURATION", value_parser = values::duration, conflicts_with = "dry_run")]
-    trial: Option<Duration>,
+    pub(crate) trial: Option<Duration>,
 }
 
 impl ChangeMode {
-    pub(super) fn apply_to(self, change: ChangeAccess) -> ChangeAccess {
+    pub(crate) fn apply_to(self, change: ChangeAccess) -> ChangeAccess {
         let change = match self.trial {
             Some(time) => change.trial(time),
             None => change,
@@ -40,7 +40,7 @@ impl ChangeMode {
     }
 
     /// Prints a note about a dry run or a trial.
-    pub(super) fn note_to(self, output: &Output) {
+    pub(crate) fn note_to(self, output: &Output) {
         if self.dry_run {
             output.note("this was a dry run: nothing was changed");
         } else if let Some(time) = self.trial {

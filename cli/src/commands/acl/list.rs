@@ -4,7 +4,7 @@ use quorate::AccessRule;
 
 use crate::client::settings::ConnectionOptions;
 use crate::commands::acl::change;
-use crate::commands::acl::rule::{FileRule, RulesFile};
+use crate::commands::acl::rule::rules_as_toml;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::process::runtime;
@@ -30,10 +30,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         });
         let (rules, trial): (Vec<AccessRule>, _) = listed.await?;
         if arguments.toml {
-            let rule = rules.iter().map(FileRule::from).collect();
-            let text = toml::to_string(&RulesFile { rule })
-                .map_err(|error| Failure::local(error.to_string()))?;
-            output.line(text.trim_end())?;
+            output.line(rules_as_toml(&rules)?)?;
             return Ok(Exit::Done);
         }
         if rules.is_empty() && !output.is_json() {

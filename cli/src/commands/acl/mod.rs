@@ -10,7 +10,10 @@ mod suggest;
 mod test;
 mod trial;
 
+pub(super) use crate::commands::acl::apply::{RulesDifference, WantedRule, wanted_rules};
+pub(super) use crate::commands::acl::change::ChangeMode;
 pub(crate) use crate::commands::acl::open_cluster::OpenCluster;
+pub(super) use crate::commands::acl::rule::{FileRule, RuleLine, rules_as_toml};
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;

@@ -7,6 +7,7 @@ use quorate_json::RuleView;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::acl::scope::group_in;
+use crate::failure::Failure;
 
 /// The JSON form of several rules.
 #[derive(Serialize)]
@@ -15,7 +16,7 @@ pub(super) struct RulesOutput<'a> {
 }
 
 /// The text form of a rule: the command that adds it.
-pub(super) struct RuleLine<'a>(pub(super) &'a AccessRule);
+pub(crate) struct RuleLine<'a>(pub(crate) &'a AccessRule);
 
 impl fmt::Display for RuleLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -46,10 +47,18 @@ pub(super) struct RulesFile {
     pub(super) rule: Vec<FileRule>,
 }
 
+/// The text of a file with these rules, without its last newline.
+pub(crate) fn rules_as_toml(rules: &[AccessRule]) -> Result<String, Failure> {
+    let rule = rules.iter().map(FileRule::from).collect();
+    let text =
+        toml::to_string(&RulesFile { rule }).map_err(|error| Failure::local(error.to_string()))?;
+    Ok(text.trim_end().to_owned())
+}
+
 /// A rule in a file. It has one of `allow` and `deny`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct FileRule {
+pub(crate) struct FileRule {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) allow: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -6,6 +6,7 @@ mod change;
 mod create;
 mod drain_wait;
 mod drain_zone;
+mod export;
 mod fence;
 mod history;
 mod init;
@@ -34,6 +35,8 @@ pub(crate) enum Command {
     Status(status::Arguments),
     /// Show recent changes to topics, brokers, access rules and certificates, with their authors
     History(history::Arguments),
+    /// Print the topics, groups and quotas as a file for `quorate apply`
+    Export(export::Arguments),
     /// Transfer all leaderships away from a broker or a zone until `undrain`; exit status 3 if it
     /// keeps one
     Drain(change::BrokerOrZone),
@@ -83,6 +86,7 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
         Command::Recover(arguments) => return recover::run(&arguments, invocation),
         Command::Status(arguments) => return status::run(arguments, invocation),
         Command::History(arguments) => return history::run(arguments, invocation),
+        Command::Export(arguments) => return export::run(&arguments, invocation),
         Command::Restart(arguments) => return restart::run(arguments, invocation),
         Command::Reload(arguments) => return reload::run(arguments, invocation),
         Command::Fence(arguments) => return fence::run(&arguments, invocation),

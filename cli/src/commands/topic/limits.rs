@@ -30,11 +30,11 @@ pub(super) fn line(settings: &TopicSettings, name: &str) -> Option<String> {
     value(settings, name).map(|value| format!("  {label}: {value}"))
 }
 
-fn duration(time: Duration) -> String {
+pub(crate) fn duration(time: Duration) -> String {
     exact(time.as_micros(), DURATIONS.into_iter().rev())
 }
 
-fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     exact(bytes.into(), SIZES.into_iter())
 }
 

@@ -4,13 +4,14 @@ mod create;
 mod delete;
 mod delete_records;
 mod describe;
-mod limits;
+pub(super) mod limits;
 mod list;
 mod options;
 mod partition;
 mod promote;
 mod set;
 
+pub(super) use crate::commands::topic::set::refuse_read_only;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;

@@ -147,7 +147,7 @@ async fn alter(
 
 /// With more partitions than its source, a copy would have the records of a key in another
 /// partition than the key's own.
-async fn refuse_read_only(client: &Client, name: &str) -> Result<(), Failure> {
+pub(crate) async fn refuse_read_only(client: &Client, name: &str) -> Result<(), Failure> {
     let copy = client.admin().copy_of(name).await?;
     if copy.is_some_and(|copy| copy.read_only) {
         let message = format!("{name} is a read-only copy, and has the partitions of its source");

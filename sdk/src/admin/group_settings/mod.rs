@@ -46,6 +46,18 @@ impl Admin {
             create: false,
         }
     }
+
+    /// The settings of a consumer group. Unlike [`Self::group`], this asks only one broker.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// There is no such group, this client may not see it, or the broker does not answer.
+    #[doc(hidden)]
+    pub async fn group_settings(&self, name: &str) -> Result<BTreeMap<String, String>> {
+        let link = self.handle.core.pool.any_in_time().await?;
+        Ok(self.group_at(&link, &group_name(name)?).await?.settings)
+    }
 }
 
 /// Creates or changes a consumer group when awaited.

@@ -1,0 +1,140 @@
+//! One difference between a file and a cluster, with the requests that check and remove it.
+
+use quorate::{Admin, AlterTopic, Client, ConfigureGroup, CreateTopic, ErrorCode};
+use quorate_copy::definitions::{SettingTexts, differences};
+use quorate_protocol::GroupSettings;
+
+use crate::commands::apply::definition::{Definition, DefinitionKind};
+use crate::commands::apply::{present, quotas};
+use crate::commands::topic::refuse_read_only;
+use crate::failure::{Exit, Failure};
+
+/// The creation or the change of a topic, a group or a quota.
+#[derive(Debug)]
+pub(super) struct DefinitionChange {
+    /// Only the settings that differ.
+    pub(super) wanted: Definition,
+    /// `None` if it does not exist.
+    pub(super) before: Option<SettingTexts>,
+    /// The side effects, as sentences.
+    pub(super) effects: Vec<String>,
+}
+
+impl DefinitionChange {
+    /// `None` if the cluster has all that is wanted.
+    pub(super) fn between(wanted: &Definition, present: Option<Definition>) -> Option<Self> {
+        let mut wanted = wanted.clone();
+        let before = present.map(|present| present.settings);
+        if let Some(before) = &before {
+            wanted.settings = differences(&wanted.settings, before);
+            if wanted.settings.is_empty() {
+                return None;
+            }
+        }
+        Some(Self {
+            wanted,
+            before,
+            effects: Vec::new(),
+        })
+    }
+
+    /// Copying to new replicas is the only side effect that is known to be harmless.
+    pub(super) fn needs_consent(&self) -> bool {
+        self.effects
+            .iter()
+            .any(|effect| !effect.starts_with("copies "))
+    }
+
+    /// Lets a broker check the change of a topic. Returns whether it is still needed: a topic has
+    /// its old number of replicas while new ones are being copied.
+    pub(super) async fn check_topic(&mut self, client: &Client) -> Result<bool, Failure> {
+        let admin = client.admin();
+        if self.before.is_none() {
+            match self.creation(&admin).dry_run().await {
+                Ok(_) => return Ok(true),
+                Err(error) if error.code() == ErrorCode::ALREADY_EXISTS => {}
+                Err(error) => return Err(error.into()),
+            }
+            // A request of an interrupted run may have been committed meanwhile.
+            match self.rest_of_creation(client).await? {
+                Some(rest) => *self = rest,
+                None => return Ok(false),
+            }
+        }
+        if self.wanted.settings.contains_key("partitions") {
+            refuse_read_only(client, &self.wanted.name).await?;
+        }
+        let altered = self.alteration(&admin).dry_run().await?;
+        self.effects = altered.effects;
+        Ok(altered.changed)
+    }
+
+    pub(super) async fn check_group(&mut self, admin: &Admin) -> Result<(), Failure> {
+        for (name, value) in self.before.iter().flatten() {
+            if self.wanted.settings.contains_key(name) && !GroupSettings::can_change(name) {
+                let message = format!("{name} is `{value}`, and cannot change");
+                return Err(Failure::usage(message)
+                    .with_help("leave the setting out, or use another name for the group"));
+            }
+        }
+        self.effects = self.configuration(admin).effects().await?;
+        Ok(())
+    }
+
+    pub(super) async fn make(&self, client: &Client) -> Result<(), Failure> {
+        let admin = client.admin();
+        match self.wanted.kind {
+            DefinitionKind::Topic if self.before.is_none() => {
+                // With `if_not_exists`, the client repeats a request whose answer is lost.
+                let topic = self.creation(&admin).if_not_exists().await?;
+                if !topic.created && self.rest_of_creation(client).await?.is_some() {
+                    let message = "another client has just created it with other settings";
+                    return Err(Failure::new(
+                        ErrorCode::ALREADY_EXISTS,
+                        Exit::Failed,
+                        message,
+                    ));
+                }
+            }
+            DefinitionKind::Topic => drop(self.alteration(&admin).await?),
+            DefinitionKind::Group => drop(self.configuration(&admin).await?),
+            DefinitionKind::PrincipalQuota | DefinitionKind::TopicQuota => {
+                quotas::set(&admin, &self.wanted).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// What remains to be changed in a new topic that turns out to exist.
+    async fn rest_of_creation(&self, client: &Client) -> Result<Option<Self>, Failure> {
+        let topic = present::topic(client, &self.wanted.name).await?;
+        Ok(Self::between(&self.wanted, Some(topic)))
+    }
+
+    fn creation(&self, admin: &Admin) -> CreateTopic {
+        let mut request = admin.create_topic(&self.wanted.name);
+        for (name, value) in &self.wanted.settings {
+            request = request.set(&format!("topic.{name}"), value);
+        }
+        request
+    }
+
+    fn alteration(&self, admin: &Admin) -> AlterTopic {
+        let mut request = admin.alter_topic(&self.wanted.name);
+        for (name, value) in &self.wanted.settings {
+            request = request.set(name, value);
+        }
+        request
+    }
+
+    fn configuration(&self, admin: &Admin) -> ConfigureGroup {
+        let mut request = match self.before {
+            None => admin.create_group(&self.wanted.name),
+            Some(_) => admin.alter_group(&self.wanted.name),
+        };
+        for (name, value) in &self.wanted.settings {
+            request = request.set(name, value);
+        }
+        request
+    }
+}

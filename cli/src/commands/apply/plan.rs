@@ -1,0 +1,183 @@
+//! Compares a file with a cluster, and checks every difference without changing anything.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, stream};
+use quorate::{AccessRule, Admin, Client, ErrorCode};
+use quorate_broker::auth::Role;
+use quorate_protocol::quantity::counted;
+use quorate_protocol::{TOPIC_QUOTA_PREFIX, matches_pattern};
+
+use crate::client::principal::own_principal;
+use crate::commands::acl::{RulesDifference, WantedRule};
+use crate::commands::apply::change::DefinitionChange;
+use crate::commands::apply::definition::{Definition, DefinitionKind};
+use crate::commands::apply::file::DefinitionsFile;
+use crate::commands::apply::{present, quotas};
+use crate::failure::{Exit, Failure};
+use crate::output::Output;
+
+const UNCHECKED: &str = "may delete records or move keys: the present quota prevents a preview";
+
+/// All that `apply` would change.
+#[derive(Debug, Default)]
+pub(super) struct ApplyPlan {
+    pub(super) changes: Vec<DefinitionChange>,
+    /// The number of topics, groups and quotas that are as the file says.
+    pub(super) unchanged: usize,
+    /// `None` if the access rules stay.
+    pub(super) rules: Option<RulesDifference>,
+    pub(super) added_rules: Vec<AccessRule>,
+}
+
+impl ApplyPlan {
+    /// Prints each change that is refused, and fails if there is one.
+    pub(super) async fn of(
+        file: &DefinitionsFile,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Self, Failure> {
+        let checker = &ChangeChecker::new(file, client).await?;
+        let checks = file.definitions.iter().map(|wanted| async move {
+            checker
+                .change_for(wanted)
+                .await
+                .map_err(|failure| failure.about(wanted))
+        });
+        let mut checks = stream::iter(checks).buffered(present::REQUESTS_MAX);
+        let mut plan = Self::default();
+        let mut refusals = Vec::new();
+        while let Some(checked) = checks.next().await {
+            match checked {
+                Ok(Some(change)) => plan.changes.push(change),
+                Ok(None) => plan.unchanged += 1,
+                // Each further check would wait as long.
+                Err(failure) if failure.exit() == Exit::TimedOut => return Err(failure),
+                Err(failure) => refusals.push(failure),
+            }
+        }
+        if let Some(wanted) = &file.rules
+            && let Err(failure) = plan.add_rules(wanted, &client.admin(), output).await
+        {
+            refusals.push(failure.about("access rules"));
+        }
+        let Some(first) = refusals.first() else {
+            return Ok(plan);
+        };
+        refusals.iter().for_each(|refusal| output.failure(refusal));
+        let message = format!(
+            "nothing was changed, because of {}",
+            counted(refusals.len(), "error")
+        );
+        Err(Failure::new(first.code(), first.exit(), message))
+    }
+
+    async fn add_rules(
+        &mut self,
+        wanted: &[WantedRule],
+        admin: &Admin,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        let difference = RulesDifference::of(admin, wanted).await?;
+        if !difference.is_empty() {
+            self.added_rules = difference.request(admin).dry_run().await?;
+            self.rules = Some(difference);
+        } else if let Some(until) = admin.access_trial().await? {
+            let message = format!(
+                "the access rules are on trial until {}",
+                quorate_json::seconds(until)
+            );
+            output.remark(&message, "`quorate acl keep` keeps them");
+        }
+        Ok(())
+    }
+
+    /// The access rules are replaced in one change.
+    pub(super) fn change_count(&self) -> usize {
+        self.changes.len() + usize::from(self.rules.is_some())
+    }
+}
+
+/// What the checks of all definitions share.
+struct ChangeChecker<'a> {
+    client: &'a Client,
+    is_administrator: bool,
+    /// The topics and quotas of the cluster.
+    listed: BTreeMap<(DefinitionKind, String), Definition>,
+    /// The patterns of the topic quotas that the file changes.
+    changed_quotas: Vec<&'a str>,
+}
+
+impl<'a> ChangeChecker<'a> {
+    async fn new(file: &'a DefinitionsFile, client: &'a Client) -> Result<Self, Failure> {
+        let mut listed = present::topics(client).await?;
+        if file.definitions.iter().any(|wanted| wanted.kind.is_quota()) {
+            listed.extend(quotas::present(&client.admin()).await?);
+        }
+        let listed = listed
+            .into_iter()
+            .map(|present| ((present.kind, present.name.clone()), present));
+        let mut checker = Self {
+            client,
+            is_administrator: own_principal(client).await?.role() == Role::Admin,
+            listed: listed.collect(),
+            changed_quotas: Vec::new(),
+        };
+        for wanted in &file.definitions {
+            if let Some(pattern) = wanted.name.strip_prefix(TOPIC_QUOTA_PREFIX)
+                && DefinitionChange::between(wanted, checker.listed(wanted)).is_some()
+            {
+                checker.changed_quotas.push(pattern);
+            }
+        }
+        Ok(checker)
+    }
+
+    fn listed(&self, wanted: &Definition) -> Option<Definition> {
+        self.listed
+            .get(&(wanted.kind, wanted.name.clone()))
+            .cloned()
+    }
+
+    async fn change_for(&self, wanted: &Definition) -> Result<Option<DefinitionChange>, Failure> {
+        let admin = self.client.admin();
+        let present = match wanted.kind {
+            DefinitionKind::Group => present::group(&admin, &wanted.name).await?,
+            _ => self.listed(wanted),
+        };
+        let Some(mut change) = DefinitionChange::between(wanted, present) else {
+            return Ok(None);
+        };
+        match wanted.kind {
+            DefinitionKind::Topic => return self.checked_topic(change).await,
+            DefinitionKind::Group => change.check_group(&admin).await?,
+            _ if self.is_administrator => {}
+            _ => {
+                let message = "only an administrator may change a quota";
+                return Err(
+                    Failure::new(ErrorCode::AUTHORIZATION_FAILED, Exit::Failed, message)
+                        .with_help("leave it out of this file"),
+                );
+            }
+        }
+        Ok(Some(change))
+    }
+
+    async fn checked_topic(
+        &self,
+        mut change: DefinitionChange,
+    ) -> Result<Option<DefinitionChange>, Failure> {
+        let mut quotas = self.changed_quotas.iter();
+        let has_new_quota = quotas.any(|pattern| matches_pattern(pattern, &change.wanted.name));
+        match change.check_topic(self.client).await {
+            Ok(is_needed) => Ok(is_needed.then_some(change)),
+            Err(failure) if has_new_quota && failure.code() == ErrorCode::QUOTA_EXCEEDED => {
+                if change.before.is_some() {
+                    change.effects.push(UNCHECKED.to_owned());
+                }
+                Ok(Some(change))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+}

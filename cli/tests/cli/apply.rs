@@ -1,0 +1,266 @@
+//! `cluster export` and `apply`.
+
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+use quorate_protocol::{GroupSettings, TopicSetting};
+use quorate_tests::eventually_blocking;
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::process::{CommandOutput, Home, JsonProcess, kill};
+
+/// Its topics are beyond their quota, as after a quota was lowered.
+const EVERYTHING: &str = include_str!("apply/everything.toml");
+
+fn cluster(home: &Home, brokers: &str) -> JsonProcess {
+    let arguments = ["dev", "--nodes", brokers, "--base-port", "0", "--json"];
+    let mut dev = JsonProcess::start(&mut home.command(&arguments));
+    dev.event("ready");
+    dev
+}
+
+#[track_caller]
+fn run(home: &Home, line: &str, code: i32) -> CommandOutput {
+    let ran = home.run(&line.split_whitespace().collect::<Vec<_>>());
+    assert_eq!(ran.code, code, "{line}: {ran:?}");
+    ran
+}
+
+#[track_caller]
+fn apply(home: &Home, text: &str, options: &str, code: i32) -> CommandOutput {
+    std::fs::write(home.path("file.toml"), text).unwrap();
+    run(home, &format!("apply file.toml {options}"), code)
+}
+
+fn export(home: &Home) -> String {
+    run(home, "cluster export --rules", 0).stdout
+}
+
+fn topics(count: usize) -> String {
+    let tables = (0..count).map(|number| format!("[[topic]]\nname = 't.{number}'\n"));
+    tables.collect()
+}
+
+fn topic_count(home: &Home) -> usize {
+    home.json(&["topic", "list"])["topics"]
+        .as_array()
+        .unwrap()
+        .len()
+}
+
+#[quorate_tests::test]
+fn export_applied_to_a_new_cluster_gives_the_same_file() {
+    let (first, second) = (Home::new(), Home::new());
+    let _clusters = [cluster(&first, "1"), cluster(&second, "1")];
+    apply(&first, EVERYTHING, "--yes", 0);
+    assert_eq!(export(&first), EVERYTHING);
+    let of_topics = TopicSetting::ALL.iter().map(|setting| setting.name);
+    for name in of_topics.chain(GroupSettings::NAMES) {
+        assert!(EVERYTHING.contains(&format!("\n{name} = ")), "{name}");
+    }
+    // The same rule has the highest id here, and the lowest one in a new cluster.
+    let listed = second.json(&["acl", "list"]);
+    let note = listed["rules"][0]["note"].as_str().unwrap();
+    first.json(&["acl", "allow", "*", "all,monitor", "--note", note]);
+    run(&first, "group create plain", 0);
+    let exported = export(&first);
+    apply(&second, &exported, "--yes", 0);
+    assert_eq!(export(&second), exported);
+
+    let again = apply(&second, &exported, "--json", 0).objects().remove(0);
+    assert_eq!(
+        (&again["planned"], &again["unchanged"]),
+        (&json!(0), &json!(6))
+    );
+    apply(&second, &exported, "--check", 0);
+    assert_eq!(
+        second.json(&["cluster", "export"])["topic"][0]["partitions"],
+        2
+    );
+
+    run(&second, "acl deny * all a.prices", 0);
+    let partial = run(&second, "cluster export", 3);
+    assert!(partial.stderr.contains("hide: a.prices"), "{partial:?}");
+}
+
+#[quorate_tests::test]
+fn only_what_the_file_names_is_changed() {
+    let home = Home::new();
+    let _dev = cluster(&home, "1");
+    apply(&home, EVERYTHING, "--yes", 0);
+    let file = "topic = [{ name = 'a.orders', partitions = 2, retention_time_ms = '60d' }]\n\
+                group = [{ name = 'a.billing', dead_letter = '' }]\n\
+                quota = [{ name = 'client/a/*', publish = 'none' }]";
+    let differences = "change topic a.orders\n  retention_time_ms: \"30d\" -> \"60d\"\n\
+                       change group a.billing\n  dead_letter: \"007\" -> \"\"\n\
+                       change quota client/a/*\n  publish: \"20MiB/s\" -> \"none\"\n";
+    assert_eq!(apply(&home, file, "--dry-run", 0).stdout, differences);
+    assert_eq!(apply(&home, file, "--check", 1).stdout, differences);
+    assert_eq!(export(&home), EVERYTHING);
+    assert_eq!(apply(&home, file, "", 0).stdout, differences);
+    let expected = EVERYTHING
+        .replace("30d", "60d")
+        .replace("007", "")
+        .replace("20MiB/s", "none");
+    assert_eq!(export(&home), expected);
+
+    apply(&home, file, "--trial 1h", 2);
+    apply(&home, "rule = []", "--trial 1h", 0);
+    assert_eq!(home.json(&["acl", "list"])["rules"], json!([]));
+    run(&home, "acl undo", 0);
+    assert_eq!(export(&home), expected);
+}
+
+#[quorate_tests::test]
+fn one_refused_change_prevents_all_others() {
+    let home = Home::new();
+    let _dev = cluster(&home, "1");
+    apply(&home, EVERYTHING, "--yes", 0);
+    for (table, cause) in [
+        (
+            "[[topic]]\nname = 'a.orders'\npartitions = 1",
+            "cannot have fewer",
+        ),
+        (
+            "[[topic]]\nname = 'a.prices'\nstorage = 'file'",
+            "cannot change",
+        ),
+        ("[[topic]]\nname = 'b'\nreplicas = 3", "asks for 3 replicas"),
+        (
+            "[[group]]\nname = 'a.billing'\norder = 'none'",
+            "order is `key`",
+        ),
+        ("[[quota]]\nname = '*'\npublish = 5", "line 3"),
+        (
+            "[[rule]]\nallow = 'bob'\nto = ['see']\non = ['*']",
+            "client/NAME",
+        ),
+    ] {
+        let refused = apply(&home, &(topics(1) + table), "--yes", 2);
+        assert!(refused.stderr.contains(cause), "{refused:?}");
+    }
+    assert_eq!(export(&home), EVERYTHING);
+}
+
+#[quorate_tests::test]
+fn deleting_records_or_moving_keys_needs_yes() {
+    let home = Home::new();
+    let _dev = cluster(&home, "1");
+    run(&home, "topic create orders", 0);
+    run(&home, "pub orders x", 0);
+    for (file, effect) in [
+        (
+            "topic = [{ name = 'orders', retention_time_ms = 1 }]",
+            "deletes ",
+        ),
+        (
+            "topic = [{ name = 'orders', partitions = 2 }]",
+            "keys change partitions",
+        ),
+        (
+            "group = [{ name = 'g', from = 'latest', release = true }]",
+            "deletes ",
+        ),
+    ] {
+        let refused = apply(&home, file, "", 1).stderr;
+        assert!(
+            refused.contains(effect) && refused.contains("--yes"),
+            "{refused}"
+        );
+        apply(&home, file, "--check", 1);
+        apply(&home, file, "--yes", 0);
+        apply(&home, file, "--check", 0);
+    }
+}
+
+#[quorate_tests::test]
+fn team_applies_its_file_with_its_own_rights() {
+    let (admin, team) = (Home::new(), Home::new());
+    let _dev = cluster(&admin, "1");
+    let platform = "topic = [{ name = 'b.secret' }]\ngroup = [{ name = 'b.secret' }]\n\
+                    quota = [{ name = 'topic:a.*', topics = 5 }]\n\
+                    rule = [{ allow = 'client/a', to = ['all'], on = ['a.*'], groups = ['a.*'] }]";
+    apply(&admin, platform, "", 0);
+    let token = admin.json(&["cert", "token", "--name", "a"]);
+    team.json(&["join", token["token"].as_str().unwrap()]);
+    let own = "[[topic]]\nname = 'a.jobs'\n[[group]]\nname = 'a.workers'\n";
+    for foreign in [
+        "[[topic]]\nname = 'b.new'",
+        "[[group]]\nname = 'b.secret'\npriority = true",
+        "[[quota]]\nname = 'topic:a.*'\ntopics = 6",
+        "[[rule]]\nallow = '*'\nto = ['all']\non = ['*']",
+    ] {
+        let file = format!("{own}{foreign}");
+        let refused = apply(&team, &file, "", 1);
+        assert!(refused.stderr.contains("QRT-0501"), "{refused:?}");
+        apply(&team, &file, "--check", 4);
+    }
+    assert_eq!(topic_count(&admin), 1);
+    apply(&team, own, "", 0);
+    let exported = run(&team, "cluster export", 0).stdout;
+    assert!(!exported.contains("b.secret"), "{exported}");
+    let edited = exported.replace("\"1h\"", "\"2h\"").replace("= 16", "= 3");
+    assert_eq!(
+        apply(&team, &edited, "--json", 0).objects()[0]["applied"],
+        2
+    );
+    assert_eq!(run(&team, "cluster export", 0).stdout, edited);
+}
+
+#[quorate_tests::test]
+fn run_that_a_quota_stops_continues_once_it_is_raised() {
+    let home = Home::new();
+    let _dev = cluster(&home, "1");
+    run(&home, "quota set topic:t.* --topics 2", 0);
+    let stopped = apply(&home, &topics(3), "", 3);
+    assert!(
+        stopped.stderr.contains("after 2 of 3 changes"),
+        "{stopped:?}"
+    );
+    let raised = topics(3) + "[[quota]]\nname = 'topic:t.*'\ntopics = 3";
+    apply(&home, &raised, "", 0);
+    assert_eq!(topic_count(&home), 3);
+}
+
+/// The file has more topics than a broker accepts requests at once. `QUORATE_FULL_SIZE=1` applies
+/// 1,000 topics to three brokers.
+#[quorate_tests::test]
+fn interrupted_apply_can_be_repeated() {
+    let (count, brokers) = match std::env::var_os("QUORATE_FULL_SIZE") {
+        Some(_) => (1_000, "3"),
+        None => (150, "1"),
+    };
+    let home = Home::new();
+    let _dev = cluster(&home, brokers);
+    let file = topics(count);
+    std::fs::write(home.path("file.toml"), &file).unwrap();
+    let mut command = home.command(&["apply", "file.toml"]);
+    let mut child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let pid = i32::try_from(child.id()).unwrap();
+    let differences = BufReader::new(child.stdout.take().unwrap()).lines();
+    assert_eq!(differences.take(count).count(), count);
+    // The command runs only between the checks, so that a slow check does not let it finish.
+    eventually_blocking("the first topic", || {
+        kill(pid, Signal::STOP);
+        let has_begun = topic_count(&home) > 0;
+        if has_begun {
+            kill(pid, Signal::INT);
+        }
+        kill(pid, Signal::CONT);
+        has_begun.then_some(())
+    });
+    let stopped = CommandOutput::from(child.wait_with_output().unwrap());
+    assert_eq!(stopped.code, 130, "{stopped:?}");
+    assert!(
+        stopped.stderr.contains("run the command again"),
+        "{stopped:?}"
+    );
+    apply(&home, &file, "", 0);
+    eventually_blocking("all topics", || (topic_count(&home) == count).then_some(()));
+    apply(&home, &export(&home), "--check", 0);
+}
