@@ -314,7 +314,9 @@ impl App {
             .until()
             .is_some_and(|until| until < self.clock().wall())
         {
-            return Err(Problem::unauthorized("these credentials have expired"));
+            let principal = caller.principal();
+            let detail = format!("these credentials have expired: get new ones for {principal}");
+            return Err(Problem::unauthorized(detail));
         }
         if let Some(claims) = caller.jwt() {
             self.check_jwt(caller, claims)?;

@@ -593,4 +593,8 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// Counts a request of an authenticated caller, for [`clients`](Self::clients).
     #[doc(hidden)]
     fn count_request(&self, _caller: &Caller) {}
+
+    /// Counts a request that was refused or has failed, for [`metrics`](Self::metrics).
+    #[doc(hidden)]
+    fn count_error(&self, _status: u16, _is_token_refused: bool) {}
 }

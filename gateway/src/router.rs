@@ -34,7 +34,7 @@ pub(crate) fn router(app: App, origins: AllowedOrigins) -> Router {
             access::check_origin,
         ))
         .layer(middleware::from_fn_with_state(
-            log,
+            (log, app.clone()),
             request_log::log_request,
         ))
         .layer(middleware::from_fn(problem::render))

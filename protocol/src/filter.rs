@@ -61,6 +61,18 @@ impl RecordFilter {
         from: Offset,
         joined_below: usize,
     ) -> MatchingRecords {
+        self.select_and_count(batch, from, joined_below).0
+    }
+
+    /// As [`select`](Self::select), with the number of records that match.
+    #[doc(hidden)]
+    pub fn select_and_count(
+        &self,
+        batch: &RecordBatch,
+        from: Offset,
+        joined_below: usize,
+    ) -> (MatchingRecords, u64) {
+        let mut matches = 0;
         let payload = batch.payload();
         let mut records = records(&payload, batch.record_count(), batch.base_timestamp_us());
         let mut found = MatchingRecords::default();
@@ -73,11 +85,12 @@ impl RecordFilter {
                 Some(Ok(record)) => record,
                 Some(Err(_)) => {
                     found.damaged = Some(offset);
-                    return found;
+                    return (found, matches);
                 }
-                None => return found,
+                None => return (found, matches),
             };
             if offset >= from && self.matches(&record) {
+                matches += 1;
                 let between = after_match - before;
                 match found.ranges.last_mut() {
                     Some((_, to)) if between == 0 || between < joined_below => *to = offset.next(),

@@ -103,6 +103,15 @@ pub const EXPIRES_HEADER: &str = "quorate-expires";
 /// The header with the time before which work queues do not deliver a record, as decimal Unix time
 /// in microseconds.
 pub const DELIVER_AT_HEADER: &str = "quorate-deliver-at";
+/// The headers that a dead letter gets: its place, the group, the number of attempts and the
+/// reason.
+#[doc(hidden)]
+pub const DEAD_LETTER_HEADERS: [&str; 4] = [
+    "quorate-from",
+    "quorate-group",
+    "quorate-attempts",
+    "quorate-why",
+];
 
 /// The longest key in a compacted topic.
 pub const COMPACTED_KEY_BYTES_MAX: usize = 1000;

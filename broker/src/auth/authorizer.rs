@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::internal::levels::TEAMS_LEVEL;
@@ -19,6 +20,11 @@ use crate::auth::revocations::{Credential, Revocations, Revoked};
 use crate::auth::used_access::AccessRecorder;
 use crate::clock::Clock;
 use crate::metrics::Metrics;
+
+/// How often the audit log repeats a refusal.
+const AUDIT_PERIOD: Duration = Duration::from_secs(1);
+/// The same for the broker's log, in which refusals must not displace other messages.
+const LOG_PERIOD: Duration = Duration::from_secs(60);
 
 /// Resolves at the next change of a [`Policy`].
 pub(crate) type PolicyChange = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -68,6 +74,7 @@ pub struct Authorizer {
     used: AccessRecorder,
     audit: Audit,
     refusals: Mutex<RefusalSampler>,
+    logged_refusals: Mutex<RefusalSampler>,
     announced: Mutex<AnnouncedOrigins>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
@@ -90,7 +97,8 @@ impl Authorizer {
             policy: Box::new(policy),
             used: AccessRecorder::default(),
             audit,
-            refusals: Mutex::default(),
+            refusals: Mutex::new(RefusalSampler::new(AUDIT_PERIOD)),
+            logged_refusals: Mutex::new(RefusalSampler::new(LOG_PERIOD)),
             announced: Mutex::default(),
             metrics,
             clock,
@@ -313,9 +321,33 @@ impl AuditedRequester<'_> {
         }
     }
 
+    /// Writes a refusal to the broker's log, because the audit log is optional.
+    fn log_refusal(self, action: &AuditedAction, reason: &str) {
+        let principal = self.who.principal.short_name();
+        let now = self.authorizer.clock.monotonic();
+        let sampled = self
+            .authorizer
+            .logged_refusals
+            .lock()
+            .sample(now, &principal, action);
+        if let Some(suppressed) = sampled {
+            tracing::info!(
+                principal,
+                remote = self.who.from.map(tracing::field::display),
+                action = action.name,
+                reason,
+                suppressed = (suppressed > 0).then_some(suppressed),
+                "access denied"
+            );
+        }
+    }
+
     /// Writes an action to the audit log, with the code and the reason if it has failed.
     pub(crate) fn record(self, action: AuditedAction, failure: Option<(ErrorCode, &str)>) {
         let (authorizer, who) = (self.authorizer, self.who);
+        if let Some((ErrorCode::AUTHORIZATION_FAILED | ErrorCode::REVOKED, reason)) = failure {
+            self.log_refusal(&action, reason);
+        }
         let Some(log) = &authorizer.audit.log else {
             return;
         };

@@ -1,4 +1,4 @@
-//! Rate-limits refusals in the audit log, so that one client neither fills the disk nor hides the
+//! Rate-limits refusals in a log, so that one client neither fills the disk nor hides the
 //! refusals of others.
 
 use std::collections::BTreeMap;
@@ -6,22 +6,31 @@ use std::time::Duration;
 
 use crate::audit::AuditedAction;
 
-const SECOND: Duration = Duration::from_secs(1);
-/// Maximum distinct refusals per principal and second.
+/// Maximum distinct refusals per principal and period.
 const OF_PRINCIPAL_MAX: usize = 10;
-/// Maximum refusals per second, over all principals.
+/// Maximum refusals per period, over all principals.
 const ALL_MAX: usize = 100;
 
 /// Chooses the refusals that are written. No clock: time is an argument.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct RefusalSampler {
+    period: Duration,
     began: Duration,
-    /// By principal, in the second since `began`.
+    /// By principal, in the period since `began`.
     written: BTreeMap<String, Vec<AuditedAction>>,
     suppressed: u64,
 }
 
 impl RefusalSampler {
+    pub(super) const fn new(period: Duration) -> Self {
+        Self {
+            period,
+            began: Duration::ZERO,
+            written: BTreeMap::new(),
+            suppressed: 0,
+        }
+    }
+
     /// Whether to write a refusal. If so, returns how many were left out since the last one.
     pub(super) fn sample(
         &mut self,
@@ -29,7 +38,7 @@ impl RefusalSampler {
         principal: &str,
         action: &AuditedAction,
     ) -> Option<u64> {
-        if now.saturating_sub(self.began) >= SECOND {
+        if now.saturating_sub(self.began) >= self.period {
             self.began = now;
             self.written.clear();
         }
@@ -53,6 +62,8 @@ mod tests {
 
     use super::*;
 
+    const SECOND: Duration = Duration::from_secs(1);
+
     fn publish(topic: usize) -> AuditedAction {
         let topic = topic.to_string();
         AuditedAction::new("publish", Access::to(Permission::Publish).on(&topic))
@@ -60,7 +71,7 @@ mod tests {
 
     #[test]
     fn one_principal_hides_no_refusal_of_another() {
-        let mut sampler = RefusalSampler::default();
+        let mut sampler = RefusalSampler::new(SECOND);
         let mut sample =
             |principal, topic| sampler.sample(Duration::ZERO, principal, &publish(topic));
         assert_eq!(sample("client/a", 0), Some(0));
@@ -72,7 +83,7 @@ mod tests {
 
     #[test]
     fn refusals_beyond_the_limit_are_counted_in_the_next_line() {
-        let mut sampler = RefusalSampler::default();
+        let mut sampler = RefusalSampler::new(SECOND);
         let principals = (0..=ALL_MAX).map(|number| format!("client/{number}"));
         let written =
             principals.filter_map(|name| sampler.sample(Duration::ZERO, &name, &publish(0)));

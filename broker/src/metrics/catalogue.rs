@@ -10,7 +10,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Metric, Registry};
 use quorate_protocol::{Bounded, PeerFigures};
 
-use crate::metrics::groups::{GroupColumn, GroupFigures, GroupMeter, GroupMeters};
+use crate::metrics::groups::{FailureMeter, GroupColumn, GroupFigures, GroupMeter, GroupMeters};
 use crate::metrics::histogram::Histogram;
 use crate::metrics::labelled::Labelled;
 use crate::metrics::number::{Counter, Gauge};
@@ -111,7 +111,8 @@ catalogue! {
     follower_deliver_bytes: Counter = Counter::default(),
     /// Actions against subscriptions that were too slow, by `policy`: skip_to_latest, disconnect.
     slow_consumer_events: Labelled<Counter> = Labelled::default(),
-    /// Live subscriptions to partitions that this broker leads, by `topic`.
+    /// Live subscriptions and members of work queues, summed over the partitions that this broker
+    /// serves, by `topic`.
     subscriptions: Labelled<Gauge> = Labelled::default(),
     /// Committed records that the slowest subscription was not sent, by `topic`.
     subscription_lag_records: Labelled<Gauge> = Labelled::default(),
@@ -248,8 +249,10 @@ catalogue! {
     /// Bytes from brokers that were dropped because the client of a tunnel was slower. QUIC sends
     /// them again.
     tunnel_dropped_bytes: Counter = Counter::default(),
-    /// Rejected certificates, by `reason`: tls, certificate, identity, role.
+    /// Rejected credentials, by `reason`: tls, certificate, identity, role, token.
     auth_failures: Labelled<Counter> = Labelled::default(),
+    /// HTTP requests that were refused or have failed, by `status`.
+    http_errors: Labelled<Counter> = Labelled::default(),
     /// Start of the validity of this broker's certificate in seconds since the Unix epoch, by
     /// `role`.
     tls_not_before_seconds: Labelled<Gauge> = Labelled::default(),
@@ -295,6 +298,11 @@ impl Metrics {
     #[must_use]
     pub fn group(&self, group: &str, topic: &str) -> GroupMeter {
         self.groups.open(group, topic)
+    }
+
+    /// The counters of a consumer group's failures in a topic.
+    pub(crate) fn group_failures(&self, group: &str, topic: &str) -> FailureMeter {
+        self.groups.failures(group, topic)
     }
 
     /// Replaces the gauges of all consumer groups, by group and topic. `exists` says which pairs
@@ -394,6 +402,7 @@ mod tests {
             "operations/monitoring/grafana.json",
             "operations/monitoring/README.md",
             "reference/metrics.md",
+            "reference/runbooks.md",
         ] {
             let text = std::fs::read_to_string(document(file)).unwrap();
             let named = named(&text);

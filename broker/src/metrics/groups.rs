@@ -68,10 +68,18 @@ pub struct GroupMeter {
     pub missed: Counter,
 }
 
+/// The failures of one group and topic, or of all that share their labels.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FailureMeter {
+    pub(crate) attempts: Counter,
+    pub(crate) dead_letters: Counter,
+}
+
 /// The series of one pair of labels.
 #[derive(Debug, Default)]
 struct GroupSeries {
     meter: GroupMeter,
+    failures: FailureMeter,
     /// `None` while this broker leads no partition of the topic that the group has consumed.
     gauges: Option<GroupFigures>,
 }
@@ -113,6 +121,10 @@ impl GroupMeters {
         series(&mut self.0.lock(), group, topic).meter.clone()
     }
 
+    pub(crate) fn failures(&self, group: &str, topic: &str) -> FailureMeter {
+        series(&mut self.0.lock(), group, topic).failures.clone()
+    }
+
     /// Replaces the gauges of all groups, and forgets deleted groups and topics.
     pub(crate) fn replace<'a>(
         &self,
@@ -138,7 +150,7 @@ impl GroupMeters {
 /// How one metric is read from the numbers of a pair of labels.
 #[derive(Clone, Copy, Debug)]
 enum GroupNumber {
-    Count(fn(&GroupMeter) -> &Counter),
+    Count(fn(&GroupSeries) -> &Counter),
     Gauge(fn(&GroupFigures) -> f64),
     OfQueue(fn(&GroupFigures) -> u64),
 }
@@ -152,7 +164,7 @@ pub(crate) struct GroupColumn {
 
 impl GroupColumn {
     /// Name, description and number of each metric that is exported per group and topic.
-    pub(crate) fn all(groups: &Arc<GroupMeters>) -> [(&'static str, &'static str, Self); 10] {
+    pub(crate) fn all(groups: &Arc<GroupMeters>) -> [(&'static str, &'static str, Self); 12] {
         let column = |number| Self {
             groups: Arc::clone(groups),
             number,
@@ -168,7 +180,7 @@ impl GroupColumn {
             ),
             (
                 "group_lag_seconds",
-                "Age of the oldest of these records that is not delayed, by `group` and `topic`",
+                "Time since the first of these records that is not delayed was appended or reached its delivery time, by `group` and `topic`",
                 gauge(|gauges| gauges.lag.as_secs_f64()),
             ),
             (
@@ -199,17 +211,27 @@ impl GroupColumn {
             (
                 "group_settled_records",
                 "Records that a consumer group has settled, by `group` and `topic`",
-                count(|meter| &meter.settled),
+                count(|series| &series.meter.settled),
             ),
             (
                 "group_aside_records",
                 "Those of them that were parked, by `group` and `topic`",
-                count(|meter| &meter.aside),
+                count(|series| &series.meter.aside),
             ),
             (
                 "group_missed_records",
                 "Those of them that retention or a request had removed from the topic by then, by `group` and `topic`",
-                count(|meter| &meter.missed),
+                count(|series| &series.meter.missed),
+            ),
+            (
+                "group_failed_attempts",
+                "Attempts after which a consumer group has retried or parked a record, by `group` and `topic`",
+                count(|series| &series.failures.attempts),
+            ),
+            (
+                "group_dead_letters",
+                "Records that a consumer group has moved to its dead-letter topic, counted by the leaders of that topic, by `group` and the original `topic`",
+                count(|series| &series.failures.dead_letters),
             ),
         ]
     }
@@ -222,7 +244,7 @@ impl EncodeMetric for GroupColumn {
                 let labels = [("group", group.as_str()), ("topic", topic.as_str())];
                 match self.number {
                     GroupNumber::Count(counter) => {
-                        let count = counter(&series.meter).get();
+                        let count = counter(series).get();
                         let mut encoder = encoder.encode_family(&labels)?;
                         encoder.encode_counter::<NoLabelSet, u64, f64>(&count, None)?;
                     }

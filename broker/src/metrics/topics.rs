@@ -121,7 +121,7 @@ impl TopicColumn {
             ),
             (
                 "deliver_records",
-                "Records sent to subscribers and readers, by `topic`",
+                "Records sent to subscribers, members of groups and readers, by `topic`",
                 column(|topic| &topic.delivered.records),
             ),
             (

@@ -36,6 +36,8 @@ pub struct Lag {
 pub(crate) struct Subscribers {
     /// The last assigned number, and the subscriptions by number.
     subscriptions: Mutex<(u64, BTreeMap<u64, Arc<SubscriptionState>>)>,
+    /// The members of work queues, which need no subscription.
+    workers: AtomicU64,
     /// Filled while there are subscriptions.
     cache: Arc<BatchCache>,
 }
@@ -44,6 +46,7 @@ impl Subscribers {
     pub(crate) fn new(cache: Arc<BatchCache>) -> Self {
         Self {
             subscriptions: Mutex::default(),
+            workers: AtomicU64::new(0),
             cache,
         }
     }
@@ -52,7 +55,11 @@ impl Subscribers {
         let subscribers = self.subscriptions.lock();
         let audience =
             |state: &Arc<SubscriptionState>| u64::from(state.audience.load(Ordering::Relaxed));
-        subscribers.1.values().map(audience).sum()
+        subscribers.1.values().map(audience).sum::<u64>() + self.workers.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_workers(&self, workers: u64) {
+        self.workers.store(workers, Ordering::Relaxed);
     }
 
     /// The largest lag in records and the largest in time, which may be of different subscriptions.
@@ -104,6 +111,12 @@ impl SubscriberGuard {
     /// Sets how many subscribers this subscription serves.
     pub fn set_audience(&self, subscribers: u32) {
         self.state.audience.store(subscribers, Ordering::Relaxed);
+    }
+
+    /// How many subscribers get each record. A gateway states an audience of 0 when it reads
+    /// history for one subscriber, which another subscription counts.
+    pub(crate) fn recipients(&self) -> u64 {
+        self.state.audience.load(Ordering::Relaxed).max(1).into()
     }
 
     /// All records below `next` were sent; the last of them was appended at `appended_micros`.

@@ -178,6 +178,7 @@ impl CopyStream<'_> {
     }
 
     async fn append(&mut self, frame: ReceivedFrame, credit: u64) -> Result<(), StreamError> {
+        let mut published = None;
         let entry = match frame.header.kind {
             Kind::COPY_BATCH if self.session.service().refuses_publishing() => {
                 return Err(Refusal::new(ErrorCode::DISK_FULL, "the broker's disk is full").into());
@@ -185,6 +186,7 @@ impl CopyStream<'_> {
             Kind::COPY_BATCH => {
                 let batch = RecordBatch::parse(frame.body.freeze());
                 let batch = batch.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+                published = Some((u64::from(batch.record_count()), batch.len() as u64));
                 CopyEntry::of_batch(batch, self.partition.spec().topic)
             }
             Kind::COPY_STEP => {
@@ -234,6 +236,12 @@ impl CopyStream<'_> {
             .copy(entry, Some(held))
             .await
             .map_err(refusal)?;
+        let meter = Arc::clone(self.partition.meter());
+        let outcome = outcome.inspect(move |outcome| {
+            if let (Ok(()), Some((records, bytes))) = (outcome, published) {
+                meter.produced.add(records, bytes);
+            }
+        });
         self.in_flight.push_back((outcome.boxed(), bytes));
         self.bytes += bytes;
         Ok(())

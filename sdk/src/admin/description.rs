@@ -41,7 +41,7 @@ pub struct TopicSummary {
     pub records: u64,
     /// Bytes in the log.
     pub bytes: u64,
-    /// How many subscriptions there are now.
+    /// How many subscriptions and members of work queues there are now.
     pub subscribers: u64,
 }
 

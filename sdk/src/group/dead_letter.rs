@@ -5,7 +5,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use quorate_protocol::{
-    DELIVER_AT_HEADER, EXPIRES_HEADER, ErrorCode, Generation, MessageId, TopicId,
+    DEAD_LETTER_HEADERS, DELIVER_AT_HEADER, EXPIRES_HEADER, ErrorCode, Generation, MessageId,
+    TopicId,
 };
 
 use crate::client_handle::ClientHandle;
@@ -16,15 +17,6 @@ use crate::level::AckLevel;
 use crate::message::Message;
 use crate::producer::Publish;
 use crate::record::Record;
-
-/// The headers that a dead letter gets: its place, the group, the number of attempts and the
-/// reason.
-const HEADERS: [&str; 4] = [
-    "quorate-from",
-    "quorate-group",
-    "quorate-attempts",
-    "quorate-why",
-];
 
 /// The longest `quorate-why`, in bytes.
 const REASON_BYTES_MAX: usize = 4_096;
@@ -53,7 +45,7 @@ pub(crate) fn copy(record: &Record) -> Message {
         ..Message::default()
     };
     let is_kept = |name: &str| {
-        !HEADERS.contains(&name) && name != EXPIRES_HEADER && name != DELIVER_AT_HEADER
+        !DEAD_LETTER_HEADERS.contains(&name) && name != EXPIRES_HEADER && name != DELIVER_AT_HEADER
     };
     for (name, value) in record.headers.iter().filter(|(name, _)| is_kept(name)) {
         message = match value {
@@ -66,7 +58,7 @@ pub(crate) fn copy(record: &Record) -> Message {
 
 /// Where a record comes from, if it is a dead letter of this group.
 pub(crate) fn origin<Address: FromStr>(record: &Record, group: &str) -> Option<Address> {
-    let [from, of_group, ..] = HEADERS.map(|name| record.headers.get(name));
+    let [from, of_group, ..] = DEAD_LETTER_HEADERS.map(|name| record.headers.get(name));
     let from = from.filter(|_| of_group == Some(group.as_bytes()))?;
     std::str::from_utf8(from).ok()?.parse().ok()
 }
@@ -104,7 +96,7 @@ impl FailedDelivery<'_> {
             self.attempts.to_string(),
             shortened(self.reason, reason_bytes),
         ];
-        let headers = HEADERS.into_iter().zip(values);
+        let headers = DEAD_LETTER_HEADERS.into_iter().zip(values);
         headers.fold(
             message.id(MessageId::hash(place)),
             |message, (name, value)| message.header(name, value),

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::consumer_groups::admin::viewer::Viewer;
 use crate::consumer_groups::admin::work_counts::{OpenRecords, is_queue};
-use crate::consumer_groups::log::lag::{GroupPosition, appended, positions, range};
+use crate::consumer_groups::log::lag::{GroupPosition, due_since, positions, range};
 use crate::consumer_groups::runtime::dispatcher::{Input, KnownMember};
 use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
 use crate::metadata::ConsumerGroup;
@@ -134,7 +134,7 @@ impl ConsumerGroups {
             let open =
                 OpenRecords::new(position.next, position.high_watermark, position.lag, counts);
             if let Some(first) = open.first_due {
-                position.lag_ms = self.age(partition, first).await;
+                position.lag_ms = self.age(partition, first, is_queue(&group)).await;
             }
             partitions.push(position);
             work.push(is_queue(&group).then_some(PartitionWork {
@@ -249,11 +249,11 @@ impl ConsumerGroups {
         }
     }
 
-    /// The time since a record was appended, in milliseconds; 0 if it cannot be read.
-    async fn age(&self, partition: &Partition, offset: Offset) -> u64 {
-        let appended = appended(partition, offset).await;
+    /// For how long a record has been due, in milliseconds; 0 if it cannot be read.
+    async fn age(&self, partition: &Partition, offset: Offset, is_queue: bool) -> u64 {
         let now = self.shared.parts.clock.now_micros();
-        appended.map_or(0, |appended| now.saturating_sub(appended) / 1_000)
+        let due = due_since(partition, offset, is_queue, now).await;
+        due.map_or(0, |due| now.saturating_sub(due) / 1_000)
     }
 }
 

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use quorate_protocol::{ConsumerGroupId, GroupId, Offset, TopicName};
 
 use crate::consumer_groups::admin::work_counts::{OpenRecords, is_queue};
-use crate::consumer_groups::log::lag::{appended, positions, range};
+use crate::consumer_groups::log::lag::{due_since, positions, range};
 use crate::consumer_groups::runtime::service::ConsumerGroups;
 use crate::consumer_groups::strategy::events::{PartitionKey, WorkCounts};
 use crate::metadata::ConsumerGroup;
@@ -26,7 +26,7 @@ const READS_MAX: usize = 250;
 /// Timeout of one such read.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The first record that a group has not settled and that is not delayed, and when it was appended,
+/// The first record that a group has not settled and that is not delayed, and since when it is due,
 /// in microseconds since the Unix epoch.
 type OldestRecord = (Offset, u64);
 
@@ -37,6 +37,8 @@ struct LagMeter {
     oldest: BTreeMap<(GroupId, ConsumerGroupId), OldestRecord>,
     /// The partition with which the next measurement begins.
     first: usize,
+    /// The partitions that count members of work queues among their subscribers.
+    with_workers: Vec<GroupId>,
 }
 
 /// The reads of one measurement.
@@ -49,11 +51,11 @@ struct TimeReads {
 }
 
 impl TimeReads {
-    /// The record at `first` with its append time. Once the read budget is spent, returns `known`,
+    /// The record at `first` with the time of `read`. Once the budget is spent, returns `known`,
     /// which is older and so gives an upper bound of the lag.
     async fn oldest(
         &mut self,
-        partition: &Partition,
+        read: impl Future<Output = Option<u64>>,
         first: Offset,
         known: Option<OldestRecord>,
     ) -> Option<OldestRecord> {
@@ -64,8 +66,8 @@ impl TimeReads {
         if self.count < READS_MAX {
             self.count += 1;
             tokio::task::yield_now().await;
-            match tokio::time::timeout(READ_TIME_MAX, appended(partition, first)).await {
-                Ok(appended) => return appended.map(|appended| (first, appended)),
+            match tokio::time::timeout(READ_TIME_MAX, read).await {
+                Ok(due) => return due.map(|due| (first, due)),
                 // The disk is slow: leave the remaining reads to the next measurement.
                 Err(_) => self.count = READS_MAX,
             }
@@ -106,11 +108,15 @@ impl LagMeter {
                 let key = (spec.group, id);
                 let known = self.oldest.get(&key).copied();
                 let record = match open.first_due {
-                    Some(first) => reads.oldest(partition, first, known).await,
+                    Some(first) => {
+                        let now_us = parts.clock.now_micros();
+                        let read = due_since(partition, first, is_queue(group), now_us);
+                        reads.oldest(read, first, known).await
+                    }
                     None => None,
                 };
-                let lag = record.map(|(_, appended)| {
-                    Duration::from_micros(parts.clock.now_micros().saturating_sub(appended))
+                let lag = record.map(|(_, due)| {
+                    Duration::from_micros(parts.clock.now_micros().saturating_sub(due))
                 });
                 oldest.extend(record.map(|record| (key, record)));
                 let pair = (group.name.as_str(), spec.name.as_str());
@@ -131,6 +137,7 @@ impl LagMeter {
         self.oldest = oldest;
         self.first = unread.map_or(0, |number| (self.first + number) % led.len().max(1));
         groups.count_members(&mut gauges).await;
+        self.set_workers(&led, &gauges);
         parts.metrics.set_groups(gauges, |group, topic| {
             let topic = TopicName::try_from(topic);
             let has_topic = topic.is_ok_and(|topic| topology.topic_named(&topic).is_some());
@@ -147,21 +154,45 @@ impl LagMeter {
         let reads = reads.count;
         tracing::trace!(partitions, reads, ?took, "measured the lag of groups");
     }
+
+    /// Tells each partition how many members of work queues consume it. They open no subscription.
+    fn set_workers(&mut self, led: &[Partition], gauges: &BTreeMap<(&str, &str), GroupFigures>) {
+        let mut by_topic = BTreeMap::<&str, u64>::new();
+        for ((_, topic), queue) in gauges.iter().filter(|(_, group)| group.is_queue) {
+            *by_topic.entry(topic).or_default() += queue.members as u64;
+        }
+        let partitions = &self.groups.shared.parts.partitions;
+        let earlier = self.with_workers.drain(..);
+        for partition in earlier.filter_map(|group| partitions.by_group(group)) {
+            partition.set_workers(0);
+        }
+        for partition in led {
+            if let Some(workers) = by_topic.get(partition.spec().name.as_str()) {
+                partition.set_workers(*workers);
+                self.with_workers.push(partition.spec().group);
+            }
+        }
+    }
 }
 
 impl ConsumerGroups {
-    /// Measures the lag of all groups periodically. Never returns.
+    /// Measures the lag and counts the dead letters of all groups periodically. Never returns.
     pub(in crate::consumer_groups) async fn measure_lag(self) {
         let interval = self.shared.parts.clock.interval(INTERVAL);
+        let dead_letters = self.clone().count_dead_letters(interval);
         let mut meter = LagMeter {
             groups: self,
             oldest: BTreeMap::new(),
             first: 0,
+            with_workers: Vec::new(),
         };
-        loop {
-            tokio::time::sleep(interval).await;
-            meter.measure().await;
-        }
+        let lag = async {
+            loop {
+                tokio::time::sleep(interval).await;
+                meter.measure().await;
+            }
+        };
+        join(lag, dead_letters).await;
     }
 
     /// The counts of the work queues that have a lag in these partitions. Each may take a second,

@@ -32,6 +32,15 @@ pub(crate) async fn read_times(partition: &Partition, from: Offset) -> TimesRead
     TimesRead::Times { to, times }
 }
 
+/// The delivery time of one record of a batch.
+pub(super) fn time_in(batch: &RecordBatch, offset: Offset) -> Option<u64> {
+    let plain = batch.decompressed().ok()?;
+    let payload = plain.payload();
+    let mut records = records(&payload, plain.record_count(), plain.base_timestamp_us());
+    let index = usize::try_from(offset.distance_from(batch.base_offset())).ok()?;
+    delivery_time(&records.nth(index)?.ok()?)
+}
+
 /// Adds the records from `from` on that have a delivery time. A damaged record has none; the member
 /// that gets it reports the damage.
 fn add_times(times: &mut Vec<(Offset, u64)>, from: Offset, batch: &RecordBatch) {

@@ -2,6 +2,7 @@
 
 use quorate_protocol::{ConsumerGroupId, Offset};
 
+use crate::consumer_groups::log::delivery_times::time_in;
 use crate::partition::Partition;
 use crate::partition::cursors::GroupCursor;
 
@@ -53,10 +54,23 @@ pub(crate) fn range(partition: &Partition) -> (Offset, Offset) {
     (log_start, *partition.high_watermark().borrow())
 }
 
-/// When a record was appended, in microseconds since the Unix epoch; `None` if it cannot be read.
-pub(crate) async fn appended(partition: &Partition, offset: Offset) -> Option<u64> {
+/// Since when a record is due, in microseconds since the Unix epoch; `None` if it cannot be read.
+/// Only work queues respect a delivery time, and an operator may start a job before it.
+pub(crate) async fn due_since(
+    partition: &Partition,
+    offset: Offset,
+    is_queue: bool,
+    now_us: u64,
+) -> Option<u64> {
     let read = partition.read(offset, 1).await.unwrap_or_default();
-    read.first().map(|batch| batch.append_time().micros())
+    let batch = read.first()?;
+    let appended = batch.append_time().micros();
+    let delivery = is_queue.then(|| time_in(batch, offset)).flatten();
+    Some(
+        delivery
+            .filter(|time| (appended..=now_us).contains(time))
+            .unwrap_or(appended),
+    )
 }
 
 /// The positions of all groups that have consumed a partition.

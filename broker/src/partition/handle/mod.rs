@@ -522,6 +522,11 @@ impl Partition {
         self.shared.subscribers.join(next, now_micros)
     }
 
+    /// Sets how many members of work queues count as subscribers.
+    pub(crate) fn set_workers(&self, workers: u64) {
+        self.shared.subscribers.set_workers(workers);
+    }
+
     /// The lag of the slowest subscription on this broker.
     #[must_use]
     pub fn lag(&self, now_micros: u64) -> Lag {

@@ -48,6 +48,8 @@ pub(super) struct FilteredPage {
     pub(super) appended_micros: u64,
     /// The batches with a record that is sent.
     pub(super) matching: Vec<RecordBatch>,
+    /// The records that match, and those that the client has to compare itself.
+    pub(super) matches: u64,
     /// What is sent of them.
     pub(super) size: PageSize,
 }
@@ -76,6 +78,7 @@ impl SubscriptionFilter {
             next: self.reported,
             appended_micros: 0,
             matching: Vec::new(),
+            matches: 0,
             size: PageSize::default(),
         };
         let mut compared = 0;
@@ -84,7 +87,8 @@ impl SubscriptionFilter {
             if compared > COMPARED_BYTES_MAX && number > 0 {
                 break;
             }
-            let parts = self.parts(batch);
+            let (parts, matches) = self.parts(batch);
+            page.matches += matches;
             if !parts.is_empty() {
                 page.matching.push(batch.clone());
             }
@@ -107,13 +111,13 @@ impl SubscriptionFilter {
     }
 
     /// The records of a batch that are sent, in batches of their own unless the whole batch is
-    /// shorter.
-    fn parts(&self, batch: &RecordBatch) -> Vec<RecordBatch> {
+    /// shorter, and how many of them may match.
+    fn parts(&self, batch: &RecordBatch) -> (Vec<RecordBatch>, u64) {
         let attributes = batch.attributes();
         if attributes.control {
-            return Vec::new();
+            return (Vec::new(), 0);
         }
-        let whole = || vec![batch.clone()];
+        let whole = || (vec![batch.clone()], u64::from(batch.record_count()));
         let is_long = batch.uncompressed_len() > DECOMPRESSED_MAX;
         if is_long && attributes.codec != Codec::NONE {
             return whole();
@@ -122,13 +126,19 @@ impl SubscriptionFilter {
         let Ok(plain) = batch.decompressed() else {
             return whole();
         };
-        let found = self.filter.select(&plain, self.reported, JOINED_BELOW);
+        let (found, matches) = self
+            .filter
+            .select_and_count(&plain, self.reported, JOINED_BELOW);
         if found.damaged.is_some() {
             return whole();
         }
         let parts = plain.slices(&found.ranges);
         let bytes: usize = parts.iter().map(RecordBatch::len).sum();
-        if bytes < batch.len() { parts } else { whole() }
+        if bytes < batch.len() {
+            (parts, matches)
+        } else {
+            (vec![batch.clone()], matches)
+        }
     }
 
     /// A frame that reports the offsets skipped before `next`. `None` if they are reported already.

@@ -103,7 +103,7 @@ pub(crate) async fn serve(
         {
             return Err(session.expiry_reason().into());
         }
-        partition.meter().delivered.add(page.records, page.bytes);
+        partition.meter().delivered.add(1, page.bytes);
     }
     let end = ReadEnd {
         next: high_watermark,

@@ -122,6 +122,7 @@ pub(crate) async fn serve(
                 return Err(StreamError::fault(error.code(), error.to_string()));
             }
         };
+        let records_before = range.records_left;
         range.take_from(&mut batches);
         let has_read_less = std::mem::replace(&mut until, range.until) < range.until;
         if batches.is_empty() && has_read_less {
@@ -139,7 +140,8 @@ pub(crate) async fn serve(
         {
             return Err(session.expiry_reason().into());
         }
-        partition.meter().delivered.add(page.records, page.bytes);
+        let records = records_before - range.records_left;
+        partition.meter().delivered.add(records, page.bytes);
         role.count_delivered(session, &partition, page.bytes);
         stream.sender.send_page(&mut chunks, memory).await?;
         tokio::task::yield_now().await;

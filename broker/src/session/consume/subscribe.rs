@@ -146,6 +146,8 @@ impl Serving {
 
 /// What to record of a page once it is sent.
 struct SentPage {
+    /// The records that the subscriber has asked for. Their batches may contain others.
+    wanted: u64,
     next: Offset,
     /// When its last batch was appended, since the Unix epoch.
     appended_micros: u64,
@@ -360,7 +362,13 @@ impl SubscribeStream<'_> {
         if self.filter.is_some() {
             return self.send_matching(&batches, memory).await;
         }
+        let wanted = |batch: &RecordBatch| {
+            batch
+                .next_offset()
+                .distance_from(batch.base_offset().max(from))
+        };
         let sent = SentPage {
+            wanted: batches.iter().map(wanted).sum(),
             next: last.next_offset(),
             appended_micros: last.append_time().micros(),
             traces: self.traces_of(&batches),
@@ -418,6 +426,7 @@ impl SubscribeStream<'_> {
             return Ok(None);
         }
         let sent = SentPage {
+            wanted: page.matches,
             next: page.next,
             appended_micros: page.appended_micros,
             traces: self.traces_of(&page.matching),
@@ -478,7 +487,8 @@ impl SubscribeStream<'_> {
     fn handle_sent(&self, page: PageSize, sent: SentPage) {
         let partition = &self.partition;
         let service = self.session.service();
-        partition.meter().delivered.add(page.records, page.bytes);
+        let records = sent.wanted.saturating_mul(self.guard.recipients());
+        partition.meter().delivered.add(records, page.bytes);
         self.role
             .count_delivered(&self.session, partition, page.bytes);
         self.guard.handle_sent(sent.next, sent.appended_micros);

@@ -408,6 +408,17 @@ impl Host for BrokerHost {
         self.monitor.quotas().count_request(caller.principal());
     }
 
+    fn count_error(&self, status: u16, is_token_refused: bool) {
+        let metrics = self.monitor.catalogue();
+        metrics
+            .http_errors
+            .of("status", &status.to_string())
+            .increment();
+        if is_token_refused {
+            metrics.auth_failures.of("reason", "token").increment();
+        }
+    }
+
     fn clients(&self) -> ClientsFuture<'_> {
         Box::pin(self.monitor.clients())
     }

@@ -43,6 +43,7 @@ impl Dispatcher {
                     for frame in frames {
                         self.send_frame(lease.stream, frame);
                     }
+                    self.count_delivered(&lease, &result);
                 }
                 let event = QueueEvent::LeaseRead {
                     lease,
@@ -66,6 +67,18 @@ impl Dispatcher {
             }
             // Only a bug makes a read panic, and the panic has been reported.
             Err(_) => {}
+        }
+    }
+
+    /// Counts the records of a lease that were read, unless its member has left meanwhile.
+    fn count_delivered(&self, lease: &Lease, result: &LeaseResult) {
+        if let LeaseResult::Sent { to: end, bytes } = *result
+            && self.frames.contains_key(&lease.stream)
+            && let Some(partition) = self.partition(lease.partition)
+        {
+            let sent = lease.records.iter().take_while(|(from, _)| *from < end);
+            let records = sent.map(|(from, to)| to.min(end).distance_from(from));
+            partition.meter().delivered.add(records.sum(), bytes);
         }
     }
 

@@ -30,11 +30,20 @@ impl Dispatcher {
         let group = Arc::clone(&self.group);
         let parts = &self.groups.shared.parts;
         let settled = SettledRecords::before(&parts.metrics, &partition, &group, &changes);
+        let failed = changes
+            .iter()
+            .filter(|change| matches!(change, CursorChange::Fail { attempts: 1.., .. }));
+        let failed = failed.count() as u64;
+        let topic = partition.spec().name.as_str();
+        let failures = (failed > 0).then(|| parts.metrics.group_failures(&group.name, topic));
         let level = parts.metadata.feature_level();
         let now_us = parts.clock.now_micros();
         self.writes.spawn(async move {
             let result =
                 positions::write(&partition, &group, changes, log_start, level, now_us).await;
+            if let (Ok(()), Some(failures)) = (result, failures) {
+                failures.attempts.add(failed);
+            }
             match (result, settled) {
                 (Ok(()), Some(settled)) => settled.count(&partition, &group),
                 (Err(ErrorCode::QUOTA_EXCEEDED | ErrorCode::READ_ONLY_TOPIC), _) => {
