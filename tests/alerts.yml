@@ -131,3 +131,34 @@ tests:
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 6m, exp_samples: [{labels: '{}', value: 0}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 13m, exp_samples: [{labels: '{}', value: 1}]}
+  - name: a cluster whose targets disappear is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x10 stale}
+    promql_expr_test:
+      - {expr: 'count(count_over_time(ALERTS{alertstate="firing"}[1d])) or vector(0)', eval_time: 10m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(count_over_time(ALERTS{alertstate="firing",severity="critical"}[1d])) or vector(0)', eval_time: 15m, exp_samples: [{labels: '{}', value: 1}]}
+  - name: a rising lag is reported as such only while the group settles records
+    interval: 1m
+    input_series:
+      - {series: 'quorate_group_lag_records{job="quorate",instance="a",group="slow",topic="t"}', values: 0+10x40}
+      - {series: 'quorate_group_lag_seconds{job="quorate",instance="a",group="slow",topic="t"}', values: 0+30x40}
+      - {series: 'quorate_group_settled_records_total{job="quorate",instance="a",group="slow",topic="t"}', values: 0+5x40}
+      - {series: 'quorate_group_lag_records{job="quorate",instance="a",group="hung",topic="t"}', values: 0+10x40}
+      - {series: 'quorate_group_lag_seconds{job="quorate",instance="a",group="hung",topic="t"}', values: 0+30x40}
+      - {series: 'quorate_group_settled_records_total{job="quorate",instance="a",group="hung",topic="t"}', values: 0x40}
+    promql_expr_test:
+      - {expr: 'count(count_over_time(ALERTS{alertstate="firing",group="slow"}[1d])) or vector(0)', eval_time: 40m, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: 'count(count_over_time(ALERTS{alertstate="firing",group="hung"}[1d])) or vector(0)', eval_time: 40m, exp_samples: [{labels: '{}', value: 0}]}
+  - name: a few refusals and failures, and a steady high rate, raise no alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x180}
+      - {series: 'quorate_auth_failures_total{job="quorate",instance="a",reason="token"}', values: 0x20 3x160}
+      - {series: 'quorate_authz_denied_total{job="quorate",instance="a",op="publish"}', values: 0x20 3x160}
+      - {series: 'quorate_produce_records_total{job="quorate",instance="a",topic="t"}', values: 0+600000x180}
+      - {series: 'quorate_group_failed_attempts_total{job="quorate",instance="a",group="g",topic="t"}', values: 0+1x180}
+      - {series: 'quorate_group_settled_records_total{job="quorate",instance="a",group="g",topic="t"}', values: 0+9x180}
+      - {series: 'quorate_group_aside_records_total{job="quorate",instance="a",group="g",topic="t"}', values: 0x180}
+    promql_expr_test:
+      - {expr: 'count(count_over_time(ALERTS{alertstate="firing"}[1d])) or vector(0)', eval_time: 3h, exp_samples: [{labels: '{}', value: 0}]}

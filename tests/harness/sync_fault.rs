@@ -8,7 +8,8 @@ use std::process::Command;
 use crate::plan::ClusterPlan;
 
 /// Fails every flush with EIO while the file named in `QRT_SYNC_FAILS` exists, or waits if it is
-/// not empty.
+/// not empty. While the file in `QRT_SYNC_TIME` exists, a flush only sleeps, for as many
+/// milliseconds as that file has bytes.
 const SOURCE: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -29,6 +30,16 @@ static int fails(void) {
     return 0;
 }
 
+static int is_simulated(void) {
+    const char *time = getenv("QRT_SYNC_TIME");
+    struct stat found;
+    if (!time || stat(time, &found) != 0) {
+        return 0;
+    }
+    usleep(found.st_size * 1000);
+    return 1;
+}
+
 #define SYNC(name)                                            \
     int name(int file) {                                      \
         int (*next)(int) = (int (*)(int))dlsym(RTLD_NEXT, #name); \
@@ -36,7 +47,7 @@ static int fails(void) {
             errno = EIO;                                      \
             return -1;                                        \
         }                                                     \
-        return next(file);                                    \
+        return is_simulated() ? 0 : next(file);               \
     }
 
 SYNC(fsync)
@@ -79,6 +90,17 @@ impl SyncFault {
     pub fn install_on(&self, plan: ClusterPlan, id: u16) -> ClusterPlan {
         plan.with_variable(id, "LD_PRELOAD", &self.library)
             .with_variable(id, "QRT_SYNC_FAILS", &self.trigger)
+    }
+
+    /// Preloads the library into a command, for [`set_flush_ms`](Self::set_flush_ms).
+    pub fn preload(&self, command: &mut Command) {
+        command.env("LD_PRELOAD", &self.library);
+        command.env("QRT_SYNC_TIME", self.trigger.with_extension("time"));
+    }
+
+    /// Makes every flush take this time from now on, whatever the speed of the real disk.
+    pub fn set_flush_ms(&self, milliseconds: usize) {
+        fs::write(self.trigger.with_extension("time"), vec![0; milliseconds]).unwrap();
     }
 
     /// Makes every flush fail from now on.

@@ -1,5 +1,7 @@
 //! A cluster that `cluster create` and `join` have set up, with a home for each broker.
 
+use std::process::Command;
+
 use quorate_tests::ReservedPorts;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -18,9 +20,15 @@ pub(crate) struct BrokerMachine {
 impl BrokerMachine {
     /// The first broker of a closed cluster. `settings` are lines for the end of its configuration.
     pub(crate) fn create(settings: &str) -> Self {
+        Self::create_with(settings, |_| {})
+    }
+
+    /// The same with a change to the command that starts the broker.
+    pub(crate) fn create_with(settings: &str, change: impl FnOnce(&mut Command)) -> Self {
         Self::start(
             &["cluster", "create", "prod", "--closed", "--dir", "etc"],
             settings,
+            change,
         )
     }
 
@@ -30,10 +38,11 @@ impl BrokerMachine {
         Self::start(
             &["join", token["token"].as_str().unwrap(), "--out", "etc"],
             settings,
+            |_| {},
         )
     }
 
-    fn start(command: &[&str], settings: &str) -> Self {
+    fn start(command: &[&str], settings: &str, change: impl FnOnce(&mut Command)) -> Self {
         let (home, ports) = (Home::new(), ReservedPorts::take());
         let port = ports.to_string();
         let made = home.json(&[command, &["--advertise", "127.0.0.1", "--port", &port]].concat());
@@ -43,6 +52,7 @@ impl BrokerMachine {
             .replace("0.0.0.0", "127.0.0.1");
         std::fs::write(config, format!("{text}\n{settings}")).unwrap();
         let mut serve = home.command(&["serve", "--json", "--config", config, "--init"]);
+        change(&mut serve);
         let log = std::fs::File::create(home.path("log")).unwrap();
         let mut broker = JsonProcess::start(serve.stderr(log));
         broker.event("ready");

@@ -1,0 +1,7 @@
+//! Metrics, alerts and runbooks, as the person on call meets them.
+
+mod counters;
+mod incidents;
+mod prometheus;
+mod runbooks;
+mod watched_broker;
