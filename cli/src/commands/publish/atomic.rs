@@ -3,6 +3,7 @@
 use quorate::{ErrorCode, Producer};
 use quorate_protocol::{BATCH_BYTES_MAX, RECORDS_PER_BATCH_MAX};
 
+use crate::commands::publish::draft::{Draft, HEADER_FRAMING_BYTES};
 use crate::commands::publish::pipeline::{Outcomes, Pipeline, print, without_receipts};
 use crate::commands::publish::source::ValueSource;
 use crate::commands::publish::template::Template;
@@ -10,9 +11,6 @@ use crate::failure::{Exit, Failure};
 use crate::output::Output;
 use crate::process::clock;
 use crate::process::signals::Stop;
-
-/// The most bytes of the lengths of a header. Without them, many empty headers would not count.
-const HEADER_FRAMING_BYTES: usize = 20;
 
 /// The batch has one outcome, so a failure is one error and not one for each message.
 pub(super) async fn publish(
@@ -22,17 +20,17 @@ pub(super) async fn publish(
     stop: &mut Stop,
 ) -> Result<Outcomes, Failure> {
     let shared_bytes = shared_bytes(&pipeline.template);
-    let values = tokio::select! {
+    let drafts = tokio::select! {
         // Ctrl-C also ends the writer of a pipe, which looks like the end of the input.
         biased;
         () = stop.requested() => return Err(Failure::silent(Exit::Interrupted)),
-        values = read_all(&mut pipeline.source, shared_bytes) => values?,
+        drafts = read_all(&mut pipeline.source, shared_bytes) => drafts?,
     };
     pipeline.remark_on_artifacts(output);
     // With one time, the messages also become due and expire together.
     let now = clock::wall();
-    let messages = (0..).zip(values);
-    let messages = messages.map(|(index, value)| pipeline.template.message(index, value, || now));
+    let messages = (0..).zip(drafts);
+    let messages = messages.map(|(index, draft)| pipeline.template.message(index, draft, || now));
     let sent = clock::now();
     let receipts = tokio::select! {
         biased;
@@ -49,7 +47,9 @@ pub(super) async fn publish(
     }
     Ok(Outcomes {
         acked: receipts.len() as u64,
+        duplicates: receipts.iter().filter(|receipt| receipt.duplicate).count() as u64,
         failed: 0,
+        bad_input: None,
         interrupted: false,
         last_exit: Exit::Done,
     })
@@ -63,19 +63,20 @@ fn shared_bytes(template: &Template) -> usize {
 }
 
 /// Stops at the size that no cluster accepts. The client checks the lower limits of this cluster.
-async fn read_all(source: &mut ValueSource, shared_bytes: usize) -> Result<Vec<Vec<u8>>, Failure> {
-    let (mut values, mut bytes) = (Vec::new(), 0);
-    while let Some(value) = source.next().await? {
-        bytes += shared_bytes + value.len();
+async fn read_all(source: &mut ValueSource, shared_bytes: usize) -> Result<Vec<Draft>, Failure> {
+    let (mut drafts, mut bytes) = (Vec::new(), 0);
+    let unreadable = |failure: Failure| failure.with_cause("nothing was published");
+    while let Some(draft) = source.next().await.map_err(unreadable)? {
+        bytes += shared_bytes + draft.bytes();
         if bytes > BATCH_BYTES_MAX {
             return Err(too_large(BATCH_BYTES_MAX, "bytes"));
         }
-        if values.len() == RECORDS_PER_BATCH_MAX as usize {
-            return Err(too_large(values.len(), "messages"));
+        if drafts.len() == RECORDS_PER_BATCH_MAX as usize {
+            return Err(too_large(drafts.len(), "messages"));
         }
-        values.push(value);
+        drafts.push(draft);
     }
-    Ok(values)
+    Ok(drafts)
 }
 
 fn too_large(limit: usize, unit: &str) -> Failure {

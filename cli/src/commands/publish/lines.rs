@@ -25,6 +25,7 @@ pub(crate) struct Lines {
     converts: bool,
     encoding: Encoding,
     position: u64,
+    line_bytes_max: usize,
     /// The last line was truncated, and its rest is still unread.
     is_cut: bool,
     has_carriage_returns: bool,
@@ -82,10 +83,17 @@ impl Lines {
             converts,
             encoding: Encoding::Bytes,
             position: 0,
+            line_bytes_max: LINE_BYTES_MAX,
             is_cut: false,
             has_carriage_returns: false,
             artifacts: Vec::new(),
         }
+    }
+
+    /// Truncates lines at another length than that for plain values.
+    pub(crate) const fn truncated_at(mut self, bytes: usize) -> Self {
+        self.line_bytes_max = bytes;
+        self
     }
 
     /// The bytes that were read.
@@ -131,11 +139,11 @@ impl Lines {
     /// The next line with its newline, truncated if it is too long. Empty at the end of the input.
     async fn read_line(&mut self) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
-        while line.len() < LINE_BYTES_MAX {
+        while line.len() < self.line_bytes_max {
             let most = match self.encoding {
                 // The second byte of what may be a newline.
                 Encoding::Utf16Little if !line.len().is_multiple_of(2) => 1,
-                _ => LINE_BYTES_MAX - line.len(),
+                _ => self.line_bytes_max - line.len(),
             };
             let count = self.source.read(most, &mut line).await?;
             if self.position == 0 && self.converts {

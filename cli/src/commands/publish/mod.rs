@@ -1,8 +1,11 @@
-//! `quorate pub`: publishes one message, or the lines of a file or of standard input.
+//! `quorate pub`: publishes one message, or the lines or records of a file or of standard input.
 
 mod atomic;
+mod draft;
 mod lines;
 mod pipeline;
+mod record_json;
+mod records;
 mod source;
 mod spooling;
 mod template;
@@ -15,7 +18,7 @@ use quorate::{Event, Events, MessageId};
 use crate::client::settings;
 use crate::client::settings::{ConnectionOptions, PrivateKey, Settings, Target};
 use crate::commands::publish::pipeline::{Outcomes, Pipeline};
-use crate::commands::publish::source::ValueSource;
+use crate::commands::publish::source::{STDIN, ValueSource};
 use crate::commands::publish::spooling::SpoolTarget;
 use crate::commands::publish::template::Template;
 use crate::failure::{Exit, Failure};
@@ -25,12 +28,13 @@ use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
 use crate::output::delay_notes::noting_delays;
+use crate::output::encoding::counted;
 use crate::process::signals::Stop;
 use crate::process::{clock, runtime};
 
 /// Arguments of `pub`.
 #[derive(Debug, clap::Args)]
-#[command(group(clap::ArgGroup::new("input").multiple(false).args(["file", "stdin_lines"])))]
+#[command(group(clap::ArgGroup::new("input").multiple(false).args(["file", "stdin_lines", "records"])))]
 pub(crate) struct Arguments {
     /// Name of the topic
     topic: String,
@@ -48,6 +52,14 @@ pub(crate) struct Arguments {
     /// Publish each line of standard input as a message
     #[arg(long)]
     stdin_lines: bool,
+    /// Publish the JSON records of this file, as `sub --json` writes them, with their keys, headers
+    /// and ids; they get new partitions, offsets and times. `-` is standard input
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["key", "delete"])]
+    records: Option<PathBuf>,
+    /// Publish this whole file as one message, byte for byte. `-` is standard input
+    #[arg(long, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["message", "input", "windows_text", "sequence", "delete"])]
+    value_file: Option<PathBuf>,
     /// Convert Windows text: publish UTF-16 as UTF-8, and strip the byte-order mark and carriage
     /// returns
     #[arg(long, requires = "input")]
@@ -71,7 +83,7 @@ pub(crate) struct Arguments {
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = values::pair)]
     headers: Vec<(String, String)>,
     /// Message id; the topic stores a message with a known id only once. With several messages,
-    /// each gets an id derived from this one and its number
+    /// each gets an id derived from this one and its number, unless its record has an id
     #[arg(long, value_name = "UUID")]
     id: Option<MessageId>,
     /// Publish to this partition [default: chosen by the key]
@@ -115,6 +127,12 @@ impl Arguments {
     fn source(&self) -> Result<ValueSource, Failure> {
         let prefix = || self.message.clone();
         let count = self.count.unwrap_or(1);
+        if let Some(path) = &self.records {
+            return ValueSource::records(path, self.count);
+        }
+        if let Some(path) = &self.value_file {
+            return ValueSource::whole_file(path, count);
+        }
         match (&self.file, &self.message) {
             (Some(path), _) => ValueSource::file(path, self.count, self.windows_text),
             _ if self.stdin_lines => Ok(ValueSource::stdin(self.count, self.windows_text)),
@@ -122,13 +140,13 @@ impl Arguments {
             _ if self.sequence => Ok(ValueSource::sequence(prefix(), count)),
             (None, Some(message)) => Ok(ValueSource::repeat(message, count)),
             (None, None) => Err(Failure::usage("there is nothing to publish")
-                .with_help("give a MESSAGE, --file FILE, --stdin-lines or --sequence")),
+                .with_help("give a MESSAGE, --file FILE, --stdin-lines, --records FILE, --value-file FILE or --sequence")),
         }
     }
 
     /// Whether only one message can be published: then `--id` is used unchanged.
     fn is_single(&self) -> bool {
-        let lines = self.file.is_some() || self.stdin_lines;
+        let lines = self.file.is_some() || self.stdin_lines || self.records.is_some();
         !lines && self.count.unwrap_or(1) == 1
     }
 }
@@ -160,6 +178,12 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         None => logging::start_client(invocation.verbose),
     }
     let source = arguments.source()?;
+    if arguments.message.as_deref() == Some(STDIN) && !arguments.sequence {
+        invocation.output.remark(
+            "the message is a dash; standard input is not read",
+            "to read it, use --stdin-lines, --records - or --value-file -",
+        );
+    }
     let template = Template {
         single: arguments.is_single(),
         atomic: arguments.atomic,
@@ -219,6 +243,7 @@ async fn publish(
         () = stop.requested() => return Ok(Exit::Interrupted),
     };
     note_created_topic(&mut events, &invocation.output).await;
+    let has_records = pipeline.source.has_records();
     let publishing = async {
         if pipeline.template.atomic {
             atomic::publish(pipeline, &producer, &invocation.output, &mut stop).await
@@ -228,8 +253,7 @@ async fn publish(
     };
     let outcomes = noting_delays(&client, &invocation.output, Box::pin(publishing)).await;
     settings::disconnect(&client).await;
-    let outcomes = outcomes?;
-    Ok(report(&outcomes, invocation))
+    Ok(report(outcomes?, has_records, &invocation.output))
 }
 
 /// Prints a note if the cluster created the topic, because its name may be misspelled.
@@ -258,15 +282,39 @@ async fn note_created_topic(events: &mut Events, output: &Output) {
     }
 }
 
-fn report(outcomes: &Outcomes, invocation: &Invocation) -> Exit {
-    if outcomes.acked + outcomes.failed > 1 {
+fn report(outcomes: Outcomes, has_records: bool, output: &Output) -> Exit {
+    let duplicates = counted(outcomes.duplicates, "duplicate");
+    if has_records || outcomes.acked + outcomes.failed > 1 {
+        let including = match outcomes.duplicates {
+            0 => String::new(),
+            _ => format!(", including {duplicates}"),
+        };
         let failed = match outcomes.failed {
             0 => String::new(),
             failed => format!(", {failed} failed"),
         };
-        invocation
-            .output
-            .note(format_args!("{} published{failed}", outcomes.acked));
+        output.note(format_args!(
+            "{} published{including}{failed}",
+            outcomes.acked
+        ));
+    }
+    // A record that was edited still has its id, and its new value is then not stored.
+    if has_records && outcomes.duplicates > 0 {
+        output.remark(
+            &format!("the topic did not store {duplicates}: it stores each id once"),
+            "to store such records again, remove their ids with jq 'del(.id)', and leave out --id",
+        );
+    }
+    if let Some(failure) = outcomes.bad_input {
+        let exit = if outcomes.acked > 0 {
+            Exit::Partly
+        } else {
+            failure.exit()
+        };
+        let published = counted(outcomes.acked, "message");
+        let cause = format!("published before: {published}; the rest of the input was not sent");
+        output.failure(&failure.with_cause(cause));
+        return exit;
     }
     match (outcomes.interrupted, outcomes.failed, outcomes.acked) {
         (true, _, _) => Exit::Interrupted,

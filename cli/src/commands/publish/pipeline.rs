@@ -19,14 +19,16 @@ use crate::process::signals::Stop;
 
 /// The most messages without a printed receipt. The client limits their bytes.
 const UNREPORTED_MAX: usize = 65_536;
-/// The progress bar is updated after this many messages.
-const PROGRESS_EVERY: u64 = 1024;
 
 /// The results of a run.
 #[derive(Debug)]
 pub(super) struct Outcomes {
     pub(super) acked: u64,
+    /// The acknowledged messages that the topic had already.
+    pub(super) duplicates: u64,
     pub(super) failed: u64,
+    /// Why the input was not read to its end.
+    pub(super) bad_input: Option<Failure>,
     pub(super) interrupted: bool,
     /// The exit status of the last failure.
     pub(super) last_exit: Exit,
@@ -51,6 +53,7 @@ struct ReceiptStyle {
 
 struct SentMessage {
     index: u64,
+    line: Option<u64>,
     at: Instant,
     delivery: Result<Delivery, quorate::Error>,
     /// Notifies a waiting sender that the message is stored. Dropped if it is not.
@@ -68,7 +71,7 @@ impl Pipeline {
     ) -> Result<Outcomes, Failure> {
         let many = !self.template.single;
         // On a terminal, a progress bar replaces the receipts of a file's messages.
-        let watched = self.source.length() > 0 && output.is_terminal();
+        let watched = self.source.has_progress() && output.is_terminal();
         let style = ReceiptStyle {
             many,
             shown: output.is_json() || !(watched || output.is_quiet()),
@@ -93,7 +96,8 @@ impl Pipeline {
             () = stop.requested() => return Err(without_receipts(producer)),
         };
         Ok(Outcomes {
-            interrupted: sent?,
+            interrupted: matches!(sent, Ok(true)),
+            bad_input: sent.err(),
             ..outcomes
         })
     }
@@ -106,7 +110,7 @@ impl Pipeline {
         queue: mpsc::Sender<SentMessage>,
         stop: &mut Stop,
     ) -> Result<bool, Failure> {
-        let progress = output.progress(self.source.length());
+        let progress = self.source.progress(output);
         let start = clock::now();
         let mut interrupted = false;
         for index in 0.. {
@@ -141,9 +145,7 @@ impl Pipeline {
                     break;
                 }
             }
-            if index % PROGRESS_EVERY == 0 {
-                progress.set_position(self.source.done());
-            }
+            self.source.update_progress(&progress, index);
         }
         progress.finish_and_clear();
         Ok(interrupted)
@@ -164,17 +166,19 @@ impl Pipeline {
         start: Instant,
         index: u64,
     ) -> Result<Option<SentMessage>, Failure> {
-        let Some(value) = self.source.next().await? else {
+        let Some(draft) = self.source.next().await? else {
             return Ok(None);
         };
         if let Some(rate) = self.rate {
             tokio::time::sleep_until(start + rate.due(index)).await;
         }
-        let message = self.template.message(index, value, clock::wall);
+        let line = draft.line;
+        let message = self.template.message(index, draft, clock::wall);
         let at = clock::now();
         let delivery = producer.send(message).await;
         Ok(Some(SentMessage {
             index,
+            line,
             at,
             delivery,
             stored: None,
@@ -213,7 +217,9 @@ async fn report_all(
 ) -> Result<Outcomes, Failure> {
     let mut outcomes = Outcomes {
         acked: 0,
+        duplicates: 0,
         failed: 0,
+        bad_input: None,
         interrupted: false,
         last_exit: Exit::Done,
     };
@@ -227,6 +233,7 @@ async fn report_all(
         };
         let Some(SentMessage {
             index,
+            line,
             at,
             delivery,
             stored,
@@ -241,6 +248,7 @@ async fn report_all(
         match result {
             Ok(receipt) => {
                 outcomes.acked += 1;
+                outcomes.duplicates += u64::from(receipt.duplicate);
                 let _ = stored.map(|stored| stored.send(()));
                 if style.shown {
                     print(&receipt, at, output).map_err(stopped)?;
@@ -248,7 +256,7 @@ async fn report_all(
             }
             Err(error) => {
                 outcomes.failed += 1;
-                let failure = Failure::from(error);
+                let failure = Failure::from(error).with_line(line);
                 let numbered = style.many || output.is_json();
                 let failure = if numbered {
                     failure.with_index(index)

@@ -1,10 +1,26 @@
-//! The source of published values: a repeated value, a sequence, or lines.
+//! The source of published values: a repeated value, a sequence, lines, or records.
 
+use std::fs::File;
+use std::io;
+use std::io::Read;
 use std::path::Path;
 
+use indicatif::ProgressBar;
+use quorate::ErrorCode;
+use quorate_protocol::BATCH_BYTES_MAX;
+
+use crate::commands::publish::draft::Draft;
 use crate::commands::publish::lines::Lines;
-use crate::failure::Failure;
+use crate::commands::publish::records::{JsonRecords, RECORD_TEXT_BYTES_MAX};
+use crate::failure::{Exit, Failure};
 use crate::input::windows_text::WindowsArtifact;
+use crate::output::Output;
+use crate::output::encoding::counted;
+
+/// The name of standard input in place of a path.
+pub(super) const STDIN: &str = "-";
+/// The progress bar is updated after this many plain lines.
+const PROGRESS_EVERY: u64 = 1024;
 
 /// Returns the values in order.
 #[derive(Debug)]
@@ -20,6 +36,7 @@ enum Kind {
     Repeat(Vec<u8>),
     Sequence { prefix: String, next: u64 },
     Lines(Lines),
+    Records(JsonRecords),
 }
 
 impl ValueSource {
@@ -48,6 +65,40 @@ impl ValueSource {
         Self::new(Kind::Lines(Lines::of_stdin(converts)), count)
     }
 
+    /// The records of a file or of standard input, at most `count`.
+    pub(super) fn records(path: &Path, count: Option<u64>) -> Result<Self, Failure> {
+        let (lines, length) = if path == Path::new(STDIN) {
+            (Lines::of_stdin(true), 0)
+        } else {
+            Lines::of_file(path, true)?
+        };
+        let records = JsonRecords::new(lines, RECORD_TEXT_BYTES_MAX);
+        Ok(Self {
+            length,
+            ..Self::new(Kind::Records(records), count)
+        })
+    }
+
+    /// All bytes of a file or of standard input as one value, `count` times; 0 = no limit.
+    pub(super) fn whole_file(path: &Path, count: u64) -> Result<Self, Failure> {
+        let (mut value, limit) = (Vec::new(), BATCH_BYTES_MAX as u64 + 1);
+        let read = if path == Path::new(STDIN) {
+            io::stdin().take(limit).read_to_end(&mut value)
+        } else {
+            File::open(path).and_then(|file| file.take(limit).read_to_end(&mut value))
+        };
+        if read.map_err(|error| Failure::file("read", path, &error))? > BATCH_BYTES_MAX {
+            let message = format!(
+                "--value-file has more than {BATCH_BYTES_MAX} bytes, which no topic accepts"
+            );
+            return Err(
+                Failure::new(ErrorCode::BATCH_TOO_LARGE, Exit::Failed, message)
+                    .with_help("split the file, or store it elsewhere and publish its address"),
+            );
+        }
+        Ok(Self::new(Kind::Repeat(value), Some(count)))
+    }
+
     fn new(kind: Kind, count: Option<u64>) -> Self {
         Self {
             kind,
@@ -56,16 +107,34 @@ impl ValueSource {
         }
     }
 
-    /// The size of the file in bytes; 0 without a file.
-    pub(super) const fn length(&self) -> u64 {
-        self.length
+    /// Whether this is the input of `--records`.
+    pub(super) const fn has_records(&self) -> bool {
+        matches!(self.kind, Kind::Records(_))
     }
 
-    /// The bytes of the file that were read.
-    pub(super) const fn done(&self) -> u64 {
+    /// Whether a terminal shows the progress.
+    pub(super) const fn has_progress(&self) -> bool {
+        self.length > 0 || self.has_records()
+    }
+
+    /// A bar for a file, or a status line for records from a pipe. Dropping it clears it.
+    pub(super) fn progress(&self, output: &Output) -> ProgressBar {
+        if self.length == 0 && self.has_records() {
+            output.status()
+        } else {
+            output.progress(self.length)
+        }
+    }
+
+    /// Shows that the message with this index was read.
+    pub(super) fn update_progress(&self, progress: &ProgressBar, index: u64) {
         match &self.kind {
-            Kind::Lines(lines) => lines.position(),
-            Kind::Repeat(_) | Kind::Sequence { .. } => 0,
+            Kind::Lines(lines) if index.is_multiple_of(PROGRESS_EVERY) => {
+                progress.set_position(lines.position());
+            }
+            Kind::Records(records) if self.length > 0 => progress.set_position(records.position()),
+            Kind::Records(_) => progress.set_message(counted(index + 1, "record") + " read"),
+            Kind::Lines(_) | Kind::Repeat(_) | Kind::Sequence { .. } => {}
         }
     }
 
@@ -73,17 +142,18 @@ impl ValueSource {
     pub(super) fn take_artifacts(&mut self) -> Vec<WindowsArtifact> {
         match &mut self.kind {
             Kind::Lines(lines) => lines.take_artifacts(),
-            Kind::Repeat(_) | Kind::Sequence { .. } => Vec::new(),
+            Kind::Repeat(_) | Kind::Sequence { .. } | Kind::Records(_) => Vec::new(),
         }
     }
 
-    /// The next value; `None` at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>, Failure> {
+    /// The next message; `None` at the end.
+    pub(super) async fn next(&mut self) -> Result<Option<Draft>, Failure> {
         if self.left == Some(0) {
             return Ok(None);
         }
         self.left = self.left.map(|left| left - 1);
-        Ok(match &mut self.kind {
+        let value = match &mut self.kind {
+            Kind::Records(records) => return records.next().await,
             Kind::Repeat(value) => Some(value.clone()),
             Kind::Sequence { prefix, next } => {
                 let value = format!("{prefix}{next}");
@@ -94,7 +164,8 @@ impl ValueSource {
                 let failed = |error| Failure::system("cannot read the messages", &error);
                 lines.next().await.map_err(failed)?
             }
-        })
+        };
+        Ok(value.map(Draft::of_value))
     }
 }
 
@@ -104,8 +175,8 @@ mod tests {
 
     async fn all(mut source: ValueSource) -> Vec<String> {
         let mut values = Vec::new();
-        while let Some(value) = source.next().await.unwrap() {
-            values.push(String::from_utf8(value).unwrap());
+        while let Some(draft) = source.next().await.unwrap() {
+            values.push(String::from_utf8(draft.value.unwrap()).unwrap());
         }
         values
     }

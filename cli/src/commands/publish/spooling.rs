@@ -5,11 +5,13 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
-use quorate::{ErrorCode, Message, Spool};
+use quorate::{ErrorCode, Message, MessageRef, Spool};
 use quorate_json::SpoolView;
+use quorate_protocol::{DELIVER_AT_HEADER, EXPIRES_HEADER};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
 use crate::client::settings::Settings;
+use crate::commands::publish::draft::Draft;
 use crate::commands::publish::pipeline::Pipeline;
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
@@ -31,8 +33,14 @@ const STALLED_WAIT: Duration = Duration::from_secs(15);
 /// The bytes of only this many attempts count as progress until a message is stored.
 const TRANSFERS_MAX: usize = 3;
 
-/// A message that was read, with its index and its share of the bytes that may be read ahead.
-type ReadMessage<'a> = (u64, Message, SemaphorePermit<'a>);
+/// A message that was read.
+struct ReadMessage<'a> {
+    index: u64,
+    line: Option<u64>,
+    message: Message,
+    /// Its share of the bytes that may be read ahead.
+    _share: SemaphorePermit<'a>,
+}
 
 /// The spool of a `pub` command.
 #[derive(Debug)]
@@ -57,11 +65,15 @@ impl SpoolTarget {
             .await?;
         let before = spool.status().await?;
         let mut ended = accept(pipeline, &spool, before.bytes_max, output, &mut stop).await;
-        if matches!(ended, Ok(Exit::Done | Exit::Partly)) {
+        // The records before an invalid one are forwarded, as they are without a spool.
+        let has_bad_record = ended
+            .as_ref()
+            .is_err_and(|failure| failure.has_line() && failure.exit() == Exit::Usage);
+        if has_bad_record || matches!(ended, Ok(Exit::Done | Exit::Partly)) {
             let limit = self.drain_timeout.unwrap_or(Duration::MAX);
             tokio::select! {
                 _ = tokio::time::timeout(limit, drain_while_answered(&spool)) => {}
-                () = stop.requested() => ended = Ok(Exit::Interrupted),
+                () = stop.requested() => ended = ended.and(Ok(Exit::Interrupted)),
             }
         }
         let closed = spool.close().await;
@@ -106,7 +118,7 @@ async fn accept(
     let mut writing = pin!(write_all(spool, read, output));
     let input = tokio::select! {
         written = &mut writing => return written,
-        input = read_all(pipeline, queue, &room, ahead, output) => input.map(|()| None),
+        input = read_all(pipeline, spool, queue, &room, ahead, output) => input.map(|()| None),
         () = stop.requested() => Ok(Some(Exit::Interrupted)),
     };
     tokio::select! {
@@ -117,6 +129,7 @@ async fn accept(
 
 async fn read_all<'a>(
     mut pipeline: Pipeline,
+    spool: &Spool,
     queue: mpsc::Sender<ReadMessage<'a>>,
     room: &'a Semaphore,
     ahead: u32,
@@ -129,10 +142,13 @@ async fn read_all<'a>(
         .map(|(name, value)| name.len() + value.len() + 8);
     let common =
         MESSAGE_BYTES + template.key.as_ref().map_or(0, String::len) + headers.sum::<usize>();
+    let progress = pipeline.source.progress(output);
     for index in 0.. {
-        let Some(value) = pipeline.source.next().await? else {
+        let Some(draft) = pipeline.source.next().await? else {
             break;
         };
+        check_times(spool, &draft)?;
+        pipeline.source.update_progress(&progress, index);
         for artifact in pipeline.source.take_artifacts() {
             output.remark(
                 &artifact.to_string(),
@@ -143,13 +159,33 @@ async fn read_all<'a>(
             tokio::time::sleep_until(start + rate.due(index)).await;
         }
         // A large message takes all the room, and so is written alone.
-        let bytes = u32::try_from(common + value.len()).unwrap_or(u32::MAX);
+        let bytes = u32::try_from(common + draft.bytes()).unwrap_or(u32::MAX);
         let Ok(share) = room.acquire_many(bytes.min(ahead)).await else {
             break;
         };
-        let message = template.message(index, value, clock::wall);
-        if queue.send((index, message, share)).await.is_err() {
+        let read = ReadMessage {
+            index,
+            line: draft.line,
+            message: template.message(index, draft, clock::wall),
+            _share: share,
+        };
+        if queue.send(read).await.is_err() {
             break;
+        }
+    }
+    Ok(())
+}
+
+/// Lets the spool check the times of one record without writing it. Its error for a whole group
+/// would not say which record is invalid.
+fn check_times(spool: &Spool, draft: &Draft) -> Result<(), Failure> {
+    for (name, value) in &draft.headers {
+        if matches!(name.as_str(), EXPIRES_HEADER | DELIVER_AT_HEADER) {
+            let checked = spool.messages().push(&MessageRef {
+                headers: &[(name.as_str(), value.as_deref())],
+                ..MessageRef::default()
+            });
+            checked.map_err(|error| Failure::from(error).with_line(draft.line))?;
         }
     }
     Ok(())
@@ -162,18 +198,21 @@ async fn write_all(
     output: &Output,
 ) -> Result<Exit, Failure> {
     let (mut exit, mut group) = (Exit::Done, Vec::new());
-    while read.recv_many(&mut group, usize::MAX).await > 0 {
-        let (first, count) = (group.first().map_or(0, |(index, ..)| *index), group.len());
+    while read.recv_many(&mut group, usize::MAX).await > 0
+        && let Some(&ReadMessage { index, line, .. }) = group.first()
+    {
+        let count = group.len();
+        let named = |error: quorate::Error| Failure::from(error).with_index(index).with_line(line);
         match spool
-            .send_all(group.drain(..).map(|(_, message, _)| message))
+            .send_all(group.drain(..).map(|read| read.message))
             .await
         {
             Ok(_) => {}
             Err(error) if count == 1 && error.code() == ErrorCode::BATCH_TOO_LARGE => {
-                output.failure(&Failure::from(error).with_index(first));
+                output.failure(&named(error));
                 exit = Exit::Partly;
             }
-            Err(error) => return Err(Failure::from(error).with_index(first)),
+            Err(error) => return Err(named(error)),
         }
     }
     Ok(exit)

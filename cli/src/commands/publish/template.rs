@@ -4,7 +4,9 @@ use std::time::{Duration, SystemTime};
 
 use quorate::{Message, MessageId};
 
-/// Builds messages from values.
+use crate::commands::publish::draft::Draft;
+
+/// Builds messages from drafts.
 #[derive(Debug)]
 pub(super) struct Template {
     pub(super) key: Option<String>,
@@ -35,21 +37,27 @@ impl Template {
     pub(super) fn message(
         &self,
         index: u64,
-        value: Vec<u8>,
+        draft: Draft,
         now: impl Fn() -> SystemTime,
     ) -> Message {
-        let mut message = if self.deletes {
-            Message::empty()
-        } else {
-            Message::new(value)
-        };
+        let value = draft.value.filter(|_| !self.deletes);
+        let mut message = value.map_or_else(Message::empty, Message::new);
+        if let Some(key) = draft.key {
+            message = message.key(key);
+        }
+        for (name, value) in draft.headers {
+            message = match value {
+                Some(value) => message.header(name, value),
+                None => message.header_without_value(name),
+            };
+        }
         if let Some(key) = &self.key {
             message = message.key(key.clone());
         }
         for (name, value) in &self.headers {
             message = message.header(name.clone(), value.clone());
         }
-        if let Some(id) = self.id(index) {
+        if let Some(id) = draft.id.or_else(|| self.id(index)) {
             message = message.id(id);
         }
         if let Some(partition) = self.partition {
