@@ -62,7 +62,7 @@ pub(crate) fn print(output: &Output, record: &Record, details: Details) -> Resul
         .map(|key| format!("[{}] ", encoding::visible(key)));
     output.line(format_args!(
         "{} {}/{}@{} {}{}{}",
-        encoding::time_of_day(record.timestamp),
+        encoding::record_time(record.timestamp),
         record.topic,
         record.partition,
         record.offset,

@@ -77,13 +77,13 @@ fn stable_words(line: &str) -> Vec<&str> {
     let mut words: Vec<_> = line.split([' ', ',']).collect();
     words.retain(|word| !word.is_empty() && !word.starts_with("\"term\":"));
     words.retain(|word| !word.starts_with("\"timestamp\":"));
-    // A time in a table.
-    words.retain(|word| !(word.ends_with('Z') && word.contains(':')));
+    let is_time = |word: &str| word.ends_with('Z') && word.contains(':');
     match words.as_slice() {
         // A receipt, without its term and its latency.
         [position, "term", _, level @ .., _, _] => [&[*position], level].concat(),
         // The page shows a record as on a terminal; a pipe gets only its value.
         [_, position, value @ ..] if position.contains('@') => value.to_vec(),
-        other => other.to_vec(),
+        // Tables have times too.
+        _ => words.into_iter().filter(|word| !is_time(word)).collect(),
     }
 }
