@@ -257,6 +257,7 @@ impl BackupJob {
         let previous = self.writer.previous();
         warn_of_lifted_bans(&point, previous);
         keep_earlier_positions(&mut point, previous);
+        self.source.drop_unrelated_groups(&mut point);
         let appended = point.topics.iter().flat_map(|topic| &topic.partitions);
         let appended = appended.filter_map(|partition| Some(partition.last?.appended_us));
         // The leader of a partition may be a little ahead of the broker that has told the time.

@@ -2,7 +2,7 @@
 //!
 //! These types are stored as JSON. A new field needs a default, because older backups lack it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::copy::GroupDefinition;
 use quorate_protocol::{GroupPosition, Offset, RecordBatch, Term, TopicId, TopicSettings};
@@ -297,11 +297,15 @@ impl GroupPoint {
     /// position, and in the same order. These settings cannot be changed.
     pub(crate) fn starts_like(&self, other: &Self) -> bool {
         let is_same = |name: &str| self.settings.get(name) == other.settings.get(name);
-        let is_latest = self
-            .settings
+        let is_later = self.starts_at_creation() && self.created_us > other.created_us;
+        is_same("order") && is_same("from") && !is_later
+    }
+
+    /// Whether the time of its creation decides where the group begins without a position.
+    pub(crate) fn starts_at_creation(&self) -> bool {
+        self.settings
             .get("from")
-            .is_some_and(|from| from == "latest");
-        is_same("order") && is_same("from") && !(is_latest && self.created_us > other.created_us)
+            .is_some_and(|from| from == "latest")
     }
 }
 
@@ -317,6 +321,13 @@ impl LastBatch {
 }
 
 impl Point {
+    /// The names of the groups that have a position in any topic.
+    pub(crate) fn groups_with_positions(&self) -> BTreeSet<String> {
+        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
+        let positions = partitions.flat_map(|partition| &partition.positions);
+        positions.map(|position| position.group.clone()).collect()
+    }
+
     /// The topic with this id.
     #[must_use]
     pub fn topic(&self, id: TopicId) -> Option<&TopicPoint> {

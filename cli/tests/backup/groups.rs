@@ -138,3 +138,49 @@ async fn pipelines_restored_from_any_point_have_each_result_once() {
         check_results(&target).await;
     }
 }
+
+/// Each of the topics `orders` and `logs` has three records, and a group that has finished one.
+async fn with_two_groups() -> Site {
+    let site = Site::start(1).await;
+    for (topic, group) in [("orders", "billing"), ("logs", "search")] {
+        site.json(0, &format!("topic create {topic} --partitions 1"))
+            .await;
+        site.publish(topic, 1, 0..3).await;
+        site.json(0, &format!("sub {topic} --group {group} --count 1"))
+            .await;
+    }
+    site
+}
+
+#[quorate_tests::test]
+async fn backup_of_some_topics_leaves_out_unrelated_groups() {
+    let (source, target) = tokio::join!(with_two_groups(), Site::start(1));
+    let recent = source.client.group("recent").topics(["logs"]);
+    recent.from(Start::Latest).await.unwrap().leave().await;
+    let dest = source.path("backup");
+    source
+        .json(0, &format!("backup create {dest} --topics orders"))
+        .await;
+    target.json(0, &format!("backup restore {dest}")).await;
+    let groups = target.client.copies().groups().await.unwrap();
+    let names: BTreeSet<_> = groups.iter().map(|group| group.name.as_str()).collect();
+    assert_eq!(names, ["billing", "recent"].into());
+}
+
+#[quorate_tests::test]
+async fn renamed_topic_adds_no_lag_if_groups_are_skipped() {
+    let site = with_two_groups().await;
+    let dest = site.path("backup");
+    site.json(0, &format!("backup create {dest}")).await;
+    let lag = async || {
+        let group = site.client.admin().group("billing").await.unwrap();
+        group.partitions.iter().map(|one| one.lag).sum::<u64>()
+    };
+    let restore = format!("backup restore {dest} --topics orders");
+    site.json(0, &format!("{restore} --as bare --skip-groups"))
+        .await;
+    assert_eq!((site.records("bare").await.len(), lag().await), (3, 2));
+    let with_groups = site.run(&format!("{restore} --as again")).await;
+    with_groups.says(0, "raises alerts: billing");
+    assert_eq!(lag().await, 4);
+}

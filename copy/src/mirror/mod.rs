@@ -230,7 +230,7 @@ impl Mirror {
             return Ok(changes);
         }
         let present = TargetGroups::read(&self.route, own_topics).await?;
-        let used = groups_with_positions(point);
+        let used = point.groups_with_positions();
         for group in self.chosen_groups(point) {
             changes.extend(
                 present
@@ -396,7 +396,7 @@ impl Mirror {
 
     /// All groups, or with patterns those that have a position in a chosen topic.
     fn chosen_groups(&self, point: &Point) -> Vec<GroupPoint> {
-        let used = groups_with_positions(point);
+        let used = point.groups_with_positions();
         let is_chosen =
             |group: &&GroupPoint| self.pairing.patterns.is_none() || used.contains(&group.name);
         point.groups.iter().filter(is_chosen).cloned().collect()
@@ -433,7 +433,7 @@ impl Mirror {
         result: &mut Completeness,
     ) -> BTreeSet<TopicId> {
         let mut unfinished = BTreeSet::new();
-        let (used, followed) = (groups_with_positions(point), self.followed_groups());
+        let (used, followed) = (point.groups_with_positions(), self.followed_groups());
         for group in self.chosen_groups(point) {
             let adds_positions = used.contains(&group.name) && !followed.contains(&group.name);
             if let Err(error) = present
@@ -484,12 +484,6 @@ impl Mirror {
         }
         complete
     }
-}
-
-fn groups_with_positions(point: &Point) -> BTreeSet<String> {
-    let partitions = point.topics.iter().flat_map(|topic| &topic.partitions);
-    let positions = partitions.flat_map(|partition| &partition.positions);
-    positions.map(|position| position.group.clone()).collect()
 }
 
 /// Returns why topics have failed.

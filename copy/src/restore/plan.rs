@@ -28,6 +28,9 @@ pub struct RestoreOptions {
     pub rules: bool,
     /// Leave out the topics that the target has.
     pub skip_existing: bool,
+    /// Leave out all groups and their positions.
+    #[doc(hidden)]
+    pub skip_groups: bool,
 }
 
 /// What a restore writes, and after the writing what it has written.
@@ -116,6 +119,15 @@ impl RestorePlan {
         let points = sources.iter().filter_map(ChosenPoints::state);
         for group in points.flat_map(|point| &point.groups) {
             groups.entry(&group.name).or_insert(group);
+        }
+        if options.skip_groups {
+            groups.clear();
+            for partition in topics
+                .iter_mut()
+                .flat_map(|topic| &mut topic.point.partitions)
+            {
+                partition.positions.clear();
+            }
         }
         let is_whole = options.topics.is_none();
         let mut access = PlannedAccess::of(&sources, is_whole || options.rules, options.rules);

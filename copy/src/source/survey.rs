@@ -135,6 +135,18 @@ impl SourceCluster {
         Ok(())
     }
 
+    /// If topics were chosen, removes the groups without a position in them. A group that begins at
+    /// its creation stays, because it would miss records if a member had to create it again.
+    pub(crate) fn drop_unrelated_groups(&self, point: &mut Point) {
+        // Any group may have a position in a partition that has not answered.
+        if self.topics.is_some() && point.lacks().is_empty() {
+            let used = point.groups_with_positions();
+            point
+                .groups
+                .retain(|group| used.contains(&group.name) || group.starts_at_creation());
+        }
+    }
+
     /// Says of an id whether the cluster may still have that topic.
     async fn existence(&self) -> Result<impl Fn(TopicId) -> bool + use<>> {
         let inventory = self.inventory().await?;

@@ -34,7 +34,8 @@ pub(crate) struct Arguments {
     /// A directory, or s3://BUCKET/PREFIX
     #[arg(value_name = "DEST")]
     destination: String,
-    /// Copy only these topics: names or patterns such as 'orders.*', separated by commas
+    /// Copy only these topics and their groups: names or patterns such as 'orders.*', separated by
+    /// commas
     #[arg(long, value_name = "TOPICS", value_delimiter = ',')]
     topics: Vec<String>,
     /// Read at most this much from the cluster, such as 50MiB/s

@@ -41,6 +41,9 @@ pub(crate) struct Arguments {
     /// Leave out the topics that the cluster has, such as those of an earlier restore with --topics
     #[arg(long)]
     skip_existing: bool,
+    /// Leave out the groups and their positions, as for a copy that no group will read
+    #[arg(long)]
+    skip_groups: bool,
     /// Give the only topic this name
     #[arg(long = "as", value_name = "NAME")]
     rename: Option<String>,
@@ -122,6 +125,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     options.allow_empty = arguments.allow_empty;
     options.rules = arguments.rules;
     options.skip_existing = arguments.skip_existing;
+    options.skip_groups = arguments.skip_groups;
     options.time = match (arguments.point, arguments.until) {
         (Some(number), _) => RestoreTime::Point(number),
         (None, Some(time)) => RestoreTime::Until(micros_of(time)),
@@ -272,6 +276,7 @@ async fn restore(
         dry_run: arguments.dry_run,
         lacks: &plan.lacks,
     };
+    warn_of_idle_groups(&restored, arguments, output);
     if output.is_json() {
         output.object(&restored)?;
     } else {
@@ -282,6 +287,20 @@ async fn restore(
     } else {
         Exit::Partly
     })
+}
+
+/// The members of a group go on reading the original, so its lag on a renamed topic stays.
+fn warn_of_idle_groups(restored: &RestoreOutput<'_>, arguments: &Arguments, output: &Output) {
+    let groups = restored.topics.iter().flat_map(|topic| topic.groups.keys());
+    let groups: Vec<_> = groups.copied().collect();
+    if let Some(name) = &arguments.rename
+        && !groups.is_empty()
+    {
+        output.remark(
+            &format!("these groups get positions in {name}, and their lag there raises alerts: {}", groups.join(", ")),
+            "if they will not read that topic, delete it after use, or restore it with --skip-groups",
+        );
+    }
 }
 
 /// The principal of this command, if the revocations of the plan would lock it out. It may be the
