@@ -79,12 +79,13 @@ impl OpenError {
         Fault::of(path, source).into()
     }
 
-    /// The error as that of a write to the log in `dir`.
-    pub(crate) fn into_fault(self, dir: &Path) -> Fault {
-        match self {
-            Self::Temporary { path, source } => Fault::Temporary { path, source },
-            other => Fault::fatal(dir, io::Error::other(other)),
-        }
+    /// The error as that of a write which is repeated with a new log in `dir`.
+    pub(crate) fn into_temporary(self, dir: &Path) -> Fault {
+        let (path, source) = match self {
+            Self::Temporary { path, source } | Self::Io { path, source } => (path, source),
+            other => (dir.into(), io::Error::other(other)),
+        };
+        Fault::Temporary { path, source }
     }
 
     pub(crate) fn damaged(path: &Path, position: u64, why: &'static str) -> Self {

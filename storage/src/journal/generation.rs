@@ -76,7 +76,12 @@ impl Generation {
         id: GenerationId,
     ) -> Result<Self, WriteError> {
         let dir = id.dir(root);
-        remove(&**storage, &dir)?;
+        // No record names this generation yet, and the next attempt writes new files.
+        remove(&**storage, &dir).map_err(
+            |(Fault::Temporary { path, source } | Fault::Fatal { path, source })| {
+                Fault::Temporary { path, source }
+            },
+        )?;
         create_dir_durably(&**storage, root)?;
         let first = Checkpoint {
             index: START,
@@ -92,7 +97,7 @@ impl Generation {
             CreateError::Temporary { path, source } => Fault::Temporary { path, source },
             other => Fault::fatal(&dir, io::Error::other(other)),
         })?;
-        let opened = open_log(storage, &dir, CONFIG).map_err(|error| error.into_fault(&dir))?;
+        let opened = open_log(storage, &dir, CONFIG).map_err(|error| error.into_temporary(&dir))?;
         let writer = opened.writer;
         Ok(Self { writer })
     }

@@ -153,6 +153,9 @@ pub(crate) fn open_with(
     known: OpenContext<'_>,
 ) -> Result<OpenedLog, OpenError> {
     let shared = known.shared;
+    if let Some(shared) = shared {
+        shared.pins.lock().cancel_removals();
+    }
     let listing = Listing::read(storage, dir)?;
     let identity = read_replica(&**storage, dir)?;
     if shared.is_some_and(|shared| shared.identity != identity) {

@@ -1,6 +1,9 @@
 //! Segments that a snapshot export still reads: their files are removed only after the last such
 //! export has ended.
 //!
+//! The files of all trimmed segments pass through one queue, and leave it only when they are gone.
+//! So none is removed before an older one: a log with a gap could not be opened.
+//!
 //! Pins are kept in memory only. After a crash, segments whose removal was deferred are part of the
 //! log again, until it is trimmed again.
 
@@ -17,6 +20,8 @@ pub(crate) struct SegmentPins {
     held: BTreeMap<u64, LogIndex>,
     /// Segments that were removed from the log but not from the disk, oldest first.
     deferred: VecDeque<(LogIndex, PathBuf)>,
+    /// The removal of the oldest one has failed.
+    has_failed: bool,
 }
 
 impl SegmentPins {
@@ -28,21 +33,44 @@ impl SegmentPins {
         id
     }
 
-    /// Ends a pin; returns the files that can be removed now.
-    pub(crate) fn unpin(&mut self, id: u64) -> Vec<PathBuf> {
+    /// Ends a pin; returns whether a file can be removed now.
+    pub(crate) fn unpin(&mut self, id: u64) -> bool {
         self.held.remove(&id);
-        let first = self.held.values().min().copied();
-        let free = |(base, _): &(LogIndex, PathBuf)| first.is_none_or(|first| *base < first);
-        let count = self.deferred.iter().take_while(|file| free(file)).count();
-        self.deferred.drain(..count).map(|(_, path)| path).collect()
+        self.next_removable().is_some()
     }
 
-    /// Defers the removal of a segment's file if it is pinned; returns whether it was deferred.
-    pub(crate) fn defer_removal(&mut self, base: LogIndex, path: &Path) -> bool {
-        let pinned = self.held.values().any(|first| *first <= base);
-        if pinned {
-            self.deferred.push_back((base, path.into()));
+    /// Queues the file of a segment that the log no longer has.
+    pub(crate) fn defer_removal(&mut self, base: LogIndex, path: PathBuf) {
+        self.deferred.push_back((base, path));
+    }
+
+    /// Empties the queue: a log that is opened again consists of all segments on the disk.
+    pub(crate) fn cancel_removals(&mut self) {
+        self.deferred.clear();
+        self.has_failed = false;
+    }
+
+    /// The oldest queued file, unless it is pinned.
+    pub(crate) fn next_removable(&self) -> Option<PathBuf> {
+        let (base, path) = self.deferred.front()?;
+        let is_free = self.held.values().all(|first| base < first);
+        is_free.then(|| path.clone())
+    }
+
+    /// The writer and the end of an export may both report the same file.
+    pub(crate) fn note_removed(&mut self, path: &Path) {
+        if self
+            .deferred
+            .front()
+            .is_some_and(|(_, first)| first == path)
+        {
+            self.deferred.pop_front();
+            self.has_failed = false;
         }
-        pinned
+    }
+
+    /// Returns whether this is the first failure to remove the oldest file.
+    pub(crate) const fn note_failure(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_failed, true)
     }
 }

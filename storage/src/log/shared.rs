@@ -108,6 +108,26 @@ impl SharedLog {
             .map_err(|error| Fault::fatal(&self.dir, error))
     }
 
+    /// Removes the files of trimmed segments up to the first pinned one, except those that
+    /// `recycle` has renamed. Returns false if a removal has failed, so that another call is
+    /// needed. Files that stay are part of the log again at the next start, which trims it again.
+    pub(crate) fn remove_trimmed(&self, mut recycle: impl FnMut(&Path) -> bool) -> bool {
+        loop {
+            let Some(path) = self.pins.lock().next_removable() else {
+                return true;
+            };
+            if !recycle(&path)
+                && let Err(error) = remove_if_exists(&*self.storage, &path)
+            {
+                if self.pins.lock().note_failure() {
+                    tracing::warn!(path = %path.display(), %error, "could not remove an old file; will retry");
+                }
+                return false;
+            }
+            self.pins.lock().note_removed(&path);
+        }
+    }
+
     /// Writes an index file on the background pool, which keeps the order of operations on such
     /// files. Errors are only logged: without the file, the next reader rebuilds the index.
     pub(crate) fn store_index(&self, path: PathBuf, bytes: Vec<u8>) {
@@ -267,25 +287,18 @@ impl SegmentPin {
 
 impl Drop for SegmentPin {
     fn drop(&mut self) {
-        let free = self.shared.pins.lock().unpin(self.id);
-        if free.is_empty() {
+        if !self.shared.pins.lock().unpin(self.id) {
             return;
         }
         let shared = Arc::clone(&self.shared);
-        let work = move || remove_files(&*shared.storage, &shared.dir, &free);
+        let work = move || {
+            shared.remove_trimmed(|_| false);
+            if let Err(error) = shared.storage.sync_dir(&shared.dir) {
+                tracing::warn!(dir = %shared.dir.display(), %error, "could not remove trimmed segments; will retry at the next start");
+            }
+        };
         self.shared
             .storage
             .submit(IoPool::Background, Box::new(work));
-    }
-}
-
-/// Removes files, some of which may already be gone. After an error or a crash, the remaining ones
-/// are part of the log again at the next start, which trims it again.
-fn remove_files(storage: &dyn Storage, dir: &Path, paths: &[PathBuf]) {
-    let removed = paths
-        .iter()
-        .try_for_each(|path| remove_if_exists(storage, path));
-    if let Err(error) = removed.and_then(|()| storage.sync_dir(dir)) {
-        tracing::warn!(dir = %dir.display(), %error, "could not remove trimmed segments; will retry at the next start");
     }
 }

@@ -15,6 +15,7 @@ use quorate_protocol::{HybridTime, LogIndex};
 
 use super::preallocation::has_ample_space;
 use super::segment_file::{first_page, put_sector};
+use super::shared::SharedLog;
 use crate::file::{Fault, Staged, Storage, TEMPORARY, remove_if_exists};
 use crate::segment::{DurableMark, LogCursor, REUSE_SECTOR, SegmentHeader, encode_reuse};
 
@@ -35,7 +36,7 @@ pub(crate) struct SpareFiles {
     idle: (LogIndex, Duration),
     /// How many segments were begun since the last removal because the one before was full.
     begun: usize,
-    /// Files that are still to be removed, in this order: the log must have no gap after a restart.
+    /// Spare files that are still to be removed.
     unremoved: VecDeque<PathBuf>,
     /// The last removal has failed, and was logged.
     has_failed: bool,
@@ -51,26 +52,21 @@ impl SpareFiles {
         }
     }
 
-    /// Removes the files of segments, the oldest first: after a crash, the log must have no gap.
-    /// Keeps those that the log may need before the next removal. The caller flushes the directory.
-    pub(crate) fn remove(&mut self, storage: &dyn Storage, removed: Vec<PathBuf>) {
-        let mut wanted = std::mem::take(&mut self.begun).saturating_sub(self.files.len());
-        if !removed
-            .first()
-            .is_some_and(|path| has_ample_space(storage, path))
-        {
-            wanted = 0;
-        }
-        for (number, path) in removed.into_iter().enumerate() {
+    /// Removes the files of trimmed segments, but keeps those that the log may need before the next
+    /// removal. The caller flushes the directory.
+    pub(crate) fn recycle_trimmed(&mut self, log: &SharedLog) {
+        let wanted = std::mem::take(&mut self.begun);
+        let storage = &*log.storage;
+        log.remove_trimmed(|path| {
             let spare = path.with_extension(TEMPORARY);
-            let is_wanted = number < wanted && self.unremoved.is_empty();
-            if is_wanted && storage.rename(&path, &spare).is_ok() {
+            let is_kept = self.files.len() < wanted
+                && has_ample_space(storage, path)
+                && storage.rename(path, &spare).is_ok();
+            if is_kept {
                 self.files.push((spare, Duration::ZERO));
-            } else {
-                self.unremoved.push_back(path);
             }
-        }
-        self.remove_queued(storage);
+            is_kept
+        });
     }
 
     fn remove_queued(&mut self, storage: &dyn Storage) {

@@ -179,14 +179,15 @@ impl LogWriter {
     /// Frees the space of removed segments that was kept for new ones, if it has waited too long,
     /// if the log is idle, or if the volume has little free space. `elapsed` is the time since the
     /// last call or removal; `disk_low` frees all of it. Returns whether some is still kept, so
-    /// that another call is needed.
+    /// that another call is needed. Also repeats a removal that has failed.
     ///
     /// # Errors
     /// The volume reports an error. The writer then refuses all further calls.
     pub fn expire_spares(&mut self, elapsed: Duration, disk_low: bool) -> Result<bool, WriteError> {
         self.check_not_failed()?;
+        let has_unremoved = !self.shared.remove_trimmed(|_| false);
         if self.spares.is_empty() {
-            return Ok(false);
+            return Ok(has_unremoved);
         }
         let storage = &*self.shared.storage;
         let low = disk_low || !has_ample_space(storage, &self.active_file.path);
@@ -195,7 +196,7 @@ impl LogWriter {
             let done = self.active_file.cut_stale_bytes();
             self.remember_failure(done)?;
         }
-        Ok(!self.spares.is_empty())
+        Ok(has_unremoved || !self.spares.is_empty())
     }
 
     /// Makes everything durable and records it in the durable mark, so that opening the log has
@@ -422,15 +423,12 @@ impl LogWriter {
                 .map(|gone| (gone.path, gone.header.base_index))
                 .collect()
         };
-        let mut unused = Vec::new();
         for (path, base) in removed {
             // A segment that is being sent to another replica is removed when that transfer ends.
-            if !self.shared.pins.lock().defer_removal(base, &path) {
-                unused.push(path);
-            }
+            self.shared.pins.lock().defer_removal(base, path);
             self.shared.remove_index(index_path(&self.shared.dir, base));
         }
-        self.spares.remove(&*self.shared.storage, unused);
+        self.spares.recycle_trimmed(&self.shared);
         self.shared.sync_dir()
     }
 }

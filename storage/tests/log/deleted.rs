@@ -1,11 +1,12 @@
-//! Another program deletes the files of an open log.
+//! Another program deletes the files of an open log, or prevents their removal.
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_storage::{
     Access, Checkpoint, Crash, DeletedFiles, Entry, OpenedLog, RestoringStorage, SimulatedStorage,
-    Storage, WriteError, write_file,
+    Storage, WriteError, reopen_log, write_file,
 };
 
 use crate::fixture::*;
@@ -224,4 +225,52 @@ fn failed_read_before_a_truncation_only_delays_the_write() {
     storage.rename(&dir().join("away"), &segment(2)).unwrap();
     opened.writer.write(&new[1..], true).unwrap();
     assert!(same(&all_entries(&opened.reader), &new));
+}
+
+/// An export that ends, or a later trim, must not remove the segments after the one that stays.
+#[test]
+fn segment_that_cannot_be_removed_leaves_no_gap() {
+    for (is_exported, is_retried) in [(false, false), (true, false), (true, true)] {
+        let all = entries(40, 900);
+        let (memory, storage) = memory();
+        let mut opened = create(&storage, SMALL);
+        opened.writer.write(&all, true).unwrap();
+        memory.protect(segment(2).to_str());
+        let first = boundary(&memory, &opened);
+        opened.writer.trim(first.index).unwrap();
+        let export = is_exported.then(|| {
+            let (reader, point) = (&opened.reader, (first.index, first.term));
+            let export = reader.export_snapshot(&opened.checkpoints, point, reader.last_index());
+            export.unwrap()
+        });
+        let second = boundary(&memory, &opened).index;
+        opened.writer.trim(second).unwrap();
+        opened.checkpoints.remove_below(second).unwrap();
+        drop(export);
+        assert!(opened.writer.expire_spares(Duration::ZERO, true).unwrap());
+        let mut kept = &all[..];
+        if is_retried {
+            memory.protect(None);
+            assert!(!opened.writer.expire_spares(Duration::ZERO, true).unwrap());
+            kept = &all[all.partition_point(|entry| entry.index <= second)..];
+        }
+        opened.writer.close().unwrap();
+        assert!(same(&all_entries(&open(&storage, SMALL).reader), kept));
+    }
+}
+
+#[test]
+fn reopened_log_keeps_the_segments_that_were_not_removed() {
+    let all = entries(24, 900);
+    let (memory, storage) = memory();
+    let mut opened = create(&storage, SMALL);
+    opened.writer.write(&all, true).unwrap();
+    memory.protect(segment(2).to_str());
+    let point = boundary(&memory, &opened).index;
+    opened.writer.trim(point).unwrap();
+    drop(opened.writer);
+    memory.protect(None);
+    let mut again = reopen_log(&storage, &dir(), config(SMALL), &opened.reader).unwrap();
+    assert!(!again.writer.expire_spares(Duration::ZERO, true).unwrap());
+    assert!(same(&all_entries(&again.reader), &all));
 }

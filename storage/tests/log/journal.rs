@@ -280,8 +280,10 @@ fn generation_is_named_only_when_its_copies_are_durable() {
         memory.stop_after(0);
         Ok(())
     };
-    shard.journal.rotate(false, &save, || Ok(())).unwrap_err();
+    // Only the removal of the old generation meets the stopped machine, and that is no error.
+    shard.journal.rotate(false, &save, || Ok(())).unwrap();
     memory.crash(Crash::Synced);
+    assert!(storage.exists(&segment_of(2)).unwrap());
     drop(Shard::open(&storage, 0).unwrap());
     assert!(!storage.exists(&segment_of(2)).unwrap());
 }
@@ -383,6 +385,41 @@ fn failed_flush_at_any_point_loses_no_acknowledged_entry() {
             reopened.assert_has(&shard.acked, &format!("after {syncs} flushes"));
         }
     }
+}
+
+#[test]
+fn generation_that_cannot_be_removed_is_removed_later() {
+    let (memory, storage) = memory();
+    let mut shard = Shard::create(&storage);
+    memory.protect(segment_of(1).to_str());
+    busy_day(&mut shard).unwrap();
+    assert!(storage.exists(&segment_of(1)).unwrap());
+    memory.protect(None);
+    shard.rotate(true).unwrap();
+    assert!(!storage.exists(&segment_of(1)).unwrap());
+}
+
+#[test]
+fn generation_that_cannot_be_opened_only_delays_a_rotation() {
+    let all = entries(2, 100);
+    let mut delayed = 0;
+    for syncs in 0.. {
+        let (memory, storage) = memory();
+        let mut shard = Shard::create(&storage);
+        memory.fail_sync_after(syncs);
+        match shard.rotate(true) {
+            Ok(()) => break,
+            Err(WriteError::Temporary { .. }) => delayed += 1,
+            Err(_) => continue,
+        }
+        shard.write(&all[..1]).unwrap();
+        shard.rotate(true).unwrap();
+        shard.write(&all[1..]).unwrap();
+        memory.crash(Crash::Synced);
+        let reopened = Shard::open(&storage, LOGS).unwrap();
+        reopened.assert_has(&shard.acked, &format!("after {syncs} flushes"));
+    }
+    assert!(delayed > 0);
 }
 
 fn segment_of(generation: u64) -> PathBuf {

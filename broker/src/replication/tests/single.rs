@@ -195,6 +195,39 @@ fn retention_removes_files_and_survives_a_restart() {
 }
 
 #[test]
+fn failed_checkpoint_or_removal_only_delays_retention() {
+    for ending in [".ckpt.tmp", ".seg"] {
+        run(async {
+            let storage = Arc::new(SimulatedStorage::inline());
+            let replication = start(&storage);
+            let group = open(&replication, spec("/g", 8 << 10)).await;
+            let base = group.reader().first_index().get();
+            let oldest = PathBuf::from(format!("/g/{base:020}.seg"));
+            storage.protect(Some(ending));
+            for number in 0..120 {
+                write(&group, number).await.unwrap();
+            }
+            let segments = group.reader().segments();
+            let trim = TestProposal::Trim(segments[1].last_index);
+            group.propose(trim).await.unwrap().await.unwrap();
+            write(&group, 120).await.unwrap();
+            assert!(storage.exists(&oldest).unwrap());
+            storage.protect(None);
+            while storage.exists(&oldest).unwrap() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            write(&group, 121).await.unwrap();
+            storage.crash(Crash::Synced);
+            let replication = start(&storage);
+            let group = open(&replication, spec("/g", 8 << 10)).await;
+            let begin = group.reader().log_start();
+            assert!(begin <= segments[2].base_offset);
+            assert_eq!(data(&group), 122 * 3 - begin.get());
+        });
+    }
+}
+
+#[test]
 fn full_disk_refuses_proposals_until_there_is_space() {
     run(async {
         let storage = Arc::new(SimulatedStorage::inline());

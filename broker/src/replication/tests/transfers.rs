@@ -417,6 +417,32 @@ fn follower_that_needs_removed_entries_gets_a_snapshot() {
 }
 
 #[test]
+fn leader_without_its_first_checkpoint_sends_a_later_one() {
+    run(async {
+        let mut cluster = Cluster::in_memory().await;
+        let (behind, point) = cluster.leave_behind().await;
+        let name = format!("{:020}.ckpt", point.get());
+        for id in (1..=3).filter(|id| *id != behind) {
+            while cluster.group(id).reader().first_index() <= point {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            let (member, dir) = (&cluster.members[&id], cluster.spec(id).dir);
+            member.storage.remove(&dir.join(&name)).unwrap();
+            member.replication.permit_later_checkpoints();
+        }
+        cluster.heal();
+        cluster.all_alike().await;
+        assert_eq!(cluster.group(behind).reader().first_index(), point.next());
+        cluster.restart(behind).await;
+        let away = (1..=3).find(|id| *id != behind).unwrap();
+        cluster.net.cut.lock().insert(broker(away));
+        cluster.write(5, 500).await;
+        cluster.heal();
+        cluster.all_alike().await;
+    });
+}
+
+#[test]
 fn files_move_between_disks_with_threads_of_their_own() {
     run(async {
         let root = tempfile::tempdir().unwrap();

@@ -1,6 +1,7 @@
 //! Faults that a test can inject: a failing sync, a stopped machine, a full volume.
 
 use std::io;
+use std::path::Path;
 
 use super::extents::VolumeExtents;
 
@@ -15,6 +16,8 @@ pub(crate) struct Faults {
     pub(crate) evicts: bool,
     /// Set if the volume copies on write.
     pub(crate) extents: Option<VolumeExtents>,
+    /// Files whose paths end like this cannot be renamed or removed.
+    pub(crate) protected: Option<String>,
 }
 
 impl Faults {
@@ -36,6 +39,15 @@ impl Faults {
 
     pub(crate) fn space(&self) -> Option<u64> {
         self.space
+    }
+
+    /// Counts a change that takes its name from a file.
+    pub(crate) fn unlink(&mut self, path: &Path) -> io::Result<()> {
+        let ending = self.protected.as_deref();
+        if ending.is_some_and(|ending| path.to_string_lossy().ends_with(ending)) {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        self.change()
     }
 
     /// Counts a change of any kind; fails if the machine is stopped.

@@ -120,6 +120,12 @@ impl SimulatedStorage {
         self.inner.lock().faults.stop_after(count);
     }
 
+    /// Files whose paths end like this cannot be renamed or removed; `None` ends that.
+    #[doc(hidden)]
+    pub fn protect(&self, ending: Option<&str>) {
+        self.inner.lock().faults.protected = ending.map(str::to_owned);
+    }
+
     /// Limits the total growth of all files to this many bytes; `None` removes the limit.
     /// Truncation gives bytes back.
     pub fn limit_space(&self, bytes: Option<u64>) {
@@ -186,13 +192,13 @@ impl Storage for SimulatedStorage {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut inner = self.inner.lock();
-        inner.faults.change()?;
+        inner.faults.unlink(from)?;
         inner.disk.rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut inner = self.inner.lock();
-        inner.faults.change()?;
+        inner.faults.unlink(path)?;
         inner.disk.remove(path)
     }
 
