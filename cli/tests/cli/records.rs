@@ -82,7 +82,7 @@ impl RecordParts {
             headers.map(|(name, values)| (name, Vec::from_iter(values.iter().map(header))));
         let record = json!({
             "key_base64": encode(&self.key),
-            "value": null,
+            "tombstone": self.value.is_none(),
             "value_base64": encode(&self.value),
             "headers": BTreeMap::from_iter(headers),
             "id": self.id,
@@ -297,4 +297,26 @@ fn value_file_is_one_message_byte_for_byte() {
     let expected: [&[u8]; 5] = [bytes, bytes, b"a\nb\n", b"", b"-"];
     assert_eq!(Vec::from_iter(values), expected);
     assert_eq!([&records[0]["key"], &records[0]["id"]], ["a", ID]);
+}
+
+#[quorate_tests::test]
+fn binary_value_that_jq_has_dropped_deletes_nothing() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    fs::write(home.path("in"), b"\xff").unwrap();
+    run(&home, 0, "pub files --key a --value-file in");
+    let record = export(&home, "files").objects().remove(0);
+    let selected = json!({"key": record["key"], "value": record["value"]});
+    fs::write(home.path("in"), selected.to_string()).unwrap();
+    assert_says(&run(&home, 2, "pub files --records in"), "`value_base64`");
+    assert_eq!(column(&home, "files", "value_base64"), json!(["/w=="]));
+}
+
+#[quorate_tests::test]
+fn unreadable_plain_line_gives_status_1_and_the_count() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    fs::write(home.path("in"), b"\xff\xfea\0\n\0\0\xd8\n\0").unwrap();
+    let ran = run(&home, 1, "pub lines --file in --windows-text");
+    assert_says(&ran, "published before: 1 message");
 }

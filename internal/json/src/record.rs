@@ -33,6 +33,9 @@ struct RecordObject<'a> {
     value: Option<Option<&'a str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
+    /// Only if true: the record has no value, and deletes its key in a compacted topic.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tombstone: bool,
     broker: &'a str,
     /// Only with `ordered_within_ms`, and only if true: a later record of another partition was
     /// sent before this one.
@@ -56,6 +59,7 @@ impl Serialize for RecordView<'_> {
             id: record.id.map(|id| id.to_string()),
             value,
             value_base64,
+            tombstone: record.value.is_none(),
             broker: &record.broker,
             late: record.late,
         };

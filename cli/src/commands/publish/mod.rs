@@ -306,7 +306,8 @@ fn report(outcomes: Outcomes, has_records: bool, output: &Output) -> Exit {
         );
     }
     if let Some(failure) = outcomes.bad_input {
-        let exit = if outcomes.acked > 0 {
+        // Scripts rely on the status 1 for plain lines that cannot be read.
+        let exit = if has_records && outcomes.acked > 0 {
             Exit::Partly
         } else {
             failure.exit()

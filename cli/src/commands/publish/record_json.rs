@@ -32,10 +32,7 @@ pub(super) fn parse(text: &str) -> Result<Draft, String> {
             (false, line, _) => format!("invalid JSON in line {line} of this record: {problem}"),
         }
     })?;
-    // A field that was left out by mistake must not delete a key.
-    if fields.value.is_none() && non_null(fields.value_base64).is_none() {
-        return Err("`value` is missing; a tombstone has \"value\":null".to_owned());
-    }
+    check_tombstone(&fields)?;
     let id = non_null(fields.id).map(|id| {
         let parsed = string(id).ok().and_then(|id| id.parse().ok());
         parsed.ok_or("`id` is not a UUID")
@@ -53,6 +50,25 @@ pub(super) fn parse(text: &str) -> Result<Draft, String> {
         draft.headers = visitor.headers;
     }
     Ok(draft)
+}
+
+/// Null alone must not delete a key: jq writes it for a misspelled field, and for the `value` of a
+/// binary record.
+fn check_tombstone(fields: &JsonFields<'_>) -> Result<(), &'static str> {
+    let is_tombstone = match fields.tombstone.map(RawValue::get) {
+        None | Some("null" | "false") => false,
+        Some("true") => true,
+        Some(_) => return Err("`tombstone` is neither true nor false"),
+    };
+    let has_value = non_null(fields.value).is_some() || non_null(fields.value_base64).is_some();
+    match (is_tombstone, has_value) {
+        (true, true) => Err("a tombstone has no value: give one or the other"),
+        (false, false) => Err(
+            "`value` is missing or null; keep `value_base64` for a binary value, or write \
+             \"tombstone\":true to delete the key",
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// The parser counts lines from the start of a record or a field, and not of the input.
@@ -129,6 +145,7 @@ impl Quoting {
 struct JsonFields<'a> {
     value: Option<&'a RawValue>,
     value_base64: Option<&'a RawValue>,
+    tombstone: Option<&'a RawValue>,
     key: Option<&'a RawValue>,
     key_base64: Option<&'a RawValue>,
     headers: Option<&'a RawValue>,
@@ -153,6 +170,7 @@ impl<'de> Visitor<'de> for JsonFields<'de> {
             let field = match name.as_str() {
                 "value" => &mut self.value,
                 "value_base64" => &mut self.value_base64,
+                "tombstone" => &mut self.tombstone,
                 "key" => &mut self.key,
                 "key_base64" => &mut self.key_base64,
                 "headers" => &mut self.headers,
@@ -260,7 +278,7 @@ mod tests {
             (r#"{"value":"a\n\u00e9"}"#, Some("a\né".as_bytes())),
             (r#"{"value":""}"#, Some(b"")),
             (r#"{"value":"null"}"#, Some(b"null")),
-            (r#"{"value": null ,"value_base64":null}"#, None),
+            (r#"{"value": null ,"tombstone":true}"#, None),
             (r#"{"value":null,"value_base64":"/w\nA="}"#, Some(b"\xff\0")),
             (
                 r#"{"value":100000000000000000001.10}"#,
@@ -296,6 +314,10 @@ mod tests {
         for (text, problem) in [
             (r#"{"key":"a"}"#, "`value` is missing"),
             (r#"{"key":"a","value_base64":null}"#, "`value` is missing"),
+            (r#"{"key":"a","value":null}"#, "keep `value_base64`"),
+            (r#"{"value":null,"tombstone":null}"#, "missing or null"),
+            (r#"{"value":1,"tombstone":true}"#, "has no value"),
+            (r#"{"tombstone":"false"}"#, "neither true nor false"),
             (r#"{"Key":"a","value":1}"#, "unknown field `Key`"),
             (r#"{"value":1,"value":2}"#, "`value` is given twice"),
             (r#"{"value":1,"value_base64":"/w=="}"#, "not both"),
