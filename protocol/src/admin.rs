@@ -206,7 +206,23 @@ pub struct DedupWindow {
     pub short_ms: Option<u64>,
 }
 
+/// Asks whether the limits of the cluster allow all of this in addition to what it has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckGrowth {
+    /// New topics.
+    pub topics: u32,
+    /// New partitions, of new and of existing topics.
+    pub partitions: u32,
+    /// New replicas of partitions.
+    pub replicas: u32,
+    /// Those of the new replicas that have files.
+    pub replicas_on_disk: u32,
+    /// New consumer groups.
+    pub groups: u32,
+}
+
 bodies! {
+    CheckGrowth,
     DedupWindow,
     CreateTopic,
     TopicCreated,

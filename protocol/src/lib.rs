@@ -67,6 +67,8 @@ pub use access::{
     AccessTrialEnded, ChangeAccessRules, EndAccessTrial, ListAccessRules, ListUsedAccess,
     ShowAccessTrial, TestAccess, TryAccessRules, UsedAccessList, UsedAccessText,
 };
+#[doc(hidden)]
+pub use admin::CheckGrowth;
 pub use admin::{
     AlterTopic, CreateTopic, DedupWindow, DeleteRecords, DeleteTopic, DeletedRange, DescribeTopic,
     ListTopicPage, ListTopics, PartitionDescription, RecordsDeleted, TopicAltered, TopicCreated,

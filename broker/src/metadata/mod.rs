@@ -18,6 +18,7 @@ mod copies;
 mod error;
 mod feature_level;
 mod gateway_tokens;
+mod growth;
 mod handle;
 mod history;
 mod join_tokens;

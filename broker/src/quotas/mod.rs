@@ -29,5 +29,7 @@ pub(crate) use crate::quotas::storage::{
 pub(crate) use crate::quotas::table::RATE_MIN;
 pub use crate::quotas::table::{Direction, Quota, QuotaTable};
 pub use crate::quotas::throttle::{Delay, Throttle};
-pub(crate) use crate::quotas::topic_table::{TopicQuota, TopicQuotaTable, owner, topic_quota_name};
+#[doc(hidden)]
+pub use crate::quotas::topic_table::owner;
+pub(crate) use crate::quotas::topic_table::{TopicQuota, TopicQuotaTable, topic_quota_name};
 pub use crate::quotas::usage::{CountedConnection, QuotaRefusal, Quotas};

@@ -437,7 +437,10 @@ fn principals(way: Way) -> (Option<&'static str>, Option<&'static str>) {
         Permission::InitProducer => (Some("client/other"), Some("gateway/any")),
         Permission::Describe => (Some("client/all"), Some("client/other")),
         Permission::DescribeGroup | Permission::ManageGroup
-            if !matches!(way, Ask(Op::DROP_PARKED | Op::RETRY_JOB | Op::FINISH_JOB)) =>
+            if !matches!(
+                way,
+                Ask(Op::DROP_PARKED | Op::RETRY_JOB | Op::FINISH_JOB | Op::REPLAY_GROUP)
+            ) =>
         {
             (Some("client/all"), Some("client/none"))
         }
@@ -540,7 +543,12 @@ fn is_beyond_backup(way: Way) -> bool {
         Ask(Op::RENEW_CERTIFICATE) | Read | Http(..) => false,
         Ask(op) => {
             spec(op).effect != OpEffect::Read
-                || [Permission::ManageCluster, Permission::Publish].contains(&spec(op).permission)
+                || [
+                    Permission::ManageCluster,
+                    Permission::ManageGroup,
+                    Permission::Publish,
+                ]
+                .contains(&spec(op).permission)
         }
         _ => true,
     }

@@ -1,9 +1,9 @@
 //! `cluster export` and `apply`.
 
-use std::io::{BufRead, BufReader};
+use std::io::Read;
 use std::process::Stdio;
 
-use quorate_protocol::{GroupSettings, TopicSetting};
+use quorate_protocol::{GroupSettings, QUOTAS_MAX, TopicSetting};
 use quorate_tests::eventually_blocking;
 use rustix::process::Signal;
 use serde_json::json;
@@ -182,12 +182,25 @@ fn team_applies_its_file_with_its_own_rights() {
                     quota = [{ name = 'topic:a.*', topics = 5 }]\n\
                     rule = [{ allow = 'client/a', to = ['all'], on = ['a.*'], groups = ['a.*'] }]";
     apply(&admin, platform, "", 0);
+    // The team sees this group, but does not consume all its topics.
+    run(&admin, "topic create a.old", 0);
+    run(&admin, "group create shared", 0);
+    for topic in ["a.old", "b.secret"] {
+        run(&admin, &format!("pub {topic} x"), 0);
+        run(
+            &admin,
+            &format!("group reset shared --topic {topic} --to latest --yes"),
+            0,
+        );
+    }
     let token = admin.json(&["cert", "token", "--name", "a"]);
     team.json(&["join", token["token"].as_str().unwrap()]);
     let own = "[[topic]]\nname = 'a.jobs'\n[[group]]\nname = 'a.workers'\n";
     for foreign in [
         "[[topic]]\nname = 'b.new'",
         "[[group]]\nname = 'b.secret'\npriority = true",
+        "[[group]]\nname = 'a.new'\ndead_letter = 'b.secret'",
+        "[[group]]\nname = 'shared'\npriority = true",
         "[[quota]]\nname = 'topic:a.*'\ntopics = 6",
         "[[rule]]\nallow = '*'\nto = ['all']\non = ['*']",
     ] {
@@ -196,6 +209,9 @@ fn team_applies_its_file_with_its_own_rights() {
         assert!(refused.stderr.contains("QRT-0501"), "{refused:?}");
         apply(&team, &file, "--check", 4);
     }
+    run(&team, "group describe shared", 0);
+    run(&admin, "group delete shared --yes", 0);
+    run(&admin, "topic delete a.old --yes", 0);
     assert_eq!(topic_count(&admin), 1);
     apply(&team, own, "", 0);
     let exported = run(&team, "cluster export", 0).stdout;
@@ -209,18 +225,76 @@ fn team_applies_its_file_with_its_own_rights() {
 }
 
 #[quorate_tests::test]
-fn run_that_a_quota_stops_continues_once_it_is_raised() {
+fn changes_must_fit_their_quota_together() {
     let home = Home::new();
     let _dev = cluster(&home, "1");
+    run(&home, "quota set topic:t.* --topics 2 --partitions 4", 0);
+    let quota = |name, limit| format!("[[quota]]\nname = 'topic:{name}'\n{limit}");
+    for (file, cause) in [
+        (topics(3), "allows 2 topics"),
+        (topics(2) + "partitions = 4", "allows 4 partitions"),
+        (topics(4) + &quota("t.*", "topics = 3"), "allows 3 topics"),
+        (
+            topics(3) + &quota("t.2", "min_replicas = 2"),
+            "at least 2 replicas",
+        ),
+    ] {
+        let refused = apply(&home, &file, "", 1);
+        assert!(refused.stderr.contains(cause), "{refused:?}");
+    }
+    assert_eq!(topic_count(&home), 0);
+    apply(&home, &(topics(3) + &quota("t.*", "topics = 3")), "", 0);
+    // A topic that gets its own quota makes room in the old one.
+    apply(&home, &(topics(4) + &quota("t.0", "topics = 1")), "", 0);
+    assert_eq!(topic_count(&home), 4);
+}
+
+#[quorate_tests::test]
+fn changes_must_fit_the_limits_together() {
+    let home = Home::new();
+    let mut command = home.command(&["dev", "--nodes", "1", "--base-port", "0", "--json"]);
+    command.args([
+        "--set",
+        "limits.topics_max=2",
+        "--set",
+        "limits.partitions_max=4",
+    ]);
+    let mut dev = JsonProcess::start(&mut command);
+    dev.event("ready");
+    let quota = |number| format!("[[quota]]\nname = 'topic:q{number}'\ntopics = 1\n");
+    for (file, cause) in [
+        (topics(3), "limits.topics_max"),
+        (topics(2) + "partitions = 4", "limits.partitions_max"),
+        ((0..=QUOTAS_MAX).map(quota).collect(), "quotas of one kind"),
+    ] {
+        let refused = apply(&home, &file, "", 1);
+        assert!(refused.stderr.contains(cause), "{refused:?}");
+    }
+    assert_eq!(topic_count(&home), 0);
+    apply(&home, &(topics(2) + "partitions = 3"), "", 0);
+}
+
+#[quorate_tests::test]
+fn refusal_after_the_checks_is_reported_as_partial() {
+    let home = Home::new();
+    let _dev = cluster(&home, "1");
+    // The differences exceed the buffer of a pipe, so the command waits until they are read.
+    let group =
+        |number| format!("[[group]]\nname = '{number:0128}'\ndead_letter = '{number:0128}'\n");
+    let file = topics(3) + &String::from_iter((0..400).map(group));
+    std::fs::write(home.path("file.toml"), file).unwrap();
+    let mut command = home.command(&["apply", "file.toml"]);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     run(&home, "quota set topic:t.* --topics 2", 0);
-    let stopped = apply(&home, &topics(3), "", 3);
+    let stopped = CommandOutput::from(child.wait_with_output().unwrap());
+    assert_eq!(stopped.code, 3, "{}", stopped.stderr);
     assert!(
-        stopped.stderr.contains("after 2 of 3 changes"),
-        "{stopped:?}"
+        stopped.stderr.contains("after 2 of 403 changes"),
+        "{}",
+        stopped.stderr
     );
-    let raised = topics(3) + "[[quota]]\nname = 'topic:t.*'\ntopics = 3";
-    apply(&home, &raised, "", 0);
-    assert_eq!(topic_count(&home), 3);
 }
 
 /// The file has more topics than a broker accepts requests at once. `QUORATE_FULL_SIZE=1` applies
@@ -232,24 +306,38 @@ fn interrupted_apply_can_be_repeated() {
         None => (150, "1"),
     };
     let home = Home::new();
-    let _dev = cluster(&home, brokers);
+    let arguments = ["dev", "--nodes", brokers, "--base-port", "0", "--json"];
+    let mut dev = JsonProcess::start(&mut home.command(&arguments));
+    let ready = dev.event("ready");
+    let signal_brokers = |signal| {
+        for broker in ready["brokers"].as_array().unwrap() {
+            kill(
+                i32::try_from(broker["pid"].as_i64().unwrap()).unwrap(),
+                signal,
+            );
+        }
+    };
     let file = topics(count);
     std::fs::write(home.path("file.toml"), &file).unwrap();
     let mut command = home.command(&["apply", "file.toml"]);
-    let mut child = command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    command.stdout(Stdio::null()).stderr(Stdio::piped());
+    // The command and the brokers never run at the same time. However long a turn takes, it
+    // completes only the requests that the command has sent at once.
+    signal_brokers(Signal::STOP);
+    let mut child = command.spawn().unwrap();
     let pid = i32::try_from(child.id()).unwrap();
-    let differences = BufReader::new(child.stdout.take().unwrap()).lines();
-    assert_eq!(differences.take(count).count(), count);
-    // The command runs only between the checks, so that a slow check does not let it finish.
     eventually_blocking("the first topic", || {
+        if child.try_wait().unwrap().is_some() {
+            signal_brokers(Signal::CONT);
+            return Some(());
+        }
         kill(pid, Signal::STOP);
+        signal_brokers(Signal::CONT);
         let has_begun = topic_count(&home) > 0;
         if has_begun {
             kill(pid, Signal::INT);
+        } else {
+            signal_brokers(Signal::STOP);
         }
         kill(pid, Signal::CONT);
         has_begun.then_some(())
@@ -260,6 +348,7 @@ fn interrupted_apply_can_be_repeated() {
         stopped.stderr.contains("run the command again"),
         "{stopped:?}"
     );
+    assert!(topic_count(&home) < count);
     apply(&home, &file, "", 0);
     eventually_blocking("all topics", || (topic_count(&home) == count).then_some(()));
     apply(&home, &export(&home), "--check", 0);

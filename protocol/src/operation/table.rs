@@ -241,6 +241,14 @@ operations! {
         #[doc(hidden)]
         REPLAY_GROUP = 155: ReplayGroup(group_moves::MoveGroup) -> group_moves::GroupMoved,
             Change, ManageGroup, "group.replay", |r| Resource::group(&r.name).in_topic(&r.topic);
+        /// Whether the client has the rights for this `SET_GROUP`.
+        #[doc(hidden)]
+        CHECK_GROUP_RIGHTS = 160: CheckGroupRights(group_admin::SetGroup) -> cluster::ClusterChanged,
+            Read, ManageGroup, "check_group_rights", |r| Resource::group(&r.name);
+        /// Whether several changes together fit the limits of the cluster.
+        #[doc(hidden)]
+        CHECK_GROWTH = 161: CheckGrowth(admin::CheckGrowth) -> cluster::ClusterChanged,
+            Read, Connect, "check_growth", |_r| Resource::NONE;
     };
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its

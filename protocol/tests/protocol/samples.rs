@@ -626,6 +626,7 @@ structs! {
     JobChanged { was }
     MoveGroup { name topic partition start dry_run }
     GroupMoved { positions }
+    CheckGrowth { topics partitions replicas replicas_on_disk groups }
     MoveCounts { repeated skipped forgotten_parked forgotten_delayed skipped_may_be_delayed upper_bounds }
     AnswerLeases { answers held hold_ms park }
     LeasesAnswered { settled topic dead_letter generation to_copy }
@@ -911,6 +912,7 @@ wire_types! {
         JobChanged: "job_changed",
         MoveGroup: "move_group",
         GroupMoved: "group_moved",
+        CheckGrowth: "check_growth",
         SettleLoans: "settle_loans",
         LoansSettled: "loans_settled",
         AnswerLeases: "answer_leases",

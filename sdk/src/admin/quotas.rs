@@ -4,9 +4,11 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 
 use quorate_protocol::{
-    BrokerId, ChangeQuota, ErrorCode, ListQuotas, QuotaList, QuotaText, Text, TopicQuotaList, rpc,
+    BrokerId, ChangeQuota, CheckGrowth, ErrorCode, ListQuotas, QuotaList, QuotaText, Text,
+    TopicQuotaList, rpc,
 };
 
+use crate::admin::revocations::is_unknown_request;
 use crate::admin::topic_quotas::TopicQuota;
 use crate::admin::{Admin, LostAnswer, Repeat, malformed};
 use crate::error::{Error, Result};
@@ -113,19 +115,9 @@ impl Admin {
     /// No broker answers, or a broker before version 0.4 refuses a client without the right
     /// `monitor`.
     pub async fn quotas(&self) -> Result<QuotaReport> {
+        let mut report = self.quota_limits().await?;
         let request = ListQuotas {
             principals: Text::clipped(""),
-        };
-        let (list, fields) = self.ask_with_fields(rpc::LIST_QUOTAS, &request).await?;
-        let of_topics = fields
-            .get::<TopicQuotaList>()
-            .map_err(malformed)?
-            .unwrap_or_default();
-        let quotas = list.quotas.iter().map(|info| Quota::from(&info.quota));
-        let mut report = QuotaReport {
-            quotas: quotas.collect(),
-            unanswered: Vec::new(),
-            topic_quotas: of_topics.quotas.iter().map(TopicQuota::of).collect(),
         };
         if report.quotas.is_empty() {
             return Ok(report);
@@ -138,6 +130,44 @@ impl Admin {
             }
         }
         Ok(report)
+    }
+
+    /// Like [`Self::quotas`] without the use by principals, for which every broker is asked.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// As for [`Self::quotas`].
+    #[doc(hidden)]
+    pub async fn quota_limits(&self) -> Result<QuotaReport> {
+        let request = ListQuotas {
+            principals: Text::clipped(""),
+        };
+        let (list, fields) = self.ask_with_fields(rpc::LIST_QUOTAS, &request).await?;
+        let of_topics = fields
+            .get::<TopicQuotaList>()
+            .map_err(malformed)?
+            .unwrap_or_default();
+        let quotas = list.quotas.iter().map(|info| Quota::from(&info.quota));
+        Ok(QuotaReport {
+            quotas: quotas.collect(),
+            unanswered: Vec::new(),
+            topic_quotas: of_topics.quotas.iter().map(TopicQuota::of).collect(),
+        })
+    }
+
+    /// Checks the limits of the cluster, unless the broker is older than version 0.6.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// A limit would be exceeded, this client may not add such things, or no broker answers.
+    #[doc(hidden)]
+    pub async fn check_growth(&self, added: &CheckGrowth) -> Result<()> {
+        match self.ask(rpc::CHECK_GROWTH, added).await {
+            Err(error) if is_unknown_request(&error) => Ok(()),
+            checked => checked.map(drop),
+        }
     }
 }
 

@@ -181,8 +181,8 @@ impl Revoke {
     }
 }
 
-/// Whether this is the answer of version 0.2 to an operation that it does not have.
-fn is_unknown_request(error: &Error) -> bool {
+/// Whether this is the answer of an older broker to an operation that it does not have.
+pub(super) fn is_unknown_request(error: &Error) -> bool {
     error.code() == ErrorCode::INVALID_ARGUMENT && error.to_string().contains("unknown request")
 }
 

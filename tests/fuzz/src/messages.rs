@@ -212,6 +212,7 @@ pub(crate) fn run(input: &[u8]) {
         0x18: JobChanged,
         0x19: MoveGroup,
         0x1A: GroupMoved,
+        0x1B: CheckGrowth,
         0xE2: ForCaller,
         0xF5: CreateCopy,
         0xF6: PromoteCopy,

@@ -271,8 +271,8 @@ pub(super) async fn drop_parked(
     Ok(dropped)
 }
 
-pub(super) async fn set(running: &Running<'_>, wanted: &SetGroup) -> Result<GroupSet, Refusal> {
-    let (session, request) = (running.session, running.number);
+/// Checks the rights that depend on the topics and the settings of the group.
+pub(super) async fn check_set(session: &Session, wanted: &SetGroup) -> Result<(), Refusal> {
     let known = session
         .service()
         .topology()
@@ -281,7 +281,12 @@ pub(super) async fn set(running: &Running<'_>, wanted: &SetGroup) -> Result<Grou
     if let Some(group) = &known {
         check_owner(session, group).await?;
     }
-    check_settings(session, known.as_ref(), wanted).await?;
+    check_settings(session, known.as_ref(), wanted).await
+}
+
+pub(super) async fn set(running: &Running<'_>, wanted: &SetGroup) -> Result<GroupSet, Refusal> {
+    let (session, request) = (running.session, running.number);
+    check_set(session, wanted).await?;
     let set = running
         .metadata
         .set_consumer_group(wanted, session.identity())

@@ -3,6 +3,7 @@
 
 mod access;
 mod audited;
+mod checks;
 mod cluster;
 mod gateway;
 mod group_moves;
@@ -345,6 +346,10 @@ async fn execute_added(at: &Running<'_>, request: &AddedRequest) -> Result<Bytes
         AddedRequest::ReplayGroup(r, rpc) => {
             rpc.reply(&group_moves::execute(at, r, MoveKind::Replay).await?)
         }
+        AddedRequest::CheckGroupRights(r, rpc) => {
+            rpc.reply(&checks::group_rights(at.session, r).await?)
+        }
+        AddedRequest::CheckGrowth(r, rpc) => rpc.reply(&checks::growth(at.session, r)?),
         AddedRequest::ListJobs(r, rpc) => rpc.reply(&groups::jobs(at.session, r).await?),
         AddedRequest::RetryJob(r, rpc) => {
             rpc.reply(&groups::change_job(at, r, JobAction::Retry).await?)

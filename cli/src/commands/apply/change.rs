@@ -18,6 +18,36 @@ pub(super) struct DefinitionChange {
     pub(super) before: Option<SettingTexts>,
     /// The side effects, as sentences.
     pub(super) effects: Vec<String>,
+    /// The size of a topic after the change.
+    pub(super) size: TopicSize,
+    /// Whether only a quota of the same file allows this change of a topic.
+    pub(super) needs_new_quota: bool,
+}
+
+/// What a topic takes of quotas and limits. The default is that of a missing topic.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct TopicSize {
+    pub(super) partitions: u32,
+    /// Of each partition; 0 if a broker has yet to choose the number.
+    pub(super) replicas: u32,
+    pub(super) is_in_memory: bool,
+}
+
+impl TopicSize {
+    /// This size, changed by those of the settings that concern it.
+    pub(super) fn with(self, settings: &SettingTexts) -> Self {
+        let count = |name: &str| settings.get(name).and_then(|text| text.parse().ok());
+        let storage = settings.get("storage");
+        Self {
+            partitions: count("partitions").unwrap_or(self.partitions),
+            replicas: count("replicas").unwrap_or(self.replicas),
+            is_in_memory: storage.map_or(self.is_in_memory, |storage| storage == "memory"),
+        }
+    }
+
+    pub(super) fn all_replicas(self) -> u32 {
+        self.partitions.saturating_mul(self.replicas.max(1))
+    }
 }
 
 impl DefinitionChange {
@@ -35,7 +65,16 @@ impl DefinitionChange {
             wanted,
             before,
             effects: Vec::new(),
+            size: TopicSize::default(),
+            needs_new_quota: false,
         })
+    }
+
+    pub(super) fn size_before(&self) -> TopicSize {
+        let missing = TopicSize::default();
+        self.before
+            .as_ref()
+            .map_or(missing, |before| missing.with(before))
     }
 
     /// Copying to new replicas is the only side effect that is known to be harmless.
@@ -50,8 +89,14 @@ impl DefinitionChange {
     pub(super) async fn check_topic(&mut self, client: &Client) -> Result<bool, Failure> {
         let admin = client.admin();
         if self.before.is_none() {
-            match self.creation(&admin).dry_run().await {
-                Ok(_) => return Ok(true),
+            let creation = self.creation(&admin);
+            self.size = TopicSize::default().with(&self.wanted.settings);
+            (self.size.partitions, self.size.replicas) = creation.shape();
+            match creation.dry_run().await {
+                Ok(topic) => {
+                    self.size.replicas = topic.replicas;
+                    return Ok(true);
+                }
                 Err(error) if error.code() == ErrorCode::ALREADY_EXISTS => {}
                 Err(error) => return Err(error.into()),
             }
@@ -61,6 +106,7 @@ impl DefinitionChange {
                 None => return Ok(false),
             }
         }
+        self.size = self.size_before().with(&self.wanted.settings);
         if self.wanted.settings.contains_key("partitions") {
             refuse_read_only(client, &self.wanted.name).await?;
         }
@@ -77,7 +123,9 @@ impl DefinitionChange {
                     .with_help("leave the setting out, or use another name for the group"));
             }
         }
-        self.effects = self.configuration(admin).effects().await?;
+        let configuration = self.configuration(admin);
+        configuration.check_rights().await?;
+        self.effects = configuration.effects().await?;
         Ok(())
     }
 

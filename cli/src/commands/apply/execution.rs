@@ -3,7 +3,7 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use indicatif::ProgressBar;
-use quorate::{Client, ErrorCode};
+use quorate::Client;
 
 use crate::commands::acl::ChangeMode;
 use crate::commands::apply::change::DefinitionChange;
@@ -30,19 +30,16 @@ impl<'a> PlanExecution<'a> {
                 .iter()
                 .filter(move |change| change.wanted.kind == kind)
         };
-        let changes_quota = of_kind(DefinitionKind::TopicQuota).next().is_some();
-        let deferred_code = changes_quota.then_some(ErrorCode::QUOTA_EXCEEDED);
-        let deferred = self
-            .make(client, of_kind(DefinitionKind::Topic), deferred_code)
-            .await?;
+        let (waiting, ready): (Vec<_>, Vec<_>) =
+            of_kind(DefinitionKind::Topic).partition(|change| change.needs_new_quota);
+        self.make(client, ready.into_iter()).await?;
         let quotas = plan
             .changes
             .iter()
             .filter(|change| change.wanted.kind.is_quota());
-        self.make(client, quotas, None).await?;
-        self.make(client, deferred.into_iter(), None).await?;
-        self.make(client, of_kind(DefinitionKind::Group), None)
-            .await?;
+        self.make(client, quotas).await?;
+        self.make(client, waiting.into_iter()).await?;
+        self.make(client, of_kind(DefinitionKind::Group)).await?;
         if let Some(rules) = &plan.rules {
             let replaced = mode.apply_to(rules.request(&client.admin())).await;
             replaced.map_err(|error| Failure::from(error).about("access rules"))?;
@@ -51,16 +48,13 @@ impl<'a> PlanExecution<'a> {
         Ok(())
     }
 
-    /// Returns the changes that were refused with `deferred_code`. After any other error no request
-    /// is started, and the running ones are awaited so that they are counted.
+    /// After an error no request is started, and the running ones are awaited to be counted.
     async fn make(
         &mut self,
         client: &Client,
         mut changes: impl Iterator<Item = &'a DefinitionChange>,
-        deferred_code: Option<ErrorCode>,
-    ) -> Result<Vec<&'a DefinitionChange>, Failure> {
+    ) -> Result<(), Failure> {
         let mut running = FuturesUnordered::new();
-        let mut deferred = Vec::new();
         let mut first_failure = None;
         loop {
             if first_failure.is_none() {
@@ -69,11 +63,10 @@ impl<'a> PlanExecution<'a> {
                 }
             }
             let Some((change, result)) = running.next().await else {
-                return first_failure.map_or(Ok(deferred), Err);
+                return first_failure.map_or(Ok(()), Err);
             };
             match result {
                 Ok(()) => self.applied += 1,
-                Err(failure) if Some(failure.code()) == deferred_code => deferred.push(change),
                 Err(failure) => {
                     first_failure.get_or_insert_with(|| failure.about(&change.wanted));
                 }

@@ -8,6 +8,7 @@ mod plan;
 pub(super) mod present;
 pub(super) mod quotas;
 mod report;
+mod totals;
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use futures_util::{StreamExt, stream};
 use quorate::{AccessRule, Admin, Client, ErrorCode};
 use quorate_broker::auth::Role;
+use quorate_protocol::TOPIC_QUOTA_PREFIX;
 use quorate_protocol::quantity::counted;
-use quorate_protocol::{TOPIC_QUOTA_PREFIX, matches_pattern};
 
 use crate::client::principal::own_principal;
 use crate::commands::acl::{RulesDifference, WantedRule};
 use crate::commands::apply::change::DefinitionChange;
 use crate::commands::apply::definition::{Definition, DefinitionKind};
 use crate::commands::apply::file::DefinitionsFile;
-use crate::commands::apply::{present, quotas};
+use crate::commands::apply::{present, quotas, totals};
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
 
@@ -56,6 +56,8 @@ impl ApplyPlan {
                 Err(failure) => refusals.push(failure),
             }
         }
+        let listed = Vec::from_iter(checker.listed.values());
+        refusals.extend(totals::check(&mut plan.changes, &listed, &client.admin()).await?);
         if let Some(wanted) = &file.rules
             && let Err(failure) = plan.add_rules(wanted, &client.admin(), output).await
         {
@@ -104,12 +106,12 @@ struct ChangeChecker<'a> {
     is_administrator: bool,
     /// The topics and quotas of the cluster.
     listed: BTreeMap<(DefinitionKind, String), Definition>,
-    /// The patterns of the topic quotas that the file changes.
-    changed_quotas: Vec<&'a str>,
+    /// Whether the file changes a topic quota, which can also make room in another one.
+    changes_topic_quota: bool,
 }
 
 impl<'a> ChangeChecker<'a> {
-    async fn new(file: &'a DefinitionsFile, client: &'a Client) -> Result<Self, Failure> {
+    async fn new(file: &DefinitionsFile, client: &'a Client) -> Result<Self, Failure> {
         let mut listed = present::topics(client).await?;
         if file.definitions.iter().any(|wanted| wanted.kind.is_quota()) {
             listed.extend(quotas::present(&client.admin()).await?);
@@ -121,15 +123,12 @@ impl<'a> ChangeChecker<'a> {
             client,
             is_administrator: own_principal(client).await?.role() == Role::Admin,
             listed: listed.collect(),
-            changed_quotas: Vec::new(),
+            changes_topic_quota: false,
         };
-        for wanted in &file.definitions {
-            if let Some(pattern) = wanted.name.strip_prefix(TOPIC_QUOTA_PREFIX)
+        checker.changes_topic_quota = file.definitions.iter().any(|wanted| {
+            wanted.kind == DefinitionKind::TopicQuota
                 && DefinitionChange::between(wanted, checker.listed(wanted)).is_some()
-            {
-                checker.changed_quotas.push(pattern);
-            }
-        }
+        });
         Ok(checker)
     }
 
@@ -167,11 +166,15 @@ impl<'a> ChangeChecker<'a> {
         &self,
         mut change: DefinitionChange,
     ) -> Result<Option<DefinitionChange>, Failure> {
-        let mut quotas = self.changed_quotas.iter();
-        let has_new_quota = quotas.any(|pattern| matches_pattern(pattern, &change.wanted.name));
+        // The limits of the cluster have the same code, but name no quota.
+        let is_of_quota = |failure: &Failure| {
+            failure.code() == ErrorCode::QUOTA_EXCEEDED
+                && failure.message().contains(TOPIC_QUOTA_PREFIX)
+        };
         match change.check_topic(self.client).await {
             Ok(is_needed) => Ok(is_needed.then_some(change)),
-            Err(failure) if has_new_quota && failure.code() == ErrorCode::QUOTA_EXCEEDED => {
+            Err(failure) if self.changes_topic_quota && is_of_quota(&failure) => {
+                change.needs_new_quota = true;
                 if change.before.is_some() {
                     change.effects.push(UNCHECKED.to_owned());
                 }

@@ -13,7 +13,7 @@ use crate::commands::quota::{
 
 /// The quotas that this client may see.
 pub(crate) async fn present(admin: &Admin) -> quorate::Result<Vec<Definition>> {
-    let report = admin.quotas().await?;
+    let report = admin.quota_limits().await?;
     let of_principals = report.quotas.into_iter().map(|quota| {
         let limits = [
             ("publish", quota.publish),
@@ -48,7 +48,7 @@ fn definition(kind: DefinitionKind, name: String, limits: &[(&str, Option<u64>)]
 }
 
 /// `None` if the definition omits the limit, and `Some(None)` if it lifts it.
-fn limit<N: FromStr>(quota: &Definition, name: &str) -> Option<Option<N>> {
+pub(super) fn limit<N: FromStr>(quota: &Definition, name: &str) -> Option<Option<N>> {
     let text = quota.settings.get(name)?;
     let number = text.parse().ok();
     assert!(

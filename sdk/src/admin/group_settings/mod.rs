@@ -8,6 +8,7 @@ use std::pin::Pin;
 
 use quorate_protocol::{GroupSet, GroupSetting, GroupSettings, SetGroup, rpc};
 
+use crate::admin::revocations::is_unknown_request;
 use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::config::Options;
 use crate::error::{Error, Result};
@@ -101,6 +102,21 @@ impl ConfigureGroup {
                 Vec::new()
             },
         )
+    }
+
+    /// Checks the rights for the change, unless the broker is older than version 0.6.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// A setting is not valid, this client lacks a right, or no broker answers.
+    #[doc(hidden)]
+    pub async fn check_rights(&self) -> Result<()> {
+        let request = self.request()?;
+        match self.admin.ask(rpc::CHECK_GROUP_RIGHTS, &request).await {
+            Err(error) if is_unknown_request(&error) => Ok(()),
+            checked => checked.map(drop),
+        }
     }
 
     fn request(&self) -> Result<SetGroup> {
