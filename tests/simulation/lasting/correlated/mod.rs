@@ -2,8 +2,7 @@
 //! a healthy majority. `setup.rs` lists the kinds.
 //!
 //! * A1: A partition that took writes before an automatic action takes them afterwards, if the
-//!   disks can store them. A broker exits only if a flush of changes has failed, or its state logs
-//!   are gone.
+//!   disks can store them. A broker exits only if a flush of changes has failed.
 //! * A2: Nothing readable is given up before a better copy is proved. Each record keeps as many
 //!   intact copies as the fault has left it, outside of quarantine. Clients read the records behind
 //!   the faulty files. A receipt from [`NOTICED`] after a deletion survives a restart.
@@ -125,6 +124,10 @@ impl History {
         if setup.fault.deletes_written_files() {
             self.world.run_for(NOTICED);
             late_receipt = self.attempt(SERVED, User::write).ok();
+            if late_receipt.is_none() {
+                let what = format!("A1 no write is taken {NOTICED:?} after a deletion");
+                self.user.findings.report(what);
+            }
         }
         self.world.run_for(setup.time / 3);
         self.drop_caches();
@@ -214,11 +217,9 @@ impl History {
             HEALED,
             User::check_reported,
         );
-        if !fault.deletes_written_files() {
-            self.require("A1 the partition takes no writes", SERVED, User::write);
-            let what = format!("A2 the intact records from offset {spared} are not served");
-            self.require(&what, HEALED, move |user| user.read(spared));
-        }
+        self.require("A1 the partition takes no writes", SERVED, User::write);
+        let what = format!("A2 the intact records from offset {spared} are not served");
+        self.require(&what, HEALED, move |user| user.read(spared));
     }
 
     /// Returns whether the cluster has all that it needs to become healthy.
@@ -234,9 +235,10 @@ impl History {
                     User::shorten_retention,
                 );
             }
-            // An index is a cache, and the other replicas have what a new one lacks.
-            Fault::Deleted(Files::Named(".idx")) | Fault::DeletedUnderLearner => {}
-            Fault::Deleted(_) => return false,
+            Fault::Deleted(Files::OldRecords | Files::Named(".ids" | ".keys")) => return false,
+            // A broker restores these files or does without them, and the other replicas have what
+            // a new one lacks.
+            Fault::Deleted(_) | Fault::DeletedUnderLearner => {}
             Fault::Miswrite => self.drop_caches(),
             Fault::Sector(_) | Fault::Fails(_) | Fault::Hang | Fault::Slow | Fault::Full => {
                 for broker in &self.world.brokers {
@@ -291,10 +293,8 @@ impl History {
     }
 
     fn check_exits(&self) {
-        let has_lost_state = self.user.setup.fault == Fault::Deleted(Files::State);
         for broker in &self.world.brokers {
             if let Some(end) = &broker.first_end
-                && !has_lost_state
                 && !broker.disk.device().has_lost_changes
             {
                 let name = &broker.host.name;

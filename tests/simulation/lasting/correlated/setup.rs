@@ -38,13 +38,10 @@ pub(super) enum Files {
 impl Fault {
     /// Whether the disks can still store records, and serve those in other files.
     pub(super) const fn leaves_brokers_working(self) -> bool {
-        !matches!(
-            self,
-            Self::Fails(_) | Self::Hang | Self::Full | Self::Deleted(Files::State)
-        )
+        !matches!(self, Self::Fails(_) | Self::Hang | Self::Full)
     }
 
-    /// Whether receipts depend on the deleted files, so that a broker has to refuse records.
+    /// Whether receipts depend on the deleted files, so that a broker has to restore them.
     pub(super) const fn deletes_written_files(self) -> bool {
         matches!(self, Self::Deleted(Files::ActiveSegment | Files::State))
     }
