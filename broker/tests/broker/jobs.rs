@@ -123,6 +123,26 @@ async fn hung_job_is_retried_and_finished_in_any_order() {
 }
 
 #[quorate_tests::test]
+async fn retry_before_a_dead_letter_ends_the_last_receipt() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let admin = client.admin();
+    admin.create_topic("dead").await.unwrap();
+    let joining = member(&client, "none").set("group.dead_letter", "dead");
+    let mut group = joining.set("group.retry_attempts_max", "2").await.unwrap();
+    next(&mut group).await.nack(None);
+    let receipt = next(&mut group).await.into_receipt().unwrap();
+    client.settle("none").hold(receipt, HOUR).await.unwrap();
+    assert_eq!(admin.retry_job("none", &at(0)).await.unwrap(), Running);
+    let again = next(&mut group).await;
+    let late = client.settle("none").reject(receipt, "late").await;
+    assert_eq!(late.unwrap().lost, [receipt]);
+    again.ack_wait().await.unwrap();
+    let letters = client.read("dead").offsets(..).await.unwrap();
+    assert!(letters.records.is_empty());
+}
+
+#[quorate_tests::test]
 async fn owner_ends_its_backoff_and_skips_a_finished_job() {
     let site = Site::new();
     let (_broker, client) = start(&site, 3).await;

@@ -212,7 +212,7 @@ pub struct JobHolder {
 impl Admin {
     /// Returns a page of the running, retrying, delayed and parked records of a consumer group,
     /// oldest first. The result names what it lacks: partitions without a leader after 3 s, with a
-    /// leader before version 0.6, or with a new one that does not know all their jobs yet.
+    /// leader before version 0.6, or with one that does not know all their jobs yet.
     ///
     /// If this future is dropped, the request is cancelled.
     ///
@@ -281,7 +281,9 @@ impl Admin {
                     "the leader of {}/{} does not know all jobs yet",
                     at.topic, at.partition
                 );
-                let help = "repeat this once it has read the records and heard from the members";
+                let help = "repeat this once it has heard from the members; it finds delayed jobs \
+                            only up to 65,536 records ahead of them, so with a longer backlog, \
+                            list only the other states";
                 missing.get_or_insert_with(|| {
                     Error::new(ErrorCode::LEADER_UNKNOWN, message).with_help(help)
                 });

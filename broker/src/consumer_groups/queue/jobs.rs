@@ -37,8 +37,10 @@ impl WorkQueue {
             return Err(JobRefusal::EarlierClient);
         }
         // After the last attempt, a member would publish the dead letter and not handle the record.
-        if !self.settings.dead_letter.is_empty() && self.settings.retry_attempts_max > 0 {
-            job.attempts = job.attempts.min(self.settings.retry_attempts_max - 1);
+        // Repeating its number would make its receipt valid again, so the one before is repeated.
+        let last = self.settings.retry_attempts_max;
+        if !self.settings.dead_letter.is_empty() && (1..=job.attempts).contains(&last) {
+            job.attempts = last.saturating_sub(2);
         }
         self.withdraw(now, key, change);
         let Some(partition) = self.partitions.get_mut(&key) else {

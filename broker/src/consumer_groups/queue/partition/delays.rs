@@ -46,6 +46,12 @@ impl QueuePartition {
             .is_some_and(|next| next < self.counted_below)
     }
 
+    /// Whether delivery times from an offset on stay unread until the backlog is shorter.
+    pub(super) fn has_untimed_backlog(&self, from: Offset) -> bool {
+        let untimed = self.free.all().next_range(self.timed_below.max(from));
+        untimed.is_some() && self.next_untimed().is_none()
+    }
+
     /// The offset from which times are to be read now.
     pub(crate) fn take_times_read(&mut self, now: Duration) -> Option<Offset> {
         if self.reading_times || now < self.paused_until || !self.is_loaded() {

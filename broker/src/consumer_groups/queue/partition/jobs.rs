@@ -33,7 +33,8 @@ impl QueuePartition {
         if filter.wants(JobState::DELAYED) {
             let delayed = self.delayed.first(filter.from, JOBS_AT_ONCE).into_iter();
             first.add(delayed.map(|offset| KnownJob::new(offset, JobState::DELAYED)));
-            first.is_loading |= self.is_counting() && first.jobs.len() < JOBS_AT_ONCE;
+            let has_unread = self.is_counting() || self.has_untimed_backlog(filter.from);
+            first.is_loading |= has_unread && first.jobs.len() < JOBS_AT_ONCE;
         }
         first
     }

@@ -44,6 +44,23 @@ fn lookup_visits_as_few_of_a_million_delayed_records() {
 }
 
 #[test]
+fn list_is_incomplete_behind_a_long_backlog() {
+    let mut partition = with_delayed(&log(), 0);
+    let (to, times) = (Offset::new(ENOUGH), Vec::new());
+    partition.times_read(START, START, FIRST, TimesRead::Times { to, times });
+    let is_incomplete = |partition: &QueuePartition, state| {
+        let (from, states) = (FIRST, vec![state]);
+        partition
+            .jobs(&JobFilter { from, states }, START)
+            .is_loading
+    };
+    assert!(!is_incomplete(&partition, JobState::DELAYED));
+    partition.grow(to.next());
+    assert!(is_incomplete(&partition, JobState::DELAYED));
+    assert!(!is_incomplete(&partition, JobState::RETRYING));
+}
+
+#[test]
 fn next_leader_does_not_delay_a_retried_record() {
     let mut log = log();
     let mut partition = with_delayed(&log, BLOCK);
