@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Admin, ProducerName};
+use quorate::{Admin, Client, ProducerName};
+use quorate_broker::auth::Role;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::quantity::counted;
 use serde::Serialize;
 
+use crate::client::principal::own_principal;
 use crate::client::settings::ConnectionOptions;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
@@ -106,7 +108,7 @@ pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<Exit, Fa
         let deleted = match command {
             Command::List(_) => None,
             Command::Delete(arguments) => {
-                Some(delete(&admin, arguments, names.len(), output).await?)
+                Some(delete(client, arguments, names.len(), output).await?)
             }
         };
         if output.is_json() {
@@ -149,13 +151,21 @@ async fn add_members(admin: &Admin, names: &mut [NameOutput]) -> quorate::Result
 
 /// Returns whether names were deleted.
 async fn delete(
-    admin: &Admin,
+    client: &Client,
     arguments: &DeleteArguments,
     count: usize,
     output: &Output,
 ) -> Result<bool, Failure> {
     let names = counted(count, "name");
     if arguments.dry_run {
+        // The request has no dry run, and no access rule can allow it to another role.
+        if count > 0 && own_principal(client).await?.role() != Role::Admin {
+            let message = "only an administrator may delete the names of producers";
+            return Err(
+                Failure::new(ErrorCode::AUTHORIZATION_FAILED, Exit::Failed, message)
+                    .with_help("repeat this with the --context of an administrator"),
+            );
+        }
         output.note(format_args!("this was a dry run: {names} would be deleted"));
     }
     if arguments.dry_run || count == 0 {
@@ -166,7 +176,8 @@ async fn delete(
         return Err(Failure::silent(Exit::Failed));
     }
     let principal = arguments.scope.principal.as_deref();
-    admin
+    client
+        .admin()
         .delete_producer_names(principal, &arguments.name)
         .await?;
     if !output.is_json() {

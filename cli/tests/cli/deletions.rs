@@ -227,6 +227,16 @@ fn names_of_producers_are_listed_and_deleted() {
         &run(&home, "producer delete pod-* --dry-run").stdout,
         "pod-2",
     );
+    run(&home, "acl allow client/watch monitor");
+    let monitor = Home::new();
+    let token = home.json(&["cert", "token", "--name", "watch"]);
+    monitor.json(&["join", token["token"].as_str().unwrap()]);
+    for option in ["--dry-run", "--yes"] {
+        let refused = monitor.run(&["producer", "delete", "pod-*", option]);
+        assert_eq!(refused.code, 1, "{refused:?}");
+        assert_says(&refused.stdout, "pod-2");
+        assert_says(&refused.stderr, "QRT-0501");
+    }
     run(&home, "producer delete pod-* -y --principal client/other");
     assert_eq!(
         home.run(&["producer", "delete", "*", "--principal", ""])
