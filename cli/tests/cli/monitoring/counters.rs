@@ -95,6 +95,11 @@ async fn each_way_to_consume_is_counted_once() {
         total += 10;
         broker.expect(DELIVERED, total).await;
     }
+    let search = "GET /v1/topics/jobs/records?key=1";
+    let (_, reply) = http.request(search, "").await;
+    assert!(reply.contains(r#""searched":10"#), "{reply}");
+    total += 10;
+    broker.expect(DELIVERED, total).await;
     // Each attempt is a delivery.
     broker.run("group create jobs order=none retry_backoff_ms=1");
     let mut worker = broker.worker("jobs", "[ $QUORATE_ATTEMPT = 2 ]");
