@@ -34,6 +34,15 @@ fn status(head: &str) -> u16 {
 impl HttpsCaller {
     /// `identity` is a directory as `cert issue` writes it.
     pub(crate) fn new(gateway: SocketAddr, identity: &Path) -> Self {
+        Self::with_tls(gateway, identity, true)
+    }
+
+    /// A caller that trusts the CA of `identity`, and presents no certificate.
+    pub(crate) fn anonymous(self, identity: &Path) -> Self {
+        Self::with_tls(self.gateway, identity, false)
+    }
+
+    fn with_tls(gateway: SocketAddr, identity: &Path, has_certificate: bool) -> Self {
         let chain = |name: &str| {
             let certificates = CertificateDer::pem_file_iter(identity.join(name)).unwrap();
             certificates.map(Result::unwrap).collect::<Vec<_>>()
@@ -45,9 +54,12 @@ impl HttpsCaller {
         let tls = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .unwrap()
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain("cert.pem"), key)
-            .unwrap();
+            .with_root_certificates(roots);
+        let tls = if has_certificate {
+            tls.with_client_auth_cert(chain("cert.pem"), key).unwrap()
+        } else {
+            tls.with_no_client_auth()
+        };
         let tls = TlsConnector::from(Arc::new(tls));
         Self {
             gateway,

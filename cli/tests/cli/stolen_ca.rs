@@ -152,7 +152,8 @@ async fn nothing_of_a_stolen_key_works_after_the_runbook() {
     let statuses = async |own: &OwnHosts, identity: &Path| {
         let mut found = Vec::new();
         for header in &headers {
-            let caller = own.caller(identity).with_header(header);
+            // The gateway ignores an invalid cookie, and would accept the certificate.
+            let caller = own.caller(identity).anonymous(identity).with_header(header);
             found.push(caller.request("GET /v1/topics", "").await.0);
         }
         found
