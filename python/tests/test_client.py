@@ -112,7 +112,36 @@ def test_servers_and_tunnel_are_overridden_together(
         (tmp_path / "quorate").mkdir()
         (tmp_path / "quorate" / "contexts.toml").write_text(context)
         error = _connect("prod", **arguments, connect_timeout_ms=50)
-    assert [addresses[key] in error.message for key in keys] == [False, True]
+    assert addresses[keys[1]] in error.message
+    if keys[0] == "tunnel":
+        assert f"the tunnel {addresses['tunnel']} is not used" in error.message
+    else:
+        assert addresses["servers"] not in error.message
+
+
+@pytest.mark.parametrize("transport", ["auto", "tcp"])
+def test_tunnel_of_a_variable_serves_only_its_own_brokers(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, silent: str, transport: str
+) -> None:
+    with socket.socket() as free:
+        free.bind(("127.0.0.1", 0))
+        gateway = f"127.0.0.1:{free.getsockname()[1]}"
+    with Cluster(settings={"gateway.listen": gateway, "gateway.tunnel": True}) as cluster:
+        monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+        monkeypatch.delenv("QUORATE_CLIENT__SERVERS", raising=False)
+        variables = {**cluster.connection, "tunnel": gateway, "transport": transport}
+        servers = variables.pop("servers")
+        for key, value in variables.items():
+            monkeypatch.setenv(f"QUORATE_CLIENT__{key.upper()}", value)
+
+        async def main() -> None:
+            async with quorate.Client(servers=servers) as client:
+                assert (await client.admin.cluster_status())["health"] != "down"
+
+        asyncio.run(main())
+        error = _connect(servers=silent, connect_timeout_ms=2000)
+    assert f"the tunnel {gateway} is not used" in error.message
+    assert f"no broker behind it advertises {silent}" in error.message
 
 
 def test_key_file_is_not_shown(cluster: Cluster, tmp_path: Path) -> None:

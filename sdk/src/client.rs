@@ -67,7 +67,8 @@ impl fmt::Debug for Client {
 
 impl Client {
     /// Connects to these servers, such as `quorate://a:4747,b:4747`. Other options are read from
-    /// the environment, except `client.tunnel`, which may lead to another cluster.
+    /// the environment. Its `client.tunnel` is used only if a broker behind that tunnel advertises
+    /// one of these servers.
     ///
     /// Waits until a broker has accepted this client. Tries each server once, at most
     /// `client.connect_timeout_ms` each after its DNS lookup. If this future is dropped, the
@@ -99,7 +100,8 @@ impl Client {
 
     /// Starts a builder with all options of a context of the `quorate` command. Options in the
     /// environment override those of the context, and options set on the builder override both.
-    /// Overriding one of `client.servers` and `client.tunnel` drops the other.
+    /// Overriding `client.tunnel` drops `client.servers`. Overriding those keeps the tunnel only if
+    /// it leads to them.
     /// Await the builder to connect.
     ///
     /// ```no_run

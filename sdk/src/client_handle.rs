@@ -38,9 +38,8 @@ impl ClientHandle {
         if let Some(option) = options.client.option_without_tunnel() {
             let error = Error::invalid(format!("option `{option}` needs `client.tunnel`"));
             return Err(error.with_help(
-                "set client.tunnel to the address of a gateway: overriding client.servers drops the \
-                 tunnel of a context or the environment; for UDP, set client.transport to auto and \
-                 client.proxy to an empty value",
+                "set client.tunnel to the address of a gateway; for UDP, set client.transport to \
+                 auto and client.proxy to an empty value",
             ));
         }
         if tokio::runtime::Handle::try_current().is_err() {

@@ -10,6 +10,7 @@ mod client;
 mod client_handle;
 mod clock;
 mod config;
+mod congested_time;
 mod connection;
 mod consumer;
 mod contexts;

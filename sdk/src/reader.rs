@@ -234,7 +234,11 @@ impl Read {
         let _pending = core.pool.begin_request();
         let mut refused = None;
         let now = core.clock.monotonic();
-        let silence = SilenceTimer::new(core.clock, now.saturating_sub(self.spent));
+        let silence = SilenceTimer::new(
+            core.clock,
+            core.pool.congested(),
+            now.saturating_sub(self.spent),
+        );
         let reading = self.retrying(&mut refused, &silence);
         if let Some(page) = silence.within(&core.executor, limit, reading).await {
             return page;

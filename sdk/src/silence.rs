@@ -10,6 +10,7 @@ use quorate_protocol::Throttled;
 use tokio::runtime::Handle;
 
 use crate::clock::Clock;
+use crate::congested_time::{CongestedTime, extended_limit};
 use crate::throttling::delay_of;
 use crate::timers::Timers;
 
@@ -21,6 +22,7 @@ pub(crate) const TRANSFERS_MAX: u32 = 3;
 #[derive(Debug, Clone)]
 pub(crate) struct SilenceTimer {
     clock: Clock,
+    congested: CongestedTime,
     state: Arc<Mutex<SilenceState>>,
 }
 
@@ -28,19 +30,26 @@ pub(crate) struct SilenceTimer {
 struct SilenceState {
     /// In the future while a quota delays the call.
     since: Duration,
+    /// The congested time of the client when the silence began.
+    congested_before: Duration,
     attempt_has_progress: bool,
     failed_transfers: u32,
 }
 
 impl SilenceTimer {
     /// For a call that has waited since this time of the clock.
-    pub(crate) fn new(clock: Clock, since: Duration) -> Self {
+    pub(crate) fn new(clock: Clock, congested: CongestedTime, since: Duration) -> Self {
         let state = Arc::new(Mutex::new(SilenceState {
             since,
+            congested_before: congested.total(),
             attempt_has_progress: false,
             failed_transfers: 0,
         }));
-        Self { clock, state }
+        Self {
+            clock,
+            congested,
+            state,
+        }
     }
 
     pub(crate) fn note_progress(&self) {
@@ -48,6 +57,7 @@ impl SilenceTimer {
         state.attempt_has_progress = true;
         if state.failed_transfers < TRANSFERS_MAX {
             state.since = state.since.max(self.clock.monotonic());
+            state.congested_before = self.congested.total();
         }
     }
 
@@ -62,10 +72,18 @@ impl SilenceTimer {
         state.failed_transfers += u32::from(had_progress);
     }
 
-    /// The time until the silence has lasted for `limit`.
+    /// The time until the silence has lasted for `limit`, which congestion extends.
     pub(crate) fn left(&self, limit: Duration) -> Duration {
-        let end = self.state.lock().since.saturating_add(limit);
-        end.saturating_sub(self.clock.monotonic())
+        self.end(limit).saturating_sub(self.clock.monotonic())
+    }
+
+    fn end(&self, limit: Duration) -> Duration {
+        let state = self.state.lock();
+        let congested = self
+            .congested
+            .total()
+            .saturating_sub(state.congested_before);
+        state.since.saturating_add(extended_limit(limit, congested))
     }
 
     /// Awaits `work`. `None`: the silence has lasted for `limit`.
@@ -77,12 +95,12 @@ impl SilenceTimer {
     ) -> Option<T> {
         let mut work = pin!(work);
         loop {
-            let since = self.state.lock().since;
+            let end = self.end(limit);
             if let Ok(done) = executor.timeout(self.left(limit), &mut work).await {
                 return Some(done);
             }
             // Not judged by the clock: the timers of a runtime that has ended are over at once.
-            if self.state.lock().since == since {
+            if self.end(limit) == end {
                 return None;
             }
         }
@@ -99,7 +117,7 @@ mod tests {
     /// 100 s.
     async fn fails_after(step: impl Fn(&SilenceTimer)) -> u64 {
         let clock = Clock::start(None);
-        let silence = SilenceTimer::new(clock, Duration::ZERO);
+        let silence = SilenceTimer::new(clock, CongestedTime::new(clock), Duration::ZERO);
         let work = async {
             for _ in 0..25 {
                 tokio::time::sleep(Duration::from_secs(4)).await;
@@ -134,5 +152,27 @@ mod tests {
             silence.note_failed_attempt();
         };
         assert_eq!(fails_after(failing).await, u64::from(TRANSFERS_MAX) * 4 + 5);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn congestion_by_other_transfers_extends_the_limit() {
+        for (congested_for, expected) in [(0, 5), (10, 25), (100, 60)] {
+            let clock = Clock::start(None);
+            let congested = CongestedTime::new(clock);
+            let silence = SilenceTimer::new(clock, congested.clone(), Duration::ZERO);
+            let others = async {
+                for _ in 0..=congested_for {
+                    congested.report();
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+                std::future::pending::<()>().await;
+            };
+            let limit = Duration::from_secs(5);
+            assert_eq!(
+                silence.within(&Handle::current(), limit, others).await,
+                None
+            );
+            assert_eq!(clock.monotonic().as_secs(), expected);
+        }
     }
 }

@@ -21,6 +21,8 @@ pub(crate) const TARGET_KEYS: [&str; 2] = ["client.servers", "client.tunnel"];
 /// How to choose a cluster.
 pub(crate) const NO_SERVERS_HELP: &str =
     "start a cluster with `quorate dev`, select one with `quorate ctx use NAME`, or use --servers";
+const DROPPED_TUNNEL_HELP: &str = "name a gateway of those servers with --set client.tunnel=ADDRESS; \
+    without one, UDP must reach them, with client.transport=auto and an empty client.proxy";
 /// Enough to send the close message; its answer is not awaited.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(20);
 
@@ -112,6 +114,8 @@ pub(crate) struct Settings {
     context: Option<String>,
     /// The cached cluster metadata of the context or the directory.
     known: Option<ClusterCache>,
+    /// The tunnel that a stronger source has overridden.
+    dropped_tunnel: Option<(String, Source)>,
 }
 
 impl fmt::Debug for Settings {
@@ -134,6 +138,7 @@ impl Settings {
             settings.add_context(&name, values);
             settings.known = Some(known);
         }
+        let of_context = settings.with_known();
         for set in quorate::environment_options(target.context.as_deref())? {
             settings.add_variable(set.name, set.option, set.value);
         }
@@ -153,7 +158,31 @@ impl Settings {
             }
         }
         settings.check_identity_files()?;
+        if let Some(name) = &target.context {
+            settings.check_cluster_of(name, &of_context)?;
+        }
         Ok(settings)
+    }
+
+    /// Refuses a variable that may lead to another cluster than the context on the command line.
+    fn check_cluster_of(&self, name: &str, context: &Self) -> Result<(), Failure> {
+        // With the id, connecting refuses every other cluster.
+        let id = context.get("client.cluster_id").filter(|id| !id.is_empty());
+        if !context.has_target() || id.is_some() && id == self.with_known().get("client.cluster_id")
+        {
+            return Ok(());
+        }
+        for key in TARGET_KEYS {
+            let own: Vec<_> = addresses(context.get(key).unwrap_or_default()).collect();
+            if let Some((value, Source::Variable(variable))) = self.values.get(key)
+                && !addresses(value).all(|address| own.contains(&address))
+            {
+                let message = format!("context `{name}` and {variable} both name a cluster");
+                let help = format!("unset {variable} to use the context, or name no context");
+                return Err(Failure::usage(message).with_help(help));
+            }
+        }
+        Ok(())
     }
 
     /// Checks the paths of certificate files before any message contains them: a value may be the
@@ -181,6 +210,12 @@ impl Settings {
     /// Servers or a tunnel replace both of a weaker source, which may lead to another cluster.
     fn insert(&mut self, key: String, value: String, source: Source) {
         if TARGET_KEYS.contains(&key.as_str()) && !value.is_empty() {
+            if let Some(tunnel @ (address, earlier)) = self.values.get("client.tunnel")
+                && !address.is_empty()
+                && earlier.rank() < source.rank()
+            {
+                self.dropped_tunnel = Some(tunnel.clone());
+            }
             self.values.retain(|key, (_, earlier)| {
                 !TARGET_KEYS.contains(&key.as_str()) || earlier.rank() >= source.rank()
             });
@@ -384,6 +419,15 @@ impl Settings {
         {
             let cause = format!("the certificates are from context `{name}`");
             return Failure::from(error).with_cause(cause);
+        }
+        if let Some((address, source)) = &self.dropped_tunnel
+            && self.get("client.tunnel").is_none()
+            && (error.code() == ErrorCode::CONNECT || named("client.tunnel"))
+        {
+            let cause = format!("overriding the servers drops the tunnel {address} ({source})");
+            return Failure::from(error)
+                .with_cause(cause)
+                .with_help(DROPPED_TUNNEL_HELP);
         }
         let source = self
             .values

@@ -51,6 +51,8 @@ pub(crate) struct ClientOptions {
     pub(crate) tunnel: Option<String>,
     /// Whether `servers` and `tunnel` come from a weaker source than the options that are set next.
     pub(crate) inherits_target: bool,
+    /// Whether `tunnel` comes from a weaker source than `servers`.
+    pub(crate) inherits_tunnel: bool,
     /// Whether every connection takes the tunnel.
     pub(crate) tcp_only: bool,
     /// The proxy through which the tunnel is opened.
@@ -93,6 +95,7 @@ impl Default for ClientOptions {
             servers: Vec::new(),
             tunnel: None,
             inherits_target: false,
+            inherits_tunnel: false,
             tcp_only: false,
             proxy: None,
             fixed_addresses: None,
@@ -129,7 +132,7 @@ impl ClientOptions {
         OptionKey::new(
             "tunnel",
             "",
-            "`host:4750` of a gateway with `gateway.tunnel`, or of a TCP load balancer before such gateways: all brokers are reached through it where UDP does not work; it can replace `servers`, and overriding either of the two drops the other",
+            "`host:4750` of a gateway with `gateway.tunnel`, or of a TCP load balancer before such gateways: all brokers are reached through it where UDP does not work; it can replace `servers`, and the two are overridden together",
         ),
         OptionKey::new(
             "transport",
@@ -231,15 +234,17 @@ impl ClientOptions {
         let given = Some(text).filter(|text| !text.is_empty());
         match key {
             "servers" => {
-                let servers = servers(text)?;
-                self.drop_inherited_target();
-                self.servers = servers;
+                self.servers = servers(text)?;
+                self.inherits_tunnel |= std::mem::take(&mut self.inherits_target);
             }
             "tunnel" if text.is_empty() => self.tunnel = None,
             "tunnel" => {
-                let tunnel = tunnel(text)?;
-                self.drop_inherited_target();
-                self.tunnel = Some(tunnel);
+                self.tunnel = Some(tunnel(text)?);
+                self.inherits_tunnel = false;
+                // The servers of a weaker source may belong to another cluster.
+                if std::mem::take(&mut self.inherits_target) {
+                    self.servers.clear();
+                }
             }
             "transport" => self.tcp_only = parse::word(text, &[("auto", false), ("tcp", true)])?,
             "proxy" => self.proxy = given.map(HttpProxy::parse).transpose()?,
@@ -282,14 +287,6 @@ impl ClientOptions {
             _ => return Ok(false),
         }
         Ok(true)
-    }
-
-    /// Servers and a tunnel from different sources may lead to different clusters.
-    fn drop_inherited_target(&mut self) {
-        if std::mem::take(&mut self.inherits_target) {
-            self.servers.clear();
-            self.tunnel = None;
-        }
     }
 
     /// Looks up names, except that of `fixed_addresses`.

@@ -315,6 +315,12 @@ mod tests {
                 let mut options = Options::default();
                 set_from(&mut options, first, old, "old:1");
                 set_from(&mut options, second, new, "new:1");
+                let is_inherited = options.client.inherits_tunnel;
+                let inherited = options.client.tunnel.take_if(|_| is_inherited);
+                assert_eq!(
+                    inherited.is_some(),
+                    old.contains(&"tunnel") && new == ["servers"]
+                );
                 let expected = |key| new.contains(&key).then(|| "new:1".to_owned());
                 assert_eq!(
                     (options.client.servers, options.client.tunnel),

@@ -13,10 +13,11 @@ use quorate_protocol::{
 use tokio::sync::{mpsc, oneshot};
 
 use crate::clock::{Clock, TaskSleep, sleep};
+use crate::congested_time::extended_limit;
 use crate::connection::failure::no_answer;
 use crate::connection::frames::{Frame, FrameReceiver, FrameSender};
 use crate::connection::link::{Call, Link};
-use crate::connection::liveness::{Liveness, LivenessCheck};
+use crate::connection::liveness::{CHECK_INTERVAL, Liveness, LivenessCheck};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
 use crate::topology::Topology;
@@ -29,8 +30,6 @@ const PINGS_MISSED_MAX: u32 = 2;
 /// Pings leave at multiples of this time on the wall clock. A broker then wakes up once for the
 /// pings of many idle clients.
 const PING_SLOT: Duration = Duration::from_millis(100);
-/// The time between two checks for received datagrams.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The parts of a connection that its control task uses.
 #[derive(Debug)]
@@ -47,6 +46,8 @@ pub(super) struct Control {
 
 #[derive(Debug, Default)]
 struct Pending {
+    /// The congested time of the client at the first unanswered ping.
+    congested_before: Duration,
     next: u64,
     waiting: BTreeMap<u64, oneshot::Sender<Result<Bytes>>>,
 }
@@ -114,7 +115,12 @@ impl Control {
 
     /// Checks whether anything was received since the last check.
     fn check_liveness(&self, liveness: &mut LivenessCheck) -> Result<()> {
-        match liveness.check(self.link.traffic()) {
+        let traffic = self.link.traffic();
+        if liveness.shows_congestion(traffic) {
+            self.link.congested.report();
+        }
+        liveness.set_congested(self.link.congested.total());
+        match liveness.check(traffic) {
             Liveness::Alive => self.link.clear_suspect(),
             Liveness::Waiting => {}
             Liveness::Late => self.link.mark_suspect(),
@@ -150,11 +156,14 @@ impl Control {
     /// Sends a ping, and removes requests whose caller has stopped waiting.
     async fn ping(&mut self, unanswered: &mut u32, pending: &mut Pending) -> Result<()> {
         pending.waiting.retain(|_, answer| !answer.is_closed());
-        if *unanswered >= PINGS_MISSED_MAX {
-            let message = format!(
-                "{} did not answer {PINGS_MISSED_MAX} pings",
-                self.link.address
-            );
+        let total = self.link.congested.total();
+        if *unanswered == 0 {
+            pending.congested_before = total;
+        }
+        let congested = total.saturating_sub(pending.congested_before);
+        let limit = extended_limit(self.keepalive * PINGS_MISSED_MAX, congested);
+        if self.keepalive * (*unanswered + 1) > limit {
+            let message = format!("{} did not answer {unanswered} pings", self.link.address);
             return Err(Error::new(ErrorCode::CONNECT, message));
         }
         *unanswered += 1;

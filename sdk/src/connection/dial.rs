@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use quorate_net::{DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{
     Bounded, BrokerId, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
@@ -18,6 +19,7 @@ use tokio::sync::mpsc;
 
 use crate::clock::{Clock, is_real_time};
 use crate::config::{ClientOptions, PemSource};
+use crate::congested_time::CongestedTime;
 use crate::connection::cluster_pin::ClusterPin;
 use crate::connection::control::Control;
 use crate::connection::endpoint::{Endpoints, host_of};
@@ -27,6 +29,7 @@ use crate::connection::failure::{
 };
 use crate::connection::frames::{FrameReceiver, FrameSender};
 use crate::connection::identity::Identity;
+use crate::connection::inherited_tunnel::InheritedTunnel;
 use crate::connection::link::{BATCH_BYTES_MAX, Link, RECEIVED, REQUESTS_MAX};
 use crate::connection::renewal::CertificateFile;
 use crate::connection::tunnel::{OpenTunnel, Tunnels, udp_or_tunnel};
@@ -79,6 +82,8 @@ pub(crate) struct Dialer {
     endpoints: Endpoints,
     routes: NameDialer,
     tunnels: Option<Tunnels>,
+    inherited: Option<InheritedTunnel>,
+    pub(crate) congested: CongestedTime,
     executor: Handle,
     pub(crate) spawner: TaskSpawner,
     instance: InstanceId,
@@ -121,6 +126,8 @@ impl Dialer {
         };
         Self {
             cluster: ClusterPin::new(&options),
+            inherited: InheritedTunnel::of(&options),
+            congested: CongestedTime::new(Clock::start(None)),
             tunnels: Tunnels::new(&options, &environment, &spawner),
             options,
             crypto: Arc::clone(&environment.crypto),
@@ -247,6 +254,10 @@ impl Dialer {
             let tunnel = tunnels.open(expected, identity).await?;
             self.dial_through(tunnels, tunnel, identity).await
         };
+        let tunnelled = tunnelled.map_err(|error| match &self.inherited {
+            Some(inherited) => inherited.explain(error),
+            None => error,
+        });
         if self.options.tcp_only {
             return tunnelled.await;
         }
@@ -273,7 +284,8 @@ impl Dialer {
         let greeting = async {
             let connection = connecting.await;
             let connection = connection.map_err(|reason| connection_error(&server, &reason))?;
-            self.greet(&server, Some(broker), &connection, identity)
+            let inherited = self.inherited.as_ref();
+            self.greet(&server, Some(broker), &connection, identity, inherited)
                 .await
         };
         let limit = self.options.connect_timeout;
@@ -325,7 +337,8 @@ impl Dialer {
             .map_err(|error| error.at(server))?
             .await
             .map_err(|reason| connection_error(server, &reason))?;
-        self.greet(server, expected, &connection, identity).await
+        self.greet(server, expected, &connection, identity, None)
+            .await
     }
 
     /// Closes the connection unless the expected broker accepts this client.
@@ -335,8 +348,11 @@ impl Dialer {
         expected: Option<BrokerId>,
         connection: &quinn::Connection,
         identity: &Identity,
+        through: Option<&InheritedTunnel>,
     ) -> Result<Dialled> {
-        let greeted = self.exchange_hello(server, connection, identity).await;
+        let greeted = self
+            .exchange_hello(server, connection, identity, through)
+            .await;
         let error = match greeted {
             Ok(dialled) if expected.is_none_or(|id| id == dialled.link.broker) => {
                 return Ok(dialled);
@@ -353,6 +369,7 @@ impl Dialer {
         server: &str,
         connection: &quinn::Connection,
         identity: &Identity,
+        through: Option<&InheritedTunnel>,
     ) -> Result<Dialled> {
         let address: Arc<str> = Arc::from(server);
         let limits = Limits {
@@ -362,7 +379,12 @@ impl Dialer {
         let opened = connection.open_bi().await;
         let (send, receive) = opened.map_err(|reason| connection_error(server, &reason))?;
         let mut sender = FrameSender::new(connection.clone(), send, Arc::clone(&address), None);
-        let mut receiver = FrameReceiver::new(receive, Arc::clone(&address), limits);
+        let mut receiver = FrameReceiver::new(
+            receive,
+            Arc::clone(&address),
+            limits,
+            self.congested.clone(),
+        );
         sender.set_priority(crate::connection::PRIORITY_CONTROL);
         let hello = self.hello(identity);
         let answered = async {
@@ -381,10 +403,21 @@ impl Dialer {
                 return Err(Error::new(ErrorCode::PROTOCOL_VIOLATION, message));
             }
         };
+        // Before the client takes this cluster for its own.
+        if let Some(tunnel) = through {
+            tunnel.check(&ack)?;
+        }
         self.cluster.check(server, &ack, &mut receiver).await?;
         receiver.set_limits(RECEIVED);
         let (calls, waiting_calls) = mpsc::channel(REQUESTS_MAX);
-        let link = Link::new(connection.clone(), address, identity, &ack, calls);
+        let link = Link::new(
+            connection.clone(),
+            address,
+            identity,
+            &ack,
+            calls,
+            self.congested.clone(),
+        );
         let link = Arc::new(link);
         let keepalive = Duration::from_millis(u64::from(ack.keepalive_ms)).max(KEEPALIVE_MIN);
         let control = Control {

@@ -54,8 +54,7 @@ pub(super) fn no_answer(address: &str, what: &str) -> Error {
     let port = address.rsplit(':').next().unwrap_or(address);
     Error::new(ErrorCode::CONNECT, format!("{address}: {what}")).with_help(format!(
         "check that a broker listens on UDP port {port} of that host and that no firewall blocks \
-         UDP; where only TCP is possible, set client.tunnel to the address of a gateway (overriding \
-         client.servers drops it)"
+         UDP; where only TCP is possible, set client.tunnel to the address of a gateway"
     ))
 }
 

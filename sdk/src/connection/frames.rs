@@ -16,6 +16,7 @@ use quorate_net::narrow_link::{busy_time, write_reserved};
 use quorate_protocol::{ErrorCode, FRAME_HEADER_LEN, Flags, FrameHeader, Kind, Limits, Message};
 use tokio::sync::Notify;
 
+use crate::congested_time::CongestedTime;
 use crate::connection::failure::connection_error;
 use crate::error::{Error, Result};
 use crate::silence::SilenceTimer;
@@ -50,10 +51,18 @@ pub(crate) struct FrameReceiver {
     header: Option<FrameHeader>,
     body: BytesMut,
     silence: Option<SilenceTimer>,
+    congested: CongestedTime,
+    /// Since when the rest of the frame of `header` is arriving.
+    arriving_since: Option<Duration>,
 }
 
 impl FrameReceiver {
-    pub(super) fn new(stream: RecvStream, address: Arc<str>, limits: Limits) -> Self {
+    pub(super) fn new(
+        stream: RecvStream,
+        address: Arc<str>,
+        limits: Limits,
+        congested: CongestedTime,
+    ) -> Self {
         Self {
             stream,
             address,
@@ -62,6 +71,8 @@ impl FrameReceiver {
             header: None,
             body: BytesMut::new(),
             silence: None,
+            congested,
+            arriving_since: None,
         }
     }
 
@@ -93,6 +104,9 @@ impl FrameReceiver {
             }
             if !self.fill().await? {
                 return self.end();
+            }
+            if self.header.is_some() {
+                self.congested.note_frame_part(&mut self.arriving_since);
             }
         }
     }
@@ -130,6 +144,7 @@ impl FrameReceiver {
         if !self.gather(header.body_len_usize()) {
             return Ok(None);
         }
+        self.arriving_since = None;
         self.header = None;
         let mut body = std::mem::take(&mut self.body).freeze();
         body.advance(header.trace_len().min(body.len()));

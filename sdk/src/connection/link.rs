@@ -19,6 +19,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
+use crate::congested_time::CongestedTime;
 use crate::connection::failure::connection_error;
 use crate::connection::frames::{Frame, FrameReceiver, FrameSender, total_busy_time};
 use crate::connection::identity::Identity;
@@ -74,6 +75,7 @@ pub(crate) struct Link {
     /// Whether the broker has `FEATURE_CALLERS`.
     knows_callers: bool,
     executor: Handle,
+    pub(super) congested: CongestedTime,
     limits: Limits,
     slots: Arc<Semaphore>,
     calls: mpsc::Sender<Call>,
@@ -176,6 +178,7 @@ impl Link {
         identity: &Identity,
         ack: &HelloAck,
         calls: mpsc::Sender<Call>,
+        congested: CongestedTime,
     ) -> Self {
         let known = ack.brokers.iter().find(|broker| broker.id == ack.broker);
         let name = match known {
@@ -213,6 +216,7 @@ impl Link {
             counts_retention: ack.features & FEATURE_RETENTION_COUNTS != 0,
             knows_callers: ack.features & FEATURE_CALLERS != 0,
             executor: Handle::current(),
+            congested,
             limits: established(ack),
             slots: Arc::new(Semaphore::new(streams)),
             calls,
@@ -271,6 +275,7 @@ impl Link {
         Traffic {
             sent: acknowledged_frames(&stats.frame_tx),
             received: stats.udp_rx.datagrams,
+            bytes: stats.udp_rx.bytes + stats.udp_tx.bytes,
             queue_delay: stats.path.rtt.saturating_sub(stats.path.min_rtt),
             blocked: self.tunnel.get().is_some_and(|tunnel| tunnel.is_blocked()),
         }
@@ -431,7 +436,12 @@ impl Link {
             Arc::clone(&self.address),
             activity,
         );
-        let receiver = FrameReceiver::new(receive, Arc::clone(&self.address), RECEIVED);
+        let receiver = FrameReceiver::new(
+            receive,
+            Arc::clone(&self.address),
+            RECEIVED,
+            self.congested.clone(),
+        );
         sender.set_priority(priority);
         if open.on_behalf_of.is_some() && !self.knows_callers && open.stream != StreamType::ADMIN {
             // A broker of an earlier version would refuse the stream.

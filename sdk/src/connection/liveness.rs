@@ -14,6 +14,12 @@ use std::time::Duration;
 
 use quinn::FrameStats;
 
+use crate::congested_time::extended_limit;
+
+/// The time between two checks.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Fewer bytes between two checks are pings and small requests, and no transfer.
+const TRANSFER_BYTES_MIN: u64 = 2 << 10;
 /// After this many checks without an answer, the broker is late.
 const CHECKS_LATE: u32 = 2;
 /// After this many checks without an answer, the broker is gone.
@@ -34,6 +40,8 @@ pub(super) struct Traffic {
     pub(super) sent: u64,
     /// Datagrams of any kind.
     pub(super) received: u64,
+    /// In both directions.
+    pub(super) bytes: u64,
     /// Whether a tunnel takes no more. Then nothing is repeated, though answers are due.
     pub(super) blocked: bool,
     /// By how much the recent round trips exceed the shortest one. Silence does not change it.
@@ -86,6 +94,9 @@ pub(super) struct LivenessCheck {
     /// The traffic when something was received last.
     last_received: Traffic,
     checks: u32,
+    /// The congested time of the client, now and when an answer became due.
+    congested: Duration,
+    congested_before: Duration,
     reason: CheckReason,
 }
 
@@ -130,6 +141,21 @@ impl LivenessCheck {
         }
     }
 
+    /// Whether the connection has transferred data behind a full queue since the last check.
+    pub(super) fn shows_congestion(&self, now: Traffic) -> bool {
+        now.received != self.last_received.received
+            && now.bytes >= self.last_received.bytes + TRANSFER_BYTES_MIN
+            && now.queue_delay >= CONGESTED_DELAY
+    }
+
+    /// Takes the congested time of the client, before a check.
+    pub(super) fn set_congested(&mut self, total: Duration) {
+        self.congested = total;
+        if self.checks == 0 {
+            self.congested_before = total;
+        }
+    }
+
     /// Compares the current traffic with that of the last check.
     pub(super) fn check(&mut self, now: Traffic) -> Liveness {
         if let CheckReason::Frames(quiet) = self.reason {
@@ -154,8 +180,10 @@ impl LivenessCheck {
         } else {
             CHECKS_MAX
         };
+        let congested = self.congested.saturating_sub(self.congested_before);
+        let limit = extended_limit(CHECK_INTERVAL * checks_max, congested);
         match self.checks {
-            checks if checks >= checks_max => Liveness::Gone,
+            checks if CHECK_INTERVAL * checks >= limit => Liveness::Gone,
             CHECKS_LATE.. => Liveness::Late,
             _ => Liveness::Waiting,
         }
@@ -170,6 +198,7 @@ mod tests {
         Traffic {
             sent,
             received,
+            bytes: 0,
             blocked: false,
             queue_delay: Duration::ZERO,
         }
@@ -255,5 +284,32 @@ mod tests {
             Some(6)
         );
         assert_eq!(gone_after(CONGESTED_DELAY), Some(20));
+    }
+
+    #[test]
+    fn connection_that_others_starve_may_be_silent_for_longer() {
+        let gone_after = |congested_checks: u32| {
+            let mut liveness = LivenessCheck::default();
+            (0..100).position(|check: u32| {
+                liveness.set_congested(CHECK_INTERVAL * check.min(1 + congested_checks));
+                liveness.check(unblocked(check.into(), 7)) == Liveness::Gone
+            })
+        };
+        assert_eq!([0, 10, 100].map(gone_after), [6, 26, 72].map(Some));
+    }
+
+    #[test]
+    fn only_a_delayed_transfer_shows_congestion() {
+        let shows = |received, bytes, queue_delay| {
+            LivenessCheck::default().shows_congestion(Traffic {
+                bytes,
+                queue_delay,
+                ..unblocked(1, received)
+            })
+        };
+        assert!(shows(1, TRANSFER_BYTES_MIN, CONGESTED_DELAY));
+        assert!(!shows(0, TRANSFER_BYTES_MIN, CONGESTED_DELAY));
+        assert!(!shows(1, TRANSFER_BYTES_MIN - 1, CONGESTED_DELAY));
+        assert!(!shows(1, TRANSFER_BYTES_MIN, Duration::ZERO));
     }
 }

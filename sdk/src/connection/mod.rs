@@ -10,6 +10,7 @@ mod environment;
 mod failure;
 mod frames;
 mod identity;
+mod inherited_tunnel;
 mod link;
 mod liveness;
 mod renewal;

@@ -369,7 +369,7 @@ impl Feed {
             topic: self.topic_id,
             partition: queue.id,
         };
-        let silence = SilenceTimer::new(core.clock, core.clock.monotonic());
+        let silence = SilenceTimer::new(core.clock, core.pool.congested(), core.clock.monotonic());
         if source == FeedSource::Follower {
             stream.receiver.report_to(&silence);
         }

@@ -27,7 +27,7 @@ impl<'a> TimedAttempts<'a> {
         Self {
             of,
             attempts: LeaderAttempts::new(core),
-            silence: SilenceTimer::new(core.clock, core.clock.monotonic()),
+            silence: SilenceTimer::new(core.clock, core.pool.congested(), core.clock.monotonic()),
             failure: None,
         }
     }

@@ -26,6 +26,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
 use crate::config::ClientOptions;
+use crate::congested_time::CongestedTime;
 use crate::connection::{CertificateFile, Dialer, Link, Rejected, Stream};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
@@ -374,6 +375,10 @@ impl Pool {
             .usable()
             .filter(|link| link.broker != broker && !link.is_suspect());
         others.next().cloned()
+    }
+
+    pub(crate) fn congested(&self) -> CongestedTime {
+        self.dialer.congested.clone()
     }
 
     /// The sum of the busy times of all connections.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{Acks, BrokerId, ErrorCode, Kind, Nack, PublishHeader, Term};
 
+use crate::congested_time::StarvationMeter;
 use crate::connection::{BusyMeter, FrameReceiver, FrameSender, Rejected, Stream};
 use crate::core::ANSWER_WAIT;
 use crate::error::{Error, Result};
@@ -216,6 +217,7 @@ pub(super) struct StallDetector {
     since: Duration,
     busy: Option<BusyMeter>,
     busy_check_at: Option<Duration>,
+    starvation: StarvationMeter,
 }
 
 impl StallDetector {
@@ -234,13 +236,15 @@ impl StallDetector {
         };
         let Some(answers) = lane.awaited() else {
             busy.pause();
+            self.starvation = StarvationMeter::default();
             self.busy_check_at = None;
             self.since = now;
             return Duration::MAX;
         };
         if now >= *self.busy_check_at.get_or_insert(now + BUSY_CHECK) {
             self.busy_check_at = Some(now + BUSY_CHECK);
-            lane.take_busy_time(now, busy.take());
+            let congested = lane.context.core.pool.congested().total();
+            lane.take_busy_time(now, self.starvation.take(busy.take(), congested));
         }
         if self.answers != answers || self.since.is_zero() {
             self.answers = answers;

@@ -54,7 +54,10 @@ fn command_never_reaches_an_overridden_cluster() {
                 name_target(&mut command, weak, old);
                 name_target(&mut command, strong, new);
                 let ran = CommandOutput::of(&mut command);
-                let dialled = [address, &new.1].map(|address| ran.stderr.contains(address));
+                let dropped = format!("drops the tunnel {address}");
+                assert_eq!(ran.stderr.contains(&dropped), *key == "tunnel", "{ran:?}");
+                let rest = ran.stderr.replace(&dropped, "");
+                let dialled = [address, &new.1].map(|address| rest.contains(address));
                 assert!(
                     ran.code != 0 && dialled == [false, true],
                     "{command:?}: {ran:?}"
@@ -91,5 +94,37 @@ fn command_never_reaches_an_overridden_cluster() {
             expected.is_none_or(|text| ran.stderr.contains(text)),
             "{line}: {ran:?}"
         );
+    }
+}
+
+#[quorate_tests::test]
+fn named_context_never_uses_the_cluster_of_a_variable() {
+    let [named, other] = [(); 2].map(|()| TunnelCluster::start(1, &[]));
+    let list = |variables: &[(&str, String)]| {
+        let mut command = command(&named.home, "topic list --context dev");
+        for (key, value) in variables {
+            command.env(format!("QUORATE_CLIENT__{key}"), value);
+        }
+        CommandOutput::of(&mut command)
+    };
+    let all_of = |cluster: &TunnelCluster, key, port| {
+        let file = |name| cluster.admin().join(name).display().to_string();
+        [
+            (key, cluster.address(1, port).to_string()),
+            ("CA_FILE", file("ca.pem")),
+            ("CERT_FILE", file("cert.pem")),
+            ("KEY_FILE", file("key.pem")),
+        ]
+    };
+    for (key, port) in [("SERVERS", "client"), ("TUNNEL", "gateway")] {
+        let ran = list(&all_of(&other, key, port));
+        let expected = format!("unset QUORATE_CLIENT__{key}");
+        assert!(ran.code != 0 && ran.stderr.contains(&expected), "{ran:?}");
+    }
+    // The first call lets the context learn the id of its cluster, which the last one needs.
+    let tunnel = [("TUNNEL", named.address(1, "gateway").to_string())];
+    for variables in [&[][..], &all_of(&named, "SERVERS", "client"), &tunnel] {
+        let ran = list(variables);
+        assert_eq!(ran.code, 0, "{ran:?}");
     }
 }
