@@ -2009,7 +2009,7 @@ quorate_status_t quorate_group_alter(struct quorate_client_t *client,
 
 /**
  * Returns the first 1,024 records that a consumer group has parked in `*json`, in the format of
- * `quorate group aside --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
+ * `quorate group parked --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
  * all topics.
  * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
  * from any thread, but not from a callback.
@@ -2023,32 +2023,6 @@ quorate_status_t quorate_group_alter(struct quorate_client_t *client,
 quorate_status_t quorate_group_aside(struct quorate_client_t *client,
                                      const char *group,
                                      const char *topic,
-                                     int32_t timeout_ms,
-                                     char **json);
-
-/**
- * Moves a consumer group to another position: "earliest", "latest", "offset:N", "time:T" or
- * "last:N". Its members may be connected; they continue there at once. If `topic` is NULL, the
- * positions in all topics that the group has consumed are moved. If `dry_run` is not 0, nothing is
- * changed. If `json` is not NULL, it receives the old and new positions, in the format of
- * `quorate group reset --json`, to be freed with `quorate_string_free`.
- * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
- * from any thread, but not from a callback.
- *
- * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
- * `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,
- * `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some positions may have been
- * moved; the call can be repeated.
- *
- * Preconditions:
- * `group`, `topic` and `start` are NULL or NUL-terminated. `json` is NULL or points to memory for
- * a string.
- */
-quorate_status_t quorate_group_reset(struct quorate_client_t *client,
-                                     const char *group,
-                                     const char *topic,
-                                     const char *start,
-                                     int32_t dry_run,
                                      int32_t timeout_ms,
                                      char **json);
 
@@ -2088,6 +2062,83 @@ quorate_status_t quorate_group_redrive(struct quorate_client_t *client,
 quorate_status_t quorate_group_delete(struct quorate_client_t *client,
                                       const char *group,
                                       int32_t timeout_ms);
+
+/**
+ * Moves a consumer group to another position: "earliest", "latest", "offset:N", "time:T" or
+ * "last:N". Its members may be connected; they continue there at once. If `topic` is NULL, the
+ * positions in all topics that the group has consumed are moved. If `dry_run` is not 0, nothing is
+ * changed. If `json` is not NULL, it receives the old and new positions, in the format of
+ * `quorate group reset --json`, to be freed with `quorate_string_free`.
+ * All records before the position count as done, also parked and delayed ones; the JSON counts
+ * them.
+ * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+ * from any thread, but not from a callback.
+ *
+ * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
+ * `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,
+ * `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some positions may have been
+ * moved; the call can be repeated.
+ *
+ * Preconditions:
+ * `group`, `topic` and `start` are NULL or NUL-terminated. `json` is NULL or points to memory for
+ * a string.
+ */
+quorate_status_t quorate_group_reset(struct quorate_client_t *client,
+                                     const char *group,
+                                     const char *topic,
+                                     const char *start,
+                                     int32_t dry_run,
+                                     int32_t timeout_ms,
+                                     char **json);
+
+/**
+ * Like `quorate_group_reset`, for one partition of `topic`. `partition` -1: all partitions. Free
+ * `*json` with `quorate_string_free`.
+ * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+ * from any thread, but not from a callback.
+ *
+ * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
+ * `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,
+ * `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some positions may have been
+ * moved; the call can be repeated.
+ *
+ * Preconditions:
+ * `group`, `topic` and `start` are NULL or NUL-terminated. `json` is NULL or points to memory for
+ * a string.
+ */
+quorate_status_t quorate_group_reset_partition(struct quorate_client_t *client,
+                                               const char *group,
+                                               const char *topic,
+                                               int64_t partition,
+                                               const char *start,
+                                               int32_t dry_run,
+                                               int32_t timeout_ms,
+                                               char **json);
+
+/**
+ * Delivers the records from `start` on again. Unlike a reset, it gives up nothing: earlier records
+ * stay waiting, delayed or parked. The arguments are those of `quorate_group_reset_partition`.
+ * Needs feature level 6. Free `*json` with `quorate_string_free`.
+ * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+ * from any thread, but not from a callback.
+ *
+ * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
+ * `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position; `QUORATE_E_OFFSET_OUT_OF_RANGE`,
+ * `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some positions may have been
+ * moved; the call can be repeated.
+ *
+ * Preconditions:
+ * `group`, `topic` and `start` are NULL or NUL-terminated. `json` is NULL or points to memory for
+ * a string.
+ */
+quorate_status_t quorate_group_replay(struct quorate_client_t *client,
+                                      const char *group,
+                                      const char *topic,
+                                      int64_t partition,
+                                      const char *start,
+                                      int32_t dry_run,
+                                      int32_t timeout_ms,
+                                      char **json);
 
 /**
  * As `quorate_group_aside`, with up to `limit` records (at most 1,024, which 0 selects) after the

@@ -306,9 +306,17 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
         c_int32,
         [c_void_p, c_char_p, c_int32, c_int32, POINTER(c_uint64)],
     ),
+    "quorate_group_replay": (
+        c_int32,
+        [c_void_p, c_char_p, c_char_p, c_int64, c_char_p, c_int32, c_int32, POINTER(c_void_p)],
+    ),
     "quorate_group_reset": (
         c_int32,
         [c_void_p, c_char_p, c_char_p, c_char_p, c_int32, c_int32, POINTER(c_void_p)],
+    ),
+    "quorate_group_reset_partition": (
+        c_int32,
+        [c_void_p, c_char_p, c_char_p, c_int64, c_char_p, c_int32, c_int32, POINTER(c_void_p)],
     ),
     "quorate_last_error": (c_char_p, []),
     "quorate_last_error_outcome": (c_uint8, []),
