@@ -239,6 +239,11 @@ impl Run {
             Scope::Only(topic) => {
                 line += &format!(" --topics {topic}");
                 expected.values.retain(|name, _| *name == topic);
+                // No group of this test has a position in a topic.
+                let begins_at_creation = |group: &GroupDefinition| {
+                    GroupPoint::from(group.clone()).settings["from"] == "latest"
+                };
+                expected.groups.retain(begins_at_creation);
             }
             Scope::Denied(topic) => {
                 let admin = self.source.administrator().await.admin();
