@@ -10,6 +10,7 @@ use crate::producer::shared::Shared;
 
 impl Producer {
     /// Checks that the topic flushes before it acknowledges, and allows each of these messages.
+    /// If this future is dropped, nothing changes.
     ///
     /// # Errors
     /// It does not, or the topic of this producer was deleted.
