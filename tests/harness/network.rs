@@ -89,6 +89,9 @@ impl Network {
     /// would wait longer than `queue`. It lies one hop away, as in a modem: the host's own
     /// interface would tell TCP of each drop at once.
     ///
+    /// The interface before each queue splits GSO batches, as a network card does. Otherwise `tbf`
+    /// drops a batch as one packet, and with it both probes that QUIC sends after a timeout.
+    ///
     /// # Errors
     /// As for [`Self::build`].
     pub fn limit_rate(
@@ -108,14 +111,16 @@ impl Network {
             format!("link add out{host} type veth peer name in{host}"),
             format!("link set to{host} master modem{host}"),
             format!("link set out{host} master modem{host} up"),
-            format!("link set in{host} master bridge up"),
+            format!("link set in{host} master bridge gso_max_segs 1 up"),
         ] {
             apply("ip", line)?;
         }
+        let split = format!("-n {} link set uplink gso_max_segs 1", self.space(host));
+        run("ip", &split.split(' ').collect::<Vec<_>>())?;
         let millis = queue.as_millis();
         let bucket = format!("tbf rate {bytes_per_second}bps burst 8k latency {millis}ms");
         apply("tc", format!("qdisc add dev out{host} root {bucket}"))?;
-        apply("tc", format!("qdisc add dev in{host} root {bucket}"))
+        apply("tc", format!("qdisc add dev to{host} root {bucket}"))
     }
 
     /// The command prefix that runs a program on a host.
