@@ -160,7 +160,7 @@ impl Topology {
     }
 
     /// Notifies of the next change of one topic. The channel closes if the topic is removed.
-    fn next_change_of(&self, name: &str) -> watch::Receiver<u64> {
+    pub(crate) fn next_change_of(&self, name: &str) -> watch::Receiver<u64> {
         match self.known.lock().topics.get(name) {
             Some(entry) => entry.version.subscribe(),
             None => self.version.subscribe(),

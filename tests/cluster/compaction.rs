@@ -261,6 +261,43 @@ async fn messages_need_a_key_and_are_sent_without_compression() {
     assert_eq!(found.value_bytes().len(), 10_000);
 }
 
+#[quorate_tests::test]
+async fn invalid_message_does_not_fail_its_batch() {
+    let brokers = ClusterPlan::of(1).start().await;
+    let (client, other) = (brokers.client().await, brokers.client().await);
+    create(&client, 1).await;
+    let producer = client.producer("users").await.unwrap();
+    let large = Message::new(vec![0; 4_000]).key("k");
+    let alter = other.admin().alter_topic("users");
+    alter.set("topic.record_bytes_max", "2KiB").await.unwrap();
+    eventually("the producer knows the lower limit", async || {
+        producer.send(large.clone()).await.err()
+    })
+    .await;
+    let with_key = |bytes| Message::new("x").key("k".repeat(bytes));
+    for invalid in [Message::new("x"), with_key(1_001), large] {
+        let before = producer.send(with_key(0)).await.unwrap();
+        assert!(producer.send(invalid).await.is_err());
+        let after = producer.send(with_key(1_000)).await.unwrap();
+        before.await.unwrap();
+        after.await.unwrap();
+    }
+}
+
+#[quorate_tests::test]
+async fn topic_that_replaces_a_compacted_one_needs_no_key() {
+    let brokers = ClusterPlan::of(1).start().await;
+    let (client, other) = (brokers.client().await, brokers.client().await);
+    create(&client, 1).await;
+    client.publish("users", "x").await.unwrap_err();
+    other.admin().delete_topic("users").await.unwrap();
+    other.admin().create_topic("users").await.unwrap();
+    eventually("the client uses the new topic", async || {
+        client.publish("users", "x").await.ok()
+    })
+    .await;
+}
+
 /// Its producers may send messages without a key, or compressed ones.
 #[quorate_tests::test]
 async fn existing_topic_does_not_become_compacted() {

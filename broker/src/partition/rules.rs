@@ -477,6 +477,24 @@ mod tests {
     }
 
     #[test]
+    fn compacted_partition_refuses_missing_and_long_keys() {
+        let long = [b'k'; COMPACTED_KEY_BYTES_MAX + 1];
+        for key in [None, Some(long.as_slice())] {
+            let mut builder = BatchBuilder::new(1_024);
+            let record = RecordDraft {
+                key,
+                value: None,
+                headers: &[],
+                timestamp_us: 5,
+                id: None,
+            };
+            builder.push(&record).unwrap();
+            let refusal = check_keys(&builder.finish(BatchIdentity::default()), 0, 1).unwrap_err();
+            assert_eq!(refusal.code, ErrorCode::INVALID_ARGUMENT);
+        }
+    }
+
+    #[test]
     fn compressed_batch_is_refused_by_a_compacted_topic() {
         let mut builder = BatchBuilder::new(1_024);
         let record = RecordDraft {

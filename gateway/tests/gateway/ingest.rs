@@ -347,3 +347,17 @@ async fn ingest_never_acknowledges_before_the_flush() {
         );
     }
 }
+
+#[quorate_tests::test]
+async fn request_without_a_key_fails_no_other_request() {
+    let hooks = Hooks::start(r#"{"storage":"compacted"}"#).await;
+    for _ in 0..5 {
+        let (stored, refused) = tokio::join!(
+            hooks.store("key=a", &[NDJSON], "1"),
+            hooks.post("", &[NDJSON], "2\n3"),
+        );
+        assert_eq!(stored, [1, 0]);
+        assert_refused(&refused, 400, "the message has no key");
+    }
+    assert_eq!(hooks.stored("value").await, ["1"; 5]);
+}

@@ -194,14 +194,14 @@ impl ProducerBuilder {
         };
         let in_flight = context.budget.total();
         let message_limit = MessageLimit::new(&topic.settings, link.batch_bytes_max(), in_flight);
-        let growth = context.cancel.child_token();
+        let following = context.cancel.child_token();
         let opened = Producer::new(Arc::new(Shared {
             topic: Arc::from(self.topic),
             identity,
             all_lanes,
             lanes: topic.partitions.iter().map(|_| OnceLock::new()).collect(),
             later_lanes: OnceLock::new(),
-            _growth: growth.clone().drop_guard(),
+            _following: following.clone().drop_guard(),
             chooser: PartitionChooser::new(self.options.partitioner, count, random())
                 .compacted(compacted),
             timeout: self.options.delivery_timeout,
@@ -213,16 +213,16 @@ impl ProducerBuilder {
             client: self.keeps_client.then(|| Arc::clone(&self.owner)),
         }));
         self.owner.producers().lock().add(&opened.shared);
-        follow_growth(&*self.owner, &opened, growth);
+        follow_topic(&*self.owner, &opened, following);
         Ok(opened)
     }
 }
 
-/// Lets the producer use partitions that the topic gets later, until `end` is cancelled.
-fn follow_growth(owner: &dyn ProducerOwner, producer: &Producer, end: CancellationToken) {
+/// Lets the producer adopt the changes of its topic, until `end` is cancelled.
+fn follow_topic(owner: &dyn ProducerOwner, producer: &Producer, end: CancellationToken) {
     let core = owner.core();
     let shared = Arc::downgrade(&producer.shared);
-    let following = Shared::follow_growth(shared, Arc::clone(&core.topology));
+    let following = Shared::follow_topic(shared, Arc::clone(&core.topology));
     core.spawn(async move {
         end.run_until_cancelled(following).await;
     });

@@ -18,8 +18,7 @@ impl Producer {
     pub async fn check_durable(&self, messages: &[Message]) -> Result<()> {
         let shared = &*self.shared;
         let (core, topic_id) = (&shared.context.core, shared.context.topic_id);
-        let known = core.topology.last_known(&shared.topic);
-        if let Some(topic) = known.filter(|topic| topic.id == topic_id) {
+        if let Some(topic) = shared.known_topic() {
             shared.message_limit.update(&topic.settings);
         }
         if check_all(shared, messages).is_ok() {

@@ -5,7 +5,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::{ErrorCode, PartitionId, ProducerGranted};
+use quorate_protocol::{
+    COMPACTED_KEY_BYTES_MAX, ErrorCode, PartitionId, ProducerGranted, TopicInfo,
+};
 use tokio_util::sync::DropGuard;
 
 use crate::error::{Error, Result};
@@ -36,8 +38,8 @@ pub(crate) struct Shared {
     pub(super) lanes: Box<[OnceLock<Arc<Lane>>]>,
     /// The same for partitions that were added later.
     pub(super) later_lanes: OnceLock<Box<[OnceLock<Arc<Lane>>]>>,
-    /// Ends the task that waits for more partitions.
-    pub(super) _growth: DropGuard,
+    /// Ends the task that follows the changes of the topic.
+    pub(super) _following: DropGuard,
     /// Every lane of the client's producers.
     pub(super) all_lanes: Arc<LaneRegistry>,
     pub(super) chooser: PartitionChooser,
@@ -54,12 +56,42 @@ pub(crate) struct Shared {
 
 impl Shared {
     /// The partition that the message goes to, and how much of the budget it takes.
+    ///
+    /// A broker refuses a whole batch, so each of its rules for one message is checked here too.
     #[inline]
     pub(super) fn check(&self, message: &MessageRef<'_>) -> Result<(u32, usize)> {
         let cost = message.cost();
         self.check_cost(cost)?;
         message.check_times()?;
+        if self.context.compacted {
+            self.check_key(message.key)?;
+        }
         Ok((self.chooser.choose(message)?, cost))
+    }
+
+    /// Refuses a message whose key a compacted topic does not accept.
+    fn check_key(&self, key: Option<&[u8]>) -> Result<()> {
+        let problem = match key.map(<[u8]>::len) {
+            Some(..=COMPACTED_KEY_BYTES_MAX) => return Ok(()),
+            Some(length) => format!("has a key of {length} bytes"),
+            None => "has no key".to_owned(),
+        };
+        // A new topic of this name may need no key. The broker reports that the old one is deleted,
+        // after which a cached producer is replaced.
+        if self.known_topic().is_none() {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "{}: the message {problem}, but the topic is compacted and needs a key of at most \
+             {COMPACTED_KEY_BYTES_MAX} bytes",
+            self.topic
+        )))
+    }
+
+    /// The last known description of the topic, unless it was deleted.
+    pub(super) fn known_topic(&self) -> Option<Arc<TopicInfo>> {
+        let topic = self.context.core.topology.last_known(&self.topic);
+        topic.filter(|topic| topic.id == self.context.topic_id)
     }
 
     /// Refuses a message that takes more bytes in a batch than allowed.
@@ -75,8 +107,7 @@ impl Shared {
     /// The topic's limit may have been raised since the producer was opened.
     #[cold]
     fn check_large(&self, cost: usize) -> Result<()> {
-        let topic = self.context.core.topology.last_known(&self.topic);
-        if let Some(topic) = topic.filter(|topic| topic.id == self.context.topic_id) {
+        if let Some(topic) = self.known_topic() {
             self.message_limit.update(&topic.settings);
         }
         if self.message_limit.allows(cost) {
@@ -197,26 +228,18 @@ impl Shared {
         later.get(slot.checked_sub(first)?)
     }
 
-    /// Uses the partitions that the topic gets later, until the producer is dropped.
-    pub(super) async fn follow_growth(producer: Weak<Self>, topology: Arc<Topology>) {
-        loop {
-            let Some((name, id, count)) = producer.upgrade().map(|producer| {
-                let count = producer.chooser.partitions();
-                (
-                    Arc::clone(&producer.topic),
-                    producer.context.topic_id,
-                    count,
-                )
-            }) else {
-                return;
-            };
-            let count = usize::try_from(count).unwrap_or(usize::MAX);
-            let now = topology.more_partitions(&name, id, count).await;
-            if let Some(producer) = producer.upgrade() {
-                producer
-                    .chooser
-                    .grow(u32::try_from(now).unwrap_or(u32::MAX));
+    /// Adopts added partitions and a changed size limit, until the producer is dropped.
+    pub(super) async fn follow_topic(producer: Weak<Self>, topology: Arc<Topology>) {
+        while let Some(shared) = producer.upgrade() {
+            let mut change = topology.next_change_of(&shared.topic);
+            if let Some(topic) = shared.known_topic() {
+                let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+                shared.chooser.grow(partitions);
+                shared.message_limit.update(&topic.settings);
             }
+            drop(shared);
+            // The removal of the topic is a change too.
+            let _ = change.changed().await;
         }
     }
 
