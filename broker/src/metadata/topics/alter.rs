@@ -208,6 +208,12 @@ impl Metadata {
             );
         }
         let (old, new) = (&before.settings, &after.settings);
+        let keeps_ids = new.dedup_window_ms > 0 && new.dedup_ids_max > 0;
+        if keeps_ids && after.partitions.len() > before.partitions.len() {
+            let effect = "message ids change partitions: an id or Idempotency-Key that is \
+                          repeated across this change can be stored twice";
+            effects.push(effect.to_owned());
+        }
         if new.dedup_window_ms < old.dedup_window_ms || new.dedup_ids_max < old.dedup_ids_max {
             effects.push("forgets the message ids beyond the new limits: raising them again does not bring them back".to_owned());
         }
