@@ -209,6 +209,14 @@ fn team_applies_its_file_with_its_own_rights() {
         assert!(refused.stderr.contains("QRT-0501"), "{refused:?}");
         apply(&team, &file, "--check", 4);
     }
+    for command in ["apply", "acl apply"] {
+        std::fs::write(team.path("rules.toml"), "rule = []").unwrap();
+        let refused = run(&team, &format!("{command} rules.toml"), 1).stderr;
+        assert!(
+            refused.contains("only an administrator may change access rules"),
+            "{refused}"
+        );
+    }
     run(&team, "group describe shared", 0);
     run(&admin, "group delete shared --yes", 0);
     run(&admin, "topic delete a.old --yes", 0);
@@ -352,4 +360,44 @@ fn interrupted_apply_can_be_repeated() {
     apply(&home, &file, "", 0);
     eventually_blocking("all topics", || (topic_count(&home) == count).then_some(()));
     apply(&home, &export(&home), "--check", 0);
+}
+
+#[quorate_tests::test]
+fn added_partitions_warn_of_repeated_ids() {
+    let home = Home::new();
+    let _dev = cluster(&home, "1");
+    run(&home, "topic create t.0", 0);
+    for ran in [
+        apply(&home, &(topics(1) + "partitions = 2"), "--yes", 0),
+        run(&home, "topic set t.0 --partitions 3", 0),
+    ] {
+        let printed = ran.stdout + &ran.stderr;
+        assert!(printed.contains("can be stored twice"), "{printed}");
+    }
+}
+
+#[quorate_tests::test]
+fn standard_input_is_applied_if_it_is_toml() {
+    let home = Home::new();
+    let _dev = cluster(&home, "1");
+    let json = run(&home, "cluster export --json", 0).stdout;
+    for (command, toml) in [
+        (["apply", "-"].as_slice(), "topic = [{ name = 'a' }]"),
+        (["acl", "apply", "-"].as_slice(), "rule = []"),
+    ] {
+        for (text, cause) in [
+            (json.as_str(), "needs TOML"),
+            ("[{}]", "needs TOML"),
+            ("", "it is empty"),
+        ] {
+            let refused = home.run_with_input(command, text);
+            assert!(
+                refused.code == 2 && refused.stderr.contains(cause),
+                "{refused:?}"
+            );
+        }
+        assert_eq!(home.run_with_input(command, toml).code, 0);
+    }
+    assert_eq!(topic_count(&home), 1);
+    assert_eq!(home.json(&["acl", "list"])["rules"], json!([]));
 }

@@ -320,3 +320,20 @@ fn unreadable_plain_line_gives_status_1_and_the_count() {
     let ran = run(&home, 1, "pub lines --file in --windows-text");
     assert_says(&ran, "published before: 1 message");
 }
+
+#[quorate_tests::test]
+fn advice_with_an_id_is_to_repeat_the_whole_input() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let (first, second) = ("{\"value\":1}\n", "{\"value\":2}\n");
+    for (lines, code) in [
+        ([first, "{bad"], 3),
+        (["", second], 0),
+        ([first, second], 0),
+    ] {
+        fs::write(home.path("in"), lines.concat()).unwrap();
+        let ran = run(&home, code, &format!("pub orders --records in --id {ID}"));
+        assert_says(&ran, "the same --id only for the whole input");
+    }
+    assert_eq!(column(&home, "orders", "value"), json!(["1", "2"]));
+}

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate::{AccessRule, Admin, ChangeAccess};
+use quorate::{AccessRule, Admin, ChangeAccess, ErrorCode};
 use quorate_broker::auth::Actions;
 use quorate_json::RuleView;
 use serde::Serialize;
@@ -12,7 +12,7 @@ use crate::commands::acl::change::ChangeMode;
 use crate::commands::acl::rule::{FileRule, RuleLine, RulesFile};
 use crate::commands::acl::{change, scope};
 use crate::failure::{Exit, Failure};
-use crate::input::windows_text;
+use crate::input::toml_file::TomlFile;
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;
@@ -20,7 +20,7 @@ use crate::process::runtime;
 /// Arguments of `acl apply`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// File with the rules; `quorate acl list --toml` prints the current ones
+    /// TOML file, or - for standard input; `quorate acl list --toml` prints the current ones
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -56,8 +56,8 @@ pub(crate) struct RulesDifference {
 }
 
 impl RulesDifference {
-    pub(crate) async fn of(admin: &Admin, wanted: &[WantedRule]) -> quorate::Result<Self> {
-        let present = admin.access_rules().await?;
+    pub(crate) async fn of(admin: &Admin, wanted: &[WantedRule]) -> Result<Self, Failure> {
+        let present = admin.access_rules().await.map_err(explain_denial)?;
         let mut missing = wanted.to_vec();
         let mut removed = Vec::new();
         for rule in present.rules {
@@ -95,14 +95,20 @@ impl RulesDifference {
     }
 }
 
+/// The broker names only the right to read the rules, which would not be enough.
+fn explain_denial(error: quorate::Error) -> Failure {
+    if error.code() != ErrorCode::AUTHORIZATION_FAILED {
+        return error.into();
+    }
+    let message = "only an administrator may change access rules";
+    Failure::new(error.code(), Exit::Failed, message)
+        .with_help("move the [[rule]] tables to a file that an administrator applies")
+}
+
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let path = &arguments.file;
-    let text = windows_text::read_text(path)?;
+    let TomlFile { name, text } = TomlFile::read(&arguments.file, "quorate acl list --toml")?;
     let wanted = read(&text).map_err(|problem| {
-        let message = format!(
-            "{} is not a valid access rules file: {problem}",
-            path.display()
-        );
+        let message = format!("{name} is not a valid access rules file: {problem}");
         Failure::usage(message).with_help("`quorate acl list --toml` prints an example")
     })?;
     let settings = invocation.settings(&arguments.connection)?;

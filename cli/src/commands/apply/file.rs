@@ -13,7 +13,7 @@ use crate::commands::acl::{FileRule, WantedRule, rules_as_toml, wanted_rules};
 use crate::commands::apply::definition::{Definition, DefinitionKind, readable};
 use crate::commands::apply::quotas;
 use crate::failure::Failure;
-use crate::input::windows_text;
+use crate::input::toml_file::TomlFile;
 
 type SpannedTable = Spanned<BTreeMap<String, Spanned<Value>>>;
 
@@ -38,8 +38,9 @@ pub(super) struct DefinitionsFile {
 type FileProblems = Vec<(usize, String)>;
 
 pub(super) fn read(path: &Path) -> Result<DefinitionsFile, Failure> {
-    parse(&windows_text::read_text(path)?).map_err(|problems| {
-        let message = format!("{} is not valid, so nothing was changed:\n{}", path.display(), problems.trim_end());
+    let TomlFile { name, text } = TomlFile::read(path, "quorate cluster export")?;
+    parse(&text).map_err(|problems| {
+        let message = format!("{name} is not valid, so nothing was changed:\n{}", problems.trim_end());
         Failure::usage(message).with_help(
             "each [[topic]], [[group]] and [[quota]] has a name and settings; `quorate cluster export` prints an example",
         )

@@ -30,7 +30,7 @@ use crate::process::runtime;
 /// Arguments of `apply`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// TOML file; `quorate cluster export` prints one
+    /// TOML file, or - for standard input; `quorate cluster export` prints one
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Check the file and print the differences, but change nothing

@@ -18,10 +18,11 @@ use quorate::{Event, Events, MessageId};
 use crate::client::settings;
 use crate::client::settings::{ConnectionOptions, PrivateKey, Settings, Target};
 use crate::commands::publish::pipeline::{Outcomes, Pipeline};
-use crate::commands::publish::source::{STDIN, ValueSource};
+use crate::commands::publish::source::ValueSource;
 use crate::commands::publish::spooling::SpoolTarget;
 use crate::commands::publish::template::Template;
 use crate::failure::{Exit, Failure};
+use crate::input::STDIN;
 use crate::input::values;
 use crate::input::values::Rate;
 use crate::invocation::Invocation;
@@ -31,6 +32,9 @@ use crate::output::delay_notes::noting_delays;
 use crate::output::encoding::counted;
 use crate::process::signals::Stop;
 use crate::process::{clock, runtime};
+
+const REPEAT_WHOLE_INPUT: &str = "--id numbers the messages from the start of the input, so use \
+    the same --id only for the whole input: a part of it, or other input, needs a new --id";
 
 /// Arguments of `pub`.
 #[derive(Debug, clap::Args)]
@@ -244,6 +248,7 @@ async fn publish(
     };
     note_created_topic(&mut events, &invocation.output).await;
     let has_records = pipeline.source.has_records();
+    let derives_ids = pipeline.template.id.is_some() && !pipeline.template.single;
     let publishing = async {
         if pipeline.template.atomic {
             atomic::publish(pipeline, &producer, &invocation.output, &mut stop).await
@@ -253,7 +258,12 @@ async fn publish(
     };
     let outcomes = noting_delays(&client, &invocation.output, Box::pin(publishing)).await;
     settings::disconnect(&client).await;
-    Ok(report(outcomes?, has_records, &invocation.output))
+    Ok(report(
+        outcomes?,
+        has_records,
+        derives_ids,
+        &invocation.output,
+    ))
 }
 
 /// Prints a note if the cluster created the topic, because its name may be misspelled.
@@ -282,7 +292,7 @@ async fn note_created_topic(events: &mut Events, output: &Output) {
     }
 }
 
-fn report(outcomes: Outcomes, has_records: bool, output: &Output) -> Exit {
+fn report(outcomes: Outcomes, has_records: bool, derives_ids: bool, output: &Output) -> Exit {
     let duplicates = counted(outcomes.duplicates, "duplicate");
     if has_records || outcomes.acked + outcomes.failed > 1 {
         let including = match outcomes.duplicates {
@@ -299,10 +309,15 @@ fn report(outcomes: Outcomes, has_records: bool, output: &Output) -> Exit {
         ));
     }
     // A record that was edited still has its id, and its new value is then not stored.
-    if has_records && outcomes.duplicates > 0 {
+    if (has_records || derives_ids) && outcomes.duplicates > 0 {
+        let help = if derives_ids {
+            REPEAT_WHOLE_INPUT
+        } else {
+            "to store such records again, remove their ids with jq 'del(.id)'"
+        };
         output.remark(
             &format!("the topic did not store {duplicates}: it stores each id once"),
-            "to store such records again, remove their ids with jq 'del(.id)', and leave out --id",
+            help,
         );
     }
     if let Some(failure) = outcomes.bad_input {
@@ -313,7 +328,11 @@ fn report(outcomes: Outcomes, has_records: bool, output: &Output) -> Exit {
             failure.exit()
         };
         let published = counted(outcomes.acked, "message");
-        let cause = format!("published before: {published}; the rest of the input was not sent");
+        let mut cause =
+            format!("published before: {published}; the rest of the input was not sent");
+        if derives_ids && outcomes.acked > 0 {
+            cause = format!("{cause}; {REPEAT_WHOLE_INPUT}");
+        }
         output.failure(&failure.with_cause(cause));
         return exit;
     }

@@ -196,7 +196,7 @@ pub(super) fn without_receipts(producer: &Producer) -> Failure {
     let message = format!("interrupted: no receipt for {messages}; publishing may have succeeded");
     Failure::new(ErrorCode::CANCELLED, Exit::Interrupted, message)
         .with_unknown_outcome()
-        .with_help("publish them again with the same --id: a topic stores each id once")
+        .with_help("repeat the whole input with the same --id: a topic stores each id once")
 }
 
 /// Whether the error concerns one message only, so that later ones can succeed.

@@ -13,12 +13,11 @@ use crate::commands::publish::draft::Draft;
 use crate::commands::publish::lines::Lines;
 use crate::commands::publish::records::{JsonRecords, RECORD_TEXT_BYTES_MAX};
 use crate::failure::{Exit, Failure};
+use crate::input::STDIN;
 use crate::input::windows_text::WindowsArtifact;
 use crate::output::Output;
 use crate::output::encoding::counted;
 
-/// The name of standard input in place of a path.
-pub(super) const STDIN: &str = "-";
 /// The progress bar is updated after this many plain lines.
 const PROGRESS_EVERY: u64 = 1024;
 
