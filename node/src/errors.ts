@@ -43,6 +43,9 @@ export class Refusal extends QuorateError {
   }
 }
 
+/** Silence, and what a client sees when the gateway ends a slow TLS handshake. */
+const BUSY_LINK_CODES = ['ETIMEDOUT', 'ECONNRESET', 'EPIPE'];
+
 /** The failed attempts of one call: the last one at each gateway. */
 export class Failures {
   readonly #byGateway = new Map<string, QuorateError>();
@@ -68,13 +71,14 @@ export class Failures {
   }
 
   timeout(ms: number): QuorateError {
-    return this.#error(`failed for ${ms} ms`, true);
+    const mayBeBusy = BUSY_LINK_CODES.includes(this.#last?.code ?? '');
+    return this.#error(`failed for ${ms} ms`, true, mayBeBusy ? '; if the link is busy, share one client or raise timeoutMs' : '');
   }
 
-  #error(how: string, retryable: boolean): QuorateError {
+  #error(how: string, retryable: boolean, help = ''): QuorateError {
     const causes = [...this.#byGateway].map(([gateway, { message }]) => `${gateway}: ${message}`).join('; ');
     const cause = this.#last;
-    return new QuorateError(`${this.what} ${how}: ${causes || 'it has waited for earlier calls; make fewer at a time, or raise timeoutMs'}`, {
+    return new QuorateError(`${this.what} ${how}: ${causes || 'it has waited for earlier calls; make fewer at a time, or raise timeoutMs'}${help}`, {
       code: cause?.code ?? 'ETIMEDOUT',
       retryable,
       retryAfterMs: cause?.retryAfterMs,

@@ -142,7 +142,7 @@ test('silent gateway is given up, also by waiting calls', async (t) => {
   await once(response, 'close');
 
   const late = connect({ gateways: [silent.url], timeoutMs: 1_500 }).publish('t', { value: '' });
-  await assert.rejects(late, { code: 'ETIMEDOUT', retryable: true, message: /failed for 1500 ms: .* no answer/ });
+  await assert.rejects(late, { code: 'ETIMEDOUT', retryable: true, message: /failed for 1500 ms: .* no answer.* link is busy.* timeoutMs/ });
   const publishing = connect({ gateways: [silent.url, working.url], timeoutMs: 6_000 }).publish('t', { value: '' });
   assert.equal((await publishing).offset, 0);
 });

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
@@ -25,7 +26,8 @@ use crate::connection::control::Control;
 use crate::connection::endpoint::{Endpoints, host_of};
 use crate::connection::environment::Environment;
 use crate::connection::failure::{
-    advertised, connection_error, refused_connection, unreached, unresolved, wrong_broker,
+    advertised, connection_error, refused_connection, slow_handshake, unreached, unresolved,
+    wrong_broker,
 };
 use crate::connection::frames::{FrameReceiver, FrameSender};
 use crate::connection::identity::Identity;
@@ -308,15 +310,19 @@ impl Dialer {
         identity: &Identity,
     ) -> Result<Dialled> {
         let limit = self.options.connect_timeout;
+        let has_answered = &AtomicBool::new(false);
         let connect = |address, port| {
             // The tunnel would always win before a dead usual port is given up.
             let port = self.tunnels.as_ref().map_or(port, |_| SourcePort::New);
             let endpoint = self.endpoints.endpoint(address, port)?;
-            Ok(self.handshake(endpoint, address, server, expected, identity))
+            Ok(self.handshake(endpoint, address, server, expected, identity, has_answered))
         };
         let dialled = self.routes.dial(server, limit, connect).await;
         dialled.map_err(|failure| match (failure, expected) {
             (DialFailure::Attempt(error), _) => error,
+            (DialFailure::Unreached(_), _) if has_answered.load(Ordering::Relaxed) => {
+                slow_handshake(server, limit)
+            }
             (DialFailure::Unreached(why), None) => unreached(server, limit, &why),
             (DialFailure::Unreached(why), Some(_)) => advertised(unreached(server, limit, &why)),
         })
@@ -329,14 +335,17 @@ impl Dialer {
         server: &str,
         expected: Option<BrokerId>,
         identity: &Identity,
+        has_answered: &AtomicBool,
     ) -> Result<Dialled> {
         let host = host_of(server);
-        let connection = self
+        let mut connecting = self
             .endpoints
             .connect(&endpoint, address, host, identity, &self.options)
-            .map_err(|error| error.at(server))?
-            .await
-            .map_err(|reason| connection_error(server, &reason))?;
+            .map_err(|error| error.at(server))?;
+        let failed = |reason| connection_error(server, &reason);
+        connecting.handshake_data().await.map_err(failed)?;
+        has_answered.store(true, Ordering::Relaxed);
+        let connection = connecting.await.map_err(failed)?;
         self.greet(server, expected, &connection, identity, None)
             .await
     }

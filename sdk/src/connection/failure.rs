@@ -27,6 +27,10 @@ const ALERT_NO_APPLICATION_PROTOCOL: u64 = 120;
 /// QUIC transmits a TLS alert as the start of this range plus the number of the alert.
 const CRYPTO_ERRORS: std::ops::Range<u64> = 0x100..0x200;
 
+/// The help for a connection that was not complete in time.
+pub(super) const BUSY_LINK_HELP: &str =
+    "if the link is busy, try again, use fewer clients, or raise client.connect_timeout_ms";
+
 /// The error for the end of a connection with `address`.
 pub(super) fn connection_error(address: &str, reason: &ConnectionError) -> Error {
     match reason {
@@ -58,6 +62,15 @@ pub(super) fn no_answer(address: &str, what: &str) -> Error {
     ))
 }
 
+/// The error for a server whose packets have arrived, but not all of them within `limit`.
+pub(super) fn slow_handshake(server: &str, limit: Duration) -> Error {
+    let message = format!(
+        "{server} has answered, but the handshake took more than {limit:?}: the link or the \
+         broker may be busy"
+    );
+    Error::new(ErrorCode::CONNECT, message).with_help(BUSY_LINK_HELP)
+}
+
 /// The error for a name without an address.
 pub(super) fn unresolved(server: &str, why: &str) -> Error {
     let message = format!("cannot resolve {server}: {why}");
@@ -84,7 +97,12 @@ pub(super) fn unreached(server: &str, limit: Duration, why: &Unreached) -> Error
     };
     let error = no_answer(server, &what);
     match cause {
-        Cause::Silence | Cause::ClosedPort | Cause::Rejected => error,
+        // A full queue can drop every packet of a handshake.
+        Cause::Silence => {
+            let help = format!("{}; {BUSY_LINK_HELP}", error.help().unwrap_or_default());
+            error.with_help(help)
+        }
+        Cause::ClosedPort | Cause::Rejected => error,
         Cause::NoRoute => {
             error.with_help("check the address, and the network or VPN of this machine")
         }
@@ -162,6 +180,12 @@ fn by_broker(address: &str, code: u64, reason: &[u8]) -> Error {
                 format!("{address} accepts no connections now: it is shutting down, or has too many"),
             )
             .with_help("name several brokers in client.servers; if the broker is not restarting, raise limits.connections_max")
+        } else if code == u64::from(TransportErrorCode::APPLICATION_ERROR) {
+            // QUIC hides the reason of a close during the handshake.
+            lost(address, "the broker ended the handshake").with_help(
+                "a broker does that when it stops, or after 5 s; if the link is busy, try again \
+                 or use fewer clients",
+            )
         } else {
             lost(address, &format!("transport error {code:#x} {why}"))
         };
@@ -332,6 +356,7 @@ mod tests {
                 "no answer over UDP within 5s",
                 "UDP port 4747",
             ),
+            (&[Cause::Silence], "no answer", "client.connect_timeout_ms"),
             (&[Cause::NoRoute], "no route to 192.0.2.1", "VPN"),
             (
                 &[Cause::NoRoute, Cause::Silence],
@@ -351,6 +376,13 @@ mod tests {
             assert!(error.to_string().contains(message), "{error}");
             assert!(error.help().unwrap().contains(help), "{error:?}");
         }
+    }
+
+    #[test]
+    fn handshake_that_the_broker_ends_names_a_busy_link() {
+        let error = by_broker("b:4747", TransportErrorCode::APPLICATION_ERROR.into(), b"");
+        assert_eq!(error.code(), ErrorCode::CONNECT);
+        assert!(error.help().unwrap().contains("link is busy"), "{error:?}");
     }
 
     #[test]

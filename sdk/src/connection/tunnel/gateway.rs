@@ -25,7 +25,9 @@ use crate::clock::sleep;
 use crate::config::ClientOptions;
 use crate::connection::endpoint::{host_of, tls_config, unusable};
 use crate::connection::environment::Environment;
-use crate::connection::failure::{printable, refused_by_alert, unaccepted_certificate};
+use crate::connection::failure::{
+    BUSY_LINK_HELP, printable, refused_by_alert, unaccepted_certificate,
+};
 use crate::connection::identity::Identity;
 use crate::connection::tunnel::proxy::ProxyClient;
 use crate::connection::verifier::NameCheck;
@@ -140,10 +142,11 @@ impl TunnelGateway {
             }
             Err(DialFailure::Unreached(why)) => {
                 let error = self.error(&format!("no answer within {:?}: {why}", self.limit));
-                Err(error.with_help(
+                Err(error.with_help(format!(
                     "check client.tunnel, that the gateway's broker runs, and that no firewall drops \
-                     TCP to it; if this network requires a proxy, check client.proxy",
-                ))
+                     TCP to it; if this network requires a proxy, check client.proxy; \
+                     {BUSY_LINK_HELP}",
+                )))
             }
         }
     }

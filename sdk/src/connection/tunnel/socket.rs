@@ -25,6 +25,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 
 use crate::clock::sleep;
+use crate::connection::failure::BUSY_LINK_HELP;
 use crate::connection::tunnel::gateway::{OpenTunnel, TunnelGateway};
 use crate::error::Error;
 use crate::random::random;
@@ -84,7 +85,8 @@ impl TunnelSocket {
         }
         self.failure.lock().clone().unwrap_or_else(|| {
             error.with_help(format!(
-                "check the way to the gateway at {}, that the broker runs, and that the gateway \
+                "the gateway at {} has granted the tunnel; {BUSY_LINK_HELP}; otherwise check the \
+                 way to the gateway, that the broker runs, and that the gateway \
                  reaches its client port over UDP",
                 self.gateway.address
             ))
