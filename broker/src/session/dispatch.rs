@@ -14,7 +14,7 @@ use crate::session::control::{Control, admin};
 use crate::session::service::Service;
 use crate::session::stream::{Refusal, Stream, StreamError};
 use crate::session::{copy, produce};
-use crate::transport::ConnectionLost;
+use crate::transport::{ConnectionLost, FrameSender};
 
 /// Priorities of streams: the transport sends frames of a higher priority first.
 const PRODUCE_PRIORITY: i32 = 6;
@@ -59,6 +59,7 @@ impl Session {
         let session = self.id();
         match self.dispatch(&mut stream).await {
             Ok(()) | Err(StreamError::Gone) => {}
+            Err(StreamError::StillSending) => self.reset_when_stopped(stream.sender),
             Err(StreamError::Reject(refusal)) => {
                 tracing::debug!(%session, code = %refusal.code, detail = printable(&refusal.detail), "stream refused");
                 // Fails only if the client has disconnected.
@@ -70,6 +71,23 @@ impl Session {
                 stream.abort(code);
             }
         }
+    }
+
+    /// quinn ignores STOP_SENDING for a stream whose sender is dropped. A page that the client has
+    /// abandoned would then be sent whole, and compete with its retry.
+    fn reset_when_stopped(self: &Arc<Self>, mut sender: FrameSender) {
+        let session = Arc::clone(self);
+        self.spawn(async move {
+            let stopped = tokio::select! {
+                biased;
+                stopped = sender.stopped() => stopped,
+                // The end of a session does not wait for a slow link.
+                () = session.ending() => return,
+            };
+            if let Ok(Some(code)) = stopped {
+                sender.reset(code);
+            }
+        });
     }
 
     /// Reads the first frame of a stream and serves the stream by its type.

@@ -44,6 +44,7 @@ mod lifecycle;
 mod membership;
 mod memory;
 mod monitor;
+mod narrow_link;
 mod notices;
 mod produce;
 mod quotas;

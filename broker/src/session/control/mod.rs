@@ -82,7 +82,7 @@ impl Control {
                 Err(StreamError::Fault { code, detail }) => {
                     return SessionEnd::ProtocolError { code, detail };
                 }
-                Err(StreamError::Gone | StreamError::Reject(_)) => {
+                Err(StreamError::Gone | StreamError::StillSending | StreamError::Reject(_)) => {
                     return self.session.disconnect_reason().await;
                 }
             }

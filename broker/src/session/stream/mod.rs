@@ -35,10 +35,11 @@ impl Stream {
     /// Finishes the stream, and waits until the client has received all frames.
     pub(crate) async fn finish(&mut self) -> Result<(), StreamError> {
         self.sender.finish()?;
-        // A timeout ends only this task: QUIC goes on sending the rest of a finished stream.
+        // A timeout ends only this wait: QUIC goes on sending the rest of a finished stream.
         match tokio::time::timeout(FINISH_TIMEOUT, self.sender.stopped()).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(StreamError::Gone),
+            Ok(Err(_)) => Err(StreamError::Gone),
+            Err(_) => Err(StreamError::StillSending),
         }
     }
 
@@ -77,6 +78,8 @@ pub(crate) enum StreamError {
     },
     /// The client has ended the stream or the connection, so no answer is possible.
     Gone,
+    /// The stream is finished, but the client has not received all of its frames yet.
+    StillSending,
 }
 
 impl StreamError {
