@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod batch_filter;
 mod broker_link;
 mod budget;
 mod client;
@@ -71,6 +72,8 @@ pub use admin::{
     ZoneStatus,
 };
 #[doc(hidden)]
+pub use batch_filter::{BatchFilter, SkippedBatches};
+#[doc(hidden)]
 pub use broker_link::BrokerLink;
 pub use client::{Client, ClientBuilder};
 #[doc(hidden)]
@@ -84,6 +87,8 @@ pub use connection::Environment;
 #[doc(hidden)]
 pub use connection::renewal_help;
 pub use consumer::{Position, Subscribe, SubscribeTopics, Subscription, TopicsSubscription};
+#[doc(hidden)]
+pub use config::check_named_context;
 pub use contexts::Contexts;
 #[doc(hidden)]
 pub use contexts::KnownCluster;

@@ -8,6 +8,7 @@ use quorate_protocol::{
     TopicId, Until,
 };
 
+use crate::batch_filter::{BatchFilter, SkippedBatches};
 use crate::connection::{Frame, Link, Rejected};
 use crate::consumer::{BatchReader, RecordOrigin};
 use crate::error::{Error, Result};
@@ -26,8 +27,11 @@ pub(crate) struct PageCollector {
     received: u64,
     decoded: u64,
     bytes_max: u64,
-    limit: usize,
+    /// How many more records the page may take or skip.
+    records_left: u32,
     records: Vec<Record>,
+    filter: Option<Arc<dyn BatchFilter>>,
+    skipped: SkippedBatches,
 }
 
 impl PageCollector {
@@ -36,6 +40,7 @@ impl PageCollector {
         topic: TopicId,
         partition: PartitionId,
         params: ReadParams,
+        filter: Option<Arc<dyn BatchFilter>>,
     ) -> Self {
         let (until, until_us) = match Until::try_from(params.until) {
             Ok(Until::Offset(offset)) => (offset, u64::MAX),
@@ -56,34 +61,42 @@ impl PageCollector {
             decoded: 0,
             bytes_max: params.bytes_max.into(),
             tail: Offset::ZERO,
-            limit: usize::try_from(params.records_max).unwrap_or(usize::MAX),
+            records_left: params.records_max,
             records: Vec::new(),
+            filter,
+            skipped: SkippedBatches::default(),
             params,
         }
     }
 
     pub(crate) fn has_records_of(&self, topic: TopicId) -> bool {
-        self.topic == topic && !self.records.is_empty()
+        self.topic == topic && self.reached().is_some()
+    }
+
+    /// The offset after the last record that was taken or skipped.
+    fn reached(&self) -> Option<Offset> {
+        let taken = self.records.last().map(|record| record.offset.next());
+        let skipped = self.skipped.offsets.last();
+        taken.max(skipped.map(|offsets| Offset::new(offsets.end)))
     }
 
     /// Begins a stream. Returns the request for what the page lacks.
     pub(crate) fn begin_stream(&mut self) -> ReadParams {
         // The broker counts the bytes of each stream. `decoded` limits the whole page.
         self.received = 0;
-        let Some(last) = self.records.last() else {
+        let Some(reached) = self.reached() else {
             self.decoded = 0;
             return self.params;
         };
-        let missing = u32::try_from(self.limit - self.records.len()).unwrap_or(u32::MAX);
         // The page ends where the first stream would have ended.
         self.until = self.until.min(self.tail);
         ReadParams {
-            from: Start::Offset(last.offset.next()).into(),
+            from: Start::Offset(reached).into(),
             until: match self.until_us {
                 u64::MAX => Until::Offset(self.until).into(),
                 _ => self.params.until,
             },
-            records_max: missing.max(1),
+            records_max: self.records_left.max(1),
             bytes_max: self.params.bytes_max,
         }
     }
@@ -91,10 +104,11 @@ impl PageCollector {
     /// Ends the page after the records that it has, if any.
     fn end_early(&mut self) -> Option<Page> {
         Some(Page {
-            next: Some(self.cursor(self.records.last()?.offset.next())),
+            next: Some(self.cursor(self.reached()?)),
             tail: self.tail,
             topic_id: self.topic,
             records: std::mem::take(&mut self.records),
+            skipped: std::mem::take(&mut self.skipped),
         })
     }
 
@@ -118,7 +132,7 @@ impl PageCollector {
             Kind::RECORDS => Ok(self.take_records(frame.body)?),
             Kind::READ_END => {
                 let end: ReadEnd = frame.decode()?;
-                if self.is_overtaken(&end) && self.records.is_empty() {
+                if self.is_overtaken(&end) && self.reached().is_none() {
                     return Err(overtaken(&end).into());
                 }
                 Ok(Some(self.finish(&end)))
@@ -133,7 +147,7 @@ impl PageCollector {
     /// Returns the page if it is full before the broker, which counts compressed bytes, ends it.
     fn take_records(&mut self, mut body: Bytes) -> Result<Option<Page>> {
         self.received = self.received.saturating_add(body.len() as u64);
-        while !body.is_empty() && self.records.len() < self.limit {
+        while !body.is_empty() && self.records_left > 0 {
             let batch = RecordBatch::split_first(&mut body).map_err(|error| {
                 Error::new(ErrorCode::CORRUPT_BATCH, format!("damaged batch: {error}"))
             })?;
@@ -148,13 +162,33 @@ impl PageCollector {
             }
             self.decoded += u64::from(batch.uncompressed_len());
             let mut reader = BatchReader::new(self.origin.clone(), batch, self.from, self.until)?;
-            while self.records.len() < self.limit
+            if self.skip_unless_matching(&reader) {
+                continue;
+            }
+            while self.records_left > 0
                 && let Some(record) = reader.next()
             {
                 self.records.push(record?);
+                self.records_left -= 1;
             }
         }
         Ok(None)
+    }
+
+    /// Returns whether the filter has ruled out the batch.
+    fn skip_unless_matching(&mut self, batch: &BatchReader) -> bool {
+        let Some(filter) = &self.filter else {
+            return false;
+        };
+        let (offsets, bytes) = batch.unread();
+        if offsets.is_empty() || filter.may_match(bytes) {
+            return false;
+        }
+        let count = u32::try_from(offsets.end - offsets.start).unwrap_or(u32::MAX);
+        self.records_left = self.records_left.saturating_sub(count);
+        self.skipped.bytes += bytes.len() as u64;
+        self.skipped.offsets.push(offsets);
+        true
     }
 
     fn cursor(&self, offset: Offset) -> Cursor {
@@ -171,11 +205,9 @@ impl PageCollector {
     }
 
     fn finish(&mut self, end: &ReadEnd) -> Page {
-        let records = std::mem::take(&mut self.records);
-        let full = records.len() >= self.limit;
+        let full = self.records_left == 0;
         let cut = full || self.received >= self.bytes_max || self.is_overtaken(end);
-        let after = records.last().map(|record| record.offset.next());
-        let next = match after {
+        let next = match self.reached() {
             Some(after) if full => after,
             _ => end.next,
         };
@@ -184,7 +216,8 @@ impl PageCollector {
             next: (cut && next < stop).then_some(self.cursor(next)),
             tail: end.high_watermark,
             topic_id: self.topic,
-            records,
+            records: std::mem::take(&mut self.records),
+            skipped: std::mem::take(&mut self.skipped),
         }
     }
 }
@@ -243,10 +276,43 @@ mod tests {
         }
     }
 
+    #[derive(Debug)]
+    struct NothingMatches;
+
+    impl BatchFilter for NothingMatches {
+        fn may_match(&self, _: &[u8]) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn skipped_batches_advance_and_fill_a_page() {
+        let mut page = PageCollector::new(
+            "t",
+            TopicId::new(1),
+            PartitionId::new(0),
+            params(0, 99, 2),
+            Some(Arc::new(NothingMatches)),
+        );
+        page.tail = Offset::new(9);
+        assert!(page.take_records(batch(0)).unwrap().is_none());
+        assert_eq!(page.begin_stream(), params(1, 9, 1));
+        assert!(page.take_records(batch(4)).unwrap().is_none());
+        assert!(page.take_records(batch(5)).unwrap().is_none());
+        let page = page.finish(&ReadEnd {
+            next: Offset::new(6),
+            log_start: Offset::ZERO,
+            high_watermark: Offset::new(9),
+        });
+        assert!(page.records.is_empty());
+        assert_eq!(page.skipped.offsets, [0..1, 4..5]);
+        assert_eq!(page.next.unwrap().offset.get(), 5);
+    }
+
     #[test]
     fn next_stream_asks_only_for_what_the_page_lacks() {
         let (topic, tail) = (TopicId::new(1), Offset::new(9));
-        let mut page = PageCollector::new("t", topic, PartitionId::new(0), params(0, 99, 2));
+        let mut page = PageCollector::new("t", topic, PartitionId::new(0), params(0, 99, 2), None);
         assert_eq!(page.begin_stream(), params(0, 99, 2));
         page.tail = tail;
         assert!(page.take_records(batch(0)).unwrap().is_none());

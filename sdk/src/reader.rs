@@ -16,6 +16,7 @@ use quorate_protocol::{
 };
 use tokio::sync::oneshot;
 
+use crate::batch_filter::BatchFilter;
 use crate::client_handle::ClientHandle;
 use crate::config::{Options, ReadOptions};
 use crate::connection::{PRIORITY_READ, Rejected};
@@ -64,6 +65,7 @@ pub struct Read {
     /// The part of the timeout that the lookup of the key has used before this read.
     spent: Duration,
     bytes_max: u32,
+    filter: Option<Arc<dyn BatchFilter>>,
     error: Option<Error>,
 }
 
@@ -77,6 +79,7 @@ impl Read {
             key: None,
             spent: Duration::ZERO,
             bytes_max: PAGE_BYTES_MAX,
+            filter: None,
             error: None,
         };
         read.at_cursor()
@@ -179,6 +182,13 @@ impl Read {
     /// The maximum number of records that the page may have. Default: 1000.
     pub fn limit(mut self, records: u32) -> Self {
         self.options.limit = records;
+        self
+    }
+
+    /// Leaves out the batches that cannot match, for the HTTP gateway.
+    #[doc(hidden)]
+    pub fn filter_batches(mut self, filter: Arc<dyn BatchFilter>) -> Self {
+        self.filter = Some(filter);
         self
     }
 
@@ -313,8 +323,15 @@ impl Read {
         }
         let leader = attempts.leader(self.partition_ref(topic.id))?;
         collected.take_if(|pages| !pages.has_records_of(topic.id));
-        let pages = collected
-            .get_or_insert_with(|| PageCollector::new(&self.topic, topic.id, id, self.params()));
+        let pages = collected.get_or_insert_with(|| {
+            PageCollector::new(
+                &self.topic,
+                topic.id,
+                id,
+                self.params(),
+                self.filter.clone(),
+            )
+        });
         let open = |pages: &mut PageCollector| -> Result<StreamOpen> {
             let (stream, params) = self.stream_params(&pages.begin_stream())?;
             Ok(core.stream_open(stream, topic.id, id, params))

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use quorate_protocol::{EXPIRES_HEADER, HybridTime, MessageId, Offset, PartitionId, Term, TopicId};
 
+use crate::batch_filter::SkippedBatches;
 use crate::level::AckLevel;
 
 /// Where a published message is stored, and what the acknowledgement promises.
@@ -272,6 +273,9 @@ pub struct Page {
     /// For the cursors of the HTTP gateway's search.
     #[doc(hidden)]
     pub topic_id: TopicId,
+    /// For that search too.
+    #[doc(hidden)]
+    pub skipped: SkippedBatches,
 }
 
 /// Where the next page starts. Its text form can be stored. It belongs to one topic: a later topic

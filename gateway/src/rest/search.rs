@@ -3,6 +3,7 @@
 //! Brokers see ordinary reads. Batches are decompressed and compared on the gateway's thread, which
 //! serves other requests while a step waits for its records.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::{Cursor, ErrorCode, Page, QuotaLimit, Read, Record};
@@ -52,16 +53,21 @@ pub(super) async fn search(
     let (permit, share) = page::reserve_up_to(&app.memory_for(caller), SHARE_BYTES_MAX).await?;
     // The other half is for the batch or the record that crosses the limit.
     let bytes_max = share / 2;
-    let read = read.bytes_max(bytes_max).limit(share / RECORD_OVERHEAD);
+    let read = read
+        .bytes_max(bytes_max)
+        .limit(share / RECORD_OVERHEAD)
+        .filter_batches(Arc::new(filter.clone()));
     let mut matches = Matches::new(filter, limit, bytes_max);
     let (host, began) = (app.host(), app.clock().monotonic());
     let mut bytes_read = 0;
     let (next, tail) = loop {
         let step = read_step(&read, topic_id, position).await?;
-        let bytes = step.records.iter().map(record_bytes).sum::<usize>() as u64;
+        let bytes =
+            step.skipped.bytes + step.records.iter().map(record_bytes).sum::<usize>() as u64;
         host.charge_quota(caller, QuotaLimit::Deliver, bytes);
         bytes_read += bytes;
         let unread = matches.add_from(&step.records);
+        matches.searched += skipped_before(&step, unread);
         let unread = unread.or_else(|| step.next.as_ref().map(Cursor::offset));
         let Some(rest) = position.advanced(unread) else {
             break (None, step.tail);
@@ -79,6 +85,16 @@ pub(super) async fn search(
     };
     let view = PageView::of_search(&matches.records, next, tail.get(), matches.searched);
     page::respond(permit, view)
+}
+
+/// The next request reads the batches after `unread` again, and counts them.
+fn skipped_before(step: &Page, unread: Option<u64>) -> u64 {
+    step.skipped
+        .offsets
+        .iter()
+        .filter(|offsets| unread.is_none_or(|unread| offsets.start < unread))
+        .map(|offsets| offsets.end - offsets.start)
+        .sum()
 }
 
 fn is_budget_spent(bytes_read: u64, elapsed: Duration) -> bool {

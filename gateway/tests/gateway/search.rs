@@ -176,3 +176,21 @@ async fn search_that_would_mislead_is_refused() {
     let refused = admin.with_headers("GET", &path, &events, "").await;
     assert_eq!(refused.status, 400);
 }
+
+#[quorate_tests::test]
+async fn batches_without_a_match_are_counted_once() {
+    let server = TestServer::start().await;
+    let batch = |value| json!([{"partition": 0, "value": value}, {"partition": 0, "value": "no"}]);
+    let mut admin = orders(&server, batch("no")).await;
+    for value in ["yes", "no", "no", "YES", "no"] {
+        let body = json!({ "records": batch(value) }).to_string();
+        assert_eq!(admin.post(RECORDS, body).await.status, 200);
+    }
+    for limit in 1..=3 {
+        let range = "partition=0&from=offset:1&until=offset:11";
+        let query = format!("contains=yes&ignore_case=true&{range}&limit={limit}");
+        let pages = pages(&mut admin, &query).await;
+        assert_eq!(places(&pages), "0@2 0@8");
+        assert_eq!(pages.iter().map(searched).sum::<u64>(), 10);
+    }
+}

@@ -1,5 +1,6 @@
 //! Decodes the records of a batch, one at a time and without copying.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -122,6 +123,13 @@ impl BatchReader {
     /// The offset of the next record.
     pub(crate) fn position(&self) -> Offset {
         self.offset
+    }
+
+    /// The offsets of the records that were not read yet, and bytes that contain them.
+    pub(crate) fn unread(&self) -> (Range<u64>, &[u8]) {
+        let start = self.offset.get();
+        let end = start.saturating_add(self.left.into()).min(self.until.get());
+        (start..end, &self.payload)
     }
 
     /// The next record.
