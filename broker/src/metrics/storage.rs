@@ -161,6 +161,10 @@ impl File for TimedFile {
         self.inner.set_len(len)
     }
 
+    fn differs_from(&self, path: &Path) -> bool {
+        self.inner.differs_from(path)
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
     }

@@ -227,6 +227,10 @@ impl File for WatchedFile {
         self.health.track(Write, || self.inner.set_len(len))
     }
 
+    fn differs_from(&self, path: &Path) -> bool {
+        self.inner.differs_from(path)
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
     }

@@ -43,3 +43,20 @@ async fn receipts_survive_the_deletion_of_the_data_directory() {
     let values: Vec<_> = records.into_iter().map(|(_, value)| value).collect();
     assert_eq!(values, ["before", "meanwhile", "after"]);
 }
+
+#[quorate_tests::test]
+async fn open_file_that_another_has_replaced_is_restored() {
+    let site = Site::new();
+    let (broker, mut client) = broker_and_client(&site).await;
+    client.create_topic("orders").await;
+    let state_log = site.data_dir().join("state/partitions");
+    let other = site.data_dir().join("other");
+    fs::write(&other, "other").unwrap();
+    fs::rename(other, &state_log).unwrap();
+    let is_restored = || fs::read(&state_log).unwrap() != b"other";
+    eventually("a restored file", async || is_restored().then_some(())).await;
+    drop(client);
+    broker.shut_down(PATIENCE).await.unwrap();
+    let restarted = Broker::start(site.config(), InitMode::Open, site.environment());
+    restarted.await.unwrap().shut_down(PATIENCE).await.unwrap();
+}

@@ -3,7 +3,7 @@
 use std::io::IoSlice;
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
@@ -289,6 +289,14 @@ impl File for DiskFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)
+    }
+
+    fn differs_from(&self, path: &Path) -> bool {
+        // The link count would miss a file that has kept another name, as every open one on NFS.
+        match (self.file.metadata(), fs::metadata(path)) {
+            (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),
+            _ => false,
+        }
     }
 
     fn len(&self) -> io::Result<u64> {

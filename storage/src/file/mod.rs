@@ -303,6 +303,13 @@ pub trait File: Debug + Send + Sync {
     /// The underlying I/O error.
     fn len(&self) -> io::Result<u64>;
 
+    /// Whether `path` names another file than this one. False if the name is missing, or if the
+    /// volume cannot tell.
+    #[doc(hidden)]
+    fn differs_from(&self, _path: &Path) -> bool {
+        false
+    }
+
     /// Whether the file has no bytes.
     ///
     /// # Errors

@@ -331,6 +331,10 @@ impl File for ReservedFile {
         }
     }
 
+    fn differs_from(&self, path: &Path) -> bool {
+        self.file.differs_from(path)
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }

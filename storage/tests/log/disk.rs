@@ -1,11 +1,12 @@
 //! Logs on a real file system.
 
+use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
 use quorate_storage::{
-    DiskStorage, Entry, IoPool, LogReader, OpenedLog, ReadMode, ReadOutcome, Storage, create_log,
-    open_log,
+    Access, DeletedFiles, DiskStorage, Entry, IoPool, LogReader, OpenedLog, ReadMode, ReadOutcome,
+    RestoringStorage, Storage, create_log, open_log,
 };
 
 use crate::fixture::*;
@@ -70,7 +71,7 @@ fn zeros_are_written_only_ahead_of_many_small_flushes() {
         let dir = root.path().join(DIR);
         let files = storage.list(&dir).unwrap();
         let segment = files.iter().find(|file| file.name.ends_with(".seg"));
-        let bytes = std::fs::read(dir.join(&segment.unwrap().name)).unwrap();
+        let bytes = fs::read(dir.join(&segment.unwrap().name)).unwrap();
         bytes.ends_with(&[0; 16 << 10])
     };
     let written = entries(1_010, 3_000);
@@ -119,7 +120,7 @@ fn zeros_follow_what_is_written_and_go_when_idle() {
         let dir = root.path().join(DIR);
         let files = storage.list(&dir).unwrap();
         let segment = files.iter().find(|file| file.name.ends_with(".seg"));
-        let bytes = std::fs::read(dir.join(&segment.unwrap().name)).unwrap();
+        let bytes = fs::read(dir.join(&segment.unwrap().name)).unwrap();
         bytes.iter().rev().take_while(|byte| **byte == 0).count()
     };
     let written = entries(120, 100);
@@ -214,4 +215,48 @@ fn readers_stay_correct_while_the_log_is_truncated() {
     }
     sender.send(()).unwrap();
     assert!(same(&all_entries(&reader), &kept));
+}
+
+fn replace_by_copy(path: &Path) {
+    let copy = path.with_extension("copy");
+    fs::copy(path, &copy).unwrap();
+    fs::rename(copy, path).unwrap();
+}
+
+#[test]
+fn replaced_segment_is_restored_by_a_check_or_a_roll() {
+    for (segment_bytes, is_checked) in [(1 << 20, true), (8_000, false)] {
+        let (root, disk) = volume();
+        let restoring = Arc::new(RestoringStorage::new(Arc::clone(&disk), root.path()));
+        let mut opened = start(&(Arc::clone(&restoring) as _), root.path(), segment_bytes);
+        let path = root.path().join(segment(2));
+        // An editor keeps the old file under another name.
+        fs::hard_link(&path, root.path().join("backup")).unwrap();
+        let all = entries(24, 900);
+        for part in all[..4].chunks(2) {
+            replace_by_copy(&path);
+            opened.writer.write(part, true).unwrap();
+            if is_checked {
+                assert_eq!(restoring.check_all(), DeletedFiles::default());
+            }
+        }
+        opened.writer.write(&all[4..], true).unwrap();
+        opened.writer.close().unwrap();
+        let reopened = reopen(&disk, root.path(), segment_bytes);
+        assert!(same(&all_entries(&reopened.reader), &all));
+    }
+}
+
+#[test]
+fn replaced_file_is_restored_before_it_is_opened_again() {
+    let (root, disk) = volume();
+    let restoring = RestoringStorage::new(disk, root.path());
+    let path = root.path().join("partitions");
+    let first = restoring.open(&path, Access::CreateNew).unwrap();
+    replace_by_copy(&path);
+    first.set_len(7).unwrap();
+    let second = restoring.open(&path, Access::Write).unwrap();
+    assert_eq!(second.len().unwrap(), 7);
+    second.set_len(3).unwrap();
+    assert_eq!(first.len().unwrap(), 3);
 }

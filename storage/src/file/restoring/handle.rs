@@ -3,7 +3,9 @@
 use std::io;
 use std::io::IoSlice;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -26,6 +28,8 @@ pub(super) struct RestorableFile {
     /// Shared by changes of the file, and exclusive while it is copied. Reads never wait for it.
     pub(super) state: RwLock<NameState>,
     pub(super) descriptor: Mutex<Arc<dyn File>>,
+    /// Whether the file system has recognized the descriptor under its own name.
+    has_identity: AtomicBool,
 }
 
 impl RestorableFile {
@@ -33,11 +37,19 @@ impl RestorableFile {
         Arc::new(Self {
             state: RwLock::new(NameState::Named),
             descriptor: Mutex::new(descriptor),
+            has_identity: AtomicBool::new(false),
         })
     }
 
     pub(super) fn current(&self) -> Arc<dyn File> {
         Arc::clone(&self.descriptor.lock())
+    }
+
+    /// Call this when the descriptor is new, and `path` is its name. Some file systems give the two
+    /// different inode numbers, and every check would copy the file there.
+    pub(super) fn probe_identity(&self, path: &Path) {
+        let is_recognized = !self.current().differs_from(path);
+        self.has_identity.store(is_recognized, Ordering::Relaxed);
     }
 
     fn change(&self, change: impl FnOnce(&dyn File) -> io::Result<()>) -> io::Result<()> {
@@ -85,7 +97,30 @@ impl File for RestorableFile {
         self.change(|file| file.set_len(len))
     }
 
+    fn differs_from(&self, path: &Path) -> bool {
+        self.has_identity.load(Ordering::Relaxed) && self.current().differs_from(path)
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.current().len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::file::{Access, DiskStorage, Storage};
+
+    #[test]
+    fn identity_counts_only_if_it_has_matched_at_first() {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), DiskStorage::new());
+        let (own, other) = (dir.path().join("own"), dir.path().join("other"));
+        let handle = RestorableFile::new(disk.open(&own, Access::CreateNew).unwrap());
+        disk.open(&other, Access::CreateNew).unwrap();
+        handle.probe_identity(&own);
+        assert!(!handle.differs_from(&own));
+        assert!(handle.differs_from(&other));
+        handle.probe_identity(&other);
+        assert!(!handle.differs_from(&other));
     }
 }

@@ -47,6 +47,10 @@ pub(super) struct KnownFile {
 }
 
 impl KnownFile {
+    pub(super) fn oldest_handle(&self) -> Option<Arc<RestorableFile>> {
+        self.handles.iter().find_map(Weak::upgrade)
+    }
+
     fn is_open(&self) -> bool {
         self.handles.iter().any(|handle| handle.strong_count() > 0)
     }

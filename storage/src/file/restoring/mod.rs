@@ -3,6 +3,7 @@
 //! Writes and flushes of a deleted file succeed, and its bytes vanish when it is closed. So this
 //! volume remembers which names should exist (`known`), looks for them regularly, and writes a
 //! missing file again (`write_back`). Its users keep their handles (`handle`) and notice nothing.
+//! An open file also counts as deleted if another file has taken its name.
 //!
 //! Invariant: a name that was removed through this volume never returns.
 
@@ -108,9 +109,28 @@ impl RestoringStorage {
         matches!(self.volume.exists(path), Ok(false))
     }
 
+    /// Whether another file has taken the name of one that is open for writing.
+    fn is_displaced(&self, path: &Path) -> bool {
+        let mut known = self.known.lock();
+        let handle = known.get_mut(path).and_then(|file| file.oldest_handle());
+        drop(known);
+        handle.is_some_and(|handle| handle.differs_from(path))
+    }
+
+    /// The other file lacks the newest bytes, and the restoration discards what is written to it.
+    fn refuse_displaced(&self, path: &Path) -> io::Result<()> {
+        if self.is_displaced(path) {
+            let why = "another program has replaced the file, and it is not restored yet";
+            return Err(io::Error::new(io::ErrorKind::NotFound, why));
+        }
+        Ok(())
+    }
+
     /// Another file under the name of an unrestored one is not the file that is open.
     fn needs_restoring(&self, path: &Path) -> bool {
-        self.is_missing(path) || self.unrestored.lock().contains_key(path)
+        self.is_missing(path)
+            || self.is_displaced(path)
+            || self.unrestored.lock().contains_key(path)
     }
 
     fn restore_dir(&self, dir: &Path) {
@@ -199,6 +219,7 @@ impl RestoringStorage {
             if access == Access::CreateNew {
                 self.known.lock().insert(path, KnownFile::default());
             } else {
+                self.refuse_displaced(path)?;
                 self.note_existing(path, role);
             }
             if access == Access::Read {
@@ -210,6 +231,7 @@ impl RestoringStorage {
                 known.handles.retain(|other| other.strong_count() > 0);
                 known.handles.push(Arc::downgrade(&handle));
             }
+            handle.probe_identity(path);
             Ok(handle)
         })
     }
@@ -301,6 +323,11 @@ impl Storage for RestoringStorage {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        // After a roll, the previous segment may be closed before the next check.
+        let files = self.restorable_in(path);
+        if files.iter().any(|file| self.is_displaced(file)) {
+            self.restore_dir(path);
+        }
         self.in_dir(path, || self.volume.sync_dir(path))
     }
 
@@ -337,6 +364,7 @@ impl Storage for RestoringStorage {
 
     fn read_from_device(&self, path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>> {
         self.in_dir(dir_of(path), || {
+            self.refuse_displaced(path)?;
             self.volume.read_from_device(path, position, len)
         })
     }

@@ -51,6 +51,7 @@ impl MissingFile<'_> {
             for (handle, descriptor) in handles.iter().zip(descriptors) {
                 // Closing a deleted file is slow, so it happens after the lock is released.
                 let deleted = std::mem::replace(&mut *handle.descriptor.lock(), descriptor);
+                handle.probe_identity(self.path);
                 drop(deleted);
             }
             self.sync_dirs().inspect_err(&mut note_failure)
