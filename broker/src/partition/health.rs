@@ -1,5 +1,6 @@
 //! Whether a replica can read its log, and what its readers are told if it cannot.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -80,6 +81,8 @@ pub(crate) struct ReplicaHealth {
     checks: Mutex<CheckResults>,
     /// The term in which no other replica could take over from this one; zero if there is none.
     irreplaceable_in: AtomicU64,
+    /// The name of the damaged file at which a reader has last stopped, and the term of that read.
+    wanted_file: Mutex<Option<(String, Term)>>,
 }
 
 impl ReplicaHealth {
@@ -99,6 +102,7 @@ impl ReplicaHealth {
             is_replicated: AtomicBool::new(false),
             checks: Mutex::default(),
             irreplaceable_in: AtomicU64::new(0),
+            wanted_file: Mutex::default(),
         }
     }
 
@@ -135,6 +139,25 @@ impl ReplicaHealth {
         if is_damage {
             checks.evidence = checks.evidence.max(DamageEvidence::Confirmed);
         }
+    }
+
+    /// Records that a reader needs a file that is wrong or missing. Other errors may be those of
+    /// storage that all replicas share.
+    pub(super) fn note_stopped_reader(&self, error: &ReadError) {
+        let path = match error {
+            ReadError::Damaged { path, .. } => path,
+            ReadError::Io { path, source } if source.kind() == io::ErrorKind::NotFound => path,
+            _ => return,
+        };
+        let term = self.progress.current_leadership().term;
+        let name = path.file_name().map(|name| name.to_string_lossy());
+        *self.wanted_file.lock() = name.map(|name| (name.into_owned(), term));
+    }
+
+    /// The file at which a reader has stopped in this term, since the last call.
+    pub(crate) fn take_wanted_file(&self) -> Option<String> {
+        let (name, term) = self.wanted_file.lock().take()?;
+        (term == self.progress.current_leadership().term).then_some(name)
     }
 
     pub(super) fn damage(&self) -> Option<String> {

@@ -256,6 +256,7 @@ impl CommittedReader {
                 PartitionReadError::OutOfRange { asked, start, end }
             }
             _ if self.health.note_read_error(&error) => {
+                self.health.note_stopped_reader(&error);
                 self.redirected(PartitionReadError::Damaged(why))
             }
             // The reader's next attempts succeed, or show that the file is damaged.

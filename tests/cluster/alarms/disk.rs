@@ -387,10 +387,9 @@ async fn two_damaged_replicas_fill_the_third_without_flapping() {
     view_when(admin, "broker 2 leads", |view| view.leader() == Some(2)).await;
     assert_no_election(admin).await;
 
-    let impatient = lab.impatient_client().await;
     flip(&segment(&lab, 2, 7).await, SECTOR_AT);
-    let error = read_all(&impatient, "orders", 0).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::DataUnavailable, "{error}");
+    assert_subscriber_gets(&client, RECORDS).await;
+    assert_no_election(admin).await;
     lab.start(&[3]).await;
     assert_subscriber_gets(&client, RECORDS).await;
     view_when(admin, "broker 3 has all records", |view| view.is_in_sync(3)).await;

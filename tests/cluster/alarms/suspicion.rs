@@ -80,6 +80,9 @@ async fn replicas_with_different_damage_are_all_kept() {
     flip(&flipped, SECTOR_AT);
     lab.restart(1).await;
     assert_all_are_marked_and_kept(&lab, &client).await;
+    // Each record has two intact copies, and the leadership moves only while a reader needs that.
+    assert_subscriber_gets(&client, RECORDS + 1).await;
+    assert_no_election(&client.admin()).await;
     fs::write(&flipped, intact).unwrap();
     for (file, content) in deleted.iter().zip(contents) {
         fs::write(file, content).unwrap();

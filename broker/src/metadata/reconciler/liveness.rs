@@ -123,6 +123,13 @@ impl Liveness {
         DamagedReplicas::new(&self.leaders.alarms_of(|_| true))
     }
 
+    /// The damaged replicas whose alarms name this file. Replicas give a segment the same name.
+    pub(crate) fn replicas_damaged_in(&self, file: &str) -> DamagedReplicas {
+        let mut alarms = self.leaders.alarms_of(|_| true);
+        alarms.retain(|alarm| alarm.text.as_str().contains(file));
+        DamagedReplicas::new(&alarms)
+    }
+
     /// Which brokers refuse this one as a non-member, if none is connected.
     pub(crate) fn denial(&self) -> MembershipDenial {
         let Some(peers) = &self.directory.peers else {

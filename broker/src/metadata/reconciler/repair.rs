@@ -27,6 +27,8 @@ const ROUNDS_TO_REOPEN: u32 = 2;
 const ROUNDS_TO_REBUILD_NEW: u32 = 5;
 /// Rounds without another read error after which a reopened replica counts as healthy.
 const ROUNDS_UNTIL_HEALTHY: u32 = 60;
+/// Rounds before a damaged replica gets the leadership again for the readers of the same file.
+const ROUNDS_BETWEEN_TRANSFERS: u32 = 60;
 /// The obstacle with which every rebuild begins.
 const CHECKS_PENDING: &str = "this replica and that of the leader are being checked";
 
@@ -40,6 +42,30 @@ pub(crate) struct RepairState {
     /// Consecutive rounds with a leader that does not report the replica as in sync.
     out_of_sync: BTreeMap<GroupId, u32>,
     reopened: ReopenedReplicas,
+    transfers: ReaderTransfers,
+}
+
+/// Recent transfers to damaged replicas, by file and successor, with the rounds that they still
+/// count. An alarm names only one file, so no replica may have the one that a reader needs.
+#[derive(Debug, Default)]
+struct ReaderTransfers(BTreeMap<(String, ReplicaId), u32>);
+
+impl ReaderTransfers {
+    fn tried(&self, file: &str) -> BTreeSet<ReplicaId> {
+        let same = self.0.keys().filter(|(name, _)| name == file);
+        same.map(|(_, successor)| *successor).collect()
+    }
+
+    fn note(&mut self, file: String, successor: ReplicaId) {
+        self.0.insert((file, successor), ROUNDS_BETWEEN_TRANSFERS);
+    }
+
+    fn end_round(&mut self) {
+        self.0.retain(|_, rounds| {
+            *rounds -= 1;
+            *rounds > 0
+        });
+    }
 }
 
 /// Replicas that were reopened after a read error, each with the rounds until it counts as healthy.
@@ -73,11 +99,13 @@ impl ReconcilerContext {
             leaderless,
             out_of_sync,
             reopened,
+            transfers,
         } = repairs;
         logged.retain(|group, _| damaged.iter().any(|damage| damage.group == *group));
         leaderless.retain(|group, _| damaged.iter().any(|damage| damage.group == *group));
         let counted = std::mem::take(out_of_sync);
         reopened.end_round();
+        transfers.end_round();
         for damage in damaged {
             self.registry.check_suspicion(damage.group);
             if damage.unread && self.reopen_after_read_error(&damage, reopened) {
@@ -99,7 +127,7 @@ impl ReconcilerContext {
                 out_of_sync.insert(group, rounds);
             }
             let obstacle = match led {
-                Some(partition) => self.transfer_damaged(&partition).await,
+                Some(partition) => self.transfer_damaged(&partition, transfers).await,
                 // The metadata does not say whether a new replica votes already, and a group of two
                 // would never have a majority again without it.
                 None if self.is_arriving(&damage) && rounds < ROUNDS_TO_REBUILD_NEW => {
@@ -200,7 +228,11 @@ impl ReconcilerContext {
 
     /// A damaged replica must not lead. The next round rebuilds it. Returns what prevents the
     /// transfer, if anything.
-    async fn transfer_damaged(&self, partition: &Partition) -> Option<String> {
+    async fn transfer_damaged(
+        &self,
+        partition: &Partition,
+        transfers: &mut ReaderTransfers,
+    ) -> Option<String> {
         let (spec, members) = (partition.spec(), partition.members());
         let inspection = partition.inspect().await?;
         // Publishers would wait while such a replica catches up, which the damage may prevent.
@@ -211,6 +243,15 @@ impl ReconcilerContext {
         let behind: BTreeSet<_> = behind.map(|one| one.replica).collect();
         let successors = self.successors(&ANY_ELIGIBLE);
         let next = successors.choose(&spec.label(), &members, spec.replica, &inspection, &behind);
+        // Without an intact replica, one that is damaged elsewhere can serve a reader that waits.
+        let next = next.or_else(|| {
+            let file = partition.health().take_wanted_file()?;
+            let others = successors.with_damaged(self.liveness.replicas_damaged_in(&file));
+            let unfit = &behind | &transfers.tried(&file);
+            let next = others.choose(&spec.label(), &members, spec.replica, &inspection, &unfit)?;
+            transfers.note(file, next);
+            Some(next)
+        });
         partition.health().set_has_successor(next.is_some());
         let Some(next) = next else {
             return Some("this replica leads, and no other replica can take over".to_owned());
@@ -308,6 +349,19 @@ const fn partition_of_damage(damage: &Damage) -> PartitionRef {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn successor_is_tried_once_a_minute_for_each_file() {
+        let mut transfers = ReaderTransfers::default();
+        let successor = ReplicaId::new(1);
+        transfers.note("2.seg".to_owned(), successor);
+        assert!(transfers.tried("9.seg").is_empty());
+        for _ in 0..ROUNDS_BETWEEN_TRANSFERS {
+            assert!(transfers.tried("2.seg").contains(&successor));
+            transfers.end_round();
+        }
+        assert!(transfers.tried("2.seg").is_empty());
+    }
 
     #[test]
     fn replica_is_reopened_once_per_healthy_minute() {

@@ -37,6 +37,11 @@ pub(super) struct Successors {
 }
 
 impl Successors {
+    /// Lets only these replicas count as damaged.
+    pub(super) fn with_damaged(self, damaged: DamagedReplicas) -> Self {
+        Self { damaged, ..self }
+    }
+
     /// The best intact replica that was not `tried`. None if it could not win its election: the
     /// group would lose the leader that it has.
     pub(super) fn choose(
