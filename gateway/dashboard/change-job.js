@@ -24,7 +24,7 @@ const JobNotes = ({ group, job }) => html`
       ${group.settings.order === "partition" && " Other messages of this partition whose acks are not stored are delivered again."}</p>`}`;
 
 export const RetryJob = (props) => html`
-  <${Dialog} title="Retry ${props.job.record} now?" verb="Retry now" act=${() => change(props, "retry", "is due now")} close=${props.close}>
+  <${Dialog} title="Retry ${props.job.record} now?" verb="Retry now" act=${() => change(props, "retry", "is queued; in an ordered group it waits for earlier messages")} close=${props.close}>
     <p>${AFTER_RETRY[props.job.state]}</p>
     <${JobNotes} group=${props.group} job=${props.job} />
   <//>`;

@@ -43,7 +43,7 @@ pub struct MoveCounts {
     pub forgotten_delayed: u64,
     /// Whether `skipped` has records whose delivery times were not read.
     pub skipped_may_be_delayed: bool,
-    /// Whether the numbers may include records that compaction has removed.
+    /// Whether the numbers may include records that expire, or that compaction has removed.
     pub upper_bounds: bool,
 }
 

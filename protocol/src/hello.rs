@@ -52,7 +52,7 @@ pub const FEATURE_RETENTION_COUNTS: u64 = 256;
 pub const FEATURE_FETCH: u64 = 1024;
 
 /// The bit in `features` of a broker that knows the frame `MemberName` and the requests about jobs,
-/// and of a client that delivers a delayed record which an operator has retried.
+/// and of a client that knows `Backoffs` and delivers a delayed record which was retried.
 #[doc(hidden)]
 pub const FEATURE_JOBS: u64 = 4096;
 

@@ -33,6 +33,14 @@ pub struct MemberName {
     pub name: Text<128>,
 }
 
+/// The failed records of the `Assign` that follows which still wait for their next attempts. There
+/// may be several of these frames.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backoffs {
+    /// Each record with the rest of its wait, in milliseconds.
+    pub records: Bounded<(Offset, u64), 1024>,
+}
+
 /// What identifies the process of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberProcess {
@@ -156,6 +164,7 @@ pub struct JobChanged {
 
 messages! {
     MemberName: MEMBER_NAME v 1,
+    Backoffs: BACKOFFS v 1,
 }
 
 bodies! {

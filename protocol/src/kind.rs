@@ -113,6 +113,8 @@ wire_code! {
         FETCH = 0x62,
         /// The name of a member of a consumer group.
         MEMBER_NAME = 0x63,
+        /// How long failed records of the next assignment still wait.
+        BACKOFFS = 0x64,
         /// First frame of a connection between brokers.
         PEER_HELLO = 0x40,
         /// The dialled broker accepts the connection.

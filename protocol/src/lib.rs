@@ -135,7 +135,7 @@ pub use ids::{
 };
 #[doc(hidden)]
 pub use jobs::{
-    ChangeJob, JobChanged, JobContents, JobHolder, JobList, JobPlace, JobState, ListJobs,
+    Backoffs, ChangeJob, JobChanged, JobContents, JobHolder, JobList, JobPlace, JobState, ListJobs,
     ListedJob, MemberName, MemberProcess, MemberProcesses,
 };
 pub use join::{

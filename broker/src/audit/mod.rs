@@ -4,8 +4,14 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_protocol::{Access, ErrorCode, Permission};
+
+/// How long a change waits for the line that precedes it.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
+/// The reason in the line that precedes a change.
+pub(crate) const INTENT_REASON: &str = "begun; the outcome is unknown unless a later line has it";
 
 /// An action as the audit log and the cluster's history describe it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,6 +67,15 @@ pub struct AuditEvent {
     pub suppressed: u64,
 }
 
+impl AuditEvent {
+    /// Whether the line precedes its change. Its code is `AMBIGUOUS_COMMIT` then.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_intent(&self) -> bool {
+        self.code == ErrorCode::AMBIGUOUS_COMMIT && self.reason == INTENT_REASON
+    }
+}
+
 /// The certificate or token from which an `[[identity]]` rule has derived a principal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -99,6 +114,12 @@ pub trait AuditLog: fmt::Debug + Send + Sync {
         self.write(event);
     }
 
+    /// Calls `written` once the lines so far would outlast this process, or drops it. Never waits.
+    #[doc(hidden)]
+    fn flush_then(&self, written: Box<dyn FnOnce() + Send>) {
+        written();
+    }
+
     /// Whether the last lines could not be written.
     fn has_failed(&self) -> bool;
 }
@@ -110,4 +131,44 @@ pub struct Audit {
     pub log: Option<Arc<dyn AuditLog>>,
     /// Also write each stream that a client opens.
     pub access: bool,
+}
+
+/// Waits for the lines so far. Returns whether the log has handled them in time.
+pub(crate) async fn flush(log: &dyn AuditLog) -> bool {
+    let (written, wait) = tokio::sync::oneshot::channel();
+    log.flush_then(Box::new(move || {
+        // Fails if the waiter has timed out.
+        let _ = written.send(());
+    }));
+    matches!(tokio::time::timeout(FLUSH_TIME_MAX, wait).await, Ok(Ok(())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug)]
+    struct SlowLog(Duration);
+
+    impl AuditLog for SlowLog {
+        fn write(&self, _: AuditEvent) {}
+
+        fn flush_then(&self, written: Box<dyn FnOnce() + Send>) {
+            let writing = tokio::time::sleep(self.0);
+            drop(tokio::spawn(async move {
+                writing.await;
+                written();
+            }));
+        }
+
+        fn has_failed(&self) -> bool {
+            false
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn change_waits_for_the_log_for_a_limited_time() {
+        assert!(flush(&SlowLog(FLUSH_TIME_MAX * 9 / 10)).await);
+        assert!(!flush(&SlowLog(FLUSH_TIME_MAX * 11 / 10)).await);
+    }
 }

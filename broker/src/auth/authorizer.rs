@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use quorate_protocol::internal::levels::TEAMS_LEVEL;
 use quorate_protocol::{Access, ErrorCode, Permission, SessionId};
 
-use crate::audit::{Audit, AuditEvent, AuditedAction, CredentialOrigin};
+use crate::audit::{Audit, AuditEvent, AuditedAction, CredentialOrigin, INTENT_REASON, flush};
 use crate::auth::access_rules::{AccessDenied, AccessRules};
 use crate::auth::announced_origins::AnnouncedOrigins;
 use crate::auth::identity::{Principal, Role, stable_hash};
@@ -339,6 +339,17 @@ impl AuditedRequester<'_> {
                 suppressed = (suppressed > 0).then_some(suppressed),
                 "access denied"
             );
+        }
+    }
+
+    /// Writes that an action begins. A log that fails or hangs does not prevent the action.
+    pub(crate) async fn record_intent(self, action: AuditedAction) {
+        let Some(log) = &self.authorizer.audit.log else {
+            return;
+        };
+        self.record(action, Some((ErrorCode::AMBIGUOUS_COMMIT, INTENT_REASON)));
+        if !flush(log.as_ref()).await {
+            tracing::warn!("a consumer group is changed before the audit log has its line");
         }
     }
 

@@ -10,6 +10,8 @@ use crate::brokers::Brokers;
 use crate::failing_jobs::{member, next, position, publish, start};
 use crate::world::Site;
 
+const HOUR: Duration = Duration::from_secs(3_600);
+
 fn at(offset: u64) -> Start {
     format!("offset:{offset}").parse().unwrap()
 }
@@ -134,4 +136,60 @@ async fn level_five_resets_one_partition_and_refuses_a_replay() {
     }
     let partitions = admin.group("crew").await.unwrap().partitions;
     assert!(partitions.iter().map(|at| at.lag).eq([3, 0]));
+}
+
+#[quorate_tests::test]
+async fn replay_in_key_order_ends_later_receipt_leases() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 0).await;
+    publish(&client, (0..3).map(|_| Message::new("x").key("a"))).await;
+    let mut group = member(&client, "key").await.unwrap();
+    finish(&mut group, &[0]).await;
+    let receipt = next(&mut group).await.into_receipt().unwrap();
+    client.settle("key").hold(receipt, HOUR).await.unwrap();
+    client.admin().replay_group("key", at(0)).await.unwrap();
+    let late = client.settle("key").ack(receipt).await.unwrap();
+    assert_eq!(late.lost, [receipt]);
+    for offset in 0..3 {
+        finish(&mut group, &[offset]).await;
+    }
+}
+
+#[quorate_tests::test]
+async fn owner_keeps_a_backoff_behind_a_reopened_record() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 2).await;
+    let (admin, name) = (client.admin(), "partition");
+    let mut group = member(&client, name).await.unwrap();
+    next(&mut group).await.reject("bad");
+    next(&mut group).await.nack(Some(HOUR));
+    group.commit().await.unwrap();
+    let [parked, failed] = ["jobs/0@0", "jobs/0@1"].map(|record| record.parse().unwrap());
+    admin.retry_job(name, &parked).await.unwrap();
+    for is_replay in [false, true] {
+        if is_replay {
+            admin.replay_group(name, at(0)).await.unwrap();
+        }
+        finish(&mut group, &[0]).await;
+        let early = tokio::time::timeout(Duration::from_millis(200), next(&mut group));
+        assert!(early.await.is_err(), "the backoff has ended");
+    }
+    admin.retry_job(name, &failed).await.unwrap();
+    let job = next(&mut group).await;
+    assert_eq!((job.offset.get(), job.attempt()), (1, 2));
+}
+
+#[quorate_tests::test]
+async fn count_with_an_expired_record_is_an_upper_bound() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 0).await;
+    let expired = Message::new("x").expires_at(UNIX_EPOCH + Duration::from_secs(1_600_000_000));
+    publish(&client, [expired, Message::new("x")].into_iter()).await;
+    let mut group = member(&client, "none").await.unwrap();
+    finish(&mut group, &[1]).await;
+    for (from, expected) in [(0, (2, true)), (1, (1, false))] {
+        let preview = client.admin().replay_group("none", at(from)).dry_run();
+        let counts = preview.await.unwrap()[0].counts.unwrap();
+        assert_eq!((counts.repeated, counts.upper_bounds), expected);
+    }
 }

@@ -205,6 +205,13 @@ async fn monitor_sees_no_contents_and_actions_are_audited() {
     }
     text(&home, "group done mailer jobs/0@3");
     wait_for_states(&home, &["running"]);
+    let retried = text(&home, "group retry mailer jobs/0@0");
+    assert!(retried.contains("waits for earlier messages"), "{retried}");
+    text(&home, "group replay mailer --from offset:4");
+    text(
+        &home,
+        "group reset mailer --topic jobs --partition 0 --to earliest",
+    );
 
     assert_eq!(queue.dev.end(Signal::TERM), Some(0));
     let log = read(&home.path("audit.log"));
@@ -218,9 +225,17 @@ async fn monitor_sees_no_contents_and_actions_are_audited() {
         ("client/oncall", "group.retry", Some("jobs/0@2")),
         ("client/oncall", "group.done", Some("jobs/0@1")),
         ("admin/admin", "group.done", Some("jobs/0@3")),
+        ("admin/admin", "group.replay", Some("jobs at offset:4")),
+        ("admin/admin", "group.reset", Some("jobs/0 at earliest")),
     ] {
         let is_wanted = |line: &&Value| line["principal"] == principal && line["do"] == action;
-        let line = lines.iter().find(is_wanted).expect(&log);
+        let mut wanted = lines.iter().filter(is_wanted);
+        if let Some(record) = changed {
+            let intent = wanted.next().expect(&log);
+            assert_eq!(intent["result"], "unknown");
+            assert_eq!(intent["detail"], record);
+        }
+        let line = wanted.next().expect(&log);
         assert_eq!(line["result"] == "ok", changed.is_some(), "{line}");
         assert!(
             changed.is_none_or(|record| line["detail"] == record),

@@ -50,7 +50,7 @@ pub struct ResetCountsView {
     /// Only if true: `skipped` has records whose delivery times were not read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skipped_may_be_delayed: bool,
-    /// Only if true: the numbers may include records that compaction has removed.
+    /// Only if true: the numbers may include records that expire, or that compaction has removed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub upper_bounds: bool,
 }

@@ -614,6 +614,7 @@ structs! {
     Demand { records untried standby }
     Fetch { request demand }
     MemberName { name }
+    Backoffs { records }
     MemberProcess { name client_id address }
     MemberProcesses { members more }
     JobPlace { appended_us at offset }
@@ -765,6 +766,7 @@ wire_types! {
         Demand: "demand",
         Fetch: "fetch",
         MemberName: "member_name",
+        Backoffs: "backoffs",
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",
         PeerStarts: "peer_starts",

@@ -52,7 +52,7 @@ pub struct ResetCounts {
     pub forgotten_delayed: u64,
     /// Whether `skipped` has records whose delivery times the broker could not read within 1 s.
     pub skipped_may_be_delayed: bool,
-    /// Whether the numbers may include records that compaction has removed.
+    /// Whether the numbers may include records that expire, or that compaction has removed.
     pub upper_bounds: bool,
 }
 

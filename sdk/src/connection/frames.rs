@@ -383,6 +383,7 @@ const KNOWN: &[Kind] = &[
     Kind::MISSED,
     Kind::ASSIGN_DETAILS,
     Kind::SUSPECTS,
+    Kind::BACKOFFS,
     Kind::INHERITED,
     Kind::COPIED,
     Kind::POSITION_PIECE,

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{
-    Announce, Assign, AssignDetails, BrokerId, ErrorCode, GroupOrder, GroupSettings, Inherited,
-    MemberId, Offset, PartitionId, RangeSet, Settle, Settled, Suspects, Term, TopicPatterns,
+    Announce, Assign, AssignDetails, Backoffs, BrokerId, ErrorCode, GroupOrder, GroupSettings,
+    Inherited, MemberId, Offset, PartitionId, RangeSet, Settle, Settled, Suspects, Term,
+    TopicPatterns,
 };
 use tokio::sync::watch;
 
@@ -235,6 +236,7 @@ impl Assigned {
         assign: &Assign,
         details: &[AssignDetails],
         suspects: &[Suspects],
+        backoffs: &[Backoffs],
     ) -> Result<()> {
         let now = self.core.clock.monotonic();
         let key = (assign.topic, assign.partition);
@@ -280,6 +282,7 @@ impl Assigned {
             details
                 .iter()
                 .for_each(|details| owned.progress.add_details(details));
+            owned.progress.add_backoffs(backoffs, now);
             if self.options.commit == Commit::Manual {
                 owned.progress.staged.get_or_insert_with(RangeSet::default);
             }

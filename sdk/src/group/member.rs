@@ -23,10 +23,10 @@ use std::time::Duration;
 
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    Assign, AssignDetails, AssignTerm, Body, Bounded, BrokerId, Capacity, Demand, End, ErrorClass,
-    ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams, GroupSettings, Kind, Lend,
-    MemberId, MemberName, PartitionId, Ping, Pong, ProducerEpoch, Recall, Settled, StreamOpen,
-    StreamType, Suspects, Term, Text, TopicId, Unassign,
+    Assign, AssignDetails, AssignTerm, Backoffs, Body, Bounded, BrokerId, Capacity, Demand, End,
+    ErrorClass, ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams, GroupSettings, Kind,
+    Lend, MemberId, MemberName, PartitionId, Ping, Pong, ProducerEpoch, Recall, Settled,
+    StreamOpen, StreamType, Suspects, Term, Text, TopicId, Unassign,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -101,6 +101,7 @@ struct Schedule {
     /// What has come before the next Assign or Lend frame.
     details: Vec<AssignDetails>,
     suspects: Vec<Suspects>,
+    backoffs: Vec<Backoffs>,
     broker_name: Arc<str>,
     /// The last demand that was sent.
     demand: Option<Demand>,
@@ -256,6 +257,7 @@ impl MemberStream {
             broker_name: Arc::clone(&stream.name),
             details: Vec::new(),
             suspects: Vec::new(),
+            backoffs: Vec::new(),
             demand: None,
             unconfirmed: 0,
             watch_at: None,
@@ -440,10 +442,13 @@ impl MemberStream {
                 let assign: Assign = frame.decode()?;
                 let (details, suspects) =
                     (take(&mut schedule.details), take(&mut schedule.suspects));
+                let (broker, term, backoffs) =
+                    (self.broker, schedule.term, take(&mut schedule.backoffs));
                 self.assigned
-                    .assign(self.broker, schedule.term, &assign, &details, &suspects)?;
+                    .assign(broker, term, &assign, &details, &suspects, &backoffs)?;
             }
             Kind::ASSIGN_DETAILS => schedule.details.push(frame.decode()?),
+            Kind::BACKOFFS => schedule.backoffs.push(frame.decode()?),
             Kind::SUSPECTS => schedule.suspects.push(frame.decode()?),
             Kind::RECALL => {
                 let Recall { assignment } = frame.decode()?;

@@ -371,6 +371,10 @@ impl OwnedPartition {
                 NextRecord::Ready(item) => match *item {
                     Ok(record) if self.progress.is_settled(record.offset) => {}
                     Ok(record) => {
+                        if let Some(due) = self.progress.take_backoff(record.offset, now) {
+                            self.progress.add_retry(record, due);
+                            return NextDelivery::Wait(Some(due));
+                        }
                         let attempt = self.progress.deliver(record.offset, now);
                         return delivered(record, attempt);
                     }

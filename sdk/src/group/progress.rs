@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use quorate_protocol::internal::millis;
 use quorate_protocol::{
-    Assign, AssignDetails, FailedRecord, Generation, GroupOrder, Offset, RangeSet, Suspects, Text,
-    offset_ranges,
+    Assign, AssignDetails, Backoffs, FailedRecord, Generation, GroupOrder, Offset, RangeSet,
+    Suspects, Text, offset_ranges,
 };
 use tokio::sync::oneshot;
 
@@ -113,6 +113,8 @@ pub(super) struct PartitionProgress {
     retries: VecDeque<PendingRetry>,
     /// Failed attempts of records that are not done.
     attempts: BTreeMap<Offset, u32>,
+    /// When records that failed under an earlier assignment are due.
+    backoffs: BTreeMap<Offset, Duration>,
     /// Done and confirmed by a broker.
     confirmed: RangeSet,
     /// Done, and not yet sent.
@@ -147,6 +149,7 @@ impl PartitionProgress {
             delivered: BTreeMap::new(),
             retries: VecDeque::new(),
             attempts: assign.failed.iter().copied().collect(),
+            backoffs: BTreeMap::new(),
             confirmed: RangeSet::default(),
             settled: RangeSet::default(),
             staged: None,
@@ -183,6 +186,18 @@ impl PartitionProgress {
             let known = self.attempts.entry(*offset).or_default();
             *known = (*known).max(*attempts);
         }
+    }
+
+    pub(super) fn add_backoffs(&mut self, frames: &[Backoffs], now: Duration) {
+        let records = frames.iter().flat_map(|frame| frame.records.iter());
+        self.backoffs = records
+            .map(|(offset, ms)| (*offset, now.saturating_add(Duration::from_millis(*ms))))
+            .collect();
+    }
+
+    /// When a record is due, if it still waits after a failure under an earlier assignment.
+    pub(super) fn take_backoff(&mut self, offset: Offset, now: Duration) -> Option<Duration> {
+        self.backoffs.remove(&offset).filter(|due| *due > now)
     }
 
     /// Whether the log has lost what a broker has confirmed, as that of a topic without a flush
@@ -463,7 +478,7 @@ impl PartitionProgress {
         true
     }
 
-    fn add_retry(&mut self, record: Record, due: Duration) {
+    pub(super) fn add_retry(&mut self, record: Record, due: Duration) {
         let at = self
             .retries
             .partition_point(|retry| retry.record.offset < record.offset);

@@ -67,7 +67,7 @@ pub(crate) fn run(input: &[u8]) {
         Audience, MarkTimes, TimeMark, GroupJoin, GroupJoined, Assign, Recall, Unassign, Settle,
         Settled, Capacity, Claim, Lend, LoansAnswered, Missed, AssignTerm, Inherited,
         AssignDetails, Suspects, Announce, Demand, Fetch, MemberName, Throttled, ClusterIdentity,
-        CopyState, CopyStep, PositionPiece, Copied, TaggedReply,
+        CopyState, CopyStep, PositionPiece, Copied, TaggedReply, Backoffs,
     } bodies {
         0x80: ProduceParams,
         0x81: SubscribeParams,

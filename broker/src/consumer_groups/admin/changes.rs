@@ -64,7 +64,12 @@ impl ConsumerGroups {
         }
         let label = spec.label();
         let name = code.name();
-        let detail = format!("{label}: the position was not changed: {name}");
+        let outcome = match code {
+            // A write that was in flight when the leader changed may still be committed.
+            ErrorCode::NOT_LEADER | ErrorCode::AMBIGUOUS_COMMIT => "may or may not be changed",
+            _ => "was not changed",
+        };
+        let detail = format!("{label}: the position {outcome}: {name}");
         Err(GroupError::new(code, detail))
     }
 }

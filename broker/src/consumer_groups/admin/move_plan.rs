@@ -21,7 +21,7 @@ pub(super) struct MovePlan {
     /// The first record that is not settled afterwards.
     pub(super) next: Offset,
     before: GroupCursor,
-    repeated: u64,
+    pub(super) repeated: RangeSet,
     forgotten_parked: u64,
     /// The unsettled records that become settled, including delayed ones.
     skipped: RangeSet,
@@ -53,7 +53,7 @@ impl MovePlan {
         Self {
             change,
             next: GroupPosition::new(&after, stored.0, end).next,
-            repeated: difference(unsettled(&after, end), unsettled(&before, end), stored).len(),
+            repeated: difference(unsettled(&after, end), unsettled(&before, end), stored),
             forgotten_parked: difference(before.parked_ranges(), still_unfinished, stored).len(),
             skipped: difference(unsettled(&before, end), unsettled(&after, end), stored),
             before,
@@ -84,7 +84,7 @@ impl MovePlan {
     pub(super) fn counts(&self, delays: SkippedDelays) -> MoveCounts {
         let forgotten_delayed = delays.records.min(self.skipped.len());
         MoveCounts {
-            repeated: self.repeated,
+            repeated: self.repeated.len(),
             skipped: self.skipped.len() - forgotten_delayed,
             forgotten_parked: self.forgotten_parked,
             forgotten_delayed,

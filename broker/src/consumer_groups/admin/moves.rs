@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::{ErrorCode, MoveCounts, MoveGroup, MovedPosition, Offset, Start};
+use quorate_protocol::{ErrorCode, MoveCounts, MoveGroup, MovedPosition, Offset, RangeSet, Start};
 
 use crate::consumer_groups::admin::changes::check_writable;
 use crate::consumer_groups::admin::describe::position;
 use crate::consumer_groups::admin::move_plan::{DelayCount, MoveKind, MovePlan, SkippedDelays};
 use crate::consumer_groups::admin::work_counts::is_queue;
-use crate::consumer_groups::log::delivery_times::read_times;
+use crate::consumer_groups::log::delivery_times::{read_expiries, read_times};
 use crate::consumer_groups::log::lag::range;
 use crate::consumer_groups::log::positions::first_offset;
 use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
@@ -21,7 +21,8 @@ use crate::partition::cursors::GroupCursor;
 
 /// Maximum positions in one reply. No topic has this many partitions.
 const POSITIONS_MAX: usize = 4_096;
-/// How long one request reads the delivery times of the records that it skips.
+/// How long one request reads the delivery times of skipped records, and how long the expiry times
+/// of repeated ones.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl ConsumerGroups {
@@ -38,10 +39,11 @@ impl ConsumerGroups {
     ) -> Result<(), GroupError> {
         let starts = self.starts(group, wanted).await?;
         let mut read_time = READ_TIME_MAX;
+        let mut expiry_time = READ_TIME_MAX;
+        let clock = &self.shared.parts.clock;
         for (partition, start) in starts {
             let mut delays = SkippedDelays::default();
             if kind == MoveKind::Reset && is_queue(group) {
-                let clock = &self.shared.parts.clock;
                 let (began, now_us) = (clock.monotonic(), clock.now_micros());
                 let count = plan(&partition, group, kind, start)
                     .await?
@@ -50,11 +52,17 @@ impl ConsumerGroups {
                 delays = count_delays(count, read_time, read).await;
                 read_time = read_time.saturating_sub(clock.monotonic().saturating_sub(began));
             }
+            let repeated = plan(&partition, group, kind, start).await?.repeated;
+            let began = clock.monotonic();
+            let read = |from| read_expiries(&partition, from);
+            let upper_bounds =
+                partition.is_compacted() || may_expire(repeated, expiry_time, read).await;
+            expiry_time = expiry_time.saturating_sub(clock.monotonic().saturating_sub(began));
             // Members may have settled records during those reads.
             let plan = plan(&partition, group, kind, start).await?;
             let known = position(&partition, group);
             let counts = MoveCounts {
-                upper_bounds: partition.is_compacted(),
+                upper_bounds,
                 ..plan.counts(delays)
             };
             // A write makes the members start over, and gives the group a position.
@@ -161,9 +169,49 @@ async fn count_delays<Reading: Future<Output = TimesRead>>(
     count.result()
 }
 
+/// False only if all these records were read in time, and none has an expiry time.
+async fn may_expire<Reading: Future<Output = TimesRead>>(
+    mut unread: RangeSet,
+    time_left: Duration,
+    read: impl Fn(Offset) -> Reading,
+) -> bool {
+    if time_left.is_zero() {
+        return !unread.is_empty();
+    }
+    let reading = async {
+        while let Some(from) = unread.first() {
+            let TimesRead::Times { to, times } = read(from).await else {
+                return true;
+            };
+            if times.iter().any(|(offset, _)| unread.contains(*offset)) {
+                return true;
+            }
+            unread.remove(Offset::ZERO, to);
+            tokio::task::yield_now().await;
+        }
+        false
+    };
+    tokio::time::timeout(time_left, reading)
+        .await
+        .unwrap_or(true)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn records_that_are_not_read_in_time_may_expire() {
+        for (end, expected) in [(2, false), (3, true)] {
+            let read = |from: Offset| async move {
+                tokio::time::sleep(READ_TIME_MAX * 2 / 5).await;
+                let (to, times) = (from.next(), Vec::new());
+                TimesRead::Times { to, times }
+            };
+            let records = RangeSet::from_iter([(Offset::ZERO, Offset::new(end))]);
+            assert_eq!(may_expire(records, READ_TIME_MAX, read).await, expected);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn count_of_delays_says_when_its_time_has_run_out() {

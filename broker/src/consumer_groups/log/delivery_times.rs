@@ -1,6 +1,8 @@
-//! Reads the delivery times of work queue records before they are leased.
+//! Reads the delivery times of work queue records before they are leased, and expiry times.
 
-use quorate_protocol::{DELIVER_AT_HEADER, Offset, RecordBatch, RecordView, records};
+use quorate_protocol::{
+    DELIVER_AT_HEADER, EXPIRES_HEADER, Offset, RecordBatch, RecordView, records,
+};
 
 use crate::consumer_groups::log::lease_reads::{refused, report_missing};
 use crate::consumer_groups::strategy::events::{LeaseResult, TimesRead};
@@ -11,6 +13,15 @@ const READ_BYTES: usize = 1 << 20;
 
 /// Reads the delivery times of the records from `from` on.
 pub(crate) async fn read_times(partition: &Partition, from: Offset) -> TimesRead {
+    read_header(partition, from, DELIVER_AT_HEADER).await
+}
+
+/// Reads the expiry times of the records from `from` on.
+pub(crate) async fn read_expiries(partition: &Partition, from: Offset) -> TimesRead {
+    read_header(partition, from, EXPIRES_HEADER).await
+}
+
+async fn read_header(partition: &Partition, from: Offset, header: &str) -> TimesRead {
     let batches = match partition.read(from, READ_BYTES).await {
         Ok(batches) => batches,
         Err(error) => {
@@ -22,7 +33,7 @@ pub(crate) async fn read_times(partition: &Partition, from: Offset) -> TimesRead
     };
     let (mut to, mut times) = (from, Vec::new());
     for batch in batches.iter().filter(|batch| !batch.attributes().control) {
-        add_times(&mut times, from, batch);
+        add_times(&mut times, from, batch, header);
         to = to.max(batch.next_offset());
     }
     if to == from {
@@ -41,9 +52,9 @@ pub(super) fn time_in(batch: &RecordBatch, offset: Offset) -> Option<u64> {
     delivery_time(&records.nth(index)?.ok()?)
 }
 
-/// Adds the records from `from` on that have a delivery time. A damaged record has none; the member
+/// Adds the records from `from` on that have this header. A damaged record has none; the member
 /// that gets it reports the damage.
-fn add_times(times: &mut Vec<(Offset, u64)>, from: Offset, batch: &RecordBatch) {
+fn add_times(times: &mut Vec<(Offset, u64)>, from: Offset, batch: &RecordBatch, header: &str) {
     let Ok(plain) = batch.decompressed() else {
         return;
     };
@@ -51,16 +62,18 @@ fn add_times(times: &mut Vec<(Offset, u64)>, from: Offset, batch: &RecordBatch) 
     let records = records(&payload, plain.record_count(), plain.base_timestamp_us());
     let offsets = (batch.base_offset().get()..).map(Offset::new);
     for (offset, record) in offsets.zip(records.map_while(Result::ok)) {
-        let time = delivery_time(&record);
+        let time = header_time(&record, header);
         times.extend(time.filter(|_| offset >= from).map(|time| (offset, time)));
     }
 }
 
 /// The delivery time of a record, in microseconds since the Unix epoch.
 pub(crate) fn delivery_time(record: &RecordView<'_>) -> Option<u64> {
-    let (_, value) = record
-        .headers()
-        .find(|(name, _)| *name == DELIVER_AT_HEADER)?;
+    header_time(record, DELIVER_AT_HEADER)
+}
+
+fn header_time(record: &RecordView<'_>, header: &str) -> Option<u64> {
+    let (_, value) = record.headers().find(|(name, _)| *name == header)?;
     std::str::from_utf8(value?).ok()?.parse().ok()
 }
 
@@ -73,7 +86,7 @@ mod tests {
     fn undecodable_record_is_not_delayed() {
         let mut times = Vec::new();
         for batch in undecodable::batches() {
-            add_times(&mut times, Offset::ZERO, &batch);
+            add_times(&mut times, Offset::ZERO, &batch, DELIVER_AT_HEADER);
         }
         assert!(times.is_empty());
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_protocol::{Bounded, JobState, LoansAnswered, MemberId};
+use quorate_protocol::{Bounded, GroupSettings, JobState, LoansAnswered, MemberId};
 
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::answers::WITHHOLD_MAX;
@@ -36,12 +36,7 @@ impl WorkQueue {
         {
             return Err(JobRefusal::EarlierClient);
         }
-        // After the last attempt, a member would publish the dead letter and not handle the record.
-        // Repeating its number would make its receipt valid again, so the one before is repeated.
-        let last = self.settings.retry_attempts_max;
-        if !self.settings.dead_letter.is_empty() && (1..=job.attempts).contains(&last) {
-            job.attempts = last.saturating_sub(2);
-        }
+        job.attempts = attempts_after_retry(&self.settings, job.attempts);
         self.withdraw(now, key, change);
         let Some(partition) = self.partitions.get_mut(&key) else {
             unreachable!("a notice removes no partition");
@@ -105,5 +100,16 @@ impl WorkQueue {
         };
         self.actions
             .push(Action::ReceiptsAnswered { stream, answered });
+    }
+}
+
+/// After the last attempt, a member would publish the dead letter and not handle the record.
+/// Repeating its number would make its receipt valid again, so the one before is repeated.
+pub(super) fn attempts_after_retry(settings: &GroupSettings, attempts: u32) -> u32 {
+    let last = settings.retry_attempts_max;
+    if !settings.dead_letter.is_empty() && (1..=attempts).contains(&last) {
+        last.saturating_sub(2)
+    } else {
+        attempts
     }
 }

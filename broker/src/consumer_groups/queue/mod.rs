@@ -193,6 +193,7 @@ impl WorkQueue {
             return;
         };
         partition.end_waits(now, attempts_max);
+        partition.end_replayed_leases(&self.settings);
         partition.end_delays(now, self.wall_start + now);
         let is_consumed = partition.note_consumers(&self.members);
         if let Some(changes) = partition.take_changes() {

@@ -266,7 +266,8 @@ pub(crate) struct Joining {
     /// Whether the member announces records and understands Suspects frames, as clients do since
     /// version 0.3.
     pub(crate) announces: bool,
-    /// Whether it delivers a delayed record that was retried, as clients do since version 0.6.
+    /// Whether it delivers a delayed record that was retried and understands Backoffs frames, as
+    /// clients do since version 0.6.
     pub(crate) delivers_early: bool,
     pub(crate) process: MemberProcess,
 }

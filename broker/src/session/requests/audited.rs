@@ -3,7 +3,7 @@
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
     Access, ChangeAccessRules, ChangeBalancing, ClientRequest, ClusterChange, ClusterChangeKind,
-    OpEffect, Text, rpc,
+    GroupChangeKind, OpEffect, PartitionId, Start, StartPosition, Text, rpc,
 };
 
 use crate::audit::AuditedAction;
@@ -52,7 +52,10 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
             *detail = settings.collect::<Vec<_>>().join(" ");
         }
         ClientRequest::ChangeGroup(wanted, _) => {
-            *name = format!("group.{:?}", wanted.kind).to_ascii_lowercase()
+            *name = format!("group.{:?}", wanted.kind).to_ascii_lowercase();
+            if wanted.kind == GroupChangeKind::RESET {
+                *detail = position(wanted.topic.as_str(), None, wanted.start);
+            }
         }
         ClientRequest::SurveyGroup(wanted, _) if wanted.for_change => {
             rpc::CHANGE_GROUP.spec.audit_name.clone_into(name);
@@ -107,6 +110,27 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
         _ => describe_token(request, &mut action),
     }
     action
+}
+
+/// Where a reset or a replay starts, such as `jobs/0 at offset:17`.
+pub(super) fn position(
+    topic: &str,
+    partition: Option<PartitionId>,
+    start: StartPosition,
+) -> String {
+    let start = match Start::try_from(start) {
+        Ok(Start::Earliest) => "earliest".to_owned(),
+        Ok(Start::Latest) => "latest".to_owned(),
+        Ok(Start::Offset(offset)) => format!("offset:{offset}"),
+        Ok(Start::Time(micros)) => format!("time_us:{micros}"),
+        Ok(Start::Last(records)) => format!("last:{records}"),
+        _ => format!("{start:?}"),
+    };
+    let topic = if topic.is_empty() { "*" } else { topic };
+    match partition {
+        Some(partition) => format!("{topic}/{partition} at {start}"),
+        None => format!("{topic} at {start}"),
+    }
 }
 
 fn describe_balancing(wanted: &ChangeBalancing, action: &mut AuditedAction) {

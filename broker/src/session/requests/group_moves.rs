@@ -35,6 +35,7 @@ pub(super) async fn execute(
     } else if !matches!(Start::try_from(wanted.start), Ok(Start::Earliest)) {
         check_skipping(session, &group, wanted.topic.as_str())?;
     }
+    running.audit_intent().await;
     let mut moved = Vec::new();
     let result = Box::pin(groups.move_positions(&group, wanted, kind, &mut moved)).await;
     if !wanted.dry_run && !moved.is_empty() {

@@ -217,6 +217,7 @@ pub(super) async fn change_job(
     if action == JobAction::Finish {
         check_skipping(session, &*groups(session).group(group)?, topic)?;
     }
+    running.audit_intent().await;
     let changed = groups(session).change_job(wanted, action).await?;
     let record = record_of(wanted);
     tracing::info!(session = %session.id(), request, group, record, ?action, was = ?changed.was, "job changed");
@@ -263,6 +264,7 @@ pub(super) async fn drop_parked(
         return Err(invalid("the records to drop have no topic"));
     }
     check_skipping(session, &*groups(session).group(group)?, topic)?;
+    running.audit_intent().await;
     let dropped = groups(session).drop_parked(wanted).await?;
     if !wanted.dry_run {
         let records = wanted.offsets.len();
@@ -307,6 +309,9 @@ pub(super) async fn change(
     // A deletion concerns all topics, whichever the request names.
     if wanted.topic.is_empty() || wanted.kind == GroupChangeKind::DELETE {
         check_owner(session, &group).await?;
+    }
+    if wanted.kind == GroupChangeKind::REDRIVE {
+        running.audit_intent().await;
     }
     let changed = groups(session).change(wanted, &running.metadata).await?;
     if !wanted.dry_run {

@@ -90,6 +90,12 @@ impl DecodedRequest {
                 {
                     action.detail = groups::record_of(wanted);
                 }
+                if let AddedRequest::ResetGroup(wanted, _) | AddedRequest::ReplayGroup(wanted, _) =
+                    request
+                {
+                    action.detail =
+                        audited::position(wanted.topic.as_str(), wanted.partition, wanted.start);
+                }
                 if let AddedRequest::DeleteProducerNames(wanted, _) = request {
                     action.on = wanted.principal.to_string();
                     action.detail = wanted.pattern.to_string();
@@ -195,6 +201,7 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: &DecodedRequest)
     let running = Running {
         session,
         number: request.correlation,
+        action: change.as_ref(),
         metadata: match &change {
             Some(change) => service.metadata().noting(HistoryEntry {
                 time_us: session.now_micros(),

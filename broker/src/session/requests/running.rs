@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_protocol::ErrorCode;
 
+use crate::audit::AuditedAction;
 use crate::consumer_groups::GroupError;
 use crate::metadata::{Metadata, MetadataError};
 use crate::session::connection::Session;
@@ -16,6 +17,18 @@ pub(super) struct Running<'a> {
     pub(super) number: u64,
     /// Records changes in the cluster's history.
     pub(super) metadata: Metadata,
+    /// `None` if the request is not audited, as a dry run.
+    pub(super) action: Option<&'a AuditedAction>,
+}
+
+impl Running<'_> {
+    /// Call before a change in a partition's log, which the next leader may commit after this
+    /// broker has crashed.
+    pub(super) async fn audit_intent(&self) {
+        if let Some(action) = self.action {
+            Box::pin(self.session.requester().record_intent(action.clone())).await;
+        }
+    }
 }
 
 impl From<GroupError> for Refusal {

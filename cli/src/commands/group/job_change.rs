@@ -37,7 +37,11 @@ pub(super) fn retry(arguments: &Arguments, invocation: &Invocation) -> Result<Ex
     runtime::run(settings.with_client(async |client| {
         let was = client.admin().retry_job(name, record).await?;
         let change = JobChangeView::retried(name, record, was);
-        print(&change, "is due now", &invocation.output)
+        print(
+            &change,
+            "is queued; in an ordered group it waits for earlier messages",
+            &invocation.output,
+        )
     }))
 }
 

@@ -118,6 +118,8 @@ impl ChainEnd {
             detail: &event.detail,
             result: if event.code.is_ok() {
                 "ok".to_owned()
+            } else if event.is_intent() {
+                "unknown".to_owned()
             } else {
                 event.code.to_string()
             },

@@ -31,8 +31,8 @@ const MODE: u32 = 0o640;
 /// A message to the writer thread.
 enum WriterTask {
     Event(Box<AuditEntry>),
-    /// Answered when all earlier events are written.
-    Flush(mpsc::SyncSender<()>),
+    /// Called when all earlier events are written.
+    Flush(Box<dyn FnOnce() + Send>),
 }
 
 /// The audit log of this process.
@@ -89,10 +89,12 @@ impl AuditFile {
     /// Waits until all events are written, but not longer than `time_max`.
     pub(crate) fn finish(&self, time_max: Duration) {
         let (written, wait) = mpsc::sync_channel(1);
+        self.flush_then(Box::new(move || {
+            // Fails if the waiter has timed out.
+            let _ = written.send(());
+        }));
         // A full queue or a hanging disk must not keep the process from exiting.
-        if self.waiting.try_send(WriterTask::Flush(written)).is_ok() {
-            let _ = wait.recv_timeout(time_max);
-        }
+        let _ = wait.recv_timeout(time_max);
     }
 
     fn enqueue(&self, event: AuditEvent, origin: Option<CredentialOrigin>) {
@@ -111,6 +113,11 @@ impl AuditLog for AuditFile {
 
     fn write_with_origin(&self, event: AuditEvent, origin: &CredentialOrigin) {
         self.enqueue(event, Some(origin.clone()));
+    }
+
+    fn flush_then(&self, written: Box<dyn FnOnce() + Send>) {
+        // A full queue drops the function, which ends the wait for it.
+        drop(self.waiting.try_send(WriterTask::Flush(written)));
     }
 
     fn has_failed(&self) -> bool {
@@ -135,8 +142,7 @@ fn write_all(messages: mpsc::Receiver<WriterTask>, mut writer: FileWriter, state
                 }
                 state.failed.store(failed, Ordering::Relaxed);
             }
-            // Fails if the waiter has timed out.
-            WriterTask::Flush(written) => drop(written.send(())),
+            WriterTask::Flush(written) => written(),
         }
     }
 }

@@ -88,6 +88,18 @@ impl FailedAttempts {
         leased.map(|(offset, _)| *offset)
     }
 
+    /// The records from `from` on with receipt leases, even if a member has claimed them.
+    pub(super) fn receipt_jobs(&self, from: Offset) -> Vec<KnownJob> {
+        let jobs = self.records.range(from..).filter_map(|(offset, record)| {
+            let (member, _) = **record.receipt_lease.as_ref()?;
+            Some(KnownJob {
+                attempts: record.attempts,
+                ..KnownJob::new(*offset, JobState::RUNNING).with_holder(member, true)
+            })
+        });
+        jobs.collect()
+    }
+
     /// The number of records that are backing off or leased to receipts.
     pub(super) fn waiting(&self) -> u64 {
         self.waiting.len() as u64

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use quorate_protocol::{JobState, MemberId, Offset, RangeSet};
+use quorate_protocol::{GroupSettings, JobState, MemberId, Offset, RangeSet};
 
+use crate::consumer_groups::queue::jobs::attempts_after_retry;
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::jobs::{
     FirstJobs, JOBS_AT_ONCE, JobFilter, JobRefusal, KnownJob,
@@ -120,6 +121,25 @@ impl QueuePartition {
             attempts,
             revoked_from,
         });
+    }
+
+    /// Ends the receipt leases that a replay in the next write would put behind earlier records of
+    /// their keys, where no answer is accepted.
+    pub(crate) fn end_replayed_leases(&mut self, settings: &GroupSettings) {
+        if self.is_writing() || !self.free.orders_keys() {
+            return;
+        }
+        let starts = self.changes.iter().filter_map(|change| match change {
+            CursorChange::Replay { from, .. } => Some(*from),
+            _ => None,
+        });
+        let Some(from) = starts.min() else {
+            return;
+        };
+        for mut job in self.failed.receipt_jobs(from) {
+            job.attempts = attempts_after_retry(settings, job.attempts);
+            self.retry_job(&job);
+        }
     }
 
     pub(crate) fn take_from_holder(&mut self, offset: Offset) {

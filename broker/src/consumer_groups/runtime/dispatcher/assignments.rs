@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::internal::millis;
 use quorate_protocol::{
-    Assign, AssignDetails, AssignTerm, Bounded, GroupOrder, Message, Offset, RangeSet, Term,
-    offset_runs,
+    Assign, AssignDetails, AssignTerm, Backoffs, Bounded, GroupOrder, Message, Offset, RangeSet,
+    Term, offset_runs,
 };
 
 use crate::consumer_groups::runtime::dispatcher::Dispatcher;
@@ -57,6 +58,20 @@ fn details(cursor: &GroupCursor) -> Vec<Bytes> {
         .collect()
 }
 
+/// The records of a cursor that still wait at this Unix time, as Backoffs frames.
+fn backoffs(cursor: &GroupCursor, wall: Duration) -> Vec<Bytes> {
+    let waiting: Vec<_> = cursor
+        .failed()
+        .map(|(offset, failure)| (offset, millis(failure.delay.left(wall))))
+        .filter(|(_, left_ms)| *left_ms > 0)
+        .collect();
+    let frames = waiting.chunks(DETAILS_FAILED_MAX).map(|part| {
+        let records = Bounded::clipped(part.iter().copied());
+        Backoffs { records }.to_frame()
+    });
+    frames.collect()
+}
+
 impl Dispatcher {
     /// Records a crash of the partition's owner, caused by `record` or else by any unsettled
     /// record.
@@ -101,7 +116,7 @@ impl Dispatcher {
     ) -> Option<Vec<Bytes>> {
         let term = Term::new(self.strategy.term(key)?);
         let members = self.strategy.members();
-        let announces = members.get(members.id_of(stream)?)?.joining.announces;
+        let joining = &members.get(members.id_of(stream)?)?.joining;
         let partition = self.partition(key)?;
         let cursors = partition.cursors().read();
         let cursor = cursors.get(self.group.id)?;
@@ -117,8 +132,12 @@ impl Dispatcher {
         };
         let mut frames = Vec::new();
         match self.group.settings.order {
-            GroupOrder::Partition if announces => {
+            GroupOrder::Partition if joining.announces => {
                 frames = details(cursor);
+                if joining.delivers_early {
+                    let wall = Duration::from_micros(self.groups.shared.parts.clock.now_micros());
+                    frames.extend(backoffs(cursor, wall));
+                }
                 let open = RangeSet::from_iter([(assign.next, Offset::new(u64::MAX))]);
                 let suspects = self
                     .crashes
