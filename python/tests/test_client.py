@@ -111,12 +111,51 @@ def test_servers_and_tunnel_are_overridden_together(
                 arguments[key] = addresses[key]
         (tmp_path / "quorate").mkdir()
         (tmp_path / "quorate" / "contexts.toml").write_text(context)
+        monkeypatch.setenv("QUORATE_CONTEXT", "prod")
         error = _connect("prod", **arguments, connect_timeout_ms=50)
+        if sources == ("context", "variable"):
+            assert f"context `prod` and QUORATE_CLIENT__{keys[1].upper()} both" in error.message
+            error = _connect(**arguments, connect_timeout_ms=50)
     assert addresses[keys[1]] in error.message
     if keys[0] == "tunnel":
         assert f"the tunnel {addresses['tunnel']} is not used" in error.message
     else:
         assert addresses["servers"] not in error.message
+
+
+def test_named_context_accepts_only_its_own_cluster(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, silent: str
+) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    for key, value in cluster.connection.items():
+        monkeypatch.setenv(f"QUORATE_CLIENT__{key.upper()}", str(value))
+    servers, ca = cluster.connection["servers"], tmp_path / "ca.pem"
+    ca.write_text(Path(cluster.connection["ca_file"]).read_text())
+    (tmp_path / "quorate/known").mkdir(parents=True)
+    (tmp_path / "quorate/contexts.toml").write_text(
+        f"[contexts.same.client]\nservers = '{servers}'\n"
+        f"[contexts.prod.client]\nservers = '{silent}'\nca_file = '{ca}'\n"
+    )
+
+    async def use(context: str, **options: Any) -> None:
+        async with quorate.Client(context, **options) as client:
+            assert (await client.admin.cluster_status())["health"] != "down"
+
+    def learn(learned: str) -> None:
+        settings = " ".join(sorted([str(ca), silent]))
+        text = f"id = '{learned}'\nlearnt_with = '{settings}'"
+        (tmp_path / "quorate/known/prod.toml").write_text(text)
+
+    asyncio.run(use("same"))
+    assert "both name a cluster" in _connect("prod").message
+    asyncio.run(use("prod", servers=servers))
+    learn("00000000-0000-0000-0000-000000000001")
+    error = _connect("prod")
+    assert error.code == "QRT-040F"
+    learn(error.message.split("with the id ")[1].split(",")[0])
+    asyncio.run(use("prod"))
+    ca.write_text("another CA")
+    assert "both name a cluster" in _connect("prod").message
 
 
 @pytest.mark.parametrize("transport", ["auto", "tcp"])
@@ -130,9 +169,9 @@ def test_tunnel_of_a_variable_serves_only_its_own_brokers(
         monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
         monkeypatch.delenv("QUORATE_CLIENT__SERVERS", raising=False)
         variables = {**cluster.connection, "tunnel": gateway, "transport": transport}
-        servers = variables.pop("servers")
+        servers = str(variables.pop("servers"))
         for key, value in variables.items():
-            monkeypatch.setenv(f"QUORATE_CLIENT__{key.upper()}", value)
+            monkeypatch.setenv(f"QUORATE_CLIENT__{key.upper()}", str(value))
 
         async def main() -> None:
             async with quorate.Client(servers=servers) as client:

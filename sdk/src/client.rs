@@ -101,7 +101,8 @@ impl Client {
     /// Starts a builder with all options of a context of the `quorate` command. Options in the
     /// environment override those of the context, and options set on the builder override both.
     /// Overriding `client.tunnel` drops `client.servers`. Overriding those keeps the tunnel only if
-    /// it leads to them.
+    /// it leads to them. Connecting fails if addresses in the environment may belong to another
+    /// cluster than that of the context.
     /// Await the builder to connect.
     ///
     /// ```no_run

@@ -35,6 +35,7 @@ impl ClientHandle {
 
     /// A client that has no connection yet.
     pub(crate) fn create(options: Options, environment: Environment) -> Result<Arc<Self>> {
+        options.client.named_cluster.clone()?;
         if let Some(option) = options.client.option_without_tunnel() {
             let error = Error::invalid(format!("option `{option}` needs `client.tunnel`"));
             return Err(error.with_help(

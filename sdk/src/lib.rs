@@ -77,6 +77,8 @@ pub use batch_filter::{BatchFilter, SkippedBatches};
 pub use broker_link::BrokerLink;
 pub use client::{Client, ClientBuilder};
 #[doc(hidden)]
+pub use config::check_named_context;
+#[doc(hidden)]
 pub use config::is_secret_option;
 pub use config::{
     Commit, Compression, Flush, OnTruncated, Partitioner, Storage, TopicSettings, Variable,
@@ -87,8 +89,6 @@ pub use connection::Environment;
 #[doc(hidden)]
 pub use connection::renewal_help;
 pub use consumer::{Position, Subscribe, SubscribeTopics, Subscription, TopicsSubscription};
-#[doc(hidden)]
-pub use config::check_named_context;
 pub use contexts::Contexts;
 #[doc(hidden)]
 pub use contexts::KnownCluster;

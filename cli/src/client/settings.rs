@@ -138,7 +138,6 @@ impl Settings {
             settings.add_context(&name, values);
             settings.known = Some(known);
         }
-        let of_context = settings.with_known();
         for set in quorate::environment_options(target.context.as_deref())? {
             settings.add_variable(set.name, set.option, set.value);
         }
@@ -158,31 +157,14 @@ impl Settings {
             }
         }
         settings.check_identity_files()?;
-        if let Some(name) = &target.context {
-            settings.check_cluster_of(name, &of_context)?;
+        if let Some(name) = &target.context
+            && let Some((_, Source::Variable(_))) = settings.overriding_target()
+            && let Some(id) = quorate::check_named_context(name)?
+            && settings.get("client.cluster_id").is_none_or(str::is_empty)
+        {
+            settings.flag("client.cluster_id", id.to_string());
         }
         Ok(settings)
-    }
-
-    /// Refuses a variable that may lead to another cluster than the context on the command line.
-    fn check_cluster_of(&self, name: &str, context: &Self) -> Result<(), Failure> {
-        // With the id, connecting refuses every other cluster.
-        let id = context.get("client.cluster_id").filter(|id| !id.is_empty());
-        if !context.has_target() || id.is_some() && id == self.with_known().get("client.cluster_id")
-        {
-            return Ok(());
-        }
-        for key in TARGET_KEYS {
-            let own: Vec<_> = addresses(context.get(key).unwrap_or_default()).collect();
-            if let Some((value, Source::Variable(variable))) = self.values.get(key)
-                && !addresses(value).all(|address| own.contains(&address))
-            {
-                let message = format!("context `{name}` and {variable} both name a cluster");
-                let help = format!("unset {variable} to use the context, or name no context");
-                return Err(Failure::usage(message).with_help(help));
-            }
-        }
-        Ok(())
     }
 
     /// Checks the paths of certificate files before any message contains them: a value may be the

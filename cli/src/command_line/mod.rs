@@ -5,6 +5,7 @@ pub(crate) mod arguments;
 
 use std::ffi::OsString;
 
+use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use crate::command_line::arguments::{CommandLine, Common};
@@ -44,10 +45,26 @@ fn parse_from(
     let mut inner = matches.subcommand();
     while let Some((_, matches)) = inner {
         line.common.add(matches);
+        check_one_cluster(&line, matches)?;
         inner = matches.subcommand();
     }
     line.warnings = bare_numbers::warnings(&matches, &line.common.set);
     Ok(line)
+}
+
+/// Refuses an option that names one cluster before a subcommand and another one after it.
+fn check_one_cluster(line: &CommandLine, inner: &ArgMatches) -> Result<(), clap::Error> {
+    let target = &line.target;
+    for (id, before) in [("context", &target.context), ("servers", &target.servers)] {
+        // Not every subcommand has these options.
+        if let (Some(before), Ok(Some(after))) = (before, inner.try_get_one::<String>(id))
+            && before != after
+        {
+            let message = format!("--{id} is given twice with different values: remove one");
+            return Err(command().error(ErrorKind::ArgumentConflict, message));
+        }
+    }
+    Ok(())
 }
 
 impl Common {

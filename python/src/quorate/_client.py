@@ -48,7 +48,8 @@ class Client(BaseClient):
 
     Without arguments it connects as the `quorate` command does: with the context in use and the
     options of the environment. Arguments override both. If servers and all three files are given,
-    neither is read. Overriding `tunnel` drops `servers`. Overriding `servers` keeps the tunnel
+    neither is read. If `context` is given, addresses in the environment that may belong to another
+    cluster are refused. Overriding `tunnel` drops `servers`. Overriding `servers` keeps the tunnel
     only if it leads to them.
 
     Everything that a client creates belongs to the event loop that opened the client.

@@ -72,6 +72,9 @@ pub(crate) struct ClientOptions {
     pub(crate) cluster_id: Option<ClusterId>,
     /// The id that the context of the identity has learned.
     pub(crate) known_cluster_id: Option<ClusterId>,
+    /// The result of comparing a named context with the environment. It takes effect at the start,
+    /// because until then the caller may replace the addresses of the environment.
+    pub(crate) named_cluster: crate::error::Result<Option<ClusterId>>,
     pub(crate) client_id: String,
     /// Empty: the client reads from leaders.
     pub(crate) zone: String,
@@ -107,6 +110,7 @@ impl Default for ClientOptions {
             verify: BrokerCheck::Uri,
             cluster_id: None,
             known_cluster_id: None,
+            named_cluster: Ok(None),
             client_id: String::new(),
             zone: String::new(),
             connects_lazily: false,
@@ -235,11 +239,13 @@ impl ClientOptions {
         match key {
             "servers" => {
                 self.servers = servers(text)?;
+                self.named_cluster = Ok(None);
                 self.inherits_tunnel |= std::mem::take(&mut self.inherits_target);
             }
             "tunnel" if text.is_empty() => self.tunnel = None,
             "tunnel" => {
                 self.tunnel = Some(tunnel(text)?);
+                self.named_cluster = Ok(None);
                 self.inherits_tunnel = false;
                 // The servers of a weaker source may belong to another cluster.
                 if std::mem::take(&mut self.inherits_target) {

@@ -8,6 +8,7 @@ mod client;
 mod group;
 mod identity_text;
 mod keys;
+mod named_context;
 mod option_key;
 mod producer;
 mod proxy;
@@ -29,6 +30,7 @@ pub(crate) use topic::TopicOptions;
 
 pub use group::Commit;
 pub use identity_text::is_secret_option;
+pub use named_context::check_named_context;
 pub use producer::{Compression, Partitioner};
 pub use spool::WhenFull;
 pub use subscribe::{OnTruncated, WhenSlow};
@@ -91,6 +93,7 @@ impl Options {
             all = self.set_context(context)?;
         }
         all.extend(self.set_variables(environment_options(context)?)?);
+        self.client.named_cluster = context.map_or(Ok(None), check_named_context);
         Ok(all)
     }
 

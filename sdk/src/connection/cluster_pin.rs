@@ -20,7 +20,8 @@ pub(super) struct ClusterPin {
 
 impl ClusterPin {
     pub(super) fn new(options: &ClientOptions) -> Self {
-        let id = options.cluster_id.or(options.known_cluster_id);
+        let named = options.named_cluster.as_ref().ok().copied().flatten();
+        let id = options.cluster_id.or(named).or(options.known_cluster_id);
         let remedy = match id {
             Some(_) => {
                 "run `quorate ctx forget`; without a context, correct client.cluster_id, or the id in cluster.toml beside the certificate"

@@ -80,6 +80,14 @@ fn command_never_reaches_an_overridden_cluster() {
             Some("drops the tunnel"),
         ),
         (
+            "--context servers topic list --context tunnel",
+            Some("--context is given twice"),
+        ),
+        (
+            "--servers 127.0.0.1:1 topic list --servers 127.0.0.1:2",
+            Some("--servers is given twice"),
+        ),
+        (
             "mirror --from servers --to tunnel",
             Some("its two contexts"),
         ),
