@@ -55,6 +55,21 @@ async fn token_works_at_every_broker_until_it_is_withdrawn() {
 }
 
 #[quorate_tests::test]
+async fn token_in_a_file_works_with_the_first_request() {
+    let home = Home::new();
+    let file = home.text_path("tokens");
+    let create = || home.json(&["gateway", "token", "web", "--tokens-file", &file]);
+    create();
+    let machine = BrokerMachine::create_with("", |serve| {
+        serve.arg(format!("--set=gateway.tokens_file={file}"));
+    });
+    for _ in 0..5 {
+        let caller = machine.caller_of(&machine).with_header(&bearer(&create()));
+        assert_eq!(caller.request("GET /v1/topics", "").await.0, 200);
+    }
+}
+
+#[quorate_tests::test]
 async fn link_works_once_in_the_whole_cluster() {
     let first = BrokerMachine::create("");
     let second = first.add("");

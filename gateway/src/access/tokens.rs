@@ -59,6 +59,8 @@ pub(crate) struct Tokens {
 struct LoadedTokens {
     callers: Callers,
     version: Option<FileVersion>,
+    /// The version at the last search for an unknown token, even if it was unusable.
+    searched: Option<FileVersion>,
     /// Why the changed file cannot be used.
     refusal: Option<String>,
 }
@@ -95,6 +97,26 @@ impl Tokens {
         self.changed.subscribe()
     }
 
+    /// Reads the file now if it has changed. Unknown tokens cause this, so it reads each version at
+    /// most once.
+    pub(crate) fn catch_up(&self, host: &dyn Host) {
+        let Some(path) = &self.path else { return };
+        let version = FileVersion::at(path).ok();
+        let mut loaded = self.loaded.lock();
+        if loaded.searched != version {
+            loaded.searched = version;
+            self.refresh(&mut loaded, path, host);
+        }
+    }
+
+    fn refresh(&self, loaded: &mut LoadedTokens, path: &Path, host: &dyn Host) {
+        let before = (loaded.version, loaded.callers.len());
+        loaded.refresh(path, host);
+        if before != (loaded.version, loaded.callers.len()) {
+            self.changed.send_replace(());
+        }
+    }
+
     /// Reads the file whenever it has changed, and reports whether it was refused. Returns only if
     /// no file is configured.
     pub(crate) async fn keep_loaded(&self, host: &dyn Host, refused: watch::Sender<bool>) {
@@ -102,11 +124,7 @@ impl Tokens {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let mut loaded = self.loaded.lock();
-            let before = (loaded.version, loaded.callers.len());
-            loaded.refresh(path, host);
-            if before != (loaded.version, loaded.callers.len()) {
-                self.changed.send_replace(());
-            }
+            self.refresh(&mut loaded, path, host);
             if !loaded
                 .refusal
                 .as_deref()

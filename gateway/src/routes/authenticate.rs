@@ -81,15 +81,17 @@ async fn by_token(token: &str, app: &App) -> Result<Caller, Problem> {
     const UNKNOWN: &str = "this token is unknown";
     let hash = hex(&hash(token));
     let stored = || Some(app.host().stored_token(&hash)?.with_token(&hash));
-    let listed = app.tokens().caller(token);
-    match listed
-        .map(|caller| caller.with_token(&hash))
-        .or_else(stored)
-    {
+    let listed = || Some(app.tokens().caller(token)?.with_token(&hash));
+    match listed().or_else(stored) {
         Some(caller) => Ok(caller),
         None if is_jwt(token) => by_jwt(token, app)
             .map_err(|reason| Problem::unauthorized(format!("this JWT is refused: {reason}"))),
         None => {
+            // The token may have been added a moment ago, to the file or to the metadata.
+            app.tokens().catch_up(app.host());
+            if let Some(caller) = listed() {
+                return Ok(caller);
+            }
             app.catch_up_before(UNKNOWN).await?;
             stored().ok_or_else(|| Problem::unauthorized(UNKNOWN))
         }
