@@ -38,6 +38,8 @@ struct OwnHosts {
     server: String,
     admin: Home,
     app: Home,
+    /// The broker that replaces the stolen one.
+    replacement: Option<BrokerMachine>,
 }
 
 impl OwnHosts {
@@ -61,6 +63,7 @@ impl OwnHosts {
             brokers: [first, second],
             admin,
             app,
+            replacement: None,
         }
     }
 
@@ -86,6 +89,12 @@ impl OwnHosts {
                 }
                 "admin" => printed = must(&self.admin, &line),
                 "app" => drop(must(&self.app, &line)),
+                "host4" => {
+                    let words: Vec<_> = line.split(' ').collect();
+                    assert_eq!(words[3..], ["--advertise", "host4.example.com"]);
+                    let join = [words[1], words[2], "--out", "etc"];
+                    self.replacement = Some(BrokerMachine::start(&join, "", |_| {}));
+                }
                 _ => unreachable!("the page names the host {host}"),
             }
         }
@@ -176,7 +185,12 @@ async fn nothing_of_a_stolen_key_works_after_the_runbook() {
     own.type_page();
 
     stream.await;
-    wait_for_health(&own.admin, 2);
+    wait_for_health(&own.admin, 3);
+    for machine in own.brokers.iter().chain(&own.replacement) {
+        must(&machine.home, "quorate acl list");
+    }
+    let join_tokens = must(&own.admin, "quorate cert token --list");
+    assert!(!join_tokens.contains("open"), "{join_tokens}");
     assert!(
         read(&broker_key) != old_key,
         "the key that signs login cookies was kept"
