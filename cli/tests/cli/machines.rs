@@ -43,7 +43,11 @@ impl BrokerMachine {
     }
 
     /// Sets up a broker with this command, and starts it.
-    pub(crate) fn start(command: &[&str], settings: &str, change: impl FnOnce(&mut Command)) -> Self {
+    pub(crate) fn start(
+        command: &[&str],
+        settings: &str,
+        change: impl FnOnce(&mut Command),
+    ) -> Self {
         let (home, ports) = (Home::new(), ReservedPorts::take());
         let port = ports.to_string();
         let made = home.json(&[command, &["--advertise", "127.0.0.1", "--port", &port]].concat());
