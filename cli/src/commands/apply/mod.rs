@@ -143,7 +143,7 @@ async fn apply(
     Ok(Exit::Done)
 }
 
-/// Without a terminal the answer is no, because a pipeline applies files that nobody watches.
+/// Without a terminal the answer is no, because a pipeline runs unattended.
 fn ask_for_consent(plan: &ApplyPlan, output: &Output) -> Result<(), Failure> {
     let risky = plan.changes.iter().filter(|change| change.needs_consent());
     let lines: Vec<_> = risky
