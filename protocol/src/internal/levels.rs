@@ -117,3 +117,5 @@ pub const JOB_ACTIONS_LEVEL: u16 = 6;
 pub const RETRY_REASONS_LEVEL: u16 = 6;
 /// A consumer group can be replayed.
 pub const REPLAY_LEVEL: u16 = 6;
+/// A full history evicts resets and replays of consumer groups before other changes.
+pub const HISTORY_EVICTION_LEVEL: u16 = 6;

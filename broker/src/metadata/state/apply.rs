@@ -183,7 +183,7 @@ impl State {
             Command::TopicQuota(change) => self.change_topic_quota(&change),
             Command::Noted { entry, command } => self
                 .apply(*command)
-                .inspect(|_| Arc::make_mut(&mut self.history).add(entry)),
+                .inspect(|_| Arc::make_mut(&mut self.history).add(entry, self.feature_level)),
             Command::JoinToken(change) => self.change_join_tokens(change),
             Command::AlterTopic { id, change, down } => {
                 self.alter_topic(id, &change, &down, conditions)
