@@ -267,11 +267,12 @@ async fn monitor_sees_no_contents_and_changes_need_level_six() {
     ] {
         let job = listed(viewer, "none", &[(0, Parked)]).await.remove(0);
         let parked = viewer.admin().list_aside("none", None).await.unwrap();
+        assert_eq!(parked.records[0].attempts, Some(1));
         let hidden = [
             job.contents_hidden,
             job.key.is_none(),
             job.reason.is_none(),
-            parked.records[0].reason.is_none(),
+            parked.records[0].reason.as_deref() == Some(""),
         ];
         assert_eq!(hidden, [is_hidden; 4]);
         let refused = viewer.admin().finish_job("none", &at(0)).await;

@@ -75,11 +75,14 @@ impl ConsumerGroups {
                 .flat_map(|(from, to)| from.get().max(first)..to.get());
             // Take one more than a page, to find out whether there are more.
             for offset in offsets.map(Offset::new).take(PAGE + 1 - records.len()) {
-                let failure = cursor.park_reason(offset).filter(|_| sees_reasons);
+                let failure = cursor.park_reason(offset).map(|why| {
+                    let reason: &str = if sees_reasons { &why.reason } else { "" };
+                    (why.attempts, Text::clipped(reason))
+                });
                 records.push(ParkedRecord {
                     at: at.clone(),
                     offset,
-                    failure: failure.map(|why| (why.attempts, Text::clipped(&why.reason))),
+                    failure,
                 });
             }
         }
