@@ -517,7 +517,10 @@ impl StateMachine for PartitionMachine {
             Proposal::Loss => ControlRecord::DataLoss {
                 from: stamp.base_offset,
             },
-            Proposal::DeleteBelow(start) => ControlRecord::DeleteBelow { start },
+            Proposal::DeleteBelow(start) => {
+                // Answered by `apply`: followers can commit it before this replica hides anything.
+                return append_control(&ControlRecord::DeleteBelow { start }, stamp, None);
+            }
             Proposal::Cursors(changes) => {
                 // Answered by `apply`, so that the proposer finds the cursors changed.
                 return append_control(&ControlRecord::Cursors(changes), stamp, None);

@@ -7,7 +7,7 @@ use crate::partition::tests::pair::{
     Answer, Batch, Pair, batch, machine, receipt, refusal, with_ids,
 };
 use crate::partition::{Proposal, Receipt, Reply};
-use crate::replication::StateMachine;
+use crate::replication::{Admission, StateMachine};
 
 #[test]
 fn resent_batch_gets_the_receipt_of_its_first_copy() {
@@ -324,4 +324,14 @@ fn truncated_or_extended_checkpoint_is_refused() {
     }
     let longer = [&state[..], &[0]].concat();
     assert!(machine(&pair.settings).restore(&longer).is_err());
+}
+
+#[test]
+fn deletion_is_not_answered_before_it_is_applied() {
+    let mut pair = Pair::new(TopicSettings::default());
+    pair.publish(&batch(1, 0, 0, 3));
+    pair.commit_all();
+    let deletion = Proposal::DeleteBelow(Offset::new(2));
+    let admission = pair.machine.admit(deletion, pair.slot());
+    assert!(matches!(admission, Admission::Append { reply: None, .. }));
 }
