@@ -183,6 +183,8 @@ struct OpenPartitions {
     groups: BTreeMap<GroupId, Partition>,
     /// Replicas that could not be opened because they are lost or damaged.
     damaged_replicas: BTreeMap<GroupId, Damage>,
+    /// Damaged replicas that were closed, until their directory is checked for the next one.
+    closed_damaged: BTreeMap<GroupId, ReplicaId>,
     /// Replicas to open although they may have lost acknowledged records.
     loss_accepted: BTreeSet<ReplicaId>,
     /// Halted replicas to close and open again.
@@ -623,6 +625,7 @@ impl Registry {
             path: path(),
             source,
         };
+        let closed = self.shared.open.write().closed_damaged.remove(&spec.group);
         if spec.made {
             let exists = self
                 .on_disk(dir, log_exists)
@@ -647,6 +650,9 @@ impl Registry {
             Ok(Some(found)) if found.replica == spec.replica => return Ok(()),
             Ok(None) => return Ok(()),
             Ok(Some(_)) | Err(quorate_storage::OpenError::Damaged { .. }) => {}
+            // The unreadable file may be the reason for this rebuild. Otherwise the error may pass,
+            // and the directory may be that of this replica.
+            Err(_) if closed.is_some_and(|closed| closed < spec.replica) => {}
             Err(error) => return Err(failed(io::Error::other(error))),
         }
         if durability(&spec.settings) == Durability::Memory {
@@ -680,6 +686,12 @@ impl Registry {
 
     /// Closes the replica of a group and keeps its directory.
     pub async fn close(&self, group: GroupId) {
+        if let Some(partition) = self.by_group(group)
+            && partition.health().damage().is_some()
+        {
+            let mut open = self.shared.open.write();
+            open.closed_damaged.insert(group, partition.spec().replica);
+        }
         // First, so that no new session gets a partition whose group is closing.
         self.withdraw(group);
         self.shared.replication.close_group(group).await;

@@ -12,6 +12,7 @@ use quorate_storage::Storage;
 
 use crate::broker::DATA;
 use crate::damage;
+use crate::device::Defect;
 use crate::large_topic::run;
 use crate::lasting::ledger::Ledger;
 use crate::lasting::service::{SMALL, read_ranges};
@@ -31,6 +32,8 @@ const RATE: u64 = 1_000_000;
 /// The index of the broker that gets the new replica.
 const TARGET: usize = 3;
 const MOVE_TIME_MAX: Duration = Duration::from_secs(40);
+/// The time from the first failed read of a file until another failure is damage.
+const CONFIRMED: Duration = Duration::from_secs(2);
 /// The time until a leader knows of the damage of another replica, and has acted on it.
 const REPORTED: Duration = Duration::from_secs(4);
 
@@ -111,11 +114,11 @@ fn check_move(
     if let Harm::FlippedBit { restart } = harm {
         flip_bit(world, &ledger, blocks.len(), restart);
     } else {
-        // The first failure makes the broker read the file again, and the second one is damage.
-        for _ in 0..2 {
-            disk.fail_read_of(&file);
-            assert!(world.wait_until(MOVE_TIME_MAX, |_| disk.has_failed_read()));
-        }
+        // The sector stays bad, because the broker withdraws a suspicion that its device refutes.
+        disk.fail_read_of(&file);
+        assert!(world.wait_until(MOVE_TIME_MAX, |_| disk.has_failed_read()));
+        disk.device().spoil(&file, 0, Defect::Unreadable);
+        world.run_for(CONFIRMED);
         in_time = world.wait(REPORTED, &moving);
         // Until the leader has acted, it could still make the replica a voter.
         if in_time.is_none() && is_rebuilt() {
