@@ -1,6 +1,7 @@
 //! What the parts of a broker tell the cluster about it.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ pub(crate) struct OwnState {
     about_others: Mutex<Vec<Alarm>>,
     unreported: Mutex<Vec<Alarm>>,
     facts: Mutex<PeerFacts>,
+    waits_for_disk: AtomicBool,
 }
 
 impl OwnState {
@@ -54,6 +56,15 @@ impl OwnState {
 
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
         self.alarms.lock().contains_key(&kind)
+    }
+
+    pub(crate) fn set_waits_for_disk(&self, waits: bool) {
+        self.waits_for_disk.store(waits, Ordering::Relaxed);
+    }
+
+    /// Whether reads or writes make no progress, so that other brokers should lead.
+    pub(crate) fn waits_for_disk(&self) -> bool {
+        self.waits_for_disk.load(Ordering::Relaxed)
     }
 
     pub(crate) fn alarms(&self, own_id: BrokerId) -> Vec<Alarm> {

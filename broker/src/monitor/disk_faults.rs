@@ -30,10 +30,9 @@ const PROBED_FILE: &str = "storage.json";
 const RELEASED_BYTES: u64 = 64 << 10;
 const STALLED_TEXT: &str = "its disk does not respond, so other brokers take over its leaderships if they can: check the \
                             disk and the kernel's log";
-/// Probes of one kind that fail in a row before the alarm is raised, which moves the leaderships.
+/// Probes of one kind that fail in a row before the alarm is raised.
 const FAILED_PROBES_MIN: u32 = 2;
-const FAILING_TEXT: &str = "its disk answers with errors, so other brokers take over its leaderships if they can: check \
-                            the disk and the kernel's log";
+const FAILING_TEXT: &str = "its disk answers with errors: check the disk and the kernel's log";
 const SLOW_TEXT: &str = "its disk is slow or saturated, so publishers wait: lower their rate, add brokers, or use a \
                          faster disk";
 
@@ -98,13 +97,14 @@ impl DiskFaults {
             .failed_probes
             .iter()
             .any(|failed| *failed >= FAILED_PROBES_MIN);
-        let text = stall
-            .map(|_| STALLED_TEXT)
-            .or_else(|| is_failing.then_some(FAILING_TEXT));
-        let text = self
+        let waiting = self
             .deleted_files
             .alarm()
-            .or_else(|| text.map(str::to_owned));
+            .or_else(|| stall.map(|_| STALLED_TEXT.to_owned()));
+        // Failed probes move no leadership. An election makes all replicas write, which would end
+        // every broker that shares the failing storage.
+        self.own_state.set_waits_for_disk(waiting.is_some());
+        let text = waiting.or_else(|| is_failing.then(|| FAILING_TEXT.to_owned()));
         self.metrics
             .disk_stalled
             .set(f64::from(u8::from(text.is_some())));

@@ -235,6 +235,22 @@ async fn failed_probes_raise_an_alarm_and_end_no_broker() {
     raised.ended(&admin).await;
 }
 
+/// Brokers on shared storage probe at different moments, so one has the alarm before the others.
+#[quorate_tests::test]
+async fn failed_probes_move_no_leadership() {
+    let (lab, client) = cluster(&[1, 2, 3], &[]).await;
+    let (admin, mut polls) = (client.admin(), 0);
+    let leader = async || admin.topic("orders").await.unwrap().partitions[0].leader;
+    let first = Some(BrokerId::new(1));
+    *disk(&lab, 1).fails_probes.lock() = true;
+    status_when(&admin, "a lasting alarm", |status| {
+        polls += u32::from(find(status, "disk_stalled").is_some());
+        polls == POLLS
+    })
+    .await;
+    assert_eq!(leader().await, first);
+}
+
 /// The broker records the start of each peer on its disk.
 #[quorate_tests::test]
 async fn broker_with_a_hung_disk_answers_after_a_peer_restarts() {

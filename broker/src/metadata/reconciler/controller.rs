@@ -152,7 +152,7 @@ impl Reconciler {
         let current = self.context.current.load(Ordering::Relaxed)
             || (has_alarm(AlarmKind::DiskSlow) && !has_alarm(AlarmKind::MetadataBehind));
         let unfit = self.context.local_status.borrow().is_unfit_to_lead()
-            || self.context.own_state.has_alarm(AlarmKind::DiskStalled);
+            || self.context.own_state.waits_for_disk();
         if unfit || !current || own.is_some_and(|own| own.draining || own.leaving) {
             self.context.transfer_leaderships().await;
         } else if self.context.own_state.has_alarm(AlarmKind::CrashLoop) {

@@ -314,7 +314,7 @@ impl StatusReporter {
             // A broker that is unfit to lead gives up its leaderships like one that shuts down.
             draining: local_status.draining
                 || local_status.is_unfit_to_lead()
-                || self.own_state.has_alarm(AlarmKind::DiskStalled),
+                || self.own_state.waits_for_disk(),
             catching_up: !self.current.load(Ordering::Relaxed),
             full: false,
             led: Bounded::clipped(led.iter().cloned()),
