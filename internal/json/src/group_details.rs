@@ -1,4 +1,5 @@
-//! A consumer group with the processes of its members.
+//! A consumer group with the processes of its members. These views repeat fields of those in
+//! `group`, because a released struct that programs can construct must not gain any.
 
 use quorate::{GroupDescription, Partial};
 use serde::Serialize;
