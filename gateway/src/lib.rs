@@ -17,6 +17,7 @@ mod config;
 mod dashboard;
 mod feeds;
 mod host;
+mod json_text;
 mod listener;
 mod live;
 mod memory;

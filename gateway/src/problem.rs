@@ -16,6 +16,8 @@ use quorate::{Error, ErrorCode, Outcome};
 use quorate_json::outcome_name;
 use serde::Serialize;
 
+use crate::json_text::json_text;
+
 const PROBLEM_JSON: HeaderValue = HeaderValue::from_static("application/problem+json");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// A problem type identifies an error code (RFC 9457 §3.1.1).
@@ -281,15 +283,14 @@ impl Problem {
 
     fn write(&self, versioned: bool) -> Response {
         let (kind, text) = if versioned {
-            (PROBLEM_JSON, serde_json::to_vec(&self.details()))
+            (PROBLEM_JSON, json_text(&self.details()))
         } else {
             let code = self.name();
             let message = self.detail();
             let error = ErrorFields { code, message };
-            (JSON, serde_json::to_vec(&UnversionedError { error }))
+            (JSON, json_text(&UnversionedError { error }))
         };
-        // Serializing strings and numbers cannot fail.
-        let mut response = Response::new(Body::from(text.unwrap_or_default()));
+        let mut response = Response::new(Body::from(text));
         *response.status_mut() = self.status;
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, kind);

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::json_text::json_text;
 use crate::request::json::{CONTENT_TYPE, JSON, is_json_type};
 
 /// The format of encoded records. A topic has a separate feed for each format.
@@ -73,12 +74,11 @@ impl EventFormat {
     /// Encodes a record. For a WebSocket the JSON object lacks its closing brace, so that each
     /// subscriber can append its own fields.
     pub(crate) fn encode(self, record: &Record) -> Vec<u8> {
-        // Serializing strings, numbers and raw JSON cannot fail.
         match self {
-            Self::Stream => serde_json::to_vec(&RecordView(record)).unwrap_or_default(),
+            Self::Stream => json_text(&RecordView(record)).into_bytes(),
             Self::Socket | Self::RawSocket => {
                 let event = event(record, self == Self::RawSocket);
-                let mut text = serde_json::to_vec(&event).unwrap_or_default();
+                let mut text = json_text(&event).into_bytes();
                 text.pop();
                 text
             }

@@ -11,6 +11,7 @@ use serde_json::{Map, Value};
 use crate::clock::GatewayClock;
 use crate::feeds::follower::{EventWriter, MissingRange};
 use crate::feeds::positions::Positions;
+use crate::json_text::json_text;
 use crate::live::frame;
 use crate::live::frame::Opcode;
 use crate::live::request::RequestId;
@@ -318,8 +319,7 @@ impl ReplyWriter {
             content,
             ts,
         };
-        // Serializing strings, numbers and raw JSON cannot fail.
-        let text = serde_json::to_vec(&message).unwrap_or_default();
+        let text = json_text(&message).into_bytes();
         frame::begin(out, Opcode::Text, text.len());
         out.extend_from_slice(&text);
     }
@@ -369,7 +369,7 @@ pub(super) struct SocketEventWriter {
 impl SocketEventWriter {
     pub(super) fn new(subscription: SubscriptionName, replies: ReplyWriter) -> Self {
         // Serializing a string cannot fail.
-        let client_id = serde_json::to_string(&subscription.client_id).unwrap_or_default();
+        let client_id = json_text(&subscription.client_id);
         Self {
             event_end: format!(",\"client_id\":{client_id}}}").into_bytes().into(),
             subscription,

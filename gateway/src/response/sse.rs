@@ -17,6 +17,7 @@ use futures_core::Stream;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
+use crate::json_text::json_text;
 use crate::problem::Problem;
 
 /// How long a client may stop reading before it counts as stalled.
@@ -106,8 +107,7 @@ pub(crate) fn write_sse_event(out: &mut Vec<u8>, event: Option<&str>, data: &imp
     if let Some(event) = event {
         out.extend_from_slice(format!("event: {event}\n").as_bytes());
     }
-    // Serializing strings and numbers cannot fail.
-    let data = serde_json::to_string(data).unwrap_or_default();
+    let data = json_text(data);
     out.extend_from_slice(format!("data: {data}\n\n").as_bytes());
 }
 
