@@ -107,7 +107,7 @@ fn describe(key: &Key, text: &mut String) {
 }
 
 /// A bound of a key's range, without quotation marks.
-fn unquoted(unit: Unit, bound: u64) -> String {
+pub(super) fn unquoted(unit: Unit, bound: u64) -> String {
     let printed = unit.print(bound * unit.factor()).to_string();
     printed.trim_matches('"').to_owned()
 }

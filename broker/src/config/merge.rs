@@ -106,9 +106,12 @@ impl Settings {
         }
     }
 
-    /// A number as a smaller type. The range of the key was checked, so the number fits.
-    pub(crate) fn narrow<T: TryFrom<u64> + Default>(&self, path: &str) -> T {
-        T::try_from(self.number(path)).unwrap_or_default()
+    /// A number as a smaller type.
+    pub(crate) fn narrow<T: TryFrom<u64>>(&self, path: &str) -> T {
+        let Ok(number) = T::try_from(self.number(path)) else {
+            unreachable!("the range of {path} fits its type");
+        };
+        number
     }
 
     /// A number for which 0 means "no limit" or "off"; `None` if it is 0.

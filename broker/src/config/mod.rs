@@ -164,6 +164,37 @@ mod tests {
     }
 
     #[test]
+    fn maximum_of_each_key_fits_its_type() {
+        let mut loaded = 0;
+        for key in &key::KEYS {
+            let key::Form::Number { unit, max, .. } = key.form else {
+                continue;
+            };
+            let (path, max) = (key.path(), example::unquoted(unit, max));
+            let gateway = [
+                ("gateway.listen", "127.0.0.1:0"),
+                ("gateway.tunnel", "true"),
+            ];
+            match with(&[gateway.as_slice(), &[(&path, &max)]].concat()) {
+                Ok(config) => {
+                    assert!(config.connections_per_address_max() > 0);
+                    assert!(config.handshakes_per_second_max() > 0);
+                    assert!(config.dedup_table_ids() > 0);
+                    assert!(config.scrub_bytes_per_second() > 0);
+                    assert!(config.gateway_tunnel().is_some());
+                    loaded += 1;
+                }
+                // Some maximums need other keys to be raised too.
+                Err(errors) => {
+                    let text = errors[0].to_string();
+                    assert!(!text.contains("it ranges"), "{text}");
+                }
+            }
+        }
+        assert!(loaded > 30, "{loaded}");
+    }
+
+    #[test]
     fn value_out_of_range_is_reported_with_the_range() {
         assert_eq!(
             errors_of(&[("raft.tick_ms", "2s")]),

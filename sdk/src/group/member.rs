@@ -215,8 +215,9 @@ impl MemberStream {
             session_ms: millis_u32(self.assigned.options.session_timeout),
             stays: self.identity.stays,
         };
-        // The parameters are far below the limit of a blob, and a broker refuses an empty one.
-        let params = params.to_blob().unwrap_or_default();
+        let Ok(params) = params.to_blob() else {
+            unreachable!("the parameters of a group are far below the limit of a blob");
+        };
         core.stream_open(
             StreamType::GROUP,
             TopicId::new(0),

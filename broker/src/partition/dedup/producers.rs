@@ -20,6 +20,7 @@ pub(crate) const PRODUCERS_MAX: usize = 10_000;
 const IDLE_MICROS_MAX: u64 = 7 * 24 * 3_600 * 1_000_000;
 /// The memory of one producer without its batches, in maps that are partly empty.
 const PRODUCER_BYTES: usize = 168;
+const RECENCY_INVARIANT: &str = "each producer in `recency` is in `applied`";
 
 /// How the sequence numbers of a batch relate to its producer's earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -263,26 +264,24 @@ impl Producers {
     fn evict(&mut self, log_time: HybridTime) {
         while let Some(oldest) = self.recency.first_entry() {
             let id = *oldest.get();
-            let silent = self.applied.get(&id).map_or(u64::MAX, |producer| {
-                log_time
-                    .micros()
-                    .saturating_sub(producer.last_time.micros())
-            });
+            let producer = self.applied.get(&id).expect(RECENCY_INVARIANT);
+            let silent = log_time
+                .micros()
+                .saturating_sub(producer.last_time.micros());
             if silent <= IDLE_MICROS_MAX && self.applied.len() <= PRODUCERS_MAX {
                 return;
             }
             oldest.remove();
-            let evicted = self.applied.remove(&id);
-            self.batch_capacity -= evicted.map_or(0, |producer| producer.batches.capacity());
+            self.batch_capacity -= producer.batches.capacity();
+            self.applied.remove(&id);
         }
     }
 
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.count(self.recency.len());
         for (index, id) in &self.recency {
-            if let Some(producer) = self.applied.get(id) {
-                encode_producer(writer, *index, *id, producer);
-            }
+            let producer = self.applied.get(id).expect(RECENCY_INVARIANT);
+            encode_producer(writer, *index, *id, producer);
         }
     }
 

@@ -29,7 +29,7 @@ impl PageSize {
 /// The bytes of these batches.
 pub(super) fn bytes_of(batches: &[RecordBatch]) -> u64 {
     let bytes: usize = batches.iter().map(RecordBatch::len).sum();
-    u64::try_from(bytes).unwrap_or(u64::MAX)
+    bytes as u64
 }
 
 /// Appends one Records frame with these batches to `chunks`.
@@ -40,7 +40,9 @@ pub(super) fn append(chunks: &mut Vec<Bytes>, batches: Vec<RecordBatch>) -> Page
             bytes: page.bytes.saturating_add(batch.len() as u64),
             records: page.records.saturating_add(u64::from(batch.record_count())),
         });
-    let body_len = u32::try_from(page.bytes).unwrap_or(u32::MAX);
+    let Ok(body_len) = u32::try_from(page.bytes) else {
+        unreachable!("a page is within the limit of a frame");
+    };
     chunks.push(Bytes::copy_from_slice(&records_header(body_len)));
     chunks.extend(batches.into_iter().map(RecordBatch::into_bytes));
     page

@@ -84,11 +84,12 @@ impl AssignedState {
             }
             match self.next_of(key, now, wanted) {
                 NextDelivery::Item(item) => {
-                    if let Some(owned) = self.partitions.get_mut(&key) {
-                        let turn = self.priority.delivered(owned.position);
-                        if !owned.source.keeps_turn() {
-                            owned.last_turn = turn;
-                        }
+                    let Some(owned) = self.partitions.get_mut(&key) else {
+                        unreachable!("a delivery comes from an owned partition");
+                    };
+                    let turn = self.priority.delivered(owned.position);
+                    if !owned.source.keeps_turn() {
+                        owned.last_turn = turn;
                     }
                     return NextDelivery::Item(item);
                 }
