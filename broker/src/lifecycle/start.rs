@@ -144,7 +144,10 @@ async fn start(
         }
         started = startup.start_metadata(&groups, &registry, &peers, addresses, starting_point) => started?,
     };
-    startup.spawn_until_stopped(membership.update(metadata.watch(), used).await?);
+    startup.spawn_until_stopped(
+        "membership file",
+        membership.update(metadata.watch(), used).await?,
+    );
     startup.record_running(crashes).await;
     startup.watch_tables(&metadata);
     startup.watch_descriptors();
@@ -235,14 +238,24 @@ impl Startup {
         self.environment.clock.monotonic().saturating_sub(began)
     }
 
-    fn spawn_until_stopped(&self, work: impl Future<Output = ()> + Send + 'static) {
+    /// Starts a task that ends by itself when the broker stops. `task` names it if it panics.
+    fn spawn(&self, task: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        self.tracker.spawn(self.metrics.watch_task(task, work));
+    }
+
+    fn spawn_until_stopped(
+        &self,
+        task: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
         let stop = self.stop.clone();
+        let work = self.metrics.watch_task(task, work);
         self.tracker.spawn(stop.run_until_cancelled_owned(work));
     }
 
     fn watch_clocks(&self, peers: &Peers) {
         let clocks = ClockWatch::new(self.config.node.id, Arc::clone(&self.clock), peers.clone());
-        self.tracker.spawn(clocks.run(self.stop.clone()));
+        self.spawn("clocks", clocks.run(self.stop.clone()));
     }
 
     fn count_crashes(&self) -> Crashes {
@@ -256,7 +269,10 @@ impl Startup {
         let file = RunningFile::new(&self.environment.storage, self.data.root());
         let now = Duration::from_micros(self.environment.clock.now_micros());
         file.create(crashes, now).await;
-        self.spawn_until_stopped(crashes.end_alarm(Arc::clone(&self.own_state)));
+        self.spawn_until_stopped(
+            "alarm for crashes",
+            crashes.end_alarm(Arc::clone(&self.own_state)),
+        );
     }
 
     /// Accepts clients, and starts the tasks that watch for failures.
@@ -274,7 +290,10 @@ impl Startup {
             metadata,
         } = lower;
         let levels = metadata.watch_feature_level();
-        self.spawn_until_stopped(follow_level(levels, groups.clone()));
+        self.spawn_until_stopped(
+            "feature level of replicas",
+            follow_level(levels, groups.clone()),
+        );
         let sessions = TaskTracker::new();
         let (report, exit) = watch::channel(None);
         let stop = self.stop.clone();
@@ -284,33 +303,43 @@ impl Startup {
             stop: stop.clone(),
             _data: Arc::clone(&data),
         };
-        self.tracker.spawn(watch.clone().accept(
-            Arc::clone(&listener),
-            Arc::clone(&service),
-            sessions.clone(),
-        ));
-        self.tracker.spawn(watch.clone().watch_peers(peers.clone()));
+        self.spawn(
+            "client connections",
+            watch.clone().accept(
+                Arc::clone(&listener),
+                Arc::clone(&service),
+                sessions.clone(),
+            ),
+        );
+        self.spawn("peer endpoint", watch.clone().watch_peers(peers.clone()));
         let faults = self.disk_faults(&metadata);
-        self.tracker
-            .spawn(watch.watch_state(groups.clone(), metadata.clone(), faults));
+        self.spawn(
+            "state of the replicas",
+            watch.watch_state(groups.clone(), metadata.clone(), faults),
+        );
         let dir = data.root().to_owned();
-        self.spawn_until_stopped(Arc::clone(&service).watch_contact());
-        self.spawn_until_stopped(Arc::clone(&service).follow_quotas());
-        self.spawn_until_stopped(Arc::clone(&service).follow_delays());
+        self.spawn_until_stopped(
+            "contact with the cluster",
+            Arc::clone(&service).watch_contact(),
+        );
+        self.spawn_until_stopped("quotas", Arc::clone(&service).follow_quotas());
+        self.spawn_until_stopped("delays", Arc::clone(&service).follow_delays());
         if let Some(log) = self.environment.audit.clone() {
             let status = Arc::clone(&self.local_status);
             let stop = stop.clone();
-            self.tracker.spawn(watch_audit_log(log, status, stop));
+            self.spawn("audit log", watch_audit_log(log, status, stop));
         }
-        self.spawn_until_stopped(Arc::clone(&service).follow_leaders());
+        self.spawn_until_stopped("leaders", Arc::clone(&service).follow_leaders());
         self.watch_own_thread();
-        self.spawn_until_stopped(watch_memory(service.clone(), self.own_state.clone()));
+        self.spawn_until_stopped(
+            "memory",
+            watch_memory(service.clone(), self.own_state.clone()),
+        );
         let local_status = Arc::clone(&self.local_status);
         let metrics = Arc::clone(&self.metrics);
         let config = &self.config.storage;
         let disk = DiskWatch::new(config, self.disk.clone(), dir, local_status, metrics);
-        self.tracker
-            .spawn(disk.run(Arc::clone(&service), stop.clone()));
+        self.spawn("disk space", disk.run(Arc::clone(&service), stop.clone()));
         Broker {
             reloader: self.reloader(&service, &listener, &metadata),
             address: addresses.client,
@@ -355,22 +384,34 @@ impl Startup {
         let (tls, gateway) = (Arc::clone(&self.tls), self.config.gateway.as_ref());
         let has_tokens_file = gateway.is_some_and(|gateway| gateway.tokens_file.is_some());
         let trusted = move || trusted_issuers(&tls, has_tokens_file);
-        self.spawn_until_stopped(metadata.clone().expire_revocations(trusted));
-        self.spawn_until_stopped(metadata.clone().watch_tables(Arc::clone(&self.metrics)));
+        self.spawn_until_stopped(
+            "expiry of revocations",
+            metadata.clone().expire_revocations(trusted),
+        );
+        self.spawn_until_stopped(
+            "tables of the metadata",
+            metadata.clone().watch_tables(Arc::clone(&self.metrics)),
+        );
     }
 
     fn watch_descriptors(&self) {
         if let Some(account) = self.device.open_files() {
-            self.spawn_until_stopped(watch_open_files(account, Arc::clone(&self.own_state)));
+            self.spawn_until_stopped(
+                "open files",
+                watch_open_files(account, Arc::clone(&self.own_state)),
+            );
         }
     }
 
     fn watch_own_thread(&self) {
-        self.spawn_until_stopped(watch_thread_load(
-            Arc::clone(&self.environment.clock),
-            Arc::clone(&self.local_status),
-            Arc::clone(&self.metrics),
-        ));
+        self.spawn_until_stopped(
+            "thread load",
+            watch_thread_load(
+                Arc::clone(&self.environment.clock),
+                Arc::clone(&self.local_status),
+                Arc::clone(&self.metrics),
+            ),
+        );
     }
 
     /// Creates the reloader, and registers it with the metadata.
@@ -417,7 +458,7 @@ impl Startup {
         let heartbeats = monitor
             .clone()
             .send_heartbeats(lower.groups.clone(), self.stop.clone());
-        self.tracker.spawn(heartbeats);
+        self.spawn("heartbeats", heartbeats);
         monitor
     }
 
@@ -429,20 +470,29 @@ impl Startup {
         let metrics = Arc::clone(&self.metrics);
         let certificate =
             CertificateWatch::new(tls, clock, status, Arc::clone(&self.own_state), metrics);
-        self.tracker.spawn(certificate.run(self.stop.clone()));
-        self.spawn_until_stopped(Arc::clone(&self.tls).follow_trust(self.clock()));
+        self.spawn("certificate", certificate.run(self.stop.clone()));
+        self.spawn_until_stopped(
+            "trusted CAs",
+            Arc::clone(&self.tls).follow_trust(self.clock()),
+        );
         let status = Arc::clone(&self.local_status);
         let reload = Arc::clone(&self.reload);
         let renewal = files.renewal(self.clock(), &reload, self.environment.random_u64());
-        self.spawn_until_stopped(renewal.run(Arc::clone(&self.device)));
-        self.spawn_until_stopped(watch_rules(
-            Arc::clone(&self.tls),
-            Arc::clone(&self.own_state),
-            Arc::clone(&self.device),
-        ));
+        self.spawn_until_stopped("certificate renewal", renewal.run(Arc::clone(&self.device)));
+        self.spawn_until_stopped(
+            "identity rules",
+            watch_rules(
+                Arc::clone(&self.tls),
+                Arc::clone(&self.own_state),
+                Arc::clone(&self.device),
+            ),
+        );
         let own_state = Arc::clone(&self.own_state);
         let threads = Arc::clone(&self.device);
-        self.spawn_until_stopped(files.watch(status, own_state, self.clock(), reload, threads));
+        self.spawn_until_stopped(
+            "certificate files",
+            files.watch(status, own_state, self.clock(), reload, threads),
+        );
     }
 
     fn start_peers(

@@ -26,26 +26,25 @@ impl Registry {
         let stop = environment.stop.clone();
         let storage = Arc::clone(&environment.storage);
         let clock = Arc::clone(&environment.clock);
+        let metrics = Arc::clone(&environment.metrics);
         let interval = config.retention_interval;
         let registry = Self::without_tasks(config, environment);
         let compactor = Compactor {
             registry: registry.clone(),
             storage: Arc::clone(&storage),
         };
-        tracker.spawn(compactor.run(stop.clone()));
+        tracker.spawn(metrics.watch_task("compaction", compactor.run(stop.clone())));
         let scrubber = Scrubber {
             registry: registry.clone(),
             storage,
             clock: Arc::clone(&clock),
             turn: tokio::sync::Mutex::default(),
         };
-        tracker.spawn(scrubber.run(stop.clone()));
-        tracker.spawn(
-            stop.clone()
-                .run_until_cancelled_owned(registry.clone().promote_copies()),
-        );
+        tracker.spawn(metrics.watch_task("scrubbing", scrubber.run(stop.clone())));
+        let promotion = metrics.watch_task("promotion", registry.clone().promote_copies());
+        tracker.spawn(stop.clone().run_until_cancelled_owned(promotion));
         let retained = registry.clone();
-        tracker.spawn(async move {
+        tracker.spawn(metrics.watch_task("retention", async move {
             while stop
                 .run_until_cancelled(tokio::time::sleep(retained.space().pause(interval)))
                 .await
@@ -53,7 +52,7 @@ impl Registry {
             {
                 retained.retain(clock.now_micros()).await;
             }
-        });
+        }));
         registry
     }
 
