@@ -1,4 +1,5 @@
-//! A disk on which the flushes of partitions can be held back, while the metadata goes on.
+//! A disk on which the flushes of partitions can be held back, while the metadata goes on, or the
+//! reverse.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -11,13 +12,23 @@ use tokio::sync::Notify;
 /// Decides whether the flushes of a disk wait.
 #[derive(Debug, Default)]
 pub struct FlushGate {
+    holds_metadata: bool,
     is_closed: Mutex<bool>,
     opened: Condvar,
     reached: Notify,
 }
 
 impl FlushGate {
-    /// `disk`, with the flushes of its partitions behind this gate.
+    /// A gate for the log of the metadata, instead of those of partitions.
+    #[must_use]
+    pub fn of_metadata() -> Self {
+        Self {
+            holds_metadata: true,
+            ..Self::default()
+        }
+    }
+
+    /// `disk`, with the flushes of its logs behind this gate.
     #[must_use]
     pub fn wrap(self: &Arc<Self>, disk: Arc<dyn Storage>) -> Arc<dyn Storage> {
         Arc::new(Gated(disk, Arc::clone(self)))
@@ -58,7 +69,7 @@ macro_rules! unchanged {
 impl Storage for Gated<dyn Storage> {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>> {
         let (file, name) = (self.0.open(path, access)?, path.to_string_lossy());
-        if name.contains("/g/") && !name.contains("/g/0") {
+        if name.contains("/g/") && name.contains("/g/0") == self.1.holds_metadata {
             return Ok(Arc::new(Gated(file, Arc::clone(&self.1))));
         }
         Ok(file)

@@ -538,7 +538,11 @@ impl Startup {
             tracker: self.tracker.clone(),
             stop: self.stop.clone(),
         };
-        Ok(Peers::start(config, endpoint, environment))
+        let peers = Peers::start(config, endpoint, environment);
+        // Until the metadata is open, the list lacks the brokers that have joined later. They must
+        // not conclude from a refusal that they were removed.
+        peers.set_members_current(false);
+        Ok(peers)
     }
 
     /// `used`: the data directory holds replicas, and with them their votes.

@@ -1,11 +1,12 @@
 //! Brokers with empty data directories: they bootstrap one cluster, and never a second one.
 
 use std::fs;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_broker::{InitMode, membership_file};
 use quorate_protocol::{ClusterChangeKind, ClusterChanged, ErrorCode, Op};
-use quorate_tests::eventually;
+use quorate_tests::{FlushGate, eventually};
 
 use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::cluster::{change, is_whole};
@@ -65,6 +66,33 @@ async fn two_lost_volumes_start_no_cluster_and_end_no_survivor() {
     }
     survivor.kill();
     empty.into_iter().for_each(BrokerRun::kill);
+}
+
+#[quorate_tests::test]
+async fn slow_start_of_a_founder_does_not_end_a_later_member() {
+    let mut brokers = Brokers::new(2);
+    let mut runs = brokers.start_cluster(1).await;
+    let add = change(ClusterChangeKind::ADD, 2, &brokers);
+    let mut client = brokers.client(&runs[0]).await;
+    let _: ClusterChanged = client.ask(Op::CLUSTER_CHANGE, &add).await;
+    runs.push(brokers.begin(2, InitMode::Init, &[1]));
+    runs[1].ready().await.unwrap();
+    status_when(&mut client, is_whole).await;
+    runs.into_iter().for_each(BrokerRun::kill);
+
+    // Until it has opened its metadata, the founder knows only the brokers that it began with.
+    let gate = Arc::new(FlushGate::of_metadata());
+    brokers.set_flush_gate(1, &gate);
+    let held = gate.close();
+    let mut founder = brokers.begin(1, InitMode::Open, &[]);
+    held.await;
+    let mut later = brokers.begin(2, InitMode::Open, &[1]);
+    let ended = tokio::time::timeout(Duration::from_secs(6), later.ready()).await;
+    gate.open();
+    assert!(ended.is_err(), "{ended:?}");
+    founder.ready().await.unwrap();
+    later.ready().await.unwrap();
+    [founder, later].into_iter().for_each(BrokerRun::kill);
 }
 
 #[quorate_tests::test]

@@ -13,8 +13,8 @@ use quorate_broker::{Environment, InitMode, Monitor};
 use quorate_certs::{Issued, Role};
 use quorate_protocol::{ClusterStatus, ClusterStatusRequest, Op};
 use quorate_tests::{
-    BrokerSettings, BrokerSockets, ClusterFiles, ShortIntervals, broker_name, client_builder,
-    eventually,
+    BrokerSettings, BrokerSockets, ClusterFiles, FlushGate, ShortIntervals, broker_name,
+    client_builder, eventually,
 };
 use tempfile::TempDir;
 
@@ -32,6 +32,8 @@ pub(crate) struct Brokers {
     /// The addresses for other brokers that are not those of the listeners.
     advertised: BTreeMap<u16, SocketAddr>,
     /// Settings of every broker besides its identity.
+    /// The brokers whose flushes can be held back.
+    gates: BTreeMap<u16, Arc<FlushGate>>,
     settings: BrokerSettings,
 }
 
@@ -52,6 +54,7 @@ impl Brokers {
             clocks: BTreeMap::new(),
             levels: BTreeMap::new(),
             advertised: BTreeMap::new(),
+            gates: BTreeMap::new(),
             settings: BrokerSettings::new(),
         }
     }
@@ -64,6 +67,11 @@ impl Brokers {
     /// Sets the clock of a broker from its next start on.
     pub(crate) fn set_clock(&mut self, id: u16, clock: Arc<dyn Clock>) {
         self.clocks.insert(id, clock);
+    }
+
+    /// Puts a broker's flushes behind this gate, from its next start on.
+    pub(crate) fn set_flush_gate(&mut self, id: u16, gate: &Arc<FlushGate>) {
+        self.gates.insert(id, Arc::clone(gate));
     }
 
     /// Sets the newest feature level that a broker supports, from its next start on.
@@ -135,6 +143,10 @@ impl Brokers {
         let environment = |machine: Environment| Environment {
             clock: self.clocks.get(&id).unwrap_or(&usual_clock).clone(),
             newest_level: *self.levels.get(&id).unwrap_or(&machine.newest_level),
+            storage: match self.gates.get(&id) {
+                Some(gate) => gate.wrap(machine.storage.clone()),
+                None => machine.storage.clone(),
+            },
             ..self.sockets(id).install(machine)
         };
         let run = quorate_tests::BrokerRun::begin(self.config(id, seeds), mode, environment);
