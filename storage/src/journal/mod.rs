@@ -156,6 +156,11 @@ impl Journal {
         unique: u64,
     ) -> Result<Self, OpenError> {
         let generations = saved.map_or_else(|| JournalRecord::new(unique), JournalRecord::from);
+        // The next generation would come before the first one, and no start would read it.
+        if generations.first > generations.last.saturating_add(1) {
+            let why = "its record in the state log begins after the next generation";
+            return Err(OpenError::damaged(root, 0, why));
+        }
         let mut unrestored = BTreeMap::<_, Vec<ChainedEntry>>::new();
         for number in generations.numbers() {
             generation::read(storage, root, generations.id(number), |replica, copy| {

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::{LogIndex, ReplicaId};
+use quorate_protocol::{LogIndex, ReplicaId, Term};
 use quorate_storage::{
     Crash, DiskStorage, Entry, HardState, Journal, JournalWrite, LogIdentity, OpenError, OpenedLog,
     SimulatedStorage, StateLog, Storage, WriteError, create_log,
@@ -187,6 +187,21 @@ fn journal_restores_entries_that_skip_offsets() {
         reopened.logs[0].reader.log_end(),
         all[6].batch.next_offset()
     );
+}
+
+#[test]
+fn record_that_skips_a_generation_is_damage() {
+    let (_, storage) = memory();
+    let open = |first| {
+        let saved = HardState {
+            term: Term::new(4),
+            vote: ReplicaId::new(77),
+            commit: index(first),
+        };
+        Journal::open(&storage, Path::new(ROOT), Some(saved), 77)
+    };
+    assert!(open(5).unwrap().is_empty());
+    assert!(matches!(open(6), Err(OpenError::Damaged { .. })));
 }
 
 /// A power cut has taken three acknowledged entries from each log.
@@ -457,7 +472,7 @@ fn older_journal_and_that_of_another_directory_are_refused() {
         .unwrap()
         .1[&Journal::RECORD];
     let open = |saved| Journal::open(&storage, Path::new(ROOT), Some(saved), 1);
-    let term = quorate_protocol::Term::new(2);
+    let term = Term::new(2);
     let newer = open(HardState { term, ..saved });
     assert!(matches!(newer, Err(OpenError::Absent { .. })));
     let vote = ReplicaId::new(78);
