@@ -7,7 +7,7 @@ use quorate_protocol::ErrorCode;
 
 use crate::error::{Error, Result};
 use crate::spool::directory::Directory;
-use crate::spool::frame::{FrameAddress, FrameScanner};
+use crate::spool::frame::{FrameAddress, FrameScanner, NUMBER_LIMIT};
 use crate::spool::state::{SpoolState, StateError};
 
 /// The state is written to both, one after the other. The first that is whole counts.
@@ -31,8 +31,7 @@ impl MessageFile {
 
     fn parse(name: &str, len: u64) -> Option<Self> {
         let first = name.strip_suffix(".spool")?.parse().ok()?;
-        // A number near the maximum would overflow as messages are added.
-        Some(Self { first, len }).filter(|file| file.name() == name && first < u64::MAX / 2)
+        Some(Self { first, len }).filter(|file| file.name() == name && first < NUMBER_LIMIT)
     }
 
     /// Reads its frames from a position on. `None` if the file is missing.

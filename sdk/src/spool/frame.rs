@@ -31,6 +31,9 @@ const READ_BYTES: usize = 64 << 10;
 /// The largest message. The rest of a batch is left for its header and for the reason of a
 /// rejection.
 const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX - 4096;
+/// No spool gets as far as this number. In a file, it is damage, because it could overflow as
+/// messages are added.
+pub(super) const NUMBER_LIMIT: u64 = u64::MAX / 2;
 
 /// Consecutive messages that name the same partition, or none.
 #[derive(Debug)]
@@ -297,7 +300,9 @@ impl FrameScanner {
         };
         let partition = Some(fields.u32()?).filter(|named| *named != NO_PARTITION);
         let is_right = checksum(self.at, covered, batch) == u32::from_le_bytes(*stored);
-        (is_right && len <= BATCH_BYTES_MAX).then_some(CheckedHeader {
+        let is_possible =
+            len <= BATCH_BYTES_MAX && numbers.first.max(numbers.flushed) < NUMBER_LIMIT;
+        (is_right && is_possible).then_some(CheckedHeader {
             len: HEADER_LEN + len,
             numbers,
             partition,

@@ -8,6 +8,8 @@ use quorate_protocol::{
     ClusterId, ErrorCode, ProducerEpoch, ProducerId, Sequence, SpoolPosition, TopicId, crc32c,
 };
 
+use crate::spool::frame::NUMBER_LIMIT;
+
 const MAGIC: [u8; 4] = *b"QSPS";
 const VERSION: u16 = 1;
 /// The file is padded to a multiple of this, so that saving it seldom needs free space.
@@ -153,15 +155,7 @@ impl SpoolState {
             out.text(&error.message);
             out.text(&error.help);
         }
-        let mut file = FieldWriter::default();
-        file.raw(&MAGIC);
-        file.u16(VERSION);
-        file.u32(u32::try_from(out.written().len()).unwrap_or(u32::MAX));
-        file.raw(out.written());
-        file.u32(crc32c(file.written()));
-        let mut file = file.into_bytes();
-        file.resize(file.len().next_multiple_of(BLOCK_BYTES), 0);
-        file
+        state_file(out.written())
     }
 
     pub(super) fn decode(file: &[u8]) -> Result<Self, StateError> {
@@ -181,6 +175,19 @@ impl SpoolState {
     }
 }
 
+/// The file with this body.
+pub(super) fn state_file(body: &[u8]) -> Vec<u8> {
+    let mut file = FieldWriter::default();
+    file.raw(&MAGIC);
+    file.u16(VERSION);
+    file.u32(u32::try_from(body.len()).unwrap_or(u32::MAX));
+    file.raw(body);
+    file.u32(crc32c(file.written()));
+    let mut file = file.into_bytes();
+    file.resize(file.len().next_multiple_of(BLOCK_BYTES), 0);
+    file
+}
+
 /// The version and the body of a file whose checksum is right.
 fn checked_body(file: &[u8]) -> Option<(u16, &[u8])> {
     let mut fields = FieldReader::new(file.strip_prefix(&MAGIC)?);
@@ -188,6 +195,11 @@ fn checked_body(file: &[u8]) -> Option<(u16, &[u8])> {
     let body = fields.bytes(usize::try_from(len).ok()?)?;
     let covered = file.get(..file.len() - fields.len())?;
     (crc32c(covered) == fields.u32()?).then_some((version, body))
+}
+
+/// The number of a message, or a count of messages.
+fn read_number(fields: &mut FieldReader<'_>) -> Option<u64> {
+    fields.varint().filter(|number| *number < NUMBER_LIMIT)
 }
 
 fn read_text(fields: &mut FieldReader<'_>) -> Option<String> {
@@ -204,7 +216,7 @@ fn read_list<T>(
 
 fn read_state(mut fields: FieldReader<'_>) -> Option<SpoolState> {
     let (topic, spool, bytes_max) = (read_text(&mut fields)?, fields.varint()?, fields.varint()?);
-    let (flushed, from): (u64, u64) = (fields.varint()?, fields.varint()?);
+    let (flushed, from) = (read_number(&mut fields)?, read_number(&mut fields)?);
     let state = SpoolState {
         topic,
         spool,
@@ -212,13 +224,13 @@ fn read_state(mut fields: FieldReader<'_>) -> Option<SpoolState> {
         flushed,
         from,
         exceptions: Exceptions {
-            dropped: fields.varint()?,
-            rejected: fields.varint()?,
-            damaged: fields.varint()?,
-            maybe_repeated: fields.varint()?,
-            lost_by_cluster: fields.varint()?,
+            dropped: read_number(&mut fields)?,
+            rejected: read_number(&mut fields)?,
+            damaged: read_number(&mut fields)?,
+            maybe_repeated: read_number(&mut fields)?,
+            lost_by_cluster: read_number(&mut fields)?,
         },
-        doubted: fields.varint()?,
+        doubted: read_number(&mut fields)?,
         sending: fields.varint::<u8>()? == 1,
         epochs: read_list(&mut fields, read_epoch)?,
         skipped: BTreeSet::from_iter(read_list(&mut fields, |item| {
@@ -234,7 +246,7 @@ fn read_state(mut fields: FieldReader<'_>) -> Option<SpoolState> {
 fn read_epoch(fields: &mut FieldReader<'_>) -> Option<SpoolEpoch> {
     Some(SpoolEpoch {
         id: ProducerEpoch::new(fields.varint()?),
-        sent_below: fields.varint()?,
+        sent_below: read_number(fields)?,
     })
 }
 
@@ -263,4 +275,22 @@ fn read_error(fields: &mut FieldReader<'_>) -> Option<SavedError> {
         message: read_text(fields)?,
         help: read_text(fields)?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn number_at_the_limit_is_damage() {
+        let decoded = |flushed| {
+            let state = SpoolState {
+                flushed,
+                ..SpoolState::default()
+            };
+            SpoolState::decode(&state.encode()).map(|state| state.flushed)
+        };
+        assert_eq!(decoded(NUMBER_LIMIT - 1), Ok(NUMBER_LIMIT - 1));
+        assert_eq!(decoded(NUMBER_LIMIT), Err(StateError::Damaged));
+    }
 }
