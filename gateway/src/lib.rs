@@ -58,6 +58,9 @@ use crate::feeds::topic_feeds::TopicFeeds;
 use crate::listener::{Acceptor, ConnectionHandler, GatewayTls, TunnelRelay};
 use crate::memory::{CallerMemory, OWN_ACCOUNT_BYTES};
 
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub use crate::access::fuzzing::{cookies as fuzz_cookies, tokens as fuzz_tokens};
 #[doc(hidden)]
 pub use crate::access::{FILE_CHECK_INTERVAL, JwtKeysError, check_jwt_keys};
 pub use crate::access::{TokensError, add_token, check_tokens, make_link, new_token};

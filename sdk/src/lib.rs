@@ -97,6 +97,9 @@ pub use record::{Cursor, Gap, GapReason, Headers, Page, Receipt, Record};
 pub use requester::{Ask, OpenRequester, Requester};
 #[doc(hidden)]
 pub use routing::broker_link::BrokerLink;
+#[cfg(any(all(test, unix), fuzzing))]
+#[doc(hidden)]
+pub use spool::fuzzing::spool as fuzz_spool;
 pub use spool::{OpenSpool, RejectedMessage, Spool, SpoolMessages, SpoolStatus};
 #[doc(hidden)]
 pub use spool::{SpoolDirectory, SpoolFile};

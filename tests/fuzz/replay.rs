@@ -1,6 +1,6 @@
 //! The fuzz targets pass on the committed inputs.
 //!
-//! The targets of the gateway and of backups are replayed in their own crates.
+//! The targets of the gateway, of spools and of backups are replayed in their own crates.
 #![expect(
     clippy::expect_used,
     clippy::indexing_slicing,
@@ -9,8 +9,12 @@
 
 #[path = "src/batches.rs"]
 mod batches;
+#[path = "src/changes.rs"]
+mod changes;
 #[path = "src/checksums.rs"]
 mod checksums;
+#[path = "src/journal.rs"]
+mod journal;
 #[path = "src/log.rs"]
 mod log;
 #[expect(clippy::too_many_lines, reason = "one function lists all messages")]
@@ -35,6 +39,7 @@ fn fuzz_corpora_of_the_wire_pass() {
 
 #[test]
 fn fuzz_corpora_of_the_disk_pass() {
+    replay_corpus("journal", journal::run);
     replay_corpus("log", log::run);
     replay_corpus("state", state::run);
 }

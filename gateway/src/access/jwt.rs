@@ -35,11 +35,16 @@ pub(crate) struct JwtVerifier {
 impl JwtVerifier {
     /// Reads the key file.
     pub(crate) fn open(settings: JwtSettings) -> Result<Self, JwtKeysError> {
-        Ok(Self {
-            keys: RwLock::new(jwt_keys::load(&settings.keys_file)?.keys),
+        let keys = jwt_keys::load(&settings.keys_file)?.keys;
+        Ok(Self::with_keys(settings, keys))
+    }
+
+    pub(super) fn with_keys(settings: JwtSettings, keys: Vec<JwtKey>) -> Self {
+        Self {
             settings,
+            keys: RwLock::new(keys),
             reloaded: watch::Sender::new(()),
-        })
+        }
     }
 
     /// The claims of a token, or why it is refused. `now` is the Unix time.

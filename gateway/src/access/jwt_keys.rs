@@ -17,7 +17,7 @@ use crate::access::files::read_public;
 use crate::access::tokens::{Hash, hash};
 
 /// A token without a key id is tried with each key, so this limits the work for one request.
-const KEYS_MAX: usize = 64;
+pub(super) const KEYS_MAX: usize = 64;
 /// The sizes of RSA keys that the TLS library verifies with.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 /// The length of a coordinate on the curve P-256.
@@ -70,7 +70,7 @@ pub fn check_jwt_keys(path: &Path) -> Result<Vec<String>, JwtKeysError> {
     load(path).map(|set| set.skipped)
 }
 
-fn parse(text: &str) -> Result<KeySet, String> {
+pub(super) fn parse(text: &str) -> Result<KeySet, String> {
     const EXPECTED: &str = "it must have the JSON Web Key Set at the issuer's `jwks_uri`";
     // An error of syntax does not quote the file, which may be a private key by mistake.
     let set: Value = serde_json::from_str(text)

@@ -14,8 +14,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_protocol::internal::{LOGIN_LIFETIME, hex};
 
-use crate::access::tokens::hash;
-use crate::host::{Caller, Host};
+use crate::access::tokens::{NamedCaller, hash};
+use crate::host::Caller;
 
 /// The cookie's name without the part that depends on the key; version 0.1.0 used it as it is. With
 /// the prefix `__Host-` browsers send the cookie over HTTPS only, and only to this host.
@@ -61,15 +61,16 @@ impl LoginCookies {
         let until = (now + LOGIN_LIFETIME).as_secs();
         let link = hex(&hash(link));
         let stored = if is_stored { STORED } else { "" };
-        let claim = format!("{until}-{link}{stored}.{principal}");
-        let signature = hmac::sign(&self.key, claim.as_bytes());
-        let claim = URL_SAFE_NO_PAD.encode(claim);
-        let signature = URL_SAFE_NO_PAD.encode(signature.as_ref());
+        let cookie = self.signed(format!("{until}-{link}{stored}.{principal}").as_bytes());
         let age = LOGIN_LIFETIME.as_secs();
-        format!(
-            "{}={claim}.{signature}; Path=/; Max-Age={age}; Secure; HttpOnly; SameSite=Strict",
-            self.name
-        )
+        format!("{cookie}; Path=/; Max-Age={age}; Secure; HttpOnly; SameSite=Strict")
+    }
+
+    /// The name and the value of the cookie with this claim.
+    pub(super) fn signed(&self, claim: &[u8]) -> String {
+        let signature = URL_SAFE_NO_PAD.encode(hmac::sign(&self.key, claim));
+        let claim = URL_SAFE_NO_PAD.encode(claim);
+        format!("{}={claim}.{signature}", self.name)
     }
 
     /// The value of `Set-Cookie` that makes a browser forget its login.
@@ -82,13 +83,13 @@ impl LoginCookies {
 
     /// The caller that the cookie names; `None` if there is no cookie or this gateway did not sign
     /// it.
-    pub(crate) fn caller(&self, headers: &HeaderMap, host: &dyn Host) -> Option<Caller> {
+    pub(crate) fn caller(&self, headers: &HeaderMap, named: &NamedCaller<'_>) -> Option<Caller> {
         let names = [self.name.as_str(), COOKIE];
         let mut values = names.into_iter().filter_map(|name| cookie(headers, name));
-        values.find_map(|value| self.verify(value, host))
+        values.find_map(|value| self.verify(value, named))
     }
 
-    fn verify(&self, value: &str, host: &dyn Host) -> Option<Caller> {
+    fn verify(&self, value: &str, named: &NamedCaller<'_>) -> Option<Caller> {
         let (claim, signature) = value.split_once('.')?;
         let claim = URL_SAFE_NO_PAD.decode(claim).ok()?;
         let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
@@ -99,7 +100,7 @@ impl LoginCookies {
         let (until, link) = until.split_once('-').unwrap_or((until, ""));
         let login = format!("{until}-{}", hex(&hash(&claim)));
         let until = Duration::from_secs(until.parse().ok()?);
-        let caller = host.named(principal).ok()?;
+        let caller = named(principal).ok()?;
         let issued = until.checked_sub(LOGIN_LIFETIME);
         Some(
             Caller::new(caller.principal(), Some(until))

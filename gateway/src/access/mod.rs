@@ -2,6 +2,8 @@
 //! origins and request rates. The host decides what each caller may do.
 
 mod files;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzzing;
 mod issue;
 mod jwt;
 mod jwt_keys;

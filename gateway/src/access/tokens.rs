@@ -167,7 +167,7 @@ impl LoadedTokens {
     }
 }
 
-fn hash_in_line(line: &str) -> Option<Hash> {
+pub(super) fn hash_in_line(line: &str) -> Option<Hash> {
     unhex(line.split_whitespace().next()?)
 }
 
@@ -180,7 +180,7 @@ pub fn check_tokens(path: &Path, named: &NamedCaller<'_>) -> Result<(), TokensEr
 }
 
 /// The caller with a name such as `client/alice`, or why there is none.
-type NamedCaller<'a> = dyn Fn(&str) -> Result<Caller, String> + 'a;
+pub(super) type NamedCaller<'a> = dyn Fn(&str) -> Result<Caller, String> + 'a;
 
 fn load(
     path: &Path,
@@ -190,6 +190,15 @@ fn load(
         path: path.to_owned(),
         source,
     })?;
+    Ok((parse(&text, path, named)?, Some(version)))
+}
+
+/// The tokens in the text of a file. `path` is for errors.
+pub(super) fn parse(
+    text: &str,
+    path: &Path,
+    named: &NamedCaller<'_>,
+) -> Result<Callers, TokensError> {
     let mut callers = Callers::new();
     for (at, line) in text.lines().enumerate() {
         let line = line.trim();
@@ -203,7 +212,7 @@ fn load(
         })?;
         callers.insert(hash, caller);
     }
-    Ok((callers, Some(version)))
+    Ok(callers)
 }
 
 fn entry(line: &str, named: &NamedCaller<'_>) -> Result<(Hash, Caller), String> {

@@ -23,9 +23,10 @@ pub(crate) async fn authenticate(parts: &Parts, app: &App) -> Result<Caller, Pro
         tracing::debug!(?address, reason = problem.detail(), "authentication failed");
         problem
     };
+    let named = |principal: &str| app.host().named(principal);
     let caller = match bearer(&parts.headers)? {
         Some(token) => by_token(token, app).await.map_err(refused)?,
-        None => match app.login_cookies().caller(&parts.headers, app.host()) {
+        None => match app.login_cookies().caller(&parts.headers, &named) {
             Some(caller) => {
                 // The browser may have logged in at another gateway a moment ago.
                 if caller

@@ -9,6 +9,8 @@ mod contents;
 mod directory;
 mod forwarder;
 mod frame;
+#[cfg(any(all(test, unix), fuzzing))]
+pub(crate) mod fuzzing;
 mod handle;
 mod ledger;
 mod reader;

@@ -14,9 +14,9 @@ use crate::spool::frame::{
 };
 use crate::spool::store::SpoolStore;
 
-const NAME: &str = "rejected";
+pub(super) const NAME: &str = "rejected";
 /// Stands for the file in the checksums of its frames.
-const FILE: u64 = u64::MAX;
+pub(super) const FILE: u64 = u64::MAX;
 /// The last header of each copy.
 const REASON_HEADER: &str = "quorate-rejected";
 

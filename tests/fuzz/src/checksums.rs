@@ -26,15 +26,24 @@ fn close(bytes: &mut [u8], from: usize, to: usize) {
     }
 }
 
+/// Corrects any file in the directory of a log.
+pub(crate) fn log_file(name: &str, bytes: &mut [u8]) {
+    if name.ends_with(".seg") {
+        segment(bytes);
+    } else if !name.ends_with("replica.json") && !name.ends_with("unflushed") {
+        whole_file(bytes);
+    }
+}
+
 /// Corrects a file that ends with a checksum of all bytes before it: a checkpoint, an index, a swap
 /// record.
-pub(crate) fn whole_file(bytes: &mut [u8]) {
+fn whole_file(bytes: &mut [u8]) {
     if let Some(end) = bytes.len().checked_sub(4) {
         close(bytes, 0, end);
     }
 }
 
-pub(crate) fn segment(bytes: &mut [u8]) {
+fn segment(bytes: &mut [u8]) {
     close(bytes, 0, 52);
     if let Some(sector) = bytes.get(..512).map(crc32c) {
         for mark in [512, 1024] {
@@ -50,6 +59,15 @@ pub(crate) fn segment(bytes: &mut [u8]) {
     footer(bytes, at, chain);
 }
 
+/// Corrects a batch, which must have a whole header. Returns the checksums of its header and body.
+pub(crate) fn record_batch(batch: &mut [u8]) -> (u32, u32) {
+    let body = crc32c(&batch[44..]);
+    write(batch, 40, body);
+    let header = crc32c(&[&batch[..24], &batch[28..40]].concat());
+    write(batch, 24, header);
+    (header, body)
+}
+
 /// Corrects one frame and returns the position of the next.
 fn frame(bytes: &mut [u8], at: usize, chain: &mut u32) -> Option<usize> {
     let len = read(bytes, at + 8)? as usize;
@@ -58,11 +76,7 @@ fn frame(bytes: &mut [u8], at: usize, chain: &mut u32) -> Option<usize> {
     if len < 96 {
         return None;
     }
-    let body = crc32c(&bytes[batch + 44..end]);
-    write(bytes, batch + 40, body);
-    let header = [&bytes[batch..batch + 24], &bytes[batch + 28..batch + 40]].concat();
-    let header = crc32c(&header);
-    write(bytes, batch + 24, header);
+    let (header, body) = record_batch(&mut bytes[batch..end]);
     let links = [
         &chain.to_le_bytes()[..],
         &bytes[at..at + 16],

@@ -15,17 +15,14 @@ use quorate_storage::{
     log_identity, open_log,
 };
 
-use super::checksums;
+use super::{changes, checksums};
 
 const DIR: &str = "g/7-0000000000000009";
-const CONFIG: LogConfig = LogConfig {
+pub(crate) const CONFIG: LogConfig = LogConfig {
     segment_bytes: ByteSize::new(8000),
     segment_age: Duration::ZERO,
     compacted: false,
 };
-const CHANGES_MAX: usize = 64;
-/// The maximum size to which changes extend a file.
-const FILE_BYTES_MAX: usize = 64 << 10;
 
 macro_rules! kept {
     ($name:literal) => {
@@ -66,14 +63,7 @@ pub(crate) fn run(input: &[u8]) {
     let Some((repaired, changes)) = input.split_first() else {
         return;
     };
-    let mut files: Vec<_> = FILES
-        .iter()
-        .enumerate()
-        .map(|(at, (_, bytes))| (at < PRESENT).then(|| bytes.to_vec()))
-        .collect();
-    for step in changes.chunks_exact(8).take(CHANGES_MAX) {
-        change(&mut files, step);
-    }
+    let mut files = changes::apply(&FILES.map(|(_, bytes)| bytes), PRESENT, changes);
     let memory = Arc::new(SimulatedStorage::inline());
     let storage: Arc<dyn Storage> = Arc::clone(&memory) as Arc<dyn Storage>;
     for dir in ["g", DIR] {
@@ -82,50 +72,11 @@ pub(crate) fn run(input: &[u8]) {
     for (at, (file, (name, _))) in files.iter_mut().zip(FILES).enumerate() {
         let Some(bytes) = file else { continue };
         if repaired >> at & 1 == 1 {
-            repair(name, bytes);
+            checksums::log_file(name, bytes);
         }
         memory.plant(&Path::new(DIR).join(name), bytes);
     }
     examine(&storage);
-}
-
-/// Applies one change: file, operation, position (u16), value (u32).
-fn change(files: &mut [Option<Vec<u8>>], step: &[u8]) {
-    let &[file, what, low, high, ref value @ ..] = step else {
-        return;
-    };
-    let at = usize::from(u16::from_le_bytes([low, high]));
-    let number = usize::from(file) % files.len();
-    let file = &mut files[number];
-    let bytes = file.get_or_insert_with(|| FILES[number].1.to_vec());
-    let amount = usize::from(u16::from_le_bytes([value[0], value[1]]));
-    match what % 8 {
-        0 => put(bytes, at, &value[..1]),
-        1 => put(bytes, at, &value[..2]),
-        2 => put(bytes, at, value),
-        3 => put(bytes, at, &[value, &[0; 4]].concat()),
-        4 => bytes.truncate(at),
-        5 => bytes.resize((bytes.len() + amount).min(FILE_BYTES_MAX), value[2]),
-        6 => {
-            let copied = bytes.get(amount..amount + 512).map(<[u8]>::to_vec);
-            put(bytes, at, &copied.unwrap_or_default());
-        }
-        _ => *file = None,
-    }
-}
-
-fn put(bytes: &mut [u8], at: usize, new: &[u8]) {
-    if let Some(old) = bytes.get_mut(at..at + new.len()) {
-        old.copy_from_slice(new);
-    }
-}
-
-fn repair(name: &str, bytes: &mut [u8]) {
-    if name.ends_with(".seg") {
-        checksums::segment(bytes);
-    } else if name != "replica.json" && name != "unflushed" {
-        checksums::whole_file(bytes);
-    }
 }
 
 fn open(storage: &Arc<dyn Storage>) -> Option<OpenedLog> {
@@ -153,7 +104,7 @@ fn examine(storage: &Arc<dyn Storage>) {
 
 /// Reads the log. Opening does not verify sealed segments completely, so reading may still report
 /// damage.
-fn read(reader: &LogReader) {
+pub(crate) fn read(reader: &LogReader) {
     let first = reader.first_index();
     let last = reader.last_index();
     drop(reader.entries(first, last.next(), usize::MAX));
@@ -164,7 +115,7 @@ fn read(reader: &LogReader) {
 }
 
 /// A blank entry after the last one, unless the last index is the largest possible.
-fn next(opened: &OpenedLog) -> Option<Entry> {
+pub(crate) fn next(opened: &OpenedLog) -> Option<Entry> {
     let found = &opened.recovery;
     let (_, term) = *found.terms.last()?;
     let index = found.last_index.get().checked_add(1)?;

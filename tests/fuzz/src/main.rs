@@ -6,7 +6,9 @@
 #![no_main]
 
 mod batches;
+mod changes;
 mod checksums;
+mod journal;
 mod log;
 mod messages;
 mod peers;
@@ -52,6 +54,11 @@ static TARGETS: &[FuzzTarget] = &[
         heap: (0, 32 << 20),
     },
     FuzzTarget {
+        name: "journal",
+        run: journal::run,
+        heap: (0, 64 << 20),
+    },
+    FuzzTarget {
         name: "state",
         run: state::run,
         heap: (64, 4 << 20),
@@ -80,6 +87,25 @@ static TARGETS: &[FuzzTarget] = &[
         name: "ingest",
         run: quorate_gateway::fuzz_ingest,
         heap: (8192, 16 << 20),
+    },
+    // The name of a nested claim repeats those of all claims around it.
+    #[cfg(fuzzing)]
+    FuzzTarget {
+        name: "tokens",
+        run: quorate_gateway::fuzz_tokens,
+        heap: (8192, 256 << 10),
+    },
+    #[cfg(fuzzing)]
+    FuzzTarget {
+        name: "cookies",
+        run: quorate_gateway::fuzz_cookies,
+        heap: (512, 64 << 10),
+    },
+    #[cfg(fuzzing)]
+    FuzzTarget {
+        name: "spool",
+        run: quorate::fuzz_spool,
+        heap: (1024, 4 << 20),
     },
     // LZ4 expands a byte to at most 255.
     #[cfg(fuzzing)]
