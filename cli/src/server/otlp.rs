@@ -110,7 +110,7 @@ impl Collector {
                 Err(error) if reached => {
                     let host = &self.host;
                     let spans = batch.len();
-                    tracing::warn!(host, %error, spans, "cannot send traces to the collector; will retry");
+                    tracing::warn!(host, %error, spans, "cannot send traces to the collector; dropping them");
                 }
                 Ok(()) if !reached => {
                     tracing::info!(host = self.host, "sending traces to the collector again")
