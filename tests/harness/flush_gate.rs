@@ -100,11 +100,15 @@ impl File for Gated<dyn File> {
         self.0.sync_data()
     }
 
+    fn sync_all(&self) -> io::Result<()> {
+        self.1.pass();
+        self.0.sync_all()
+    }
+
     unchanged! {
         read_at(buffer: &mut [u8], position: u64) -> io::Result<usize>;
         read_at_nowait(buffer: &mut [u8], position: u64) -> io::Result<Option<usize>>;
         write_vectored_at(slices: &[IoSlice<'_>], position: u64) -> io::Result<()>;
-        sync_all() -> io::Result<()>;
         set_len(len: u64) -> io::Result<()>;
         len() -> io::Result<u64>;
     }
