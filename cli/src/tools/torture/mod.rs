@@ -91,7 +91,7 @@ async fn test(
     }
     let mut summary = Summary::new(arguments.brokers, seed);
     let (result, cuts) = {
-        let injector = fault_injector(invocation, &layout, seed).await?;
+        let injector = fault_injector(invocation, &layout, seed)?;
         let mut power = namespace.map(|own| PowerSupply::new(own, arguments, &layout, seed));
         if let Some(power) = &mut power
             && let Err(failure) = power.create_disks().await
@@ -144,12 +144,12 @@ async fn test(
 }
 
 /// The brokers, not started yet, and the network between them.
-async fn fault_injector(
+fn fault_injector(
     invocation: &Invocation,
     layout: &Layout,
     seed: u64,
 ) -> Result<FaultInjector, Failure> {
-    let network = Network::open(layout.ports(), seed).await?;
+    let network = Network::open(layout.ports(), seed)?;
     let segment = (SEGMENT.0.to_owned(), SEGMENT.1.to_owned());
     let settings = [&[segment], &*invocation.overrides].concat();
     let brokers = network.brokers(layout, &settings);

@@ -8,11 +8,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_net::platform::enlarge_buffers;
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -28,6 +29,9 @@ use crate::tools::torture::slow_link::{Bottleneck, LinkTraffic, SlowLink};
 
 /// The largest UDP packet.
 const PACKET_BYTES_MAX: usize = 65_536;
+/// The relay shares its thread with the clients of the test. What arrives while that thread is busy
+/// must fit, or the kernel would add losses that no fault has asked for.
+const SOCKET_BUFFER_BYTES: u64 = 8 << 20;
 /// The most delayed packets per socket; further ones are dropped.
 const LATE_MAX: usize = 4096;
 /// The most packets in front of a slow link; further ones are dropped. Below 200 MB/s, its limit of
@@ -91,7 +95,7 @@ pub(crate) struct Network {
 
 impl Network {
     /// Opens the proxy addresses that the brokers advertise.
-    pub(crate) async fn open(ports: &ClusterPorts, seed: u64) -> Result<Self, Failure> {
+    pub(crate) fn open(ports: &ClusterPorts, seed: u64) -> Result<Self, Failure> {
         let failed = |error| Failure::system("cannot relay packets between brokers", &error);
         let mut free = FreePorts::default();
         let listener = |id| Ok((id, (Ipv4Addr::LOCALHOST, free.take(PortUse::Udp)?).into()));
@@ -106,11 +110,11 @@ impl Network {
         };
         for (id, listener) in network.listener.clone() {
             let proxy = ports.peer_address(id);
-            let proxy = UdpSocket::bind(&proxy).await.map_err(failed)?;
+            let proxy = bind(&proxy).map_err(failed)?;
             network
                 .proxies
                 .insert(id, proxy.local_addr().map_err(failed)?);
-            let opened = network.serve(id, listener, Arc::new(proxy), seed).await;
+            let opened = network.serve(id, listener, Arc::new(proxy), seed);
             opened.map_err(failed)?;
         }
         network.relays.spawn(pass_when_due(queued));
@@ -185,7 +189,7 @@ impl Network {
     }
 
     /// Relays packets from the other brokers to this one, and its answers.
-    async fn serve(
+    fn serve(
         &mut self,
         id: u16,
         listener: SocketAddr,
@@ -197,7 +201,7 @@ impl Network {
             if other == id {
                 continue;
             }
-            let side = Arc::new(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?);
+            let side = Arc::new(bind((Ipv4Addr::LOCALHOST, 0))?);
             let there = Route::new((other, id), &side, listener);
             let back = Route::new((id, other), &proxy, address);
             routes.insert(address, there);
@@ -218,6 +222,13 @@ impl Network {
         };
         self.relays.spawn(relay.run());
     }
+}
+
+fn bind(address: impl ToSocketAddrs) -> io::Result<UdpSocket> {
+    let socket = std::net::UdpSocket::bind(address)?;
+    enlarge_buffers(&socket, SOCKET_BUFFER_BYTES)?;
+    socket.set_nonblocking(true)?;
+    UdpSocket::from_std(socket)
 }
 
 /// The destination for the packets of one sender.
@@ -352,7 +363,7 @@ mod tests {
         assert_eq!(faults.action((2, 1), 1, &mut random), PacketAction::Lost);
     }
 
-    async fn three_brokers() -> Network {
+    fn three_brokers() -> Network {
         let options = crate::local::ClusterOptions {
             nodes: Some(3),
             zones: None,
@@ -360,12 +371,29 @@ mod tests {
             gateways: false,
         };
         let ports = ClusterPorts::new(options).unwrap();
-        Network::open(&ports, 1).await.unwrap()
+        Network::open(&ports, 1).unwrap()
+    }
+
+    #[tokio::test]
+    async fn burst_is_relayed_although_the_thread_was_busy() {
+        // More than Linux buffers by default, and fewer than it grants with its default limit.
+        const PACKETS: usize = 140;
+        let network = three_brokers();
+        let one = std::net::UdpSocket::bind(network.listener[&1]).unwrap();
+        let two = bind(network.listener[&2]).unwrap();
+        let mut packet = [0; 1452];
+        for _ in 0..PACKETS {
+            one.send_to(&packet, network.proxies[&2]).unwrap();
+        }
+        for number in 0..PACKETS {
+            let received = tokio::time::timeout(quorate_tests::PATIENCE, two.recv(&mut packet));
+            assert!(matches!(received.await, Ok(Ok(1452))), "packet {number}");
+        }
     }
 
     #[tokio::test]
     async fn slow_link_keeps_its_rate_and_order_after_an_isolation() {
-        let network = three_brokers().await;
+        let network = three_brokers();
         let one = UdpSocket::bind(network.listener[&1]).await.unwrap();
         let two = UdpSocket::bind(network.listener[&2]).await.unwrap();
         network.slow_down(SlowLink {
@@ -393,7 +421,7 @@ mod tests {
 
     #[tokio::test]
     async fn proxies_relay_packets_until_the_link_is_blocked() {
-        let network = three_brokers().await;
+        let network = three_brokers();
         let one = UdpSocket::bind(network.listener[&1]).await.unwrap();
         let two = UdpSocket::bind(network.listener[&2]).await.unwrap();
         let mut buffer = [0; 16];
