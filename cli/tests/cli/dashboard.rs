@@ -142,10 +142,12 @@ fn dashboard_resets_and_deletes_a_consumer_group() {
     browser.write("dialog input", "billing");
     browser.click("dialog button", "Delete group");
     browser.see(".empty", "no consumer groups");
-    // The page asks for its group at intervals, also while the answer to the deletion is on its
-    // way.
+    // The page asks for its group and its jobs at intervals, also while the answer to the deletion
+    // is on its way.
+    let polled = ["/v1/groups/billing?", "/v1/groups/billing/jobs?"];
+    let is_polled = |error: &str| polled.iter().any(|path| error.contains(path));
     let mut errors = browser.console_errors();
-    errors.retain(|error| !(error.contains("/v1/groups/billing?") && error.contains("404")));
+    errors.retain(|error| !(is_polled(error) && error.contains("404")));
     assert_eq!(errors, Vec::<String>::new());
 }
 
