@@ -161,7 +161,11 @@ async fn cause_refusals(broker: &WatchedBroker, token: &str) {
 async fn cause_failures(broker: &WatchedBroker) -> Scrape {
     let published = Instant::now();
     broker.run("pub resize hang --key photo-17 --delay 1s");
-    for topic in ["reports", "resize", "mails", "bills", "hooks"] {
+    // The log names the first dead letter. Of two jobs that run together, either can be that one.
+    broker.run("pub mails x");
+    broker.run("sub failed --from earliest --count 1");
+    broker.run("pub mails x --count 4");
+    for topic in ["reports", "resize", "bills", "hooks"] {
         broker.run(&format!("pub {topic} x --count 5"));
     }
     broker.run("pub failed not-a-dead-letter");
