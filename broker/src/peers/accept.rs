@@ -34,9 +34,8 @@ pub(crate) async fn run(hub: Arc<Hub>) {
     let stop = hub.environment.stop.clone();
     let accepting = async {
         while let Some(connection) = hub.endpoint.accept().await {
-            hub.environment
-                .tracker
-                .spawn(handle_connection(hub.clone(), connection));
+            let serving = handle_connection(hub.clone(), connection);
+            hub.spawn("connection from a peer", serving);
         }
     };
     if stop.run_until_cancelled(accepting).await.is_some() && !stop.is_cancelled() {

@@ -80,7 +80,7 @@ pub(crate) async fn run(
 fn spawn_writer(hub: &Hub, peer: &Arc<Peer>, sender: FrameSender, token: &CancellationToken) {
     let peer = peer.clone();
     let token = token.clone();
-    hub.environment.tracker.spawn(async move {
+    hub.spawn("control stream to a peer", async move {
         let ended = token.run_until_cancelled(write(&peer, sender)).await;
         if let Some(Err(error)) = ended {
             tracing::debug!(broker = %peer.id, "control stream ended: {error}");

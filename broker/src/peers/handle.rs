@@ -33,10 +33,9 @@ impl Peers {
     pub fn start(config: Config, endpoint: PeerEndpoint, environment: Environment) -> Self {
         let members = config.members.clone();
         let hub = Arc::new(Hub::new(config, endpoint, environment));
-        let tracker = &hub.environment.tracker;
-        tracker.spawn(accept::run(hub.clone()));
-        tracker.spawn(monitor::watch_reach(hub.clone()));
-        tracker.spawn(monitor::report_losses(hub.clone()));
+        hub.spawn("acceptor of peers", accept::run(hub.clone()));
+        hub.spawn("monitor of peers", monitor::watch_reach(hub.clone()));
+        hub.spawn("report of losses", monitor::report_losses(hub.clone()));
         let peers = Self(hub);
         peers.set_members(members);
         peers
@@ -69,7 +68,7 @@ impl Peers {
     pub fn set_members(&self, members: Vec<Member>) {
         for peer in self.0.update_members(members) {
             let hub = self.0.clone();
-            self.0.environment.tracker.spawn(dial::run(hub, peer));
+            self.0.spawn("dialler of a peer", dial::run(hub, peer));
         }
     }
 

@@ -69,6 +69,16 @@ impl Hub {
         }
     }
 
+    /// Runs `work` on the environment's tracker. A panic is counted, and logged under `name`.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let watched = self.endpoint.broker_metrics().watch_task(name, work);
+        self.environment.tracker.spawn(watched);
+    }
+
     /// Drops the receivers, handlers and servers. They hold a [`Peers`](crate::peers::Peers)
     /// handle, so that without this the reference cycle would keep both sides alive.
     pub(crate) fn detach_all(&self) {

@@ -41,7 +41,7 @@ pub(crate) async fn open(
         sender.set_priority(priority);
         let peer = peer.clone();
         let token = token.clone();
-        hub.environment.tracker.spawn(async move {
+        hub.spawn("lane to a peer", async move {
             let queue = peer.lane(channel, lane);
             let sending = send(number, queue, sender);
             if let Some(Err(error)) = token.run_until_cancelled(sending).await {

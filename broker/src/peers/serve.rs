@@ -74,7 +74,7 @@ impl Streams {
     ) {
         let token = self.token.clone();
         let faults = faults.clone();
-        self.hub.environment.tracker.spawn(async move {
+        self.hub.spawn("stream from a peer", async move {
             if let Some(Err(fault)) = token.run_until_cancelled(stream).await {
                 // The first fault ends the connection, so later ones are dropped.
                 drop(faults.try_send(fault));
@@ -131,7 +131,7 @@ impl Streams {
         let answer = handler.answer(self.peer.id, request.op, request.body.into_bytes());
         let token = self.token.clone();
         let replies = replies.clone();
-        self.hub.environment.tracker.spawn(async move {
+        self.hub.spawn("request of a peer", async move {
             let answering = tokio::time::timeout(deadline, answer);
             let Some(answer) = token.run_until_cancelled(answering).await else {
                 return;
@@ -181,7 +181,7 @@ pub(crate) async fn snapshots(
         let (sender, receiver) = stream?;
         let serving = serve_snapshot(Arc::clone(hub), peer.id, sender, receiver);
         let token = token.clone();
-        hub.environment.tracker.spawn(async move {
+        hub.spawn("snapshot for a peer", async move {
             token.run_until_cancelled(serving).await;
         });
     }

@@ -11,7 +11,7 @@ use crate::transport::plane::Plane;
 /// The metrics of one plane.
 #[derive(Debug)]
 pub(crate) struct PlaneMetrics {
-    metrics: Arc<Metrics>,
+    pub(super) metrics: Arc<Metrics>,
     connections: Gauge,
     accepted: Counter,
     refused: Counter,

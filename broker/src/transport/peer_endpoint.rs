@@ -18,6 +18,7 @@ use thiserror::Error;
 use tokio::sync::{Mutex, mpsc, watch};
 
 use crate::clock::Clock;
+use crate::metrics::Metrics;
 use crate::transport::acceptor::{ACCEPTED_MAX, Acceptor};
 use crate::transport::admission::{ConnectionLimiter, HandshakeLimiter};
 use crate::transport::broker_tls::{BrokerTls, TlsSet};
@@ -225,6 +226,11 @@ impl PeerEndpoint {
     /// The public key in this broker's own certificate.
     pub(crate) fn public_key(&self) -> Option<Vec<u8>> {
         public_key(&self.tls.current().own_chain)
+    }
+
+    /// The metrics of the whole broker.
+    pub(crate) fn broker_metrics(&self) -> &Arc<Metrics> {
+        &self.metrics.metrics
     }
 
     /// The settings for long links.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_broker::peers::{BoxFuture, PeerError, Peers, RequestHandler};
 use quorate_protocol::{BrokerId, ErrorCode, Op};
+use quorate_tests::eventually;
 use tokio::sync::Notify;
 
 use crate::peers::world::{Cluster, Node, PATIENCE, noise};
@@ -76,6 +77,30 @@ async fn request_without_an_answer_ends_at_its_deadline() {
         .peers
         .request(two.id, Op::PEER_FORWARD, noise(2, 9), PATIENCE);
     assert_eq!(answer.await, Ok(noise(2, 9)));
+}
+
+#[derive(Debug)]
+struct Panicking;
+
+impl RequestHandler for Panicking {
+    fn answer(&self, _: BrokerId, _: Op, _: Bytes) -> BoxFuture<Result<Bytes, PeerError>> {
+        Box::pin(async { panic!("a bug in a handler") })
+    }
+}
+
+#[quorate_tests::test]
+async fn panic_of_a_handler_is_counted() {
+    let cluster = Cluster::of(2);
+    let (one, two, _) = pair(&cluster).await;
+    two.peers.set_request_handler(Arc::new(Panicking));
+    let _unanswered = one
+        .peers
+        .request(two.id, Op::PEER_FORWARD, Bytes::new(), PATIENCE);
+    eventually("the panic is counted", async || {
+        let exposed = two.metrics.expose();
+        exposed.contains("quorate_panics_total 1\n").then_some(())
+    })
+    .await;
 }
 
 #[quorate_tests::test]

@@ -13,6 +13,7 @@ use quinn::Endpoint;
 use quinn::crypto::rustls::QuicServerConfig;
 use quorate_broker::auth::TrustDomain;
 use quorate_broker::clock::{Clock, HybridClock};
+use quorate_broker::metrics::Metrics;
 use quorate_broker::peers::{
     BoxFuture, Channel, Config, Environment, Member, MessageReceiver, PeerState, Peers, Reach,
     Timings,
@@ -65,6 +66,7 @@ pub(super) struct Node {
     pub(super) peers: Peers,
     pub(super) metadata: Arc<Recorder>,
     pub(super) partitions: Arc<Recorder>,
+    pub(super) metrics: Arc<Metrics>,
     pub(super) tracker: TaskTracker,
     pub(super) stop: CancellationToken,
 }
@@ -214,12 +216,13 @@ impl Cluster {
             limits: Limits::of_peers(),
             timings: transport::Timings::of_peers(),
         };
+        let metrics = Arc::<Metrics>::default();
         let parts = EndpointParts {
             socket: UdpSocket::bind(self.address(id)).unwrap().into(),
             clock: clock.clone(),
             tracker: tracker.clone(),
             cancel: CancellationToken::new(),
-            metrics: Arc::default(),
+            metrics: metrics.clone(),
         };
         let config = Config {
             cluster: setup.cluster.to_owned(),
@@ -251,6 +254,7 @@ impl Cluster {
             peers,
             metadata,
             partitions,
+            metrics,
             tracker,
             stop,
         }
