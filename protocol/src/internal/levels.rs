@@ -119,3 +119,5 @@ pub const RETRY_REASONS_LEVEL: u16 = 6;
 pub const REPLAY_LEVEL: u16 = 6;
 /// A full history evicts resets and replays of consumer groups before other changes.
 pub const HISTORY_EVICTION_LEVEL: u16 = 6;
+
+// Level 7: version 0.7
