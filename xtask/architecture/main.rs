@@ -4,7 +4,6 @@
     reason = "a failing test should stop where it fails"
 )]
 
-mod budgets;
 #[path = "../src/build_directory.rs"]
 mod build_directory;
 mod comments;
