@@ -34,6 +34,15 @@ impl Crc {
         Self(Digest::new(CrcAlgorithm::Crc32Iscsi))
     }
 
+    /// Continues after bytes whose checksum is `value`.
+    pub(crate) fn resume(value: u32) -> Self {
+        // The checksum is the complement of the state.
+        Self(Digest::new_with_init_state(
+            CrcAlgorithm::Crc32Iscsi,
+            u64::from(!value),
+        ))
+    }
+
     pub(crate) fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }

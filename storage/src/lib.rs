@@ -64,6 +64,8 @@ pub use log::{
     log_identity, mark_flushed, mark_unflushed, may_have_lost_writes, open_committed_log, open_log,
     reopen_log,
 };
+#[doc(hidden)]
+pub use log::{OpenObserver, SummaryWriter, open_observed_log};
 pub use read_mode::ReadMode;
 pub use salvage::{Salvaged, SalvagedDir, SalvagedEntries, SalvagedLog};
 pub use segment::{SegmentRoller, frame_len};

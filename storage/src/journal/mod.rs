@@ -45,7 +45,9 @@ use crate::entry::Entry;
 use crate::error::{OpenError, WriteError};
 use crate::file::Storage;
 use crate::identity::LogIdentity;
-use crate::log::{ChainedEntry, LogConfig, LogWriter, OpenContext, OpenedLog, open_with};
+use crate::log::{
+    ChainedEntry, LogConfig, LogWriter, OpenContext, OpenObserver, OpenedLog, open_with,
+};
 use crate::state_log::HardState;
 
 /// Saves the journal's record in the state log, durably. Only the journal interprets its fields.
@@ -196,7 +198,7 @@ impl Journal {
         config: LogConfig,
         committed: LogIndex,
     ) -> Result<OpenedLog, OpenError> {
-        self.restore_log(dir, identity, config, committed, None)
+        self.restore_log(dir, identity, config, committed, None, None)
     }
 
     /// As [`open_log`](Self::open_log), with the replica's record in the state log. Its term tells
@@ -212,9 +214,25 @@ impl Journal {
         config: LogConfig,
         saved: Option<HardState>,
     ) -> Result<OpenedLog, OpenError> {
+        self.open_observed(dir, identity, config, saved, None)
+    }
+
+    /// As [`Self::open_replica`], with an observer.
+    ///
+    /// # Errors
+    /// As [`Self::open_replica`].
+    #[doc(hidden)]
+    pub fn open_observed(
+        &self,
+        dir: &Path,
+        identity: LogIdentity,
+        config: LogConfig,
+        saved: Option<HardState>,
+        observer: Option<&mut dyn OpenObserver>,
+    ) -> Result<OpenedLog, OpenError> {
         let committed = saved.map_or(LogIndex::ZERO, |saved| saved.commit);
         let term = saved.map(|saved| saved.term);
-        self.restore_log(dir, identity, config, committed, term)
+        self.restore_log(dir, identity, config, committed, term, observer)
     }
 
     fn restore_log(
@@ -224,6 +242,7 @@ impl Journal {
         config: LogConfig,
         committed: LogIndex,
         term: Option<Term>,
+        observer: Option<&mut dyn OpenObserver>,
     ) -> Result<OpenedLog, OpenError> {
         // Cloned, because they must stay in the journal until the log has flushed them.
         let copies = self.unrestored.lock().get(&identity.replica).cloned();
@@ -233,7 +252,7 @@ impl Journal {
             shared: None,
             copies: copies.as_deref().map(|copies| (identity, copies)),
         };
-        let opened = open_with(&self.storage, dir, config, known)?;
+        let opened = open_with(&self.storage, dir, config, known, observer)?;
         if opened.recovery.identity == identity {
             // A broker has one replica of a group, so those before this one are gone.
             self.unrestored.lock().retain(|replica, copies| {

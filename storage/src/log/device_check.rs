@@ -226,6 +226,7 @@ fn list(log: &LogReader, scope: &CheckScope) -> Vec<CheckedFile> {
     let state = shared.state.read();
     let (epoch, start) = (state.epoch, state.first_index().prev());
     let mut files: Vec<_> = state.segments().map(segment_content).collect();
+    let unread = state.active.is_unread.then(|| state.active.path.clone());
     drop(state);
     if let Some(view) = shared.compacted() {
         let parts = view.parts.iter().zip(&view.manifest.parts);
@@ -242,11 +243,12 @@ fn list(log: &LogReader, scope: &CheckScope) -> Vec<CheckedFile> {
     files.push((replica_path(dir), Replica));
     match scope {
         CheckScope::All => {}
-        CheckScope::Sealed => files.retain(|(_, content)| {
-            matches!(
-                content,
-                Sum(_) | ExpectedContent::Segment { sealed: true, .. }
-            )
+        CheckScope::Sealed => files.retain(|(path, content)| {
+            unread.as_ref() == Some(path)
+                || matches!(
+                    content,
+                    Sum(_) | ExpectedContent::Segment { sealed: true, .. }
+                )
         }),
         CheckScope::File(wanted) => {
             files.retain(|(path, _)| path == wanted);

@@ -12,6 +12,8 @@ mod device_check;
 mod evidence;
 mod fetch;
 mod memory;
+mod newest_segment;
+mod observer;
 mod open;
 mod pins;
 mod preallocation;
@@ -24,6 +26,7 @@ mod segment_state;
 mod shared;
 mod snapshot;
 mod spare;
+mod summary;
 mod truncate;
 mod unflushed;
 mod unmarked;
@@ -32,8 +35,9 @@ mod writer;
 pub(crate) use chained::ChainedEntry;
 pub use create::{create_log, log_exists, log_identity};
 pub use device_check::{CheckScope, DeviceCheck};
+pub use observer::OpenObserver;
 pub(crate) use open::{OpenContext, open_with};
-pub use open::{OpenedLog, Recovery, open_committed_log, open_log};
+pub use open::{OpenedLog, Recovery, open_committed_log, open_log, open_observed_log};
 pub use reader::{LogReader, ReadOutcome, SegmentInfo};
 pub use recovery::TornTail;
 pub(crate) use snapshot::installed_files;
@@ -41,6 +45,7 @@ pub use snapshot::{
     InstallError, SnapshotExport, SnapshotExportError, SnapshotImport, SnapshotImportError,
     SnapshotVerifier, VerifiedSnapshot, discard_incoming, install_snapshot, reopen_log,
 };
+pub use summary::SummaryWriter;
 pub use unflushed::{mark_flushed, mark_unflushed, may_have_lost_writes};
 pub use writer::LogWriter;
 pub(crate) use writer::framed;

@@ -6,8 +6,9 @@
 //! 2. `replica.json` must exist. Without it there is no log; if there are entries, that is damage.
 //! 3. Of each segment but the newest, header and footer are read. Each must continue the one before
 //!    in index, offset, term and chain value.
-//! 4. The newest segment is scanned (`recovery.rs`). Its end, with the journal's copies that
-//!    continue it, is compared with what other files prove (`evidence.rs`).
+//! 4. The newest segment is scanned, unless a summary describes it (`newest_segment.rs`). Its end,
+//!    with the journal's copies that continue it, is compared with what other files prove
+//!    (`evidence.rs`).
 //! 5. If the newest segment has no entries and is not the only one, it is removed, and the one
 //!    before is scanned instead. That one had been flushed completely, so any invalid frame in it
 //!    is damage.
@@ -19,7 +20,7 @@
 //!
 //! # Invariants
 //!
-//! - Steps 2 to 4 only read, so a log in which they find damage keeps its segments as they are, for
+//! - Steps 2 to 4 change no segment, so a log in which they find damage keeps them as they are, for
 //!   a salvage, and every later attempt finds the same.
 //! - A crash in any step leaves files from which the next attempt gets the same entries.
 //!   `unmarked.rs` has the one exception, on a full disk.
@@ -31,20 +32,21 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, RwLock};
 use quorate_protocol::{HybridTime, LogIndex, Offset, Term};
 
 use super::active_file::ActiveFile;
 use super::chained::{ChainedEntry, continuation};
 use super::evidence::Evidence;
+use super::newest_segment::NewestSegment;
+use super::observer::OpenObserver;
 use super::recovery::{OpenedSegment, SegmentScan, TornTail};
 use super::replica_file::{read_replica, replica_path};
 use super::segment_state::Segment;
 use super::shared::{SegmentMap, SharedLog};
 use super::snapshot::{finish_install, is_incoming};
+use super::summary::{SUMMARY_FILE, SummaryFile};
 use super::{LogConfig, LogReader, LogWriter};
 use crate::checkpoint::{Checkpoint, CheckpointError, CheckpointStore};
-use crate::compacted::key_index::KeyIndex;
 use crate::compacted::manifest::{Manifest, has_files, manifest_path, remove_others};
 use crate::compacted::view::CompactedView;
 use crate::entry::Entry;
@@ -129,7 +131,26 @@ pub fn open_committed_log(
             committed,
             ..OpenContext::default()
         },
+        None,
     )
+}
+
+/// As [`open_committed_log`], with an observer.
+///
+/// # Errors
+/// As [`open_log`].
+pub fn open_observed_log(
+    storage: &Arc<dyn Storage>,
+    dir: &Path,
+    config: LogConfig,
+    committed: LogIndex,
+    observer: &mut dyn OpenObserver,
+) -> Result<OpenedLog, OpenError> {
+    let known = OpenContext {
+        committed,
+        ..OpenContext::default()
+    };
+    open_with(storage, dir, config, known, Some(observer))
 }
 
 /// What is known of a log before it is opened.
@@ -151,6 +172,7 @@ pub(crate) fn open_with(
     dir: &Path,
     config: LogConfig,
     known: OpenContext<'_>,
+    observer: Option<&mut dyn OpenObserver>,
 ) -> Result<OpenedLog, OpenError> {
     let shared = known.shared;
     if let Some(shared) = shared {
@@ -166,7 +188,18 @@ pub(crate) fn open_with(
     let indices = checkpoints
         .indices()
         .map_err(|error| error.into_open_error(dir))?;
-    let (mut sealed, mut scan) = scan_segments(&**storage, dir, &listing.bases, identity)?;
+
+    let (mut sealed, opened) = open_segments(&**storage, dir, &listing.bases, identity)?;
+    let segment = NewestSegment {
+        storage,
+        dir,
+        identity,
+        opened,
+        time_before: end_time(&sealed),
+    };
+    let newest = segment.own_checkpoint(&checkpoints, &indices);
+    let mut scan = segment.read(listing.summary, newest.as_ref().zip(observer))?;
+
     // The directory may hold another replica than the caller expects, which must not get them.
     let copies = known.copies.filter(|(owner, _)| *owner == identity);
     let evidence = Evidence {
@@ -190,7 +223,10 @@ pub(crate) fn open_with(
     let torn = torn.filter(|_| lost.is_empty());
     let crc = scan.crc;
     let state = SegmentMap::new(sealed, scan.segment);
-    let newest = newest_checkpoint(&checkpoints, &indices, &state, dir)?;
+    let newest = newest.map_or_else(
+        || newest_checkpoint(&checkpoints, &indices, &state, dir),
+        Ok,
+    )?;
     let compacted = open_compacted(storage, dir, config, &state)?;
     let ids = IdFiles::open(storage, dir, identity.tag, end.next_offset)?;
     let shared = match shared {
@@ -205,18 +241,7 @@ pub(crate) fn open_with(
             lock.replacing = false;
             Arc::clone(shared)
         }
-        None => Arc::new(SharedLog {
-            storage: Arc::clone(storage),
-            dir: dir.into(),
-            identity,
-            state: RwLock::new(state),
-            pins: Mutex::default(),
-            compacted: RwLock::new(compacted),
-            keys: KeyIndex::new("index", storage, dir, Offset::ZERO),
-            ids: RwLock::new(ids),
-            compaction: Mutex::default(),
-            listed: Mutex::default(),
-        }),
+        None => SharedLog::new(storage, dir, identity, state, compacted, ids),
     };
     let mut writer = open_writer(&shared, config, crc);
     restore(&mut writer, &lost)?;
@@ -290,6 +315,7 @@ fn open_compacted(
 
 struct Listing {
     bases: Vec<LogIndex>,
+    summary: Option<SummaryFile>,
 }
 
 impl Listing {
@@ -304,10 +330,15 @@ impl Listing {
         storage.sync_dir(dir).map_err(io)?;
         finish_install(storage, dir)?;
         let entries = storage.list(dir).map_err(io)?;
+        let mut summary = None;
         let unused = |name: &str| is_temporary(name) || is_incoming(name);
         for entry in entries.iter().filter(|entry| unused(&entry.name)) {
             let path = dir.join(&entry.name);
-            tracing::info!(path = %path.display(), "removing a file of an interrupted operation");
+            if entry.name == SUMMARY_FILE {
+                summary = SummaryFile::read(&**storage, dir);
+            } else {
+                tracing::info!(path = %path.display(), "removing a file of an interrupted operation");
+            }
             storage
                 .remove(&path)
                 .map_err(|error| OpenError::io(&path, error))?;
@@ -316,7 +347,7 @@ impl Listing {
             .iter()
             .filter_map(|entry| segment_base(&entry.name))
             .collect();
-        Ok(Self { bases })
+        Ok(Self { bases, summary })
     }
 }
 
@@ -325,13 +356,13 @@ fn is_temporary(name: &str) -> bool {
         .is_some_and(|(_, ending)| ending == TEMPORARY)
 }
 
-/// Reads the footers of the sealed segments, and scans the newest one.
-fn scan_segments(
+/// Reads the footers of the sealed segments, and the header of the newest one.
+fn open_segments(
     storage: &dyn Storage,
     dir: &Path,
     bases: &[LogIndex],
     identity: LogIdentity,
-) -> Result<(VecDeque<Segment>, SegmentScan), OpenError> {
+) -> Result<(VecDeque<Segment>, OpenedSegment), OpenError> {
     let Some((last, older)) = bases.split_last() else {
         return Err(OpenError::damaged(dir, 0, "the log has no segment"));
     };
@@ -343,8 +374,7 @@ fn scan_segments(
     }
     let opening = OpenedSegment::new(storage, dir, *last, identity)?;
     check_follows(sealed.back(), &opening.header, dir)?;
-    let scan = opening.scan(dir, false, end_time(&sealed))?;
-    Ok((sealed, scan))
+    Ok((sealed, opening))
 }
 
 /// The time of the last entry in these segments.
@@ -365,7 +395,7 @@ fn undo_roll(
     identity: LogIdentity,
 ) -> Result<SegmentScan, OpenError> {
     let base = older.header.base_index;
-    let scan = OpenedSegment::new(storage, dir, base, identity)?.scan(dir, true, time)?;
+    let scan = OpenedSegment::new(storage, dir, base, identity)?.scan(dir, true, time, None)?;
     // Until now the blank segment has shown that all of this one is durable.
     scan.raise_marks()?;
     scan.clear_successor_mark()?;
@@ -397,7 +427,7 @@ fn check_follows(
     ))
 }
 
-fn open_writer(shared: &Arc<SharedLog>, config: LogConfig, crc: Crc) -> LogWriter {
+fn open_writer(shared: &Arc<SharedLog>, config: LogConfig, crc: Option<Crc>) -> LogWriter {
     let mut active_file = {
         let state = shared.state.read();
         let active = &state.active;
@@ -406,7 +436,7 @@ fn open_writer(shared: &Arc<SharedLog>, config: LogConfig, crc: Crc) -> LogWrite
         let limit = config.preallocation_limit();
         ActiveFile::new(file, &active.path, active.fingerprint, active.end, limit)
     };
-    active_file.crc = Some(crc);
+    active_file.crc = crc;
     LogWriter::new(Arc::clone(shared), config, active_file)
 }
 
@@ -425,7 +455,7 @@ fn newest_checkpoint(
         .take_while(|index| **index >= before_first)
     {
         match store.load(*index) {
-            Ok(checkpoint) if fits_log(&checkpoint, state) => return Ok(checkpoint),
+            Ok(checkpoint) if state.fits(&checkpoint) => return Ok(checkpoint),
             Ok(_) => {
                 tracing::error!(%index, dir = %dir.display(), "checkpoint does not fit the log; trying an older one")
             }
@@ -441,20 +471,6 @@ fn newest_checkpoint(
         0,
         why,
     ))
-}
-
-/// Whether a checkpoint fits the log. They can be compared only where a segment begins right after
-/// the checkpoint.
-fn fits_log(checkpoint: &Checkpoint, state: &SegmentMap) -> bool {
-    let next = checkpoint.index.next();
-    state
-        .segments()
-        .filter(|segment| segment.header.base_index == next)
-        .all(|segment| {
-            segment.header.chain_seed == checkpoint.chain
-                && segment.header.base_offset == checkpoint.next_offset
-                && segment.header.term_before == checkpoint.term
-        })
 }
 
 fn describe(

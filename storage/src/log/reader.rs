@@ -17,6 +17,7 @@ use crate::error::ReadError;
 use crate::file::Storage;
 use crate::ids::IdFiles;
 use crate::read_mode::ReadMode;
+use crate::segment::SegmentRoller;
 
 /// Attempts of a read before it gives up because the log is truncated again and again.
 const ATTEMPTS_MAX: usize = 16;
@@ -310,6 +311,36 @@ impl LogReader {
                 None => return Ok(self.log_end()),
             }
         }
+    }
+
+    /// `empty`, as it was before an entry of the log, in that entry's segment. May wait for the
+    /// device.
+    ///
+    /// # Errors
+    /// As for [`Self::entries`].
+    #[doc(hidden)]
+    pub fn roller_before(
+        &self,
+        index: LogIndex,
+        empty: SegmentRoller,
+    ) -> Result<SegmentRoller, ReadError> {
+        let wanted = ReadTarget::Entries(index, index.next());
+        let segment = SegmentInfo::of(locate(&self.shared.state.read(), &wanted)?);
+        if segment.base_index == index {
+            return Ok(empty);
+        }
+
+        let position = self.visit(&wanted, 0, ReadMode::Blocking, |span, frames| {
+            for found in frames {
+                let found = found?;
+                if found.frame.index == index {
+                    return Ok(found.position);
+                }
+            }
+            Err((span.end, "a frame is not where the index says"))
+        })?;
+        let position = position.expect("a blocking read has a result");
+        Ok(empty.at(position, Some(segment.first_time)))
     }
 
     fn bounds(&self) -> (LogIndex, LogIndex) {

@@ -22,10 +22,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::{HybridTime, LogIndex};
+use bytes::Bytes;
+use quorate_protocol::{HybridTime, LogIndex, RecordBatch};
 
 use super::segment_file::clear_successor_mark;
 use super::segment_state::{Loaded, Segment};
+use super::summary::SummaryFile;
+use crate::checkpoint::Checkpoint;
+use crate::entry::Entry;
 use crate::error::OpenError;
 use crate::file::{Access, File, Storage};
 use crate::identity::LogIdentity;
@@ -40,6 +44,9 @@ use crate::segment::{
 const CHUNK: u64 = 1 << 20;
 /// Maximum length of a footer: that of a 4 GiB segment of smallest frames, each with a new term.
 const FOOTER_MAX: u64 = 1 << 30;
+
+/// Takes the entries below the durable mark, for as long as it returns true.
+type EntrySink<'a> = &'a mut dyn FnMut(&Entry) -> bool;
 
 /// A torn write at the end of a log. It was never acknowledged as durable.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,8 +76,8 @@ pub(super) enum AfterFrames {
 pub(crate) struct SegmentScan {
     pub(crate) segment: Segment,
     pub(super) after_frames: AfterFrames,
-    /// Checksum of the valid frames.
-    pub(crate) crc: Crc,
+    /// Checksum of the valid frames. Only a summary can lack it.
+    pub(crate) crc: Option<Crc>,
     /// Checksum of the valid frames above the durable mark.
     pub(super) unmarked_crc: Crc,
     pub(super) file: Arc<dyn File>,
@@ -79,6 +86,8 @@ pub(crate) struct SegmentScan {
     pub(super) len: u64,
     /// Before this position, the bytes after the frames may be those of a removed segment.
     stale: u64,
+    /// Before this position, the scan has found only zeros after the frames.
+    zeros_until: u64,
     /// Bytes read and copied at a time.
     pub(super) chunk: usize,
 }
@@ -190,6 +199,43 @@ impl OpenedSegment {
         Ok(bytes)
     }
 
+    /// Whether the durable mark covers an entry.
+    pub(super) fn has_marked_entries(&self) -> bool {
+        self.mark.is_some_and(|mark| mark.length > PAGE)
+    }
+
+    /// The result of a scan and the saved state, if the file is as it was when it was closed.
+    pub(super) fn summarized(
+        &self,
+        dir: &Path,
+        identity: LogIdentity,
+        summary: &SummaryFile,
+    ) -> Option<(SegmentScan, Checkpoint)> {
+        let summary = summary.decode(dir, identity, self.header, &self.file)?;
+        let mark = DurableMark::at(&summary.segment.end);
+        if self.mark != Some(mark) || self.len != mark.length || self.successor.is_some() {
+            return None;
+        }
+
+        let scan = self.begin_scan(summary.segment, summary.frames_crc, mark);
+        Some((scan, summary.applied))
+    }
+
+    fn begin_scan(&self, segment: Segment, crc: Option<Crc>, mark: DurableMark) -> SegmentScan {
+        SegmentScan {
+            segment,
+            after_frames: AfterFrames::Other,
+            crc,
+            unmarked_crc: Crc::new(),
+            file: Arc::clone(&self.file),
+            mark,
+            len: self.len,
+            stale: self.stale,
+            zeros_until: 0,
+            chunk: self.chunk,
+        }
+    }
+
     /// Scans the newest segment frame by frame. `synced`: a later segment existed, so all of this
     /// one had been flushed. `time` is that of the last entry before the segment.
     pub(crate) fn scan(
@@ -197,6 +243,7 @@ impl OpenedSegment {
         dir: &Path,
         synced: bool,
         time: HybridTime,
+        sink: Option<EntrySink<'_>>,
     ) -> Result<SegmentScan, OpenError> {
         let footer = self.footer()?;
         let mut mark = self.mark.ok_or_else(|| {
@@ -216,18 +263,8 @@ impl OpenedSegment {
             file: Arc::clone(&self.file),
             index: SparseIndex::default(),
         });
-        let mut scan = SegmentScan {
-            segment,
-            after_frames: AfterFrames::Other,
-            crc: Crc::new(),
-            unmarked_crc: Crc::new(),
-            file: self.file,
-            mark,
-            len: self.len,
-            stale: self.stale,
-            chunk: self.chunk,
-        };
-        let bad = scan.frames()?;
+        let mut scan = self.begin_scan(segment, None, mark);
+        let bad = scan.frames(sink)?;
         let sealed = footer.is_some_and(|footer| scan.ends_with(&footer));
         // The segment is the newest one, but its successor mark says that there was a newer one.
         // Without the mark, this would look like a crash right after sealing, or, if the segment is
@@ -249,6 +286,11 @@ impl SegmentScan {
         }
     }
 
+    /// The checksum of frames that were scanned.
+    pub(crate) fn scanned_crc(&self) -> &Crc {
+        self.crc.as_ref().expect("a scan computes the checksum")
+    }
+
     /// Whether the segment has no entry, and its durable mark covers none.
     pub(crate) fn is_blank(&self) -> bool {
         self.segment.is_empty() && self.mark.length <= PAGE
@@ -265,9 +307,13 @@ impl SegmentScan {
 
     /// Scans all valid frames; returns what is wrong with the next one, or `None` at the end of the
     /// file.
-    fn frames(&mut self) -> Result<Option<&'static str>, OpenError> {
+    fn frames(
+        &mut self,
+        mut sink: Option<EntrySink<'_>>,
+    ) -> Result<Option<&'static str>, OpenError> {
         let stop = self.len;
-        let mut buffer = Vec::new();
+        let crc = self.crc.insert(Crc::new());
+        let mut buffer = Bytes::new();
         // The position in the file of the first byte of `buffer`.
         let mut at = PAGE;
         while self.segment.end.position < stop {
@@ -277,22 +323,34 @@ impl SegmentScan {
             match check_frame(ready, &self.segment.end) {
                 NextFrame::Valid((frame, summary)) => {
                     let (bytes, _) = ready.split_at(in_memory(frame.total_len()));
-                    self.crc.update(bytes);
+                    crc.update(bytes);
                     if position >= self.mark.length {
                         self.unmarked_crc.update(bytes);
+                    } else if let Some(take) = &mut sink
+                        && !entry_of(&frame, &buffer.slice_ref(bytes))
+                            .is_some_and(|entry| take(&entry))
+                    {
+                        sink = None;
                     }
                     self.segment.append(&frame, &summary);
                 }
                 NextFrame::Incomplete(count) if (count as u64) <= stop.saturating_sub(position) => {
                     assert!(count > ready.len(), "each read gets the scan further");
-                    self.read(position, count.max(self.chunk), stop, &mut buffer)?;
+                    let len = count.max(self.chunk).min(in_memory(stop - position));
+                    buffer = extended(&*self.file, ready, position, len)
+                        .map_err(|error| OpenError::io(&self.segment.path, error))?;
                     at = position;
                     if buffer.len() < count {
                         return Ok(Some("the file is shorter than its length"));
                     }
                 }
                 NextFrame::Incomplete(_) => return Ok(Some("the file ends inside a frame")),
-                NextFrame::Invalid(why) => return Ok(Some(why)),
+                NextFrame::Invalid(why) => {
+                    if is_zero(ready) {
+                        self.zeros_until = position + ready.len() as u64;
+                    }
+                    return Ok(Some(why));
+                }
             }
         }
         Ok(None)
@@ -354,14 +412,16 @@ impl SegmentScan {
     /// preallocated space.
     fn tail_has_bytes(&self) -> Result<bool, OpenError> {
         let stop = self.len;
-        let mut at = self.segment.end.position.max(self.stale);
+        let mut at = self
+            .segment
+            .end
+            .position
+            .max(self.stale)
+            .max(self.zeros_until);
         let mut bytes = Vec::new();
         while at < stop {
             self.read(at, self.chunk, stop, &mut bytes)?;
-            // Compares many bytes at a time: a log that was busy has megabytes of preallocated
-            // space.
-            let is_zero = |part: &[u8]| ZEROS.get(..part.len()) == Some(part);
-            if !bytes.chunks(ZEROS.len()).all(is_zero) {
+            if !is_zero(&bytes) {
                 return Ok(true);
             }
             if bytes.is_empty() {
@@ -376,6 +436,33 @@ impl SegmentScan {
     pub(crate) fn clear_successor_mark(&self) -> Result<(), OpenError> {
         Ok(clear_successor_mark(&*self.file, &self.segment.path)?)
     }
+}
+
+/// Compares many bytes at a time: a log that was busy has megabytes of preallocated space.
+fn is_zero(bytes: &[u8]) -> bool {
+    let mut parts = bytes.chunks(ZEROS.len());
+    parts.all(|part| ZEROS.starts_with(part))
+}
+
+/// Up to `len` bytes of a file from a position on, of which the first ones are `known` already.
+fn extended(file: &dyn File, known: &[u8], at: u64, len: usize) -> std::io::Result<Bytes> {
+    let mut bytes = vec![0; len];
+    let (front, rest) = bytes.split_at_mut(known.len());
+    front.copy_from_slice(known);
+
+    let count = file.read_at(rest, at + known.len() as u64)?;
+    bytes.truncate(known.len() + count);
+    Ok(Bytes::from(bytes))
+}
+
+/// The entry of a valid frame; `None` if its batch is malformed, which its next reader reports.
+fn entry_of(frame: &Frame, bytes: &Bytes) -> Option<Entry> {
+    let batch = RecordBatch::parse(bytes.slice(FRAME_LEN..FRAME_LEN + frame.batch_len));
+    Some(Entry {
+        index: frame.index,
+        kind: frame.kind,
+        batch: batch.ok()?,
+    })
 }
 
 /// The result of checking the next frame of a scan.

@@ -29,6 +29,8 @@ pub(crate) struct Segment {
     /// Each entry whose term differs from that of the previous entry.
     pub(crate) terms: Vec<(LogIndex, Term)>,
     pub(crate) sealed: bool,
+    /// The segment was opened from a summary, so its earlier frames were not checked.
+    pub(crate) is_unread: bool,
     pub(crate) loaded: Option<Loaded>,
 }
 
@@ -43,6 +45,7 @@ impl Segment {
             first_time: None,
             terms: Vec::new(),
             sealed: false,
+            is_unread: false,
             loaded: None,
         }
     }

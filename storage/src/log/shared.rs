@@ -11,6 +11,7 @@ use quorate_protocol::{LogIndex, Offset};
 
 use super::pins::SegmentPins;
 use super::segment_state::{Loaded, Segment};
+use crate::checkpoint::Checkpoint;
 use crate::compacted::PassError;
 use crate::compacted::key_index::KeyIndex;
 use crate::compacted::manifest::Manifest;
@@ -59,6 +60,28 @@ impl FileCache for SharedLog {
 }
 
 impl SharedLog {
+    pub(crate) fn new(
+        storage: &Arc<dyn Storage>,
+        dir: &Path,
+        identity: LogIdentity,
+        state: SegmentMap,
+        compacted: Option<Arc<CompactedView>>,
+        ids: Arc<IdFiles>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            storage: Arc::clone(storage),
+            dir: dir.into(),
+            identity,
+            state: RwLock::new(state),
+            pins: Mutex::default(),
+            compacted: RwLock::new(compacted),
+            keys: KeyIndex::new("index", storage, dir, Offset::ZERO),
+            ids: RwLock::new(ids),
+            compaction: Mutex::default(),
+            listed: Mutex::default(),
+        })
+    }
+
     /// Reports that a sealed segment stays open, which may close those of other logs. The state
     /// must not be locked.
     pub(crate) fn note_loaded(self: &Arc<Self>) {
@@ -210,6 +233,19 @@ impl SegmentMap {
 
     pub(crate) fn log_end(&self) -> Offset {
         self.active.next_offset()
+    }
+
+    /// Whether a checkpoint fits the log. They can be compared only where a segment begins right
+    /// after the checkpoint.
+    pub(crate) fn fits(&self, checkpoint: &Checkpoint) -> bool {
+        let next = checkpoint.index.next();
+        self.segments()
+            .filter(|segment| segment.header.base_index == next)
+            .all(|segment| {
+                segment.header.chain_seed == checkpoint.chain
+                    && segment.header.base_offset == checkpoint.next_offset
+                    && segment.header.term_before == checkpoint.term
+            })
     }
 
     /// The first segment for which `before` is false, or the active one.

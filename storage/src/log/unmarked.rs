@@ -125,7 +125,9 @@ impl SegmentScan {
     fn copy_into(&self, staged: &Staged) -> Result<(), OpenError> {
         let end = self.segment.end;
         staged.write(&first_page(&self.segment.header, DurableMark::at(&end)), 0)?;
-        self.pass_frames(PAGE, &self.crc, |bytes, at| staged.write(bytes, at))
+        self.pass_frames(PAGE, self.scanned_crc(), |bytes, at| {
+            staged.write(bytes, at)
+        })
     }
 
     fn pass_unmarked(

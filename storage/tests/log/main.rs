@@ -27,6 +27,7 @@ mod recovery;
 mod reuse;
 mod salvage;
 mod skips;
+mod summary;
 mod tear;
 mod transfer;
 mod twice;

@@ -86,5 +86,5 @@ pub fn reopen_log(
         shared: Some(reader.shared()),
         ..OpenContext::default()
     };
-    open_with(storage, dir, config, known)
+    open_with(storage, dir, config, known, None)
 }

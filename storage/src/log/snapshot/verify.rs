@@ -231,16 +231,16 @@ impl SnapshotVerifier {
                 "it does not continue the previous file",
             ));
         }
-        let scan = opening.scan(&self.dir, false, before.time)?;
+        let scan = opening.scan(&self.dir, false, before.time, None)?;
         let segment = &scan.segment;
         if segment.last_index() != file.last || scan.torn().is_some() {
             return Err(VerifyError::Content("its last entry differs from the list"));
         }
         let page = first_page(&segment.header, DurableMark::at(&segment.end));
-        let footer = segment.footer(scan.crc.value()).encode();
+        let footer = segment.footer(scan.scanned_crc().value()).encode();
         let end = segment.end.position;
         let len = end.saturating_add(footer.len() as u64);
-        let crc = segment_crc(&page, scan.crc.value(), end, &footer);
+        let crc = segment_crc(&page, scan.scanned_crc().value(), end, &footer);
         let exact =
             (len, crc) == (file.len, file.crc) && self.holds(&scan, path, &page, &footer)?;
         if !exact {
