@@ -60,6 +60,7 @@ function Row({ broker, cluster, full }) {
   const known = (text) => (gone ? html`<span class="quiet">–</span>` : text);
   const ends = broker.cert_not_after;
   const soon = cluster.alarms.some((alarm) => alarm.broker === broker.id && alarm.code.startsWith("certificate_"));
+  const state = broker.starting ? `starting ${broker.opened_replicas}/${broker.replicas}` : STATES[broker.state] ?? broker.state;
   const marks = [broker.leaving && "leaving", broker.cordoned && "cordoned"].filter(Boolean);
   const clock = broker.clock_error_us > 0 ? offset(broker.clock_offset_us) : "reference";
   return html`<tr>
@@ -67,10 +68,10 @@ function Row({ broker, cluster, full }) {
       ${broker.zone && html` <small title="The zone of this broker">zone ${broker.zone}</small>`}
       ${cluster.metadata.leader === broker.id && html` <small title="Leads the metadata group, which stores topics and replica assignments">metadata</small>`}</th>
     <td data-name="State"><span class="state ${broker.state}">
-      ${STATES[broker.state] ?? broker.state}${marks.map((mark) => html`, <b class="warn">${mark}</b>`)}</span></td>
+      ${state}${marks.map((mark) => html`, <b class="warn">${mark}</b>`)}</span></td>
     <td class="number" data-name="Leaders">${count(broker.leaders)}</td>
     <td class="number" data-name="Replicas">${count(broker.replicas)}</td>
-    <td class="number" data-name="Disk free">${known(bytes(broker.disk_free_bytes))}</td>
+    <td class="number" data-name="Disk free">${known(broker.starting ? "–" : bytes(broker.disk_free_bytes))}</td>
     <td class="number ${soon ? "warn" : ""}" data-name="Certificate expires" title=${ends}>${ends ? until(ends) : "–"}</td>
     <td class="number" data-name="Clock" title=${gone ? null : `Difference to the clock of the broker that serves this page, ± ${broker.clock_error_us} µs`}>${known(clock)}</td>
     <td class="number" data-name="Uptime">${known(duration(broker.uptime_s))}</td>

@@ -6,6 +6,7 @@ const STATES = {
   down: ["is down", "are down"],
   suspect: ["is not responding", "are not responding"],
   draining: ["is draining", "are draining"],
+  starting: ["is starting", "are starting"],
   catching_up: ["is catching up", "are catching up"],
 };
 const LIST = new Intl.ListFormat("en");
@@ -46,7 +47,7 @@ function whatIsWrong(cluster) {
   const { metadata, partitions, brokers, alarms } = cluster;
   const reasons = [];
   for (const [state, [one, several]] of Object.entries(STATES)) {
-    const names = brokers.filter((broker) => broker.state === state).map((broker) => broker.name);
+    const names = brokers.filter((broker) => (broker.starting ? "starting" : broker.state) === state).map((broker) => broker.name);
     if (names.length > 0) reasons.push(`${LIST.format(names)} ${names.length > 1 ? several : one}`);
   }
   if (metadata.leader === null) {

@@ -156,6 +156,8 @@ pub use pattern::{TopicPatterns, is_pattern, matches_pattern};
 #[doc(hidden)]
 pub use peer::PeerFacts;
 #[doc(hidden)]
+pub use peer::PeerStart;
+#[doc(hidden)]
 pub use peer::{BrokerHeartbeat, BrokerHeartbeatReply, IdleHeartbeat};
 pub use peer::{
     Envelope, ExpiringRecords, FollowerState, LaneOpen, LedPartition, LedRange, PeerAlarms,
@@ -200,8 +202,8 @@ pub use subscribe::{
 };
 #[doc(hidden)]
 pub use tagged_reply::{
-    GroupUses, OmittedTopic, StatusNotes, TaggedField, TaggedFields, TaggedReply, TopicCensus,
-    TopicOrigin,
+    GroupUses, OmittedTopic, StartingBrokers, StatusNotes, TaggedField, TaggedFields, TaggedReply,
+    TopicCensus, TopicOrigin,
 };
 pub use topic_settings::{SettingKind, SettingUpdate, TopicSetting};
 pub use topology::{PartitionInfo, StorageMode, TopicInfo, TopicSettings};

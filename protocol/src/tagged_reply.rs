@@ -58,6 +58,10 @@ impl TaggedField for GroupUses {
     const TAG: u16 = 15;
 }
 
+impl TaggedField for StartingBrokers {
+    const TAG: u16 = 20;
+}
+
 /// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +112,14 @@ pub struct StatusNotes {
     pub cordoned: Bounded<BrokerId, 64>,
     /// Whether the balancer is paused.
     pub balancer_paused: bool,
+}
+
+/// The brokers that do not listen for clients yet. It counts for those that are catching up.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartingBrokers {
+    /// Each broker, and the replicas of partitions that it has opened.
+    pub opened_replicas: Bounded<(BrokerId, u32), 64>,
 }
 
 /// When the consumer groups of a list were last used.
@@ -211,6 +223,7 @@ messages! {
 
 bodies! {
     GroupUses,
+    StartingBrokers,
     StatusNotes,
     TopicCensus,
     TopicOrigin,

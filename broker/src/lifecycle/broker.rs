@@ -23,6 +23,7 @@ use crate::monitor::Monitor;
 use crate::monitor::deleted_files::DeletedFileWatch;
 use crate::monitor::failures::{Exit, storage_exit};
 use crate::monitor::raft_groups::RaftGroups;
+use crate::partition::phase::BrokerPhase;
 use crate::peers::Peers;
 use crate::session::{Diagnostics, Service};
 use crate::transport::{Listener, RevocationLists};
@@ -218,14 +219,16 @@ impl Broker {
         let began = self.environment.clock.monotonic();
         self.local_status
             .send_modify(|status| status.draining = true);
+        self.metadata.registry().set_phase(BrokerPhase::Stopping);
         let running = RunningFile::new(&self.environment.storage, self.data.root());
         // A disk that does not respond must not delay the transfers.
         let ((), _removed) = tokio::join!(
             self.metadata.transfer_leaderships(deadline / 2),
             tokio::time::timeout(deadline / 2, running.remove()),
         );
-        let deadline =
-            deadline.saturating_sub(self.environment.clock.monotonic().saturating_sub(began));
+        let clock = &self.environment.clock;
+        let left = || deadline.saturating_sub(clock.monotonic().saturating_sub(began));
+        let deadline = left();
         let clients = self.sessions.len();
         tracing::info!(
             clients,
@@ -247,7 +250,9 @@ impl Broker {
             tracing::warn!("sessions still running after the shutdown deadline");
         }
         let unrestored = self.deleted_files.restore_all().await;
-        self.groups.partitions.shutdown().await;
+        // The other half is for closing the logs that get no summary.
+        let partitions = &self.groups.partitions;
+        partitions.shutdown_with_summaries(left() / 2).await;
         self.groups.metadata.shutdown().await;
         let poison = self.groups.poison().or(unrestored);
         // The monitor holds components that must be dropped now.

@@ -53,6 +53,7 @@ use crate::monitor::open_files::watch_open_files;
 use crate::monitor::raft_groups::{RaftGroups, storage_failed};
 use crate::monitor::thread_load::watch_thread_load;
 use crate::partition::Registry;
+use crate::partition::phase::BrokerPhase;
 use crate::peers::{Channel, Peers};
 use crate::replication::{Poison, Replication};
 use crate::session::Service;
@@ -161,6 +162,7 @@ async fn start(
         metadata,
     };
     let broker = startup.accept_clients(service, listener, lower, addresses);
+    broker.metadata.registry().set_phase(BrokerPhase::Serving);
     log_ready(&startup, addresses, startup.since(began));
     drop(unfinished.disarm());
     Ok(broker)
@@ -608,6 +610,7 @@ impl Startup {
             metrics: Arc::clone(&self.metrics),
         };
         let registry = Registry::new(config, environment);
+        registry.set_phase(BrokerPhase::Starting);
         registry.set_scrub_rate(self.config.scrub_bytes_per_second());
         registry.set_table_ids(self.config.dedup_table_ids());
         registry

@@ -123,6 +123,7 @@ impl Metadata {
             local_status: local_status.clone(),
             own_state,
             removed: Arc::default(),
+            transferring: Arc::default(),
             restart: Arc::clone(&handler.restart),
             delayed: Arc::clone(&handler.delayed),
             reload: handler.reload.clone(),

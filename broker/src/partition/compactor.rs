@@ -52,6 +52,8 @@ impl Compactor {
     }
 
     async fn each_second<F: Future<Output = ()>>(&self, work: impl Fn(Partition) -> F) {
+        self.registry.started().await;
+
         loop {
             tokio::time::sleep(SEARCH_INTERVAL).await;
             let compacted = self.registry.worklists().compacted.get();

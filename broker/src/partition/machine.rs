@@ -41,6 +41,7 @@ use quorate_protocol::{
     control_batch,
 };
 use quorate_storage::{CompactionOrder, Entry, EntryKind, LogReader, OpenError, ReadError};
+use tokio::sync::watch;
 
 use crate::partition::batch_cache::BatchCache;
 use crate::partition::checkpoint;
@@ -51,6 +52,7 @@ use crate::partition::cursors::SharedCursors;
 use crate::partition::dedup::{
     BatchFingerprint, BatchPosition, Dedup, FiledIds, IdVerdict, SequenceVerdict, WindowSizes,
 };
+use crate::partition::phase::BrokerPhase;
 use crate::partition::progress::{Leadership, Progress};
 use crate::partition::receipt::{Receipt, Refusal};
 use crate::partition::recent_keys::RecentKeys;
@@ -120,6 +122,7 @@ pub struct PartitionMachine {
     /// Of a compacted topic, while this replica leads.
     recent_keys: RecentKeys,
     quota: Option<StorageGate>,
+    phase: Option<watch::Receiver<BrokerPhase>>,
     /// `None` until `attach`.
     log: Option<LogReader>,
     /// The last entry that was applied since `restore`; zero if there is none.
@@ -154,6 +157,7 @@ impl PartitionMachine {
             cache,
             recent_keys: RecentKeys::default(),
             quota: None,
+            phase: None,
             log: None,
             applied: LogIndex::ZERO,
             is_ready_leader: false,
@@ -183,6 +187,12 @@ impl PartitionMachine {
     /// The same machine, which refuses new records while the quota of its topic is full.
     pub(crate) fn with_quota(mut self, gate: StorageGate) -> Self {
         self.quota = Some(gate);
+        self
+    }
+
+    /// The same machine, which leaves the leadership to others while its broker does not serve.
+    pub(crate) fn with_phase(mut self, phase: watch::Receiver<BrokerPhase>) -> Self {
+        self.phase = Some(phase);
         self
     }
 
@@ -448,6 +458,11 @@ impl StateMachine for PartitionMachine {
         self.progress.is_damaged()
     }
 
+    fn serves_clients(&self) -> bool {
+        let phase = self.phase.as_ref();
+        phase.is_none_or(|phase| *phase.borrow() == BrokerPhase::Serving)
+    }
+
     fn note_unreadable(&self, error: &Halt) {
         // The volume knows of an error of the system, and reads the file again.
         if let Halt::Broken(why) = error {
@@ -612,6 +627,10 @@ impl StateMachine for PartitionMachine {
         };
         let state = checkpoint::encode(&self.dedup, &cursors, &removed);
         checkpoint::with_promotion(state, self.progress.copy.promoted_at())
+    }
+
+    fn shrink_checkpoint(&mut self) {
+        self.filed_ids.write_all_now(&mut self.dedup.window);
     }
 
     fn restore(&mut self, state: &[u8]) -> Result<(), RestoreError> {

@@ -28,6 +28,7 @@ mod machine;
 mod maintenance;
 mod memory;
 mod open_error;
+pub(crate) mod phase;
 mod progress;
 mod promotion;
 mod quarantine;

@@ -53,6 +53,7 @@ use crate::partition::health::{DiskStall, ReplicaHealth};
 use crate::partition::machine::PartitionMachine;
 use crate::partition::memory::PartitionMemory;
 use crate::partition::open_error::{DeleteError, PartitionOpenError};
+use crate::partition::phase::BrokerPhase;
 use crate::partition::progress::{LeadershipChanges, Progress};
 use crate::partition::quarantine::quarantine;
 use crate::partition::reads::CommittedReader;
@@ -175,6 +176,7 @@ struct RegistryInner {
     feature_level: OnceLock<watch::Receiver<u16>>,
     copies: watch::Sender<Arc<TopicCopies>>,
     fence: Fence,
+    phase: watch::Sender<BrokerPhase>,
 }
 
 /// The open partitions. Sessions can find those in `published`.
@@ -244,6 +246,7 @@ impl Registry {
                 feature_level: OnceLock::new(),
                 copies: watch::Sender::default(),
                 fence: Fence::default(),
+                phase: watch::Sender::default(),
             }),
         }
     }
@@ -277,6 +280,31 @@ impl Registry {
 
     pub(crate) fn fence(&self) -> Fence {
         self.shared.fence.clone()
+    }
+
+    pub(crate) fn phase(&self) -> BrokerPhase {
+        *self.shared.phase.borrow()
+    }
+
+    /// The other brokers learn of it as quickly as of a change of leadership.
+    pub(crate) fn set_phase(&self, phase: BrokerPhase) {
+        self.shared.phase.send_replace(phase);
+    }
+
+    pub(crate) fn watch_phase(&self) -> watch::Receiver<BrokerPhase> {
+        self.shared.phase.subscribe()
+    }
+
+    /// Resolves when the start has ended, which background work must not slow down. Cancel safe.
+    pub(super) async fn started(&self) {
+        let mut phase = self.watch_phase();
+        // The sender lives as long as `self`.
+        drop(phase.wait_for(|now| *now != BrokerPhase::Starting).await);
+    }
+
+    /// The number of open replicas.
+    pub(crate) fn open_count(&self) -> usize {
+        self.shared.open.read().groups.len()
     }
 
     /// Which disks are low on space, and what blocks freeing it.
@@ -488,6 +516,7 @@ impl Registry {
             spec.name.clone(),
         ))
         .within(&self.shared.memory.windows)
+        .with_phase(self.shared.phase.subscribe())
         .with_table_ids(self.shared.table_ids.load(Ordering::Relaxed));
         let group = self.group_spec(&spec, dir);
         let opened = self.shared.replication.open(group, machine).await;

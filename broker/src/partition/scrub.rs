@@ -211,6 +211,8 @@ impl Scrubber {
 
     /// Never returns.
     async fn read_regularly(&self) {
+        self.registry.started().await;
+
         let mut read: BTreeMap<GroupId, (ReplicaId, Duration)> = BTreeMap::new();
         // It also changes when a replica is published.
         let mut changes = self.registry.leadership_changes();

@@ -14,6 +14,7 @@ use quorate_storage::{
 use tokio::sync::oneshot;
 
 use crate::replication::config::{Durability, GroupSpec};
+use crate::replication::final_state::FinalState;
 use crate::replication::poison::Poison;
 use crate::replication::recovered::ReplicaFiles;
 use crate::replication::shard::action::{CheckpointJob, WriteJob};
@@ -57,6 +58,8 @@ pub(super) struct WriteQueue {
     pub(super) flush: bool,
     /// Close the files, then notify the sender.
     pub(super) close: Option<oneshot::Sender<()>>,
+    /// What the replica had applied when it was closed.
+    pub(super) final_state: Option<FinalState>,
     /// Checkpoints that the disk had no space for.
     pub(super) checkpoints: Vec<CheckpointJob>,
     /// A thread is draining the queue.
@@ -161,16 +164,33 @@ impl GroupFiles {
         }
     }
 
-    /// Writes the final marks and closes the log.
-    pub(super) fn close(&self, writer: Option<LogWriter>) -> Result<(), IoFailure> {
+    /// Writes the final marks and closes the log. With a state, it then writes the log's summary.
+    pub(super) fn close(
+        &self,
+        writer: Option<LogWriter>,
+        state: Option<FinalState>,
+    ) -> Result<(), IoFailure> {
+        let summary = state.filter(|_| self.may_skip_scan()).and_then(|state| {
+            let summary = writer.as_ref()?.summary()?;
+            Some((summary, state.into_checkpoint()))
+        });
+
         let closed = writer.map_or(Ok(()), LogWriter::close);
         let marked = match (&closed, self.durability) {
             (Ok(()), Durability::Interval(_)) => mark_flushed(self.reader.storage(), &self.dir),
             _ => Ok(()),
         };
         marked.map_err(|error| self.failed(&error))?;
+
         match closed {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                if let Some((summary, applied)) = summary
+                    && let Err(error) = summary.write(&applied)
+                {
+                    tracing::warn!(group = %self.group, %error, "could not write the summary of a log; the next start scans it");
+                }
+                Ok(())
+            }
             Err(WriteError::Temporary { path, source }) => {
                 tracing::warn!(
                     group = %self.group, path = %path.display(), error = %source,
@@ -180,6 +200,12 @@ impl GroupFiles {
             }
             Err(error) => Err(IoFailure::Fatal(Poison::of_write(&error))),
         }
+    }
+
+    /// Whether the log outlives the process, and none of its files is suspected of damage.
+    fn may_skip_scan(&self) -> bool {
+        self.durability != Durability::Memory
+            && self.reader.storage().reported_files(&self.dir).is_empty()
     }
 
     fn failed(&self, error: &impl ToString) -> IoFailure {

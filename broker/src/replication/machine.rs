@@ -37,6 +37,12 @@ pub trait StateMachine: Send + 'static {
         false
     }
 
+    /// Whether clients can reach this replica. If not, it leads only if no other replica does.
+    #[doc(hidden)]
+    fn serves_clients(&self) -> bool {
+        true
+    }
+
     /// Takes the error of a read for another replica.
     #[doc(hidden)]
     fn note_unreadable(&self, _error: &Halt) {}
@@ -90,6 +96,11 @@ pub trait StateMachine: Send + 'static {
 
     /// The state after exactly the entries applied so far.
     fn checkpoint(&self) -> Bytes;
+
+    /// Moves what it can of its state to the log's files, before the last checkpoint. Blocks on
+    /// disk I/O.
+    #[doc(hidden)]
+    fn shrink_checkpoint(&mut self) {}
 
     /// Replaces the state by one that `checkpoint` returned. An empty slice is the initial state.
     ///

@@ -14,6 +14,7 @@
 mod config;
 mod copy_throttle;
 mod engine;
+mod final_state;
 mod flush_timer;
 mod group;
 mod group_files;
@@ -32,6 +33,7 @@ mod poison;
 mod recovered;
 mod recovery;
 mod replay;
+mod replay_start;
 mod routes;
 mod service;
 pub mod shard;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_protocol::{HybridTime, LogIndex, Offset, ReplicaId, Term};
 use quorate_storage::{
-    Checkpoint, HardState, Journal, OpenedLog, Storage, create_log, log_exists, open_committed_log,
+    Checkpoint, HardState, Journal, OpenedLog, Storage, create_log, log_exists, open_observed_log,
 };
 
 use crate::replication::config::GroupSpec;
@@ -15,6 +15,7 @@ use crate::replication::membership::Membership;
 use crate::replication::open_error::{Context, OpenError};
 use crate::replication::recovered::{Recovered, ReplicaFiles};
 use crate::replication::replay::Replay;
+use crate::replication::replay_start::ReplayStart;
 
 /// The hard state of a replica that has never voted nor seen a term.
 const UNSAVED: HardState = HardState {
@@ -60,9 +61,12 @@ pub(super) fn recover_with<M: StateMachine>(
         create_log(storage, &spec.dir, identity, &first).map_err(|error| context.storage(error))?;
     }
     let committed = saved.map_or(LogIndex::ZERO, |saved| saved.commit);
+    let mut start = ReplayStart::new(machine, identity, committed);
     let opened = match journal {
-        Some(journal) => journal.open_replica(&spec.dir, identity, spec.log, saved),
-        None => open_committed_log(storage, &spec.dir, spec.log, committed),
+        Some(journal) => {
+            journal.open_observed(&spec.dir, identity, spec.log, saved, Some(&mut start))
+        }
+        None => open_observed_log(storage, &spec.dir, spec.log, committed, &mut start),
     };
     let opened = opened.map_err(|error| context.storage(error))?;
     if opened.recovery.identity != identity {
@@ -83,7 +87,7 @@ pub(super) fn recover_with<M: StateMachine>(
             "a torn write was cut off; nothing in it was acknowledged"
         );
     }
-    restore(spec, opened, saved, machine, tail_bytes_max)
+    restore(spec, opened, saved, start, tail_bytes_max)
 }
 
 /// Restores a replica from an open log. Blocks on disk I/O.
@@ -91,7 +95,7 @@ pub(super) fn restore<M: StateMachine>(
     spec: &GroupSpec,
     opened: OpenedLog,
     saved: Option<HardState>,
-    machine: M,
+    start: ReplayStart<M>,
     tail_bytes_max: usize,
 ) -> Result<(Recovered<M>, ReplicaFiles), OpenError> {
     let context = Context {
@@ -113,7 +117,7 @@ pub(super) fn restore<M: StateMachine>(
         &files,
         opened.recovery,
         saved,
-        machine,
+        start,
         tail_bytes_max,
     )?;
     Ok((replay.run()?, files))

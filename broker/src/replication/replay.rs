@@ -1,4 +1,4 @@
-//! Replays the committed entries after a checkpoint when a replica is opened.
+//! Replays the committed entries that a replica lacks after its [`ReplayStart`].
 //!
 //! The replay stops at the first entry that may not be committed, and before the first membership
 //! entry. The engine delivers the entries from there on.
@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_protocol::{ControlRecord, LogIndex, Offset, RecordBatch, ReplicaId, Term};
+use quorate_protocol::{LogIndex, Offset, RecordBatch, ReplicaId, Term};
 use quorate_storage::{
     Checkpoint, Entry, EntryKind, HardState, Recovery, SegmentRoller, WriteError, frame_len,
 };
@@ -26,17 +26,9 @@ use crate::replication::machine::StateMachine;
 use crate::replication::membership::Membership;
 use crate::replication::open_error::{Context, OpenError};
 use crate::replication::recovered::{Recovered, ReplicaFiles};
+use crate::replication::replay_start::{ReplayStart, apply_now, removable_by};
 use crate::replication::store::{Point, RecoveredLog, Store};
 use crate::replication::term_runs::TermRuns;
-
-/// The last entry that this one allows retention to remove.
-fn removable_by(entry: &Entry) -> LogIndex {
-    let record = (entry.kind == EntryKind::Control).then(|| ControlRecord::decode(&entry.batch));
-    match record {
-        Some(Ok(ControlRecord::Trim { up_to })) => up_to,
-        _ => LogIndex::ZERO,
-    }
-}
 
 /// Bytes of entries read at once. It bounds the memory of a replay, whatever the length of the log.
 pub(super) const CHUNK_BYTES: u64 = 4 << 20;
@@ -76,23 +68,20 @@ impl<'a, M: StateMachine> Replay<'a, M> {
     pub(super) fn new(
         context: &'a Context<'a>,
         files: &'a ReplicaFiles,
-        recovery: Recovery,
+        mut recovery: Recovery,
         saved: HardState,
-        mut machine: M,
+        start: ReplayStart<M>,
         tail_bytes_max: usize,
     ) -> Result<Self, OpenError> {
+        let checkpoint = recovery.newest.index;
+        let (machine, replayed) = start.finish(context, &files.reader, &mut recovery.newest)?;
+
         let newest = &recovery.newest;
-        machine
-            .restore(&newest.state)
-            .map_err(|error| context.state(error))?;
-        machine
-            .attach(&files.reader)
-            .map_err(|error| context.storage(error))?;
         let membership =
             Membership::decode(&newest.membership).map_err(|error| context.state(error))?;
         let segments = files.reader.segments();
         let point = recovery.first_index.prev();
-        Ok(Self {
+        let mut replay = Self {
             context,
             files,
             saved,
@@ -101,11 +90,7 @@ impl<'a, M: StateMachine> Replay<'a, M> {
                 .iter()
                 .map(|segment| (segment.base_index, segment.base_offset))
                 .collect(),
-            applied: LogEnd {
-                index: newest.index,
-                next_offset: newest.next_offset,
-                time: newest.last_time,
-            },
+            applied: replayed.end,
             roller: recovery.roller,
             commit: saved
                 .commit
@@ -115,17 +100,22 @@ impl<'a, M: StateMachine> Replay<'a, M> {
             membership,
             log_start: newest.log_start.max(files.reader.log_start()),
             trim: None,
-            removable: LogIndex::ZERO,
-            checkpoint: newest.index,
+            removable: replayed.removable,
+            checkpoint,
             store: None,
             changes: Vec::new(),
             tail_bytes_left: tail_bytes_max,
             recovery,
-        })
+        };
+
+        replay.resume_trim();
+        if let Some(point) = replayed.trim {
+            replay.note_trim(point);
+        }
+        Ok(replay)
     }
 
     pub(super) fn run(mut self) -> Result<Recovered<M>, OpenError> {
-        self.resume_trim();
         self.rewind_roller()?;
         let mut next = self.applied.index.next();
         while next <= self.recovery.last_index {
@@ -190,29 +180,19 @@ impl<'a, M: StateMachine> Replay<'a, M> {
             .filter(|point| behind && *point <= self.applied.index);
     }
 
-    /// Computes how full the segment is at the checkpoint, which need not be at the end of a
-    /// segment.
+    /// Computes how full the segment is after the last applied entry.
     fn rewind_roller(&mut self) -> Result<(), OpenError> {
         if self.applied.index >= self.recovery.last_index {
             return Ok(());
         }
-        let until = self.applied.index.next();
-        let base = self
-            .bases
-            .range(..=until)
-            .next_back()
-            .map_or(until, |(base, _)| *base);
-        self.roller =
-            SegmentRoller::new(self.context.log.segment_bytes, self.context.log.segment_age);
-        let mut next = base;
-        while next < until {
-            for entry in self.read(next)? {
-                next = entry.index.next();
-                if entry.index < until {
-                    self.note_stored(&entry);
-                }
-            }
-        }
+
+        let log = self.context.log;
+        let empty = SegmentRoller::new(log.segment_bytes, log.segment_age);
+        let roller = self
+            .files
+            .reader
+            .roller_before(self.applied.index.next(), empty);
+        self.roller = roller.map_err(|error| self.context.storage(error))?;
         Ok(())
     }
 
@@ -243,10 +223,7 @@ impl<'a, M: StateMachine> Replay<'a, M> {
             .after(entry)
             .map_err(|error| self.context.state(error))?;
         self.note_stored(entry);
-        if !self.machine.can_apply() {
-            self.machine.catch_up();
-        }
-        if let Some(point) = self.machine.apply(entry).trim {
+        if let Some(point) = apply_now(&mut self.machine, entry) {
             self.note_trim(point);
         }
         Ok(())

@@ -4,10 +4,12 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quorate_net::memory::{MemoryAccount, Purpose};
 use quorate_protocol::{BrokerId, GroupId, HybridTime, LogIndex, ReplicaId};
@@ -353,19 +355,29 @@ impl<M: StateMachine> Replication<M> {
         inspections.await.unwrap_or_default()
     }
 
+    /// As [`Self::shutdown`]. The logs that are closed within `time` get a summary, which spares
+    /// their next opening the scan, so they must be logs that the scrubber reads.
+    pub(crate) async fn shutdown_with_summaries(&self, time: Duration) {
+        self.0.io.set_writes_summaries(!time.is_zero());
+
+        let mut shutdown = pin!(self.shutdown());
+        if tokio::time::timeout(time, &mut shutdown).await.is_err() {
+            self.0.io.set_writes_summaries(false);
+            shutdown.await;
+        }
+    }
+
     /// Closes all groups and ends the task.
     pub async fn shutdown(&self) {
         let groups: Vec<_> = self.0.budgets.lock().keys().copied().collect();
         for group in &groups {
             self.0.transfers.close(*group).await;
         }
-        let mut closing = Vec::new();
-        for group in groups {
-            closing.push(self.0.begin_close(group));
-        }
-        for (group, closed) in closing {
-            self.0.finish_close(group, closed).await;
-        }
+        let closing = groups.into_iter().map(|group| {
+            let (group, closed) = self.0.begin_close(group);
+            self.0.finish_close(group, closed)
+        });
+        join_all(closing).await;
         // This pool runs work in order, so all earlier writes are done when this completes.
         let (done, written) = oneshot::channel();
         let io = Arc::clone(&self.0.io);

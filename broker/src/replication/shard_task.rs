@@ -208,7 +208,12 @@ impl<M: StateMachine> ShardTask<M> {
             Action::Checkpoint(job) => io.checkpoint(job),
             Action::Trim(group, point) => io.trim(group, point),
             Action::Send(message) => self.parts.outbox.put(message),
-            Action::Closed(group) => drop(self.parts.closing.lock().remove(&group)),
+            Action::Closed(group) => {
+                if let Some(state) = self.parts.shard.take_final_state(group) {
+                    io.set_final_state(group, state);
+                }
+                self.parts.closing.lock().remove(&group);
+            }
             Action::Committed(latency) => io
                 .metrics()
                 .raft_commit_latency_seconds

@@ -19,6 +19,7 @@ use quorate_tests::{
 use tempfile::TempDir;
 
 use crate::client::Client;
+use crate::read_gate::ReadGate;
 use crate::world::tls_of;
 
 /// The certificates, directories and sockets of all brokers. They outlive each run of a broker.
@@ -31,9 +32,10 @@ pub(crate) struct Brokers {
     levels: BTreeMap<u16, u16>,
     /// The addresses for other brokers that are not those of the listeners.
     advertised: BTreeMap<u16, SocketAddr>,
-    /// Settings of every broker besides its identity.
     /// The brokers whose flushes can be held back.
     gates: BTreeMap<u16, Arc<FlushGate>>,
+    read_gates: BTreeMap<u16, Arc<ReadGate>>,
+    /// Settings of every broker besides its identity.
     settings: BrokerSettings,
 }
 
@@ -55,6 +57,7 @@ impl Brokers {
             levels: BTreeMap::new(),
             advertised: BTreeMap::new(),
             gates: BTreeMap::new(),
+            read_gates: BTreeMap::new(),
             settings: BrokerSettings::new(),
         }
     }
@@ -72,6 +75,12 @@ impl Brokers {
     /// Puts a broker's flushes behind this gate, from its next start on.
     pub(crate) fn set_flush_gate(&mut self, id: u16, gate: &Arc<FlushGate>) {
         self.gates.insert(id, Arc::clone(gate));
+    }
+
+    /// Puts a broker's reads behind a new gate, from its next start on.
+    pub(crate) fn gate_reads(&mut self, id: u16) -> Arc<ReadGate> {
+        self.read_gates.insert(id, Arc::default());
+        Arc::clone(&self.read_gates[&id])
     }
 
     /// Sets the newest feature level that a broker supports, from its next start on.
@@ -143,9 +152,10 @@ impl Brokers {
         let environment = |machine: Environment| Environment {
             clock: self.clocks.get(&id).unwrap_or(&usual_clock).clone(),
             newest_level: *self.levels.get(&id).unwrap_or(&machine.newest_level),
-            storage: match self.gates.get(&id) {
-                Some(gate) => gate.wrap(machine.storage.clone()),
-                None => machine.storage.clone(),
+            storage: match (self.gates.get(&id), self.read_gates.get(&id)) {
+                (Some(gate), _) => gate.wrap(machine.storage.clone()),
+                (None, Some(gate)) => gate.wrap(machine.storage.clone()),
+                (None, None) => machine.storage.clone(),
             },
             ..self.sockets(id).install(machine)
         };
@@ -234,8 +244,12 @@ impl BrokerRun {
     }
 
     /// Drains the broker.
-    pub(crate) fn drain(mut self) {
-        self.run.begin_drain(Duration::from_secs(10));
+    pub(crate) fn drain(self) {
+        self.drain_within(Duration::from_secs(10));
+    }
+
+    pub(crate) fn drain_within(mut self, deadline: Duration) {
+        self.run.begin_drain(deadline);
         self.run.join().unwrap();
     }
 }

@@ -105,6 +105,8 @@ fn status_has_brokers_partitions_and_all_members() {
             "zone",
             "leaving",
             "cordoned",
+            "starting",
+            "opened_replicas",
         ],
     );
     assert_keys(

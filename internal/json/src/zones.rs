@@ -36,6 +36,10 @@ pub struct ZonedBrokerView {
     pub leaving: bool,
     /// Whether it is cordoned, and gets no new replicas.
     pub cordoned: bool,
+    /// Whether it does not listen for clients yet. Its state is `catching_up` then.
+    pub starting: bool,
+    /// While it is starting: how many of its replicas it has opened.
+    pub opened_replicas: Option<u32>,
 }
 
 /// One zone, and what would stop without it.
@@ -75,6 +79,8 @@ impl From<&BrokerStatus> for ZonedBrokerView {
             zone: status.zone.clone(),
             leaving: status.leaving,
             cordoned: status.cordoned,
+            starting: status.opened_replicas.is_some(),
+            opened_replicas: status.opened_replicas,
         }
     }
 }

@@ -121,3 +121,6 @@ pub const REPLAY_LEVEL: u16 = 6;
 pub const HISTORY_EVICTION_LEVEL: u16 = 6;
 
 // Level 7: version 0.7
+
+/// A starting broker tells the others how many replicas it has opened.
+pub const START_PROGRESS_LEVEL: u16 = 7;

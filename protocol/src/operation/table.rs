@@ -306,6 +306,8 @@ operations! {
         /// Between brokers, from feature level 5 on: asks whether a new replica was read back
         /// without damage.
         PEER_CHECK_COPY = 123;
+        /// Between brokers, from feature level 7 on: how far the start of the sender is.
+        PEER_START = 126;
     }
 }
 

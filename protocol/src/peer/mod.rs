@@ -15,14 +15,14 @@ pub use clients::{PeerClients, PrincipalCounters};
 pub use envelope::{Envelope, PeerBody, PeerEntry, PeerMessage};
 pub use heartbeat::{BrokerHeartbeat, BrokerHeartbeatReply, IdleHeartbeat};
 pub use hello::{LaneOpen, PeerHello, PeerHelloAck, PeerPurpose, PeerStarts, STARTS_FEATURE};
-#[doc(hidden)]
-pub use request::PeerFacts;
 pub use request::{
     ExpiringRecords, FollowerState, LedPartition, LedRange, PeerAlarms, PeerBootstrap, PeerClock,
     PeerClockReply, PeerConsumers, PeerConsumersReply, PeerDelayed, PeerExpired, PeerExpiredReply,
     PeerFigures, PeerForward, PeerForwarded, PeerJoined, PeerMember, PeerRanges, PeerRangesReply,
     PeerRetention, PeerStatus, PeerTransfer,
 };
+#[doc(hidden)]
+pub use request::{PeerFacts, PeerStart};
 pub use snapshot::{
     SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_CHUNK_HEADER_LEN, SNAPSHOT_CHUNK_PREFIX_LEN, SnapshotChunk,
     SnapshotDone, SnapshotFile, SnapshotFileKind, SnapshotManifest, SnapshotOpen, SnapshotResume,

@@ -97,6 +97,14 @@ pub struct PeerFacts {
     pub identity_rules: u64,
 }
 
+/// What a broker reports each second while it is catching up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PeerStart {
+    /// The replicas of partitions that it has opened; `None` once it listens for clients.
+    pub opened_replicas: Option<u32>,
+}
+
 /// What a new broker needs to join its cluster. The request has no body.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerJoined {
@@ -291,6 +299,7 @@ bodies! {
     PeerStatus,
     PeerAlarms,
     PeerFacts,
+    PeerStart,
     PeerJoined,
     PeerBootstrap,
     PeerClock,

@@ -287,6 +287,22 @@ impl Sample for StatusNotes {
     }
 }
 
+impl Sample for StartingBrokers {
+    fn sample(source: &mut Source<'_>) -> Self {
+        let mut start = Self::default();
+        start.opened_replicas = Sample::sample(source);
+        start
+    }
+}
+
+impl Sample for PeerStart {
+    fn sample(source: &mut Source<'_>) -> Self {
+        let mut start = Self::default();
+        start.opened_replicas = Sample::sample(source);
+        start
+    }
+}
+
 impl Sample for PeerFacts {
     fn sample(source: &mut Source<'_>) -> Self {
         let mut facts = Self::default();
@@ -823,6 +839,7 @@ wire_types! {
         ClusterStatusRequest: "cluster_status_request",
         ClusterStatus: "cluster_status",
         StatusNotes: "status_notes",
+        StartingBrokers: "starting_brokers",
         ClusterChange: "cluster_change",
         ClusterChanged: "cluster_changed",
         ListAccessRules: "list_access_rules",
@@ -936,6 +953,7 @@ wire_types! {
         PeerConsumers: "peer_consumers",
         PeerBootstrap: "peer_bootstrap",
         PeerFacts: "peer_facts",
+        PeerStart: "peer_start",
         PeerDelayed: "peer_delayed",
         PeerConsumersReply: "peer_consumers_reply",
         PeerFigures: "peer_figures",

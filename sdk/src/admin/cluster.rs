@@ -10,7 +10,7 @@ use quorate_protocol::{
     ClusterChange as ChangeBody, ClusterChangeKind, ClusterChanged as ChangedBody,
     ClusterHealth as HealthCode, ClusterStatus as StatusBody, ClusterStatusRequest, ErrorCode,
     ListZones, LogIndex, Offset, PartitionCursor, PartitionHealth as PartitionBody, PartitionId,
-    StatusNotes, TaggedFields, Term, Text, ZoneList, rpc,
+    StartingBrokers, StatusNotes, TaggedFields, Term, Text, ZoneList, rpc,
 };
 
 use crate::admin::zones::ZoneStatus;
@@ -60,8 +60,14 @@ impl ClusterStatus {
             status.zones = ZoneStatus::all_of(&ask.await?);
         }
         let notes: StatusNotes = fields.get().map_err(malformed)?.unwrap_or_default();
+        let starting: StartingBrokers = fields.get().map_err(malformed)?.unwrap_or_default();
         status.balancer_paused = notes.balancer_paused;
         for broker in &mut status.brokers {
+            if broker.state == BrokerState::CatchingUp {
+                let mut starts = starting.opened_replicas.iter();
+                let start = starts.find(|(id, _)| *id == broker.id);
+                broker.opened_replicas = start.map(|(_, opened)| broker.replicas.min(*opened));
+            }
             broker.leaving = notes.leaving.contains(&broker.id);
             broker.cordoned = notes.cordoned.contains(&broker.id);
             let mut zones = status.zones.iter();
@@ -97,7 +103,7 @@ pub enum BrokerState {
     Down,
     /// It transfers its leaderships to other brokers.
     Draining,
-    /// It has not applied all committed metadata yet.
+    /// It is starting, or has not applied all committed metadata yet.
     CatchingUp,
 }
 
@@ -127,6 +133,9 @@ pub struct BrokerStatus {
     pub leaders: u32,
     /// How many partitions it has a replica of.
     pub replicas: u32,
+    /// While it is starting: how many of its `replicas` it has opened. It listens for clients after
+    /// the last one. Always `None` below feature level 7.
+    pub opened_replicas: Option<u32>,
     /// How far its clock is ahead of the answering broker's clock, in microseconds.
     pub clock_offset_us: i64,
     /// The possible error of `clock_offset_us`.
@@ -584,6 +593,7 @@ impl From<&BrokerBody> for BrokerStatus {
             zone: None,
             leaving: false,
             cordoned: false,
+            opened_replicas: None,
             state: match status.state {
                 StateCode::UP => BrokerState::Up,
                 StateCode::DOWN => BrokerState::Down,

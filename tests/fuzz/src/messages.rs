@@ -191,6 +191,8 @@ pub(crate) fn run(input: &[u8]) {
         0xCF: PeerAlarms,
         0x6E: PeerFacts,
         0x6D: StatusNotes,
+        0x74: StartingBrokers,
+        0x75: PeerStart,
         0xD0: PeerRanges,
         0xD1: PeerRangesReply,
         0xD8: AnswerLeases,

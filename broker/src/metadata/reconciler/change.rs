@@ -157,7 +157,7 @@ impl ReconcilerContext {
                 let members = partition.members();
                 let successor = members.holders().find(|(_, holder)| *holder == to);
                 if let Some((replica, _)) = successor {
-                    partition.transfer(replica);
+                    self.liveness.leaders.request_transfer(&partition, replica);
                 }
             }
             Some(leader) if leader != to => {

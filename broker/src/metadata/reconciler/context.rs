@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use quorate_protocol::BrokerId;
 use quorate_protocol::internal::levels::PLACEMENT_LEVEL;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 use crate::alarms::OwnState;
 use crate::auth::PrincipalKey;
@@ -39,6 +39,8 @@ pub(crate) struct ReconcilerContext {
     /// The principal that another broker has last reported as delayed.
     pub(crate) delayed: Arc<watch::Sender<Option<PrincipalKey>>>,
     pub(crate) reload: ReloadSlot,
+    /// Held while partitions are handed over, so that no group is offered to two successors.
+    pub(crate) transferring: Arc<Mutex<()>>,
 }
 
 impl ReconcilerContext {

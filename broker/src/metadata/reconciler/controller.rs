@@ -38,8 +38,10 @@ use crate::metadata::reconciler::liveness::steady_leaders;
 use crate::metadata::reconciler::pending_moves::{PendingMove, pending_moves};
 use crate::metadata::reconciler::repair::RepairState;
 use crate::metadata::reconciler::step::{GroupView, Step, TargetMembers, next_step};
+use crate::metadata::reconciler::transfer::ANY_ELIGIBLE;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::topology::{Assignment, PartitionRef, Topology};
+use crate::partition::phase::BrokerPhase;
 use crate::partition::{Partition, Registry};
 use crate::replication::{Change, Inspection, RaftRole};
 
@@ -155,6 +157,11 @@ impl Reconciler {
             || self.context.own_state.waits_for_disk();
         if unfit || !current || own.is_some_and(|own| own.draining || own.leaving) {
             self.context.transfer_leaderships().await;
+        } else if self.context.registry.phase() != BrokerPhase::Serving {
+            // Clients reach the leader of group 0 through any broker.
+            self.context
+                .transfer_partitions(&ANY_ELIGIBLE, &BTreeSet::new())
+                .await;
         } else if self.context.own_state.has_alarm(AlarmKind::CrashLoop) {
             // A move hands the leadership to a replica that stays. If that one gave it back, the
             // move would never end.
@@ -244,9 +251,12 @@ impl Reconciler {
                 learners: Vec::new(),
             };
             // A leader that leaves hands over to the first one that has caught up, so replicas with
-            // damage come last.
+            // damage come last, and after them those that would not keep the leadership.
             let last = damaged.among(&partition.spec().label(), &partition.members());
-            target.voters.sort_by_key(|voter| last.contains(voter));
+            let leaders = &self.context.liveness.leaders;
+            let order =
+                |id: &ReplicaId| (leaders.is_catching_up(partition, *id), last.contains(id));
+            target.voters.sort_by_key(order);
             let own = partition.spec().replica;
             let returned = self.returned.get(&own).copied().unwrap_or(0);
             let is_damaged = |id: &ReplicaId| {
@@ -276,7 +286,7 @@ impl Reconciler {
                     if view.damaged.contains(&own) {
                         self.returned.insert(own, returned + 1);
                     }
-                    partition.transfer(next);
+                    leaders.request_transfer(partition, next);
                 }
                 Step::Wait | Step::Transfer(_) => {}
                 Step::Change(step) => changes.push((partition.clone(), step, pending_move)),

@@ -79,11 +79,21 @@ impl ReconcilerContext {
         candidates: &[Candidates],
         kept: &BTreeSet<GroupId>,
     ) -> bool {
-        let mut tried = TriedSuccessors::new();
         let metadata = self.transfer_metadata_leadership(candidates);
-        let partitions = async { while self.transfer_batch(candidates, kept, &mut tried).await {} };
+        let partitions = self.transfer_partitions(candidates, kept);
         tokio::join!(metadata, partitions);
         self.registry.led().is_empty()
+    }
+
+    /// The same without group 0.
+    pub(super) async fn transfer_partitions(
+        &self,
+        candidates: &[Candidates],
+        kept: &BTreeSet<GroupId>,
+    ) {
+        let _alone = self.transferring.lock().await;
+        let mut tried = TriedSuccessors::new();
+        while self.transfer_batch(candidates, kept, &mut tried).await {}
     }
 
     pub(super) fn successors(&self, candidates: &[Candidates]) -> Successors {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate_protocol::{
-    Bounded, ClusterHealth, ClusterStatus, ClusterStatusRequest, ErrorCode, StatusNotes,
+    Bounded, ClusterHealth, ClusterStatus, ClusterStatusRequest, ErrorCode, StartingBrokers,
+    StatusNotes,
 };
 
 use crate::metadata::error::MetadataError;
@@ -61,6 +62,13 @@ impl Metadata {
                 || liveness.denial() != MembershipDenial::None
                 // A broker that is alone still reports a real outage.
                 || (health == ClusterHealth::DOWN && liveness.up().len() > 1))
+    }
+
+    /// The brokers whose last report was from their start; `None` if there are none.
+    pub(crate) fn starting_brokers(&self) -> Option<StartingBrokers> {
+        let mut starting = StartingBrokers::default();
+        starting.opened_replicas = Bounded::clipped(self.shared.leaders.starting());
+        (!starting.opened_replicas.is_empty()).then_some(starting)
     }
 
     /// What operators have changed, and the body of a status does not show.

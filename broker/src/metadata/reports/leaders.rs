@@ -9,12 +9,12 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use quorate_protocol::{
     Alarm, BrokerId, FollowerState, GroupId, LedPartition, LedRange, Offset, PeerAlarms, PeerFacts,
-    PeerStatus, Term,
+    PeerStart, PeerStatus, ReplicaId, Term,
 };
 use tokio::sync::watch;
 
 use crate::alarms::AlarmKind;
-use crate::partition::{ChangeCursor, ChangeLog, PartitionStatus, Registry};
+use crate::partition::{ChangeCursor, ChangeLog, Partition, PartitionStatus, Registry};
 use crate::peers::{Peers, Reach};
 
 /// Partitions for which a report is kept.
@@ -195,6 +195,38 @@ impl Leaders {
         self.shared.table.read().brokers.clone()
     }
 
+    /// Whether the broker of a replica is starting, or behind with the metadata.
+    pub(in crate::metadata) fn is_catching_up(
+        &self,
+        partition: &Partition,
+        replica: ReplicaId,
+    ) -> bool {
+        let broker = partition.members().broker_of(replica);
+        let table = self.shared.table.read();
+        let report = broker.and_then(|broker| table.brokers.get(&broker));
+        report.is_some_and(|report| report.catching_up)
+    }
+
+    /// Transfers a leadership, unless the successor would refuse or return it: publishers wait
+    /// during an attempt. The reconciler repeats the request.
+    pub(in crate::metadata) fn request_transfer(&self, partition: &Partition, to: ReplicaId) {
+        if !self.is_catching_up(partition, to) {
+            partition.transfer(to);
+        }
+    }
+
+    pub(super) fn handle_start(&self, from: BrokerId, start: PeerStart) {
+        let starting = &mut self.shared.table.write().starting;
+        match start.opened_replicas {
+            Some(opened) => starting.insert(from, opened),
+            None => starting.remove(&from),
+        };
+    }
+
+    pub(super) fn starting(&self) -> BTreeMap<BrokerId, u32> {
+        self.shared.table.read().starting.clone()
+    }
+
     pub(super) fn handle_facts(&self, from: BrokerId, facts: PeerFacts) {
         let facts = BrokerFacts {
             certificate_lifetime_s: facts.certificate_lifetime_s,
@@ -357,6 +389,8 @@ struct ReportTable {
     led: BTreeMap<GroupId, LedRecord>,
     brokers: BTreeMap<BrokerId, BrokerReport>,
     facts: BTreeMap<BrokerId, BrokerFacts>,
+    /// The brokers that are starting, and how many replicas each has opened.
+    starting: BTreeMap<BrokerId, u32>,
     /// What other brokers have raised.
     alarms: BTreeMap<BrokerId, Vec<Alarm>>,
     /// The number of full lists that each broker has begun to send.
@@ -393,6 +427,9 @@ impl ReportTable {
         let list = *list;
         for report in status.led.iter() {
             changed |= self.note(from, list, report.clone());
+        }
+        if !status.catching_up {
+            self.starting.remove(&from);
         }
         let earlier = self.brokers.get(&from);
         if earlier.is_some_and(|earlier| status.uptime_s < earlier.uptime_s)

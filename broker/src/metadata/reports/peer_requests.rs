@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_protocol::{
     Blob, Body, Bounded, BrokerId, ErrorCode, Op, PeerAlarms, PeerConsumers, PeerDelayed,
     PeerExpired, PeerExpiredReply, PeerFacts, PeerForward, PeerForwarded, PeerJoined, PeerMember,
-    PeerRanges, PeerStatus, PeerTransfer, Text,
+    PeerRanges, PeerStart, PeerStatus, PeerTransfer, Text,
 };
 use tokio::sync::watch;
 
@@ -77,6 +77,7 @@ impl RequestHandler for WeakPeerRequestHandler {
                 Op::PEER_STATUS => handler.handle_status(from, &body),
                 Op::PEER_ALARMS => handler.handle_alarms(from, &body),
                 Op::PEER_FACTS => handler.handle_facts(from, &body),
+                Op::PEER_START => handler.handle_start(from, &body),
                 Op::PEER_CHECK_START => handler.check_start().await,
                 Op::PEER_RESTART => handler.check_start().await.inspect(|_| {
                     handler.restart.send_replace(true);
@@ -141,6 +142,12 @@ impl PeerRequestHandler {
         Ok(Bytes::new())
     }
 
+    fn handle_start(&self, from: BrokerId, body: &[u8]) -> Result<Bytes, PeerError> {
+        let start = PeerStart::from_bytes(body).map_err(|error| malformed(&error))?;
+        self.leaders.handle_start(from, start);
+        Ok(Bytes::new())
+    }
+
     fn handle_delayed(&self, body: &[u8]) -> Result<Bytes, PeerError> {
         let report = PeerDelayed::from_bytes(body).map_err(|error| malformed(&error))?;
         self.delayed
@@ -198,7 +205,7 @@ impl PeerRequestHandler {
         });
         match target {
             Some((partition, replica)) if partition.is_ready_leader() => {
-                partition.transfer(replica);
+                self.leaders.request_transfer(&partition, replica);
                 Ok(Bytes::new())
             }
             Some(_) => Err(refusal(

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quorate_protocol::internal::levels::START_PROGRESS_LEVEL;
 use quorate_protocol::{
     Body, Bounded, BrokerId, FollowerState, GroupId, LedPartition, LogIndex, Op, PeerAlarms,
-    PeerFacts, PeerStatus, Text,
+    PeerFacts, PeerStart, PeerStatus, Text,
 };
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -26,6 +27,8 @@ use crate::metadata::reports::alarms::{copy_paused, own_alarms};
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::reports::stalls::{Behind, Stalls};
 use crate::metadata::settings::LocalStatus;
+use crate::metadata::state::limits::to_u32;
+use crate::partition::phase::BrokerPhase;
 use crate::partition::{ChangeCursor, Partition};
 use crate::peers::Reach;
 use crate::replication::Inspection;
@@ -120,6 +123,7 @@ impl ReportHistory {
 impl StatusReporter {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut leaderships = self.leaders.registry().leadership_changes();
+        let mut phase = self.leaders.registry().watch_phase();
         let mut due = self.clock.monotonic() + INTERVAL;
         loop {
             let left = due.saturating_sub(self.clock.monotonic());
@@ -129,6 +133,7 @@ impl StatusReporter {
                         biased;
                         () = self.pause_is_due() => {}
                         _ = leaderships.changed() => return,
+                        _ = phase.changed() => return,
                     }
                     self.send_alarms(&self.connected());
                 }
@@ -249,6 +254,7 @@ impl StatusReporter {
             .filter(|led| self.history.last_sent.get(&led.group) != Some(led));
         let changed: Vec<_> = changed.cloned().collect();
         self.send_facts(&connected, full);
+        self.send_start(&connected);
         // This broker reads its own reports from the same table as all others.
         for page in self.pages(&led, true) {
             self.leaders.handle_status(self.own_id(), page);
@@ -314,9 +320,33 @@ impl StatusReporter {
             draining: local_status.draining
                 || local_status.is_unfit_to_lead()
                 || self.own_state.waits_for_disk(),
-            catching_up: !self.current.load(Ordering::Relaxed),
+            catching_up: self.is_catching_up(),
             full: false,
             led: Bounded::clipped(led.iter().cloned()),
+        }
+    }
+
+    fn is_starting(&self) -> bool {
+        self.leaders.registry().phase() == BrokerPhase::Starting
+    }
+
+    /// Brokers of every version give no leadership to one that reports this.
+    fn is_catching_up(&self) -> bool {
+        self.is_starting() || !self.current.load(Ordering::Relaxed)
+    }
+
+    /// Says whether this broker is catching up because it starts, and how far it is.
+    fn send_start(&self, connected: &BTreeSet<BrokerId>) {
+        let level = self.proposer.directory().applied.feature_level();
+        if level < START_PROGRESS_LEVEL || !self.is_catching_up() {
+            return;
+        }
+
+        let opened = to_u32(self.leaders.registry().open_count());
+        let mut start = PeerStart::default();
+        start.opened_replicas = self.is_starting().then_some(opened);
+        for broker in connected {
+            self.send_request(*broker, Op::PEER_START, start.to_bytes());
         }
     }
 

@@ -53,6 +53,7 @@ use tokio::sync::{oneshot, watch};
 use self::shared_flush::JournalQueue;
 use crate::metrics::Metrics;
 use crate::replication::config::{Durability, GroupSpec};
+use crate::replication::final_state::FinalState;
 use crate::replication::flush_timer::FlushTimer;
 use crate::replication::group_files::{
     GroupFiles, IoFailure, IoStep, WriteQueue, checkpoint_of, flush,
@@ -133,6 +134,8 @@ pub(super) struct IoScheduler<M: StateMachine> {
     postponed_fetches: Mutex<Vec<FetchJob>>,
     /// A check of the space for the journal is queued or runs.
     checks_space: AtomicBool,
+    /// The broker stops, and has the time to write summaries of the logs that it closes.
+    writes_summaries: AtomicBool,
     metrics: Arc<Metrics>,
 }
 
@@ -172,6 +175,7 @@ impl<M: StateMachine> IoScheduler<M> {
             waits_for_space: AtomicBool::new(false),
             postponed_fetches: Mutex::default(),
             checks_space: AtomicBool::new(false),
+            writes_summaries: AtomicBool::new(false),
             metrics,
         })
     }
@@ -274,6 +278,17 @@ impl<M: StateMachine> IoScheduler<M> {
 
     fn files(&self, group: GroupId) -> Option<Arc<GroupFiles>> {
         self.groups.lock().get(&group).cloned()
+    }
+
+    pub(super) fn set_writes_summaries(&self, writes: bool) {
+        self.writes_summaries.store(writes, Ordering::Relaxed);
+    }
+
+    /// Keeps the state of a closed replica until its files are closed.
+    pub(super) fn set_final_state(&self, group: GroupId, state: FinalState) {
+        if let Some(files) = self.files(group) {
+            files.queue.lock().final_state = Some(state);
+        }
     }
 
     /// Finishes the queued writes, then closes the group's files and drops the sender.
@@ -508,7 +523,9 @@ impl<M: StateMachine> IoScheduler<M> {
                 IoStep::Flush => flush(writer.as_mut()),
                 IoStep::Close(closed) => {
                     _closed = closed;
-                    files.close(writer.take())
+                    let state = files.queue.lock().final_state.take();
+                    let state = state.filter(|_| self.writes_summaries.load(Ordering::Relaxed));
+                    files.close(writer.take(), state)
                 }
             };
             match done {

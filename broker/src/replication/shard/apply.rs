@@ -22,8 +22,9 @@
 //! 3. The files are removed once a checkpoint at that point or after it is durable. After a crash
 //!    at any step, the log therefore has a checkpoint and all entries after it.
 
+use bytes::Bytes;
 use quorate_protocol::{ControlRecord, LogIndex, Offset};
-use quorate_storage::{Entry, EntryKind};
+use quorate_storage::{Checkpoint, Entry, EntryKind};
 use raft::{INVALID_ID, StateRole};
 
 use crate::replication::machine::StateMachine;
@@ -210,6 +211,26 @@ impl<M: StateMachine> Replica<M> {
             log_start: self.retention.log_start(),
             state: self.machine.checkpoint(),
         }));
+    }
+
+    /// The checkpoint after the last applied entry, without the machine's state and the chain
+    /// value. A damaged replica has none, so that its next opening finds the damage again.
+    pub(super) fn final_checkpoint(&self) -> Option<Checkpoint> {
+        if self.machine.is_damaged() || self.leadership.is_halt_scheduled() {
+            return None;
+        }
+
+        let end = self.applying.end();
+        Some(Checkpoint {
+            index: end.index,
+            term: self.raw.store().term_at(end.index)?,
+            membership: self.membership.encode(),
+            next_offset: end.next_offset,
+            last_time: end.time,
+            log_start: self.retention.log_start(),
+            chain: 0,
+            state: Bytes::new(),
+        })
     }
 
     /// Moves the start of the log past the last segment that ends at `point` or before it: the

@@ -25,9 +25,9 @@ const YIELDING_TICKS: u32 = 4;
 /// Elections that a replica may lose before it counts as unable to win: a first one, and one after
 /// a split vote.
 const ATTEMPTS_MAX: u32 = 2;
-/// Election timeouts for which a damaged replica leaves an election to the intact ones. It may be
-/// the only one that can win.
-const DAMAGED_WAIT_TIMEOUTS: u64 = 4;
+/// Election timeouts for which a replica that is damaged, or that clients cannot reach, leaves an
+/// election to the others. It may be the only one that can win.
+const UNFIT_WAIT_TIMEOUTS: u64 = 4;
 /// Ticks after its last record or proposal for which a group counts as in use. A minute, at the
 /// default tick.
 const IN_USE_TICKS: u64 = 1200;
@@ -178,8 +178,8 @@ impl<M: StateMachine> Replica<M> {
         }
         if self.is_election_due() {
             let waited = u64::from(self.campaign_rank.waited_ticks.0);
-            let yields =
-                self.machine.is_damaged() && waited < DAMAGED_WAIT_TIMEOUTS * self.election_ticks();
+            let is_unfit = self.machine.is_damaged() || !self.machine.serves_clients();
+            let yields = is_unfit && waited < UNFIT_WAIT_TIMEOUTS * self.election_ticks();
             self.campaign_rank.count(may_campaign && !yields);
             if yields {
                 // The lease of the old leader must run out, or this replica grants no vote.

@@ -80,10 +80,11 @@ use std::time::Duration;
 
 use quorate_net::memory::MemoryAccount;
 use quorate_protocol::{BrokerId, ByteSize, GroupId, HybridTime, LogIndex, Term};
-use quorate_storage::DiskLoad;
+use quorate_storage::{Checkpoint, DiskLoad};
 
 use crate::peers::HeartbeatFrame;
 use crate::replication::config::ReplicationConfig;
+use crate::replication::final_state::FinalState;
 use crate::replication::machine::StateMachine;
 use crate::replication::routes::Routes;
 use crate::replication::shard::action::{Action, Epoch};
@@ -113,6 +114,8 @@ pub struct Shard<M: StateMachine> {
     halted: BTreeMap<GroupId, Halt>,
     /// Replicas whose files are being swapped, and their terms.
     swapping: BTreeMap<GroupId, Term>,
+    /// What the replicas that were closed in this turn have applied.
+    closed: BTreeMap<GroupId, (Checkpoint, M)>,
     /// Groups with work for the current turn or the next one.
     dirty: BTreeSet<GroupId>,
     /// Awake groups that take ticks: all but those whose leader is their only member.
@@ -149,6 +152,7 @@ impl<M: StateMachine> Shard<M> {
             groups: BTreeMap::new(),
             halted: BTreeMap::new(),
             swapping: BTreeMap::new(),
+            closed: BTreeMap::new(),
             dirty: BTreeSet::new(),
             ticking: BTreeSet::new(),
             awake: BTreeSet::new(),
@@ -215,6 +219,15 @@ impl<M: StateMachine> Shard<M> {
         std::mem::take(&mut self.idle.enrolled.outgoing)
     }
 
+    /// Takes the state of a replica that the last turn has closed.
+    pub(in crate::replication) fn take_final_state(
+        &mut self,
+        group: GroupId,
+    ) -> Option<FinalState> {
+        let (applied, machine) = self.closed.remove(&group)?;
+        Some(FinalState::new(applied, machine))
+    }
+
     /// Whether a group's replica is idle, and broker heartbeats stand for its heartbeats.
     #[doc(hidden)]
     pub fn is_enrolled(&self, group: GroupId) -> bool {
@@ -223,6 +236,7 @@ impl<M: StateMachine> Shard<M> {
 
     /// Takes inputs from the front, then at most one tick, then runs a turn of each affected group.
     pub fn turn(&mut self, now: HybridTime, inputs: &mut Vec<Input<M>>, out: &mut Vec<Action<M>>) {
+        self.closed.clear();
         let taken = inputs.len().min(INPUTS_MAX);
         let mut tick = false;
         for input in inputs.drain(..taken) {
@@ -415,7 +429,10 @@ impl<M: StateMachine> Shard<M> {
         if let Some(mut replica) = self.remove(group) {
             // With the newest commit index, the next opening applies the log without a leader.
             replica.hint(out);
-            replica.end(GroupError::Closed);
+            let applied = replica.final_checkpoint();
+            let machine = replica.end(GroupError::Closed);
+            self.closed
+                .extend(applied.map(|applied| (group, (applied, machine))));
         }
         out.push(Action::Closed(group));
     }

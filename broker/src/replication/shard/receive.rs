@@ -40,6 +40,8 @@ impl<M: StateMachine> Replica<M> {
             PeerBody::Appended { .. } | PeerBody::Mismatch { .. } => {
                 self.followers.note_answer(&message, self.ticks);
             }
+            // The sender has not learned yet that this broker starts or stops. It stays the leader.
+            PeerBody::TimeoutNow if !self.machine.serves_clients() => return Ok(()),
             // A leader elected by this vote may be missing committed entries.
             PeerBody::ForgetfulVote => self.may_have_lost = true,
             _ => {}

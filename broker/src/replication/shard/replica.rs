@@ -178,8 +178,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Closes the replica and fails everything that waits for it.
-    pub(super) fn end(mut self, error: GroupError) {
+    /// Closes the replica and fails everything that waits for it. Returns its state machine.
+    pub(super) fn end(mut self, error: GroupError) -> M {
         let term = self.term();
         self.machine
             .role_changed(RaftRole::Follower, term, false, None);
@@ -200,6 +200,7 @@ impl<M: StateMachine> Replica<M> {
             status.leader = None;
             status.poisoned = error == GroupError::Poisoned;
         });
+        self.machine
     }
 
     /// Closes the replica for a swap of its files; returns what the reopened replica takes over.
@@ -347,9 +348,11 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn campaign(&mut self) -> Result<(), Halt> {
         let raft = &self.raw.raft;
         let is_needed = raft.leader_id == INVALID_ID && raft.state != StateRole::Candidate;
+        let may_lead =
+            self.machine.serves_clients() || self.membership.sole_voter(self.identity.replica);
         // A sole voter wins at once, and the engine panics if a new leader has entries that are not
         // durable.
-        if is_needed && self.persistence.is_idle() {
+        if is_needed && may_lead && self.persistence.is_idle() {
             self.raw
                 .campaign()
                 .map_err(|error| Halt::Broken(format!("could not start an election: {error}")))?;

@@ -17,6 +17,7 @@ use crate::replication::machine::StateMachine;
 use crate::replication::poison::Poison;
 use crate::replication::recovered::{Recovered, ReplicaFiles};
 use crate::replication::recovery::restore;
+use crate::replication::replay_start::ReplayStart;
 use crate::replication::shard::halt::Halt;
 use crate::replication::snapshot::disk_task;
 use crate::replication::snapshot::group_transfer::GroupTransfer;
@@ -80,7 +81,8 @@ pub(super) fn swap_and_reopen<M: StateMachine>(
             waiting_for_descriptors(|| reopen_log(storage, &spec.dir, spec.log, &transfer.reader));
         (opened.map_err(of_open)?, io.saved(spec.replica))
     };
-    let restored = waiting_for_descriptors(|| restore(spec, opened, hard, machine, tail_bytes_max));
+    let start = ReplayStart::new(machine, spec.identity(), LogIndex::ZERO);
+    let restored = waiting_for_descriptors(|| restore(spec, opened, hard, start, tail_bytes_max));
     let (recovered, files) =
         restored.map_err(|error| SwapFailure::Replica(Halt::Broken(error.to_string())))?;
     Ok(Reopened {

@@ -207,6 +207,44 @@ fn leader_with_a_stalled_disk_transfers_its_leadership() {
     sim.converge();
 }
 
+fn set_listening(sim: &Sim, id: u64, listens: bool) {
+    let machine = sim.nodes[&id].machine().unwrap();
+    machine.lacks_listener.store(!listens, Ordering::Relaxed);
+}
+
+#[test]
+fn replica_takes_a_transfer_only_while_it_serves_clients() {
+    let mut sim = Sim::new(1, &[1, 2, 3]);
+    let old = sim.elect();
+    let next = old % 3 + 1;
+    sim.converge();
+
+    for (listens, leader) in [(false, old), (true, next)] {
+        set_listening(&sim, next, listens);
+        let transfer = GroupRequest::Transfer {
+            group: GROUP,
+            to: replica(next),
+        };
+        sim.feed(old, vec![Input::Request(transfer)]);
+        for _ in 0..50 {
+            sim.round();
+        }
+        assert_eq!(sim.leader(), Some(leader));
+    }
+}
+
+#[test]
+fn only_replica_that_serves_clients_wins_the_election() {
+    for serving in 1..=3 {
+        let mut sim = Sim::new(1, &[1, 2, 3]);
+        for id in (1..=3).filter(|id| *id != serving) {
+            set_listening(&sim, id, false);
+            sim.feed(id, vec![Input::Request(GroupRequest::Campaign(GROUP))]);
+        }
+        assert_eq!(sim.elect(), serving);
+    }
+}
+
 fn damaged(sim: &mut Sim, id: u64) {
     let entries = Err(Halt::Broken("a frame is damaged".into()));
     let group = GROUP;

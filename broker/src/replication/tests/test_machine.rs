@@ -59,6 +59,7 @@ pub(super) struct TestMachine {
     /// Digests of the entries that were applied since the last restore.
     pub(super) digests: BTreeMap<u64, u64>,
     pub(super) is_damaged: AtomicBool,
+    pub(super) lacks_listener: AtomicBool,
     /// With so many records, the state does not fit into a checkpoint.
     pub(super) too_large_at: Option<u64>,
 }
@@ -128,6 +129,10 @@ impl StateMachine for TestMachine {
 
     fn is_damaged(&self) -> bool {
         self.is_damaged.load(Ordering::Relaxed)
+    }
+
+    fn serves_clients(&self) -> bool {
+        !self.lacks_listener.load(Ordering::Relaxed)
     }
 
     fn size(proposal: &TestProposal) -> usize {

@@ -144,6 +144,11 @@ fn add_fields(session: &Session, request: &ClientRequest, reply: &mut TaggedRepl
     if let ClientRequest::ClusterStatus(..) | ClientRequest::ShowBalance(..) = request {
         reply.add(&session.service().metadata().status_notes());
     }
+    if let ClientRequest::ClusterStatus(..) = request
+        && let Some(starting) = session.service().metadata().starting_brokers()
+    {
+        reply.add(&starting);
+    }
     if let ClientRequest::ListGroupPage(..) = request {
         groups::add_uses(session, reply);
     }

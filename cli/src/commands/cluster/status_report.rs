@@ -94,10 +94,14 @@ impl StatusReport {
         let rows = self.cluster.status.brokers.iter().map(|zoned| {
             let broker = &zoned.status;
             let known = |text| encoding::if_known(broker.is_known(), text);
+            let state = match zoned.opened_replicas {
+                Some(opened) => format!("starting {opened}/{}", broker.replicas),
+                None => broker.state.to_owned(),
+            };
             let mut row = vec![
                 broker.id.to_string(),
                 broker.name.clone(),
-                state_text(broker.state, zoned.leaving, zoned.cordoned),
+                state_text(&state, zoned.leaving, zoned.cordoned),
                 broker.client.clone(),
                 broker.peer.clone(),
                 broker.leaders.to_string(),
@@ -106,7 +110,11 @@ impl StatusReport {
                     "{:+}us ±{}",
                     broker.clock_offset_us, broker.clock_error_us
                 )),
-                known(rounded_size(broker.disk_free_bytes)),
+                // A broker measures its disk once it has started.
+                encoding::if_known(
+                    broker.is_known() && !zoned.starting,
+                    rounded_size(broker.disk_free_bytes),
+                ),
                 known(encoding::rounded_time(broker.uptime_s)),
             ];
             row.extend(has_zones.then(|| zoned.zone.as_deref().unwrap_or("-").to_owned()));

@@ -104,7 +104,10 @@ pub(super) async fn obstacles(client: &Client, status: &ClusterStatus) -> Vec<St
                 Ok(_) => "is stopping, or has a full disk or an invalid certificate".to_owned(),
                 Err(error) => format!("is draining ({error})"),
             },
-            BrokerState::CatchingUp => "is catching up".to_owned(),
+            BrokerState::CatchingUp => match broker.opened_replicas {
+                Some(opened) => format!("is starting ({opened}/{} replicas open)", broker.replicas),
+                None => "is catching up".to_owned(),
+            },
             BrokerState::Down => "is down".to_owned(),
             _ => "does not answer".to_owned(),
         };
