@@ -154,8 +154,9 @@ impl<'a> Check<'a> {
         let start = self.start(partition);
         let Some(offset) = offset else {
             // The receipt of a duplicate has no offset if the first copy's position was forgotten.
+            // Neither has the reply to `ingest`.
             if found.is_none() && start == 0 {
-                let what = format_args!("{key}: lost; its receipt said that it was a duplicate");
+                let what = format_args!("{key}: lost; its receipt had no offset");
                 self.violated(Rule::Lost, what);
             }
             return;

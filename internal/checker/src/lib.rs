@@ -4,25 +4,32 @@
 //!
 //! Clients record a [`History`] while they work; [`check`] compares it with all records that can be
 //! read at the end. `DeliveryCounter` counts losses, duplicates and reorderings without a history,
-//! for high rates. `GroupChecker` checks the guarantees of consumer groups.
+//! for high rates. `GroupChecker` checks the guarantees of consumer groups, and `check_jobs`
+//! applies them to the runs of jobs. `CallChecker` checks failed calls and waits.
 //!
 //! This crate has no access to brokers, processes or clocks, so every test with clients can use it.
 
 #![forbid(unsafe_code)]
 
+mod calls;
 mod check;
 mod deliveries;
 mod group;
 mod history;
+mod jobs;
 mod number_set;
 mod verdict;
 
+#[doc(hidden)]
+pub use calls::{CallChecker, CallCounts, CallFailure, CallPromises};
 pub use check::{KeptOffsets, check};
 #[doc(hidden)]
 pub use deliveries::DeliveryCounter;
 #[doc(hidden)]
 pub use group::{Acknowledged, GroupChecker, GroupPromises, MemberRecord, RecordId, RecordLease};
 pub use history::{Answer, Attempt, Content, History, NAME_HEADER, ObservedRecord, RecordPosition};
+#[doc(hidden)]
+pub use jobs::{JobRun, JobVerdict, check_jobs};
 #[doc(hidden)]
 pub use number_set::NumberSet;
 pub use verdict::{Rule, Verdict};
