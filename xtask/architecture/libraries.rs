@@ -31,6 +31,7 @@ const HOMES: [(&[&str], &[&str]); 20] = [
             "copy/src/store/keys.rs",
             "cli/src/local/relay.rs",
             "cli/src/server/audit_log/",
+            "cli/src/tools/torture/http/gateways.rs",
         ],
     ),
     (&["axum"], &["gateway/src/"]),
@@ -40,6 +41,7 @@ const HOMES: [(&[&str], &[&str]); 20] = [
             "gateway/src/",
             "cli/src/process/copy_metrics.rs",
             "cli/src/server/otlp.rs",
+            "cli/src/tools/torture/http/",
         ],
     ),
     (
@@ -47,6 +49,7 @@ const HOMES: [(&[&str], &[&str]); 20] = [
         &[
             "gateway/src/",
             "sdk/src/connection/tunnel/",
+            "cli/src/tools/torture/http/gateways.rs",
             "bench/src/driver/rabbitmq",
         ],
     ),

@@ -32,11 +32,12 @@ const LOCK: &str = "dev.lock";
 /// A file that only the directory of a development cluster has.
 const AUTHORITY: &str = "certs/peer-ca.pem";
 
-/// Whether brokers renew their certificates. Version 0.1 refuses the setting for it.
+/// The settings in the configuration files. A broker refuses those that it does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Renewal {
-    Automatic,
-    Off,
+pub(crate) enum ConfigKeys {
+    OfThisVersion,
+    /// Without the renewal of certificates, and without tunnels.
+    OfEveryVersion,
 }
 
 /// The directory of a development cluster.
@@ -104,7 +105,7 @@ impl Layout {
         } else {
             layout.make_certificates()?;
         }
-        layout.write_configs(Renewal::Automatic)?;
+        layout.write_configs(ConfigKeys::OfThisVersion)?;
         if layout.ports.gateway_address(1).is_some() && !layout.tokens_file().exists() {
             layout.make_token()?;
         }
@@ -240,12 +241,12 @@ impl Layout {
     }
 
     /// Writes the configuration files of all brokers.
-    pub(crate) fn write_configs(&self, renewal: Renewal) -> Result<(), Failure> {
+    pub(crate) fn write_configs(&self, keys: ConfigKeys) -> Result<(), Failure> {
         let mut ids = self.ports.ids();
-        ids.try_for_each(|id| self.write_config(id, renewal))
+        ids.try_for_each(|id| self.write_config(id, keys))
     }
 
-    fn write_config(&self, id: u16, renewal: Renewal) -> Result<(), Failure> {
+    fn write_config(&self, id: u16, keys: ConfigKeys) -> Result<(), Failure> {
         let address = |address: String| Value::String(address);
         let leaf = self.identity(id);
         let file = |name: &str| text(&leaf.join(name));
@@ -284,18 +285,20 @@ impl Layout {
             ),
             ("peers", self.peers()),
         ]);
-        if renewal == Renewal::Automatic {
+        if keys == ConfigKeys::OfThisVersion {
             let authority = table([("dir", text(&self.authorities()))]);
             config.insert("authority".to_owned(), authority);
         }
         if let Some(listen) = self.ports.gateway_address(id) {
-            let gateway = table([
+            let mut gateway = entries([
                 ("listen", address(listen)),
                 ("tokens_file", text(&self.tokens_file())),
                 ("login_dir", text(&self.login_dir())),
-                ("tunnel", Value::Boolean(true)),
             ]);
-            config.insert("gateway".to_owned(), gateway);
+            if keys == ConfigKeys::OfThisVersion {
+                gateway.insert("tunnel".to_owned(), Value::Boolean(true));
+            }
+            config.insert("gateway".to_owned(), Value::Table(gateway));
         }
         let path = self.config(id);
         make_directory(&self.data_dir(id))?;

@@ -10,7 +10,7 @@ mod relay;
 
 pub(crate) use crate::local::broker::{BrokerProcess, signal};
 #[cfg(feature = "tools")]
-pub(crate) use crate::local::layout::Renewal;
+pub(crate) use crate::local::layout::ConfigKeys;
 pub(crate) use crate::local::layout::{ADMIN, CLUSTER, Layout, name};
 pub(crate) use crate::local::ports::ClusterOptions;
 

@@ -14,6 +14,50 @@ fn torture(home: &Home, more: &[&str]) -> (CommandOutput, Value) {
     (ran, result)
 }
 
+fn assert_all_clients_worked(result: &Value) {
+    let kinds = [
+        "quic_publisher",
+        "quic_subscriber",
+        "quic_reader",
+        "quic_worker",
+        "http_publisher",
+        "ingest_publisher",
+        "take_worker",
+        "event_stream_subscriber",
+        "event_stream_worker",
+        "websocket_publisher",
+        "websocket_subscriber",
+        "websocket_worker",
+        "websocket_member",
+    ];
+    assert_keys(&result["clients"], &kinds);
+
+    for kind in kinds {
+        let client = &result["clients"][kind];
+        assert_keys(
+            client,
+            &["completed", "retries", "failed", "repeated", "wait_ms_max"],
+        );
+        assert!(client["completed"].as_u64() > Some(0), "{kind}: {result}");
+    }
+}
+
+#[quorate_tests::test]
+fn planned_work_is_refused_with_one_broker() {
+    let ran = Home::new().run(&["torture", "--planned", "--brokers", "1"]);
+    assert_eq!(ran.code, 2, "{}", ran.stderr);
+    assert!(ran.stderr.contains("--brokers 3 or 5"), "{}", ran.stderr);
+}
+
+#[quorate_tests::test(full_load)]
+fn worker_that_exits_fails_the_test() {
+    let (ran, result) = torture(&Home::new(), &["--brokers", "1", "--", "true"]);
+    assert_eq!(ran.code, 1, "{result}");
+
+    let failure = result["failure"].as_str().unwrap();
+    assert!(failure.contains("the worker exited"), "{result}");
+}
+
 #[quorate_tests::test(full_load)]
 fn faults_cause_no_loss() {
     let home = Home::new();
@@ -41,6 +85,7 @@ fn faults_cause_no_loss() {
         "reordered",
         "wrong",
         "group",
+        "clients",
         "violations",
         "failure",
         "data",
@@ -52,6 +97,7 @@ fn faults_cause_no_loss() {
     let handled = result["group"]["handled"].as_u64().unwrap();
     assert!(handled >= result["acked"].as_u64().unwrap(), "{result}");
     assert!(result["faults"]["member_kill"].is_u64(), "{result}");
+    assert_all_clients_worked(&result);
     assert_eq!(home.temporary_files(), 0);
 }
 
@@ -96,4 +142,5 @@ fn brokers_and_clients_of_another_program_take_part() {
     assert_eq!(result["rounds"], 4, "{result}");
     // Three brokers change in each of the first three parts.
     assert_eq!(result["faults"]["version"], 9, "{result}");
+    assert_all_clients_worked(&result);
 }

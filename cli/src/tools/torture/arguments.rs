@@ -1,6 +1,7 @@
 //! The arguments of `quorate torture`.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -11,6 +12,11 @@ use crate::input::values::Rate;
 const PARTITIONS: u32 = 3;
 /// Small writes to many partitions share the flushes of the journal.
 const PARTITIONS_WITH_POWER_CUTS: u32 = 48;
+/// Each publisher that uses the gateway, and that of the jobs, sends one message for this many of
+/// the producers.
+const GATEWAY_ONE_IN: u64 = 20;
+/// Keeps the jobs that run at a time below the slots of one worker.
+const GATEWAY_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Arguments of `torture`.
 #[derive(Debug, clap::Args)]
@@ -38,6 +44,17 @@ pub(crate) struct Arguments {
     /// downgrade, upgrade again and finalize. Clients of both versions take part
     #[arg(long, value_name = "PROGRAM", conflicts_with = "plant_loss")]
     pub(super) other_version: Option<PathBuf>,
+    /// The `quorate` executable that all brokers run, to test another version with the clients of
+    /// this one
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "other_version")]
+    pub(super) broker_program: Option<PathBuf>,
+    /// Do planned work instead of injecting faults: restart, drain and stop brokers, and move
+    /// leaders and replicas. No call may fail, and no job may start twice
+    #[arg(long, conflicts_with_all = ["plant_loss", "power_cuts"])]
+    pub(super) planned: bool,
+    /// Fail if a client waits longer than this during planned work, such as 2s
+    #[arg(long, value_name = "DURATION", value_parser = values::duration, requires = "planned")]
+    pub(super) wait_max: Option<Duration>,
     /// Delete acknowledged data on purpose, to test the checker: the command must fail
     #[arg(long)]
     pub(super) plant_loss: bool,
@@ -53,9 +70,25 @@ pub(crate) struct Arguments {
         requires = "power_cuts"
     )]
     pub(super) file_system: FileSystem,
+    /// A further worker, whose jobs are checked too: a program that prints when it starts and
+    /// finishes each job
+    #[arg(last = true, value_name = "WORKER")]
+    pub(super) worker: Vec<OsString>,
 }
 
 impl Arguments {
+    /// The program that the brokers run at first; `None`: this one.
+    pub(super) fn first_program(&self) -> Option<&Path> {
+        self.other_version
+            .as_deref()
+            .or(self.broker_program.as_deref())
+    }
+
+    /// The time between two jobs, and between two messages of a publisher that uses the gateway.
+    pub(super) fn gateway_interval(&self) -> Duration {
+        self.rate.due(GATEWAY_ONE_IN).max(GATEWAY_INTERVAL_MIN)
+    }
+
     /// The partitions of each round's topic.
     pub(super) const fn partitions(&self) -> u32 {
         match self.partitions {

@@ -6,7 +6,7 @@ use quorate::Start;
 
 use crate::failure::{Exit, Failure};
 use crate::tools::random::Random;
-use crate::tools::torture::topic::{TestTopic, is_temporary, retry};
+use crate::tools::torture::topic::{TestTopic, is_temporary, retry_call};
 
 /// This subscriber stays connected.
 pub(super) const STEADY_SUBSCRIBER: &str = "subscriber";
@@ -24,6 +24,7 @@ pub(super) async fn follow(
     seed: u64,
 ) -> Result<(), Failure> {
     topic.history.wants_everything(name);
+    let calls = topic.calls.register("quic_subscriber");
     let mut random = Random::new(seed);
     let mut position = None;
     while !topic.is_stopped() {
@@ -32,7 +33,7 @@ pub(super) async fn follow(
             Some(position) => subscribe.resume(position),
             None => subscribe.from(Start::Earliest),
         };
-        let mut subscription = retry(subscribe).await?;
+        let mut subscription = retry_call(&calls, subscribe).await?;
         let mut stay = match name {
             RECONNECTING_SUBSCRIBER => random.below(STAY_RECORDS) + 1,
             _ => u64::MAX,
@@ -42,8 +43,9 @@ pub(super) async fn follow(
                 record = subscription.next() => record,
                 _ = topic.stop.wait_for(|stop| *stop) => return Ok(()),
             };
-            let record = record.ok_or_else(|| ended(name))?;
-            topic.history.deliver(name, &record?);
+            let record = record.ok_or_else(|| ended(name))??;
+            topic.history.deliver(name, &record);
+            calls.note_delivery(record.timestamp);
             stay -= 1;
         }
         position = Some(subscription.position());
@@ -62,6 +64,7 @@ fn ended(name: &str) -> Failure {
 
 /// Reads random ranges of the topic until it is stopped.
 pub(super) async fn read_ranges(topic: TestTopic, seed: u64) -> Result<(), Failure> {
+    let calls = topic.calls.register("quic_reader");
     let mut random = Random::new(seed);
     let mut number = 0_u64;
     let mut end = 1;
@@ -71,13 +74,22 @@ pub(super) async fn read_ranges(topic: TestTopic, seed: u64) -> Result<(), Failu
         let from = random.below(end);
         let read = topic.client.read(&topic.name).partition(partition);
         let read = read.from(Start::Offset(from)).limit(RANGE_RECORDS);
-        let page = match read.await {
+
+        let began = calls.now();
+        let answer = read.await;
+        calls.note_wait_since(began);
+        let page = match answer {
             Ok(page) => page,
             // The range may be beyond the end of a shorter partition.
             Err(error) if error.kind() == quorate::ErrorKind::OffsetOutOfRange => continue,
-            Err(error) if is_temporary(&error) => continue,
+            Err(error) if is_temporary(&error) => {
+                calls.note_timeout(error);
+                continue;
+            }
             Err(error) => return Err(error.into()),
         };
+
+        calls.complete(1);
         end = end.max(page.tail.get());
         number += 1;
         let name = format!("range {number} from {partition}@{from}");

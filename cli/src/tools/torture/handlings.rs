@@ -121,8 +121,13 @@ impl Handlings {
     }
 
     /// Adds to the counts, and returns the violations. `kept` has the records that the group must
-    /// have handled.
-    pub(super) fn check(&self, kept: &KeptOffsets, counts: &mut HandledCounts) -> Vec<String> {
+    /// have handled. With `planned` work, every repeat is a violation.
+    pub(super) fn check(
+        &self,
+        kept: &KeptOffsets,
+        counts: &mut HandledCounts,
+        planned: bool,
+    ) -> Vec<String> {
         // Members print neither keys nor attempts, so each record is checked by itself, as in a
         // work queue.
         let mut checker = GroupChecker::new(GroupPromises::default());
@@ -143,6 +148,10 @@ impl Handlings {
                 match (violation, previous.replace(handling)) {
                     (Some(text), first) => violations
                         .push(format!("{text}, at {:?}; before: {first:?}", handling.time)),
+                    (None, Some(first)) if planned => violations.push(format!(
+                        "G4 {}@{} comes to {member} without any fault; before: {first:?}",
+                        id.0, id.1
+                    )),
                     (None, Some(first)) => self.count_repeat(&first, counts),
                     (None, None) => {}
                 }
@@ -191,6 +200,10 @@ mod tests {
     /// Checks what members did with the only record, and in which second. Member 1 was killed,
     /// member 2 paused until second 12. All brokers were down from second 30 to 38.
     fn check(events: &[(u32, MemberEvent, u64)]) -> ([u64; 4], Vec<String>) {
+        check_with(events, false)
+    }
+
+    fn check_with(events: &[(u32, MemberEvent, u64)], planned: bool) -> ([u64; 4], Vec<String>) {
         let mut handlings = Handlings::default();
         handlings.note_kill(1);
         handlings.note_outage(Duration::from_secs(30)..Duration::from_secs(38));
@@ -205,7 +218,7 @@ mod tests {
             handlings.add(*member, line);
         }
         let mut counts = HandledCounts::default();
-        let violations = handlings.check(&KeptOffsets::from([(0, (0, 1))]), &mut counts);
+        let violations = handlings.check(&KeptOffsets::from([(0, (0, 1))]), &mut counts, planned);
         assert_eq!(counts.handled, u64::from(!events.is_empty()));
         let again = [
             counts.again_after_kill,
@@ -229,6 +242,12 @@ mod tests {
         assert_eq!(check(&events), ([0, 1, 0, 0], vec![]));
         let events = [(3, Handled, 29), (3, Lost, 37), (4, Handled, 40)];
         assert_eq!(check(&events), ([0, 0, 1, 0], vec![]));
+    }
+
+    #[test]
+    fn repeat_during_planned_work_is_a_violation() {
+        let (_, found) = check_with(&[(3, Handled, 0), (3, Lost, 9), (4, Handled, 11)], true);
+        assert!(found[0].starts_with("G4"), "{found:?}");
     }
 
     #[test]

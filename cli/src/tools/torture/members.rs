@@ -19,14 +19,13 @@ use crate::local::Layout;
 use crate::process::clock;
 use crate::tools::random::Random;
 use crate::tools::torture::handlings::{HandledCounts, Handlings, SESSION};
-use crate::tools::torture::topic::{FAULT_TIMEOUT, TestTopic, is_temporary};
+use crate::tools::torture::topic::{FAULT_TIMEOUT, TestTopic, wait_for_group};
 
 pub(super) const MEMBERS: u64 = 3;
 /// The time between two faults of a member.
 const CALM_TIME: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
 /// Longer than the session timeout.
 const PAUSE_TIME: Duration = SESSION.saturating_add(Duration::from_secs(2));
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The consumer group of one round. It is named like the topic.
 #[derive(Clone, Debug)]
@@ -36,6 +35,8 @@ pub(super) struct TestGroup {
     environment: Vec<(&'static str, String)>,
     /// No more faults are injected into members once this is true.
     calm: watch::Receiver<bool>,
+    /// With planned work, members have no faults, and no record may be handled again.
+    planned: bool,
     history: Arc<Mutex<GroupHistory>>,
 }
 
@@ -63,7 +64,12 @@ impl RunningMember {
 
 impl TestGroup {
     /// The consumer group of a round. Rounds rotate through the group orders.
-    pub(super) fn new(round: u64, layout: &Layout, calm: watch::Receiver<bool>) -> Self {
+    pub(super) fn new(
+        round: u64,
+        layout: &Layout,
+        calm: watch::Receiver<bool>,
+        planned: bool,
+    ) -> Self {
         Self {
             order: match round % 3 {
                 0 => "partition",
@@ -72,6 +78,7 @@ impl TestGroup {
             },
             environment: layout.client_environment(),
             calm,
+            planned,
             history: Arc::default(),
         }
     }
@@ -81,9 +88,10 @@ impl TestGroup {
         let mut random = Random::new(seed);
         let mut member = self.start(&topic)?;
         let [shortest, longest] = CALM_TIME;
-        while self
-            .wait(&mut member, random.between(shortest, longest))
-            .await?
+        while !self.planned
+            && self
+                .wait(&mut member, random.between(shortest, longest))
+                .await?
         {
             let (fault, signal) = match random.below(6) {
                 0 => ("member_pause", Signal::STOP),
@@ -175,22 +183,10 @@ impl TestGroup {
 
     /// Waits until the group has settled every record, at most [`FAULT_TIMEOUT`].
     pub(super) async fn wait_until_done(&self, topic: &TestTopic) -> Result<(), Failure> {
-        let begin = clock::now();
-        while clock::since(begin) < FAULT_TIMEOUT {
-            match topic.client.admin().group(&topic.name).await {
-                Ok(group) => {
-                    let done = group.partitions.iter().filter(|at| at.lag == 0).count();
-                    if u32::try_from(done) == Ok(topic.partitions) {
-                        return Ok(());
-                    }
-                }
-                // No member has joined yet.
-                Err(error) if error.code() == quorate::ErrorCode::UNKNOWN_GROUP => {}
-                Err(error) if is_temporary(&error) => {}
-                Err(error) => return Err(error.into()),
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+        if wait_for_group(topic, &topic.name, clock::now()).await? {
+            return Ok(());
         }
+
         let text = format!("group {} did not settle all records in 60 s", topic.name);
         Err(Failure::new(
             quorate::ErrorCode::INTERNAL,
@@ -211,7 +207,11 @@ impl TestGroup {
 
     /// Adds to the counts, and returns the group's violations.
     pub(super) fn check(&self, kept: &KeptOffsets, counts: &mut HandledCounts) -> Vec<String> {
-        let violations = self.history.lock().handlings.check(kept, counts);
+        let violations = self
+            .history
+            .lock()
+            .handlings
+            .check(kept, counts, self.planned);
         let in_group = |text| format!("group with the order {}: {text}", self.order);
         violations.into_iter().map(in_group).collect()
     }

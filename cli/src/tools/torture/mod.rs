@@ -1,17 +1,22 @@
 //! `quorate torture`: kills, pauses and isolates brokers under load, slows their links, and checks
-//! that no message is lost.
+//! that no message is lost. With `--planned` it checks that clients do not notice planned work.
 
 mod arguments;
 mod balancing;
+mod call_log;
+mod client_tasks;
 mod consumers;
 mod copies;
 mod fault_injector;
 mod fault_plan;
 mod handlings;
+mod http;
+mod jobs;
 pub(crate) mod member_process;
 mod members;
 mod network;
 mod other_version;
+mod planned;
 mod power;
 mod producers;
 mod rollback;
@@ -28,7 +33,8 @@ pub(crate) use crate::tools::torture::arguments::Arguments;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::local;
-use crate::local::{ClusterOptions, Layout, Renewal};
+use crate::local::{ClusterOptions, ConfigKeys, Layout};
+use crate::logging;
 use crate::output::encoding;
 use crate::process::runtime;
 use crate::process::signals::Stop;
@@ -36,6 +42,7 @@ use crate::tools::random;
 use crate::tools::step_reporter::StepReporter;
 use crate::tools::torture::fault_injector::FaultInjector;
 use crate::tools::torture::fault_plan::FaultPlan;
+use crate::tools::torture::http::gateways::Gateways;
 use crate::tools::torture::network::Network;
 use crate::tools::torture::other_version::{OtherVersion, VersionPart};
 use crate::tools::torture::power::{MountNamespace, PowerSupply};
@@ -61,7 +68,13 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             arguments.brokers
         )));
     }
-    let run = |namespace| runtime::run(test(arguments, invocation, namespace));
+    if arguments.planned && arguments.brokers == 1 {
+        let failure = Failure::usage("--planned needs other brokers that serve during a restart");
+        return Err(failure.with_help("use --brokers 3 or 5"));
+    }
+
+    logging::start_client(invocation.verbose);
+    let run = |namespace| runtime::run(Box::pin(test(arguments, invocation, namespace)));
     if arguments.power_cuts {
         power::isolate(arguments.file_system, |namespace| run(Some(namespace)))
     } else {
@@ -81,16 +94,17 @@ async fn test(
         nodes: Some(arguments.brokers),
         zones: None,
         base_port: Some(0),
-        gateways: false,
+        gateways: true,
     };
     let mut layout = Layout::prepare(None, options)?;
     let other = arguments.other_version.clone();
     let other = other.map(|program| OtherVersion::new(program, &layout));
-    if other.is_some() {
-        layout.write_configs(Renewal::Off)?;
+    if arguments.first_program().is_some() {
+        layout.write_configs(ConfigKeys::OfEveryVersion)?;
     }
     let mut summary = Summary::new(arguments.brokers, seed);
     let (result, cuts) = {
+        let gateways = Gateways::new(&layout)?;
         let injector = fault_injector(invocation, &layout, seed)?;
         let mut power = namespace.map(|own| PowerSupply::new(own, arguments, &layout, seed));
         if let Some(power) = &mut power
@@ -102,7 +116,7 @@ async fn test(
         let load = ValueSizes::MIXED.bytes_per_second(arguments.rate);
         let plan = FaultPlan::new(seed, arguments.brokers, load);
         let steps = StepReporter::of_progress(&invocation.output);
-        let mut runner = RoundRunner::new(arguments, injector, plan, steps, seed);
+        let mut runner = RoundRunner::new(arguments, injector, plan, steps, seed, gateways);
         runner.other = other;
         runner.power = power;
         let result = tokio::select! {
@@ -114,6 +128,8 @@ async fn test(
             }
         };
         summary.add_faults(&runner.fault_counts, runner.steps.elapsed());
+        summary.add_jobs(runner.job_verdicts.drain(..));
+        summary.add_calls(&runner.calls.checker(), result.is_ok());
         summary.slow_links = runner.slow_links;
         local::kill(&mut runner.injector.brokers).await?;
         if let Some(power) = &mut runner.power {
@@ -162,15 +178,17 @@ async fn run_rounds(
     layout: &Layout,
     summary: &mut Summary,
 ) -> Result<(), Failure> {
-    if let Some(other) = &runner.other {
-        let brokers = runner.injector.brokers.iter_mut();
-        brokers.for_each(|broker| broker.set_program(Some(other.program())));
-    }
-    // The faults should hit leaders, and the comparison of the replicas makes each broker lead.
+    let program = runner.arguments.first_program();
     for broker in &mut runner.injector.brokers {
+        broker.set_program(program);
+        // The faults should hit leaders, and the comparison of the replicas makes each broker lead.
         broker.forget_crashes();
     }
     local::start(&mut runner.injector.brokers).await?;
+    if program.is_some() {
+        runner.gateways.learn_other_version().await?;
+    }
+
     let text = format!(
         "{} started; seed {}",
         encoding::counted(runner.arguments.brokers, "broker"),
@@ -200,11 +218,13 @@ async fn run_rounds(
         let part = VersionPart::at(total - left, total);
         runner.begin_part(&client, part).await?;
         left -= time;
-        summary.add(&runner.run(&client, layout, number, time).await?);
+        summary.add(&Box::pin(runner.run(&client, layout, number, time)).await?);
         let violations = std::mem::take(&mut runner.group_violations);
         summary.compressed_batches = client.stats().batches_compressed;
         summary.balancer_rounds = runner.balancer_rounds;
         summary.add_groups(runner.group_counts, violations);
+        summary.add_jobs(runner.job_verdicts.drain(..));
+        summary.ok &= runner.calls.checker().violations().is_empty();
     }
     Ok(())
 }

@@ -3,15 +3,19 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate::{Delivery, Message, MessageId, Outcome, Producer};
+use quorate::{Delivery, Message, MessageId, Outcome, Producer, Receipt};
 use quorate_checker::{Attempt, Content};
 use quorate_protocol::internal::SplitMix;
 
 use crate::failure::Failure;
 use crate::input::values::Rate;
 use crate::process::clock;
+use crate::tools::torture::arguments::Arguments;
+use crate::tools::torture::call_log::ClientCalls;
 use crate::tools::torture::topic::{TestTopic, retry};
 
+/// The kind of client.
+pub(super) const QUIC_PUBLISHER: &str = "quic_publisher";
 /// The number of producers.
 pub(super) const PRODUCERS: u32 = 4;
 /// The most unacknowledged messages per producer.
@@ -43,9 +47,14 @@ impl ValueSizes {
         small: [0, 10, 100, 1000],
     };
     /// As many bytes, but most of them go through the journal: a large message flushes its own log.
-    pub(super) const JOURNALED: Self = Self {
+    const JOURNALED: Self = Self {
         large_one_in: 2003,
         small: [0, 100, 1000, 7000],
+    };
+    /// Fewer bytes, so that the measured waits are not those for a busy processor.
+    const LIGHT: Self = Self {
+        large_one_in: 1009,
+        ..Self::MIXED
     };
 
     /// What a follower must receive to keep up with producers of this rate.
@@ -85,47 +94,82 @@ pub(super) struct TestProducer {
     number: u32,
     rate: Rate,
     sizes: ValueSizes,
+    delivery_timeout: Duration,
+    calls: ClientCalls,
+}
+
+/// A message without an outcome.
+struct SentMessage {
+    number: u64,
+    sent: Duration,
+    delivery: Delivery,
 }
 
 impl TestProducer {
-    /// Connects producer `number`. `rate` applies to all producers together.
+    /// Connects producer `number`.
     pub(super) async fn open(
         topic: TestTopic,
         number: u32,
-        rate: Rate,
-        sizes: ValueSizes,
+        arguments: &Arguments,
     ) -> Result<Self, Failure> {
+        let delivery_timeout = match number % 4 {
+            3 if !arguments.planned => SHORT_TIMEOUT,
+            _ => LONG_TIMEOUT,
+        };
         let open = topic.client.producer(&topic.name);
-        let producer = retry(open.delivery_timeout(delivery_timeout(number))).await?;
+        let producer = retry(open.delivery_timeout(delivery_timeout)).await?;
+
         Ok(Self {
+            calls: topic.calls.register(QUIC_PUBLISHER),
             topic,
             producer,
             number,
-            rate,
-            sizes,
+            rate: arguments.rate,
+            sizes: if arguments.power_cuts {
+                ValueSizes::JOURNALED
+            } else if arguments.planned {
+                ValueSizes::LIGHT
+            } else {
+                ValueSizes::MIXED
+            },
+            delivery_timeout,
         })
     }
 
     pub(super) async fn run(self) -> Result<(), Failure> {
         let begin = clock::now();
-        let mut waiting: VecDeque<(u64, Delivery)> = VecDeque::new();
-        let mut sent = 0;
+        let mut waiting: VecDeque<SentMessage> = VecDeque::new();
+        let mut number = 0;
         while !self.topic.is_stopped() {
-            let due = self.rate.due(sent * u64::from(PRODUCERS));
-            tokio::time::sleep_until(begin + due).await;
+            // Outcomes are taken as they arrive, so that the measured waits are exact.
+            let due = begin + self.rate.due(number * u64::from(PRODUCERS));
+            while let Some(first) = waiting.front_mut()
+                && let Ok(answer) = tokio::time::timeout_at(due, &mut first.delivery).await
+            {
+                self.settle(first, Some(answer)).await?;
+                waiting.pop_front();
+            }
+            tokio::time::sleep_until(due).await;
+
             self.topic
                 .history
-                .invoke(&self.key(sent), self.attempt(sent));
-            waiting.push_back((sent, self.send(sent).await?));
-            sent += 1;
+                .invoke(&self.key(number), self.attempt(number));
+            waiting.push_back(SentMessage {
+                number,
+                sent: self.calls.now(),
+                delivery: self.send(number).await?,
+            });
+            number += 1;
+
             if waiting.len() >= IN_FLIGHT_MAX
-                && let Some((number, delivery)) = waiting.pop_front()
+                && let Some(mut first) = waiting.pop_front()
             {
-                self.settle(number, delivery).await?;
+                self.settle(&mut first, None).await?;
             }
         }
-        for (number, delivery) in waiting {
-            self.settle(number, delivery).await?;
+
+        for message in &mut waiting {
+            self.settle(message, None).await?;
         }
         Ok(())
     }
@@ -140,22 +184,37 @@ impl TestProducer {
         Ok(self.producer.send(message).await?)
     }
 
-    /// Waits for the outcome. A message with an id and an unknown outcome is sent again, which
-    /// cannot duplicate it. A publish that never ends stays open in the history, which the check
-    /// reports.
-    async fn settle(&self, number: u64, delivery: Delivery) -> Result<(), Failure> {
-        let mut delivery = delivery;
+    /// Waits for the outcome, unless it has `arrived`. A message with an id and an unknown outcome
+    /// is sent again, which cannot duplicate it. A publish that never ends stays open in the
+    /// history, which the check reports.
+    async fn settle(
+        &self,
+        message: &mut SentMessage,
+        mut arrived: Option<quorate::Result<Receipt>>,
+    ) -> Result<(), Failure> {
         for _ in 0..RESENDS_MAX {
-            let end = delivery_timeout(self.number) + GRACE;
-            let Ok(answer) = tokio::time::timeout(end, delivery).await else {
+            if arrived.is_none() {
+                let end = self.delivery_timeout + GRACE;
+                arrived = tokio::time::timeout(end, &mut message.delivery).await.ok();
+            }
+            let Some(answer) = arrived.take() else {
                 return Ok(());
             };
-            self.topic.history.answer(&self.key(number), &answer);
+
+            self.topic
+                .history
+                .answer(&self.key(message.number), &answer);
+            self.calls.note_wait_since(message.sent);
+            match &answer {
+                Ok(_) => self.calls.complete(1),
+                Err(error) => self.calls.note_timeout(error),
+            }
+
             let unknown = answer.is_err_and(|error| error.outcome() == Outcome::Unknown);
             if !unknown || !has_ids(self.number) {
                 return Ok(());
             }
-            delivery = self.send(number).await?;
+            message.delivery = self.send(message.number).await?;
         }
         Ok(())
     }
@@ -189,11 +248,4 @@ const fn is_compressible(producer: u32) -> bool {
 
 const fn has_ids(producer: u32) -> bool {
     !producer.is_multiple_of(2)
-}
-
-const fn delivery_timeout(producer: u32) -> Duration {
-    match producer % 4 {
-        3 => SHORT_TIMEOUT,
-        _ => LONG_TIMEOUT,
-    }
 }

@@ -7,24 +7,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::Client;
-use quorate_checker::{History, Verdict};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use quorate_checker::{History, JobVerdict, Verdict};
 
 use crate::failure::Failure;
 use crate::local::Layout;
 use crate::process::clock;
+use crate::tools::random::Random;
 use crate::tools::step_reporter::StepReporter;
 use crate::tools::torture::arguments::Arguments;
 use crate::tools::torture::balancing::MovingTopic;
+use crate::tools::torture::call_log::CallLog;
+use crate::tools::torture::client_tasks::ClientTasks;
 use crate::tools::torture::consumers::{RECONNECTING_SUBSCRIBER, STEADY_SUBSCRIBER};
 use crate::tools::torture::fault_injector::FaultInjector;
 use crate::tools::torture::fault_plan::{FaultPlan, InjectedFault};
 use crate::tools::torture::handlings::HandledCounts;
+use crate::tools::torture::http::gateways::Gateways;
+use crate::tools::torture::http::subscribers::{EVENT_SUBSCRIBER, SOCKET_SUBSCRIBER};
+use crate::tools::torture::http::{publishers, subscribers};
+use crate::tools::torture::jobs::TestQueues;
 use crate::tools::torture::members::{MEMBERS, TestGroup};
 use crate::tools::torture::other_version::{OTHER_SUBSCRIBER, OtherVersion, VersionPart};
+use crate::tools::torture::planned::{PlannedStep, PlannedWork, any_broker};
 use crate::tools::torture::power::PowerSupply;
-use crate::tools::torture::producers::{PRODUCERS, TestProducer, ValueSizes};
+use crate::tools::torture::producers::{PRODUCERS, TestProducer};
 use crate::tools::torture::rollback::DataCopies;
 use crate::tools::torture::slow_link::{SlowLink, SlowLinkCounts, catch_up};
 use crate::tools::torture::topic::{TestTopic, delete, retry};
@@ -37,6 +43,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const TIME_BEFORE_COPIES: Duration = Duration::from_secs(2);
 /// The kind of fault, as in the JSON output.
 const SLOW_LINK: &str = "slow_link";
+/// How long jobs are published while a broker is stopped: two extensions of each lease.
+const STOPPED_TIME: Duration = Duration::from_secs(4);
 
 /// Runs rounds on one cluster.
 #[derive(Debug)]
@@ -59,6 +67,31 @@ pub(super) struct RoundRunner<'a> {
     moving: Option<MovingTopic>,
     pub(super) balancer_rounds: usize,
     pub(super) slow_links: SlowLinkCounts,
+    pub(super) gateways: Gateways,
+    pub(super) calls: CallLog,
+    /// The verdicts about the last round's jobs, by the kind of worker.
+    pub(super) job_verdicts: Vec<(&'static str, JobVerdict)>,
+}
+
+/// The clients of one round.
+#[derive(Debug, Default)]
+struct RoundClients {
+    producers: ClientTasks,
+    consumers: ClientTasks,
+    /// Another version may support neither of these.
+    group: Option<TestGroup>,
+    queues: Option<TestQueues>,
+}
+
+impl RoundClients {
+    /// Fails if a client has ended.
+    fn check(&mut self) -> Result<(), Failure> {
+        self.producers.check()?;
+        self.consumers.check()?;
+        self.queues
+            .as_mut()
+            .map_or(Ok(()), TestQueues::check_clients)
+    }
 }
 
 impl<'a> RoundRunner<'a> {
@@ -68,6 +101,7 @@ impl<'a> RoundRunner<'a> {
         plan: FaultPlan,
         steps: StepReporter<'a>,
         seed: u64,
+        gateways: Gateways,
     ) -> Self {
         Self {
             arguments,
@@ -84,6 +118,9 @@ impl<'a> RoundRunner<'a> {
             moving: None,
             balancer_rounds: 0,
             slow_links: SlowLinkCounts::default(),
+            gateways,
+            calls: CallLog::new(arguments.planned, arguments.wait_max),
+            job_verdicts: Vec::new(),
         }
     }
 
@@ -96,6 +133,7 @@ impl<'a> RoundRunner<'a> {
         let before = std::mem::replace(&mut self.part, part);
         if self.other.is_some() && part == VersionPart::Finalized && before != part {
             retry(client.admin().finalize()).await?;
+            self.gateways.forget_other_version();
             let text = "the cluster uses the features of this version";
             self.steps.step("finalized", text)?;
         }
@@ -110,11 +148,10 @@ impl<'a> RoundRunner<'a> {
     /// Restarts one broker whose version is not the one of this part; returns whether there was
     /// one.
     async fn change_version(&mut self) -> Result<bool, Failure> {
-        let other = self
-            .other
-            .as_ref()
-            .filter(|_| self.part == VersionPart::Back);
-        let program = other.map(|other| other.program().as_path());
+        let Some(other) = &self.other else {
+            return Ok(false);
+        };
+        let program = (self.part == VersionPart::Back).then(|| other.program().as_path());
         let Some(broker) = self.injector.change_program(program).await? else {
             return Ok(false);
         };
@@ -123,9 +160,8 @@ impl<'a> RoundRunner<'a> {
         } else {
             "this"
         };
-        *self.fault_counts.entry("version").or_default() += 1;
         let text = format!("{broker} restarted with {version} version");
-        self.steps.step("version", &text)?;
+        self.count_step("version", &text)?;
         Ok(true)
     }
 
@@ -137,64 +173,33 @@ impl<'a> RoundRunner<'a> {
         number: u64,
         time: Duration,
     ) -> Result<Verdict, Failure> {
-        let mut consumers = ClientTasks::default();
-        let topic = self.create_topic(client, number, &consumers.stop).await?;
-        let seed = self.seed ^ number;
-        for name in [STEADY_SUBSCRIBER, RECONNECTING_SUBSCRIBER] {
-            let following = consumers::follow(topic.clone(), name, seed);
-            consumers.tasks.spawn(following);
-        }
-        let reading = consumers::read_ranges(topic.clone(), seed);
-        consumers.tasks.spawn(reading);
-        // The other version may support neither consumer groups nor the balancer.
-        let knows_groups = self.is_one_version();
-        let mut producers = ClientTasks::default();
-        let calm = producers.stop.subscribe();
-        let group = knows_groups.then(|| TestGroup::new(number, layout, calm));
-        for (member, group) in (0..MEMBERS).zip(group.iter().cycle()) {
-            let working = group.clone().work(topic.clone(), seed ^ (member << 32));
-            consumers.tasks.spawn(working);
-        }
-        if let Some(other) = &self.other {
-            consumers
-                .tasks
-                .spawn(other.clone().subscribe(topic.clone()));
-            let topic = TestTopic {
-                stop: producers.stop.subscribe(),
-                ..topic.clone()
-            };
-            producers.tasks.spawn(other.clone().publish(topic));
-        }
-        let sizes = match self.power {
-            Some(_) => ValueSizes::JOURNALED,
-            None => ValueSizes::MIXED,
+        let mut clients = RoundClients::default();
+        let topic = TestTopic {
+            client: client.clone(),
+            name: format!("torture-{number}"),
+            partitions: self.arguments.partitions(),
+            history: Arc::new(History::new()),
+            calls: self.calls.clone(),
+            stop: clients.consumers.stop.subscribe(),
         };
-        for number in 0..PRODUCERS {
-            let topic = TestTopic {
-                stop: producers.stop.subscribe(),
-                ..topic.clone()
-            };
-            let producer = TestProducer::open(topic, number, self.arguments.rate, sizes).await?;
-            producers.tasks.spawn(producer.run());
-        }
-        let copies = self.copy_data().await?;
-        if knows_groups && self.arguments.brokers > 1 {
-            self.moving = Some(MovingTopic::create(&topic, self.arguments.brokers).await?);
-        }
-        let clients = [&mut producers, &mut consumers];
-        self.inject_faults(clients, &topic, group.as_ref(), time)
+        topic.create(self.arguments.brokers).await?;
+        self.start_consumers(&mut clients, &topic, layout, number)
             .await?;
+        self.start_producers(&mut clients.producers, &topic).await?;
+
+        let copies = self.copy_data().await?;
+        if self.arguments.planned {
+            let random = Random::new(self.seed ^ number);
+            self.do_planned_work(&mut clients, &topic, random, time)
+                .await?;
+        } else {
+            self.inject_faults(&mut clients, &topic, time).await?;
+        }
+
         let text = "all faults are over; waiting for replicas and subscribers";
         self.steps.step("settle", text)?;
-        producers.finish().await?;
-        self.wait_until_complete(&topic).await?;
-        if let Some(group) = &group {
-            group.wait_until_done(&topic).await?;
-        }
-        consumers.finish().await?;
-        if let Some(group) = &group {
-            self.check_group(group, &topic).await?;
-        }
+        self.finish_clients(clients, &topic).await?;
+
         if let Some(copies) = copies {
             let text = "the data of all brokers is replaced by an older copy";
             self.steps.step("rollback", text)?;
@@ -203,25 +208,83 @@ impl<'a> RoundRunner<'a> {
         self.check(&topic).await
     }
 
-    /// Creates a topic with a replica on every broker.
-    async fn create_topic(
+    async fn start_consumers(
         &self,
-        client: &Client,
+        clients: &mut RoundClients,
+        topic: &TestTopic,
+        layout: &Layout,
         number: u64,
-        stop: &watch::Sender<bool>,
-    ) -> Result<TestTopic, Failure> {
-        let name = format!("torture-{number}");
-        let create = client.admin().create_topic(&name).if_not_exists();
-        let create = create.partitions(self.arguments.partitions());
-        let create = create.replicas(self.arguments.brokers.into());
-        retry(create).await?;
-        Ok(TestTopic {
-            client: client.clone(),
-            name,
-            partitions: self.arguments.partitions(),
-            history: Arc::new(History::new()),
-            stop: stop.subscribe(),
-        })
+    ) -> Result<(), Failure> {
+        let seed = self.seed ^ number;
+        subscribers::spawn(&mut clients.consumers, &self.gateways, topic);
+        let tasks = &mut clients.consumers.tasks;
+        for name in [STEADY_SUBSCRIBER, RECONNECTING_SUBSCRIBER] {
+            tasks.spawn(consumers::follow(topic.clone(), name, seed));
+        }
+        tasks.spawn(consumers::read_ranges(topic.clone(), seed));
+        if let Some(other) = &self.other {
+            tasks.spawn(other.clone().subscribe(topic.clone()));
+        }
+
+        if self.is_one_version() {
+            let calm = clients.producers.stop.subscribe();
+            let group = TestGroup::new(number, layout, calm, self.arguments.planned);
+            for member in 0..MEMBERS {
+                tasks.spawn(group.clone().work(topic.clone(), seed ^ (member << 32)));
+            }
+            clients.group = Some(group);
+        }
+
+        if self.gateways.has_route("/v1/groups/{name}/take") {
+            let starting = TestQueues::start(topic, self.arguments, layout, &self.gateways);
+            clients.queues = Some(starting.await?);
+        }
+        Ok(())
+    }
+
+    async fn start_producers(
+        &self,
+        producers: &mut ClientTasks,
+        topic: &TestTopic,
+    ) -> Result<(), Failure> {
+        let topic = TestTopic {
+            stop: producers.stop.subscribe(),
+            ..topic.clone()
+        };
+        if let Some(other) = &self.other {
+            producers.tasks.spawn(other.clone().publish(topic.clone()));
+        }
+        for number in 0..PRODUCERS {
+            let producer = TestProducer::open(topic.clone(), number, self.arguments).await?;
+            producers.tasks.spawn(producer.run());
+        }
+
+        let interval = self.arguments.gateway_interval();
+        publishers::spawn(producers, &self.gateways, &topic, interval);
+        Ok(())
+    }
+
+    /// Lets the consumers get everything that was published, and checks the groups.
+    async fn finish_clients(
+        &mut self,
+        mut clients: RoundClients,
+        topic: &TestTopic,
+    ) -> Result<(), Failure> {
+        clients.producers.finish().await?;
+        if let Some(queues) = clients.queues {
+            self.job_verdicts = queues.check().await?;
+        }
+
+        self.wait_until_complete(topic).await?;
+        if let Some(group) = &clients.group {
+            group.wait_until_done(topic).await?;
+        }
+        clients.consumers.finish().await?;
+
+        if let Some(group) = &clients.group {
+            self.check_group(group, topic).await?;
+        }
+        Ok(())
     }
 
     async fn copy_data(&mut self) -> Result<Option<DataCopies>, Failure> {
@@ -234,13 +297,61 @@ impl<'a> RoundRunner<'a> {
         DataCopies::take(&mut self.injector).await.map(Some)
     }
 
-    async fn inject_faults(
+    /// Takes whole cycles of steps for at least `time`. Then a broker stays stopped until the
+    /// workers have answered all jobs, also those that they got while it ran.
+    async fn do_planned_work(
         &mut self,
-        mut clients: [&mut ClientTasks; 2],
+        clients: &mut RoundClients,
         topic: &TestTopic,
-        group: Option<&TestGroup>,
+        mut random: Random,
         time: Duration,
     ) -> Result<(), Failure> {
+        let begin = clock::now();
+        let jobs = clients.queues.iter().map(|queues| queues.topic.clone());
+        let work = PlannedWork {
+            client: topic.client.clone(),
+            topics: jobs.chain([topic.clone()]).collect(),
+            brokers: self.arguments.brokers,
+        };
+        work.wait_until_in_sync().await?;
+        while self.change_version().await? {
+            work.wait_until_in_sync().await?;
+        }
+
+        loop {
+            for step in PlannedStep::cycle(&mut random, work.brokers) {
+                self.count_step(step.kind(), &step.to_string())?;
+                work.run(step, &mut self.injector).await?;
+                self.injector.check()?;
+                clients.check()?;
+            }
+            if clock::since(begin) >= time {
+                break;
+            }
+        }
+
+        let broker = any_broker(&mut random, work.brokers);
+        let text = format!("broker-{broker} stops until all jobs are done");
+        self.count_step("stop", &text)?;
+        work.stop(broker, &mut self.injector).await?;
+        tokio::time::sleep(STOPPED_TIME).await;
+        if let Some(queues) = &mut clients.queues {
+            queues.finish_jobs().await?;
+        }
+        self.injector.start(&[broker]).await
+    }
+
+    async fn inject_faults(
+        &mut self,
+        clients: &mut RoundClients,
+        topic: &TestTopic,
+        time: Duration,
+    ) -> Result<(), Failure> {
+        // The other version may have no balancer.
+        if self.is_one_version() && self.arguments.brokers > 1 {
+            self.moving = Some(MovingTopic::create(topic, self.arguments.brokers).await?);
+        }
+
         let begin = clock::now();
         let is_unfinished = |power: &PowerSupply| !power.has_covered_all();
         while clock::since(begin) < time || self.power.as_ref().is_some_and(is_unfinished) {
@@ -256,13 +367,11 @@ impl<'a> RoundRunner<'a> {
                 }
                 None => self.run_step(topic).await?,
             };
-            if let Some((group, all_down)) = group.zip(all_down) {
+            if let Some((group, all_down)) = clients.group.as_ref().zip(all_down) {
                 group.note_outage(all_down);
             }
             self.injector.check()?;
-            for tasks in &mut clients {
-                tasks.check()?;
-            }
+            clients.check()?;
         }
         while self.change_version().await? {}
         if let Some(moving) = self.moving.take() {
@@ -278,9 +387,8 @@ impl<'a> RoundRunner<'a> {
         let step = self.plan.step(self.is_one_version());
         let since = clock::since_boot();
         if let Some(link) = step.slow_link {
-            *self.fault_counts.entry(SLOW_LINK).or_default() += 1;
             let text = format!("{link}, until it has caught up");
-            self.steps.step(SLOW_LINK, &text)?;
+            self.count_step(SLOW_LINK, &text)?;
             self.injector.network.slow_down(link);
         }
         for fault in &step.faults {
@@ -316,9 +424,13 @@ impl<'a> RoundRunner<'a> {
     }
 
     fn report(&mut self, fault: &InjectedFault, duration: Duration) -> Result<(), Failure> {
-        *self.fault_counts.entry(fault.kind()).or_default() += 1;
         let text = format!("{fault}, for {:.1} s", duration.as_secs_f64());
-        self.steps.step(fault.kind(), &text)
+        self.count_step(fault.kind(), &text)
+    }
+
+    fn count_step(&mut self, kind: &'static str, text: &str) -> Result<(), Failure> {
+        *self.fault_counts.entry(kind).or_default() += 1;
+        self.steps.step(kind, text)
     }
 
     /// Waits until every broker has all records, and gives the subscribers time to receive them.
@@ -343,7 +455,12 @@ impl<'a> RoundRunner<'a> {
         let begin = clock::now();
         let mut polls = tokio::time::interval(POLL_INTERVAL);
         let other = self.other.as_ref().map(|_| OTHER_SUBSCRIBER);
-        let names = [STEADY_SUBSCRIBER, RECONNECTING_SUBSCRIBER];
+        let names = [
+            STEADY_SUBSCRIBER,
+            RECONNECTING_SUBSCRIBER,
+            EVENT_SUBSCRIBER,
+            SOCKET_SUBSCRIBER,
+        ];
         let behind = |name: &&str| history.delivered(name) < records;
         while names.iter().chain(&other).any(behind) && clock::since(begin) < CATCH_UP_TIME {
             polls.tick().await;
@@ -373,42 +490,4 @@ impl<'a> RoundRunner<'a> {
         }
         Ok(verdict)
     }
-}
-
-/// Client tasks that run until they are stopped.
-#[derive(Debug)]
-struct ClientTasks {
-    stop: watch::Sender<bool>,
-    tasks: JoinSet<Result<(), Failure>>,
-}
-
-impl Default for ClientTasks {
-    fn default() -> Self {
-        Self {
-            stop: watch::Sender::new(false),
-            tasks: JoinSet::new(),
-        }
-    }
-}
-
-impl ClientTasks {
-    /// A task that ended before it was stopped met an error that a client must never get.
-    fn check(&mut self) -> Result<(), Failure> {
-        self.tasks.try_join_next().map_or(Ok(()), outcome)
-    }
-
-    async fn finish(mut self) -> Result<(), Failure> {
-        self.stop.send_replace(true);
-        while let Some(ended) = self.tasks.join_next().await {
-            outcome(ended)?;
-        }
-        Ok(())
-    }
-}
-
-fn outcome(ended: Result<Result<(), Failure>, tokio::task::JoinError>) -> Result<(), Failure> {
-    ended.unwrap_or_else(|error| {
-        let error = std::io::Error::other(error);
-        Err(Failure::system("a client task of the test failed", &error))
-    })
 }

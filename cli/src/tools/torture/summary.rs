@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_checker::{Rule, Verdict};
+use quorate_checker::{CallChecker, JobVerdict, Rule, Verdict};
 use quorate_protocol::internal::millis;
 use serde::Serialize;
 
@@ -15,6 +15,8 @@ use crate::tools::torture::slow_link::SlowLinkCounts;
 
 /// Violations that are printed. The file beside the data has more of them.
 const SHOWN_MAX: usize = 20;
+/// Printed violations that begin with the same two words, such as a kind of client and a rule.
+const SIMILAR_SHOWN_MAX: usize = 3;
 
 /// What `--power-cuts` did.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -51,6 +53,17 @@ impl CutCounts {
     }
 }
 
+/// What the clients of one kind have noticed.
+#[derive(Debug, Default, Serialize)]
+struct ClientSummary {
+    completed: u64,
+    retries: u64,
+    failed: u64,
+    /// Starts of jobs after their first one; `None` for clients that are no workers.
+    repeated: Option<u64>,
+    wait_ms_max: u64,
+}
+
 /// Counts and violations of all rounds.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Summary {
@@ -75,6 +88,7 @@ pub(super) struct Summary {
     pub(super) compressed_batches: u64,
     /// What the consumer groups did.
     group: HandledCounts,
+    clients: BTreeMap<&'static str, ClientSummary>,
     /// The rounds in which the balancer has taken steps.
     pub(super) balancer_rounds: usize,
     pub(super) slow_links: SlowLinkCounts,
@@ -116,6 +130,38 @@ impl Summary {
     /// Sets the counts of all consumer groups so far, and adds their violations.
     pub(super) fn add_groups(&mut self, counts: HandledCounts, violations: Vec<String>) {
         self.group = counts;
+        self.add_violations(violations);
+    }
+
+    /// Adds the verdicts about the jobs of a round, by the kind of worker.
+    pub(super) fn add_jobs(&mut self, verdicts: impl Iterator<Item = (&'static str, JobVerdict)>) {
+        for (kind, verdict) in verdicts {
+            let client = self.clients.entry(kind).or_default();
+            *client.repeated.get_or_insert(0) += verdict.repeated;
+
+            let texts = verdict.violations.iter();
+            self.add_violations(texts.map(|text| format!("{kind}: {text}")).collect());
+        }
+    }
+
+    /// Adds the calls of all rounds. Unless an error has ended the test early, each kind of client
+    /// must have worked.
+    pub(super) fn add_calls(&mut self, checker: &CallChecker, is_complete: bool) {
+        for (kind, counts) in checker.counts() {
+            let client = self.clients.entry(kind).or_default();
+            client.completed = counts.completed;
+            client.retries = counts.retries;
+            client.failed = counts.failed;
+            client.wait_ms_max = millis(counts.wait_max);
+        }
+
+        self.add_violations(checker.violations());
+        if is_complete {
+            self.add_violations(checker.check_end());
+        }
+    }
+
+    fn add_violations(&mut self, violations: Vec<String>) {
         self.ok &= violations.is_empty();
         self.wrong += violations.len();
         self.violations.extend(violations);
@@ -162,6 +208,43 @@ impl Summary {
         }
     }
 
+    /// One fault can cause many violations, which must not hide those of another.
+    fn shown_violations(&self) -> impl Iterator<Item = &String> {
+        let mut counts = BTreeMap::<Vec<_>, usize>::new();
+        let varied = self.violations.iter().filter(move |text| {
+            let count = counts.entry(text.split(' ').take(2).collect()).or_default();
+            *count += 1;
+            *count <= SIMILAR_SHOWN_MAX
+        });
+        varied.take(SHOWN_MAX)
+    }
+
+    fn print_clients(&self, output: &Output) -> Result<(), Failure> {
+        let rows = self.clients.iter().map(|(kind, client)| {
+            let seconds = Duration::from_millis(client.wait_ms_max).as_secs_f64();
+            vec![
+                (*kind).to_owned(),
+                client.completed.to_string(),
+                client.retries.to_string(),
+                client.failed.to_string(),
+                client
+                    .repeated
+                    .map_or_else(|| "-".to_owned(), |count| count.to_string()),
+                format!("{seconds:.2} s"),
+            ]
+        });
+
+        let names = [
+            "CLIENT",
+            "COMPLETED",
+            "RETRIES",
+            "FAILED",
+            "REPEATED",
+            "LONGEST WAIT",
+        ];
+        output.table(&names, rows.collect())
+    }
+
     pub(super) fn print(&self, output: &Output) -> Result<(), Failure> {
         if output.is_json() {
             return output.object(self);
@@ -190,6 +273,7 @@ impl Summary {
         ];
         let row = columns.map(|(_, number)| number.to_string()).to_vec();
         output.table(&columns.map(|(name, _)| name), vec![row])?;
+        self.print_clients(output)?;
         let group = &self.group;
         output.line(format_args!(
             "consumer groups handled {} messages; again: {} of killed members, {} of paused ones, {} after all brokers were down, {} of members that reached no leader otherwise",
@@ -219,7 +303,7 @@ impl Summary {
                 cuts.control_lost, cuts.control_acked
             ))?;
         }
-        for violation in self.violations.iter().take(SHOWN_MAX) {
+        for violation in self.shown_violations() {
             output.line(format_args!("  {violation}"))?;
         }
         if let Some(failure) = &self.failure {
@@ -241,6 +325,8 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
+    use quorate_checker::{CallPromises, KeptOffsets, check_jobs};
+
     use super::*;
 
     #[test]
@@ -255,6 +341,21 @@ mod tests {
             });
             assert_eq!(summary.ok, cuts_with_journal > 0);
         }
+    }
+
+    #[test]
+    fn idle_client_and_violation_of_a_worker_fail_the_test() {
+        let mut calls = CallChecker::new(CallPromises::default());
+        calls.complete("idle", 0);
+        let mut summary = Summary::new(3, 1);
+        summary.add_calls(&calls, true);
+        assert!(!summary.ok);
+
+        let missing = check_jobs(&[], &KeptOffsets::from([(0, (0, 1))]), false);
+        let mut summary = Summary::new(3, 1);
+        summary.add_jobs([("worker", missing)].into_iter());
+        assert!(!summary.ok);
+        assert_eq!(summary.findings(), "worker: G1 no member got 0@0\n");
     }
 
     #[test]

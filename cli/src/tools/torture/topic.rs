@@ -9,23 +9,34 @@ use tokio::sync::watch;
 
 use crate::failure::Failure;
 use crate::process::clock;
+use crate::process::clock::Instant;
+use crate::tools::torture::call_log::{CallLog, ClientCalls};
 
 /// The longest time that requests may fail. No fault lasts that long, so a longer failure is an
 /// error.
 pub(super) const FAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The inputs of a client task.
 #[derive(Clone, Debug)]
-pub(super) struct TestTopic {
+pub(crate) struct TestTopic {
     pub(super) client: Client,
     pub(super) name: String,
     pub(super) partitions: u32,
     pub(super) history: Arc<History>,
+    pub(super) calls: CallLog,
     pub(super) stop: watch::Receiver<bool>,
 }
 
 impl TestTopic {
+    /// Creates the topic with a replica on every broker.
+    pub(super) async fn create(&self, brokers: u16) -> Result<(), Failure> {
+        let create = self.client.admin().create_topic(&self.name).if_not_exists();
+        retry(create.partitions(self.partitions).replicas(brokers.into())).await?;
+        Ok(())
+    }
+
     pub(super) fn is_stopped(&self) -> bool {
         *self.stop.borrow()
     }
@@ -36,6 +47,47 @@ pub(super) async fn retry<T>(
     request: impl IntoFuture<Output = quorate::Result<T>> + Clone,
 ) -> Result<T, Failure> {
     Ok(last_answer(request).await?)
+}
+
+/// As [`retry`], for the call of a tested client. The SDK has retried it already, so a transient
+/// error counts as a failed call.
+pub(super) async fn retry_call<T>(
+    calls: &ClientCalls,
+    request: impl IntoFuture<Output = quorate::Result<T>> + Clone,
+) -> Result<T, Failure> {
+    match request.clone().await {
+        Err(error) if is_temporary(&error) => calls.note_timeout(error),
+        answer => return Ok(answer?),
+    }
+    retry(request).await
+}
+
+/// Waits until a group has settled every record of the topic. Returns false if it has not within
+/// [`FAULT_TIMEOUT`] after `begin`.
+pub(super) async fn wait_for_group(
+    topic: &TestTopic,
+    group: &str,
+    begin: Instant,
+) -> Result<bool, Failure> {
+    loop {
+        match topic.client.admin().group(group).await {
+            Ok(group) => {
+                let done = group.partitions.iter().filter(|at| at.lag == 0).count();
+                if u32::try_from(done) == Ok(topic.partitions) {
+                    return Ok(true);
+                }
+            }
+            // No member has joined yet.
+            Err(error) if error.code() == ErrorCode::UNKNOWN_GROUP => {}
+            Err(error) if is_temporary(&error) => {}
+            Err(error) => return Err(error.into()),
+        }
+
+        if clock::since(begin) >= FAULT_TIMEOUT {
+            return Ok(false);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Deletes a topic whose records have been checked.
