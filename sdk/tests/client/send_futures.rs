@@ -43,11 +43,14 @@ fn futures_of_admin_are_send() {
         is_send(Admin::delete_group(any(), any()));
         is_send(Admin::delete_producer_names(any(), any(), any()));
         is_send(Admin::drop_aside(any(), any(), any()));
+        is_send(Admin::effects_of_finish(any(), any(), any()));
         is_send(Admin::end_access_trial(any(), any()));
+        is_send(Admin::finish_job(any(), any(), any()));
         is_send(Admin::gateway_tokens(any(), any()));
         is_send(Admin::group(any(), any()));
         is_send(Admin::groups(any()));
         is_send(Admin::history(any(), any()));
+        is_send(Admin::jobs(any(), any(), any()));
         is_send(Admin::join(any(), any()));
         is_send(Admin::join_as_broker(any(), any()));
         is_send(Admin::join_tokens(any()));
@@ -60,6 +63,7 @@ fn futures_of_admin_are_send() {
         is_send(Admin::redrive_group(any(), any(), any()));
         is_send(Admin::remove_quota(any(), any()));
         is_send(Admin::request(any(), any(), any()));
+        is_send(Admin::retry_job(any(), any(), any()));
         is_send(Admin::revocations(any()));
         is_send(Admin::test_access(any(), any(), any(), any()));
         is_send(Admin::topic(any(), any()));
