@@ -56,6 +56,11 @@ pub const FEATURE_FETCH: u64 = 1024;
 #[doc(hidden)]
 pub const FEATURE_JOBS: u64 = 4096;
 
+/// The bit in `features` of a broker or client that knows the frames `NumberDeliveries`,
+/// `DeliveryNumbers` and `MemberWorker`, and the request `ANSWER_DELIVERIES`.
+#[doc(hidden)]
+pub const FEATURE_DELIVERIES: u64 = 8192;
+
 /// The first bytes of the first body on a connection.
 const MAGIC: [u8; 4] = *b"QRT1";
 

@@ -115,6 +115,12 @@ wire_code! {
         MEMBER_NAME = 0x63,
         /// How long failed records of the next assignment still wait.
         BACKOFFS = 0x64,
+        /// The member may give out receipts with the numbers of their deliveries.
+        NUMBER_DELIVERIES = 0x65,
+        /// The numbers in the receipts that a member has given out.
+        DELIVERY_NUMBERS = 0x66,
+        /// The process to which a member passes its records.
+        MEMBER_WORKER = 0x67,
         /// First frame of a connection between brokers.
         PEER_HELLO = 0x40,
         /// The dialled broker accepts the connection.

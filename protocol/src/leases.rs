@@ -2,7 +2,8 @@
 //! holds the leases.
 //!
 //! The member hands out receipts for its records, each with the member's id, the record's position
-//! and the attempt number. The partition's leader settles the record and notifies the member.
+//! and the attempt number. The partition's leader settles the record and notifies the member. From
+//! feature level 7 on, the id also has the number of the delivery: see `deliveries.rs`.
 
 use serde::{Deserialize, Serialize};
 

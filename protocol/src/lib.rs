@@ -19,6 +19,7 @@ mod consumer_group;
 mod control;
 mod copy;
 mod debug;
+mod deliveries;
 mod error_code;
 mod filter;
 mod frame;
@@ -104,6 +105,11 @@ pub use copy::{
     RestoreGroup, copy_batch_prefix,
 };
 pub use debug::{DebugPart, DebugText, GetDebugReport};
+#[doc(hidden)]
+pub use deliveries::{
+    AnswerDeliveries, DeliveriesAnswered, DeliveryNumbers, HoldMode, MemberWorker,
+    NumberDeliveries, RemoteWorker, delivery_id, delivery_number, is_delivery_of,
+};
 pub use error_code::{ErrorClass, ErrorCode, ErrorInfo, Outcome, ParseCodeError};
 pub use filter::{MatchingRecords, RecordFilter};
 pub use frame::{FRAME_HEADER_LEN, Flags, FrameError, FrameHeader, TRACE_LEN};
@@ -123,9 +129,9 @@ pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionEr
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart, retry_wait};
 pub use hello::{
     BrokerInfo, ClusterIdentity, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_LEVELS, FEATURE_PATTERNS,
-    FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck, HelloReject,
-    PROTOCOL_VERSION,
+    FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_LEVELS,
+    FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS, Hello, HelloAck,
+    HelloReject, PROTOCOL_VERSION,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};
 pub use ids::{

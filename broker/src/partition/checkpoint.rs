@@ -22,6 +22,9 @@
 //!
 //! Version 7 is that of a promoted copy: the u64 offset of the promotion, followed by a whole state
 //! of another version.
+//!
+//! From feature level 7 on, the part that all replicas have alike ends with the deliveries of each
+//! position, if any position has one: what the change with the tag 24 stores.
 
 use bytes::Bytes;
 use quorate_protocol::{
@@ -94,6 +97,7 @@ pub(crate) fn encode(dedup: &Dedup, cursors: &Cursors, removed: &RemovedRecords)
         dedup.encode(&mut writer);
         cursors.encode(&mut writer);
     }
+    cursors.encode_deliveries(&mut writer);
     let mut state = writer.into_bytes();
     if has_id_files {
         let mut own = Writer::default();
@@ -175,6 +179,9 @@ pub(crate) fn decode(
     }
     if version >= WITH_SPOOLS {
         *dedup.spools().write() = Spools::decode(&mut reader)?;
+    }
+    if !reader.is_empty() && !cursors.is_empty() {
+        cursors.decode_deliveries(&mut reader)?;
     }
     reader.finish()?;
     if let Some(own) = own {
@@ -312,7 +319,10 @@ mod tests {
         let mut cursors = Cursors::default();
         let groups = (0..u32::try_from(CURSORS_MAX).unwrap()).map(ConsumerGroupId::new);
         for group in groups.clone() {
-            let changes: Vec<_> = entries_of_one_cursor().map(|one| (group, one)).collect();
+            let changes: Vec<_> = entries_of_one_cursor()
+                .chain([largest_deliveries()])
+                .map(|one| (group, one))
+                .collect();
             cursors.apply(&encode_changes(&changes)).unwrap();
         }
         // Each cursor leaves records open for as long as the leader lets it.
@@ -336,6 +346,25 @@ mod tests {
             assert!((262_000..=262_144).contains(&total), "{total}");
         }
         cursors
+    }
+
+    fn largest_deliveries() -> CursorChange {
+        let long = "x".repeat(1_000);
+        let worker = quorate_protocol::RemoteWorker {
+            name: quorate_protocol::Text::clipped(&long),
+            address: quorate_protocol::Text::clipped(&long),
+        };
+        let terms = crate::partition::cursors::LeaseTerms {
+            member: Default::default(),
+            length_ms: u64::MAX,
+            is_timed: false,
+            worker: Some((quorate_protocol::Text::clipped(&long), worker)),
+        };
+        let offsets = (u64::MAX - 34..u64::MAX).map(Offset::new);
+        CursorChange::Deliver {
+            terms: terms.into(),
+            records: offsets.map(|offset| (offset, u64::MAX)).collect(),
+        }
     }
 
     #[test]

@@ -52,6 +52,10 @@ impl<'a> Reader<'a> {
         Self(FieldReader::new(bytes))
     }
 
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn u8(&mut self) -> Result<u8, CodecError> {
         self.0.u8().ok_or(CodecError::Truncated)
     }

@@ -143,6 +143,78 @@ async fn retry_before_a_dead_letter_ends_the_last_receipt() {
 }
 
 #[quorate_tests::test]
+async fn old_receipt_without_a_lease_stays_lost() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let mut group = member(&client, "none").await.unwrap();
+    let old = next(&mut group).await.into_receipt().unwrap();
+    client.settle("none").reject(old, "bad").await.unwrap();
+
+    assert_eq!(
+        client.admin().retry_job("none", &at(0)).await.unwrap(),
+        Parked
+    );
+    let again = next(&mut group).await;
+    assert_eq!(again.attempt(), 1);
+    assert_eq!(client.settle("none").ack(old).await.unwrap().lost, [old]);
+
+    let new = again.into_receipt().unwrap();
+    assert_eq!(
+        client.settle("none").ack(old).ack(new).await.unwrap().lost,
+        [old]
+    );
+}
+
+#[quorate_tests::test]
+async fn receipts_are_answered_while_their_leader_is_down() {
+    let brokers = Brokers::new(3);
+    let mut runs = brokers.start_cluster(3).await;
+    let client = brokers.application(&runs).await;
+    client
+        .admin()
+        .create_topic("jobs")
+        .partitions(3)
+        .await
+        .unwrap();
+    publish(
+        &client,
+        (0..3).map(|partition| Message::new("x").partition(partition)),
+    )
+    .await;
+
+    let mut group = member(&client, "none").await.unwrap();
+    let mut receipts = Vec::new();
+    for _ in 0..3 {
+        let receipt = next(&mut group).await.into_receipt().unwrap();
+        client.settle("none").hold(receipt, HOUR).await.unwrap();
+        receipts.push(receipt);
+    }
+    group.close().await;
+
+    // A receipt ends with the broker that has leased its record.
+    let former_leader: usize = receipts[0]
+        .to_string()
+        .rsplit('-')
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap();
+    runs.remove(former_leader - 1).kill();
+
+    let stranger = brokers.application(&runs).await;
+    for receipt in receipts {
+        assert_eq!(
+            client.settle("none").extend(receipt).await.unwrap().settled,
+            1
+        );
+        assert_eq!(
+            stranger.settle("none").ack(receipt).await.unwrap().settled,
+            1
+        );
+    }
+}
+
+#[quorate_tests::test]
 async fn owner_ends_its_backoff_and_skips_a_finished_job() {
     let site = Site::new();
     let (_broker, client) = start(&site, 3).await;

@@ -65,7 +65,7 @@ const ROWS: &[&[Way]] = &[
     &[Ask(Op::LIST_JOBS), Http("GET /v1/groups/{name}/jobs", "", "")],
     &[Ask(Op::RETRY_JOB), Http("POST /v1/groups/{name}/retry", "", r#"{"record":"walk/0@0"}"#)],
     &[Ask(Op::FINISH_JOB), Http("POST /v1/groups/{name}/done", "", r#"{"record":"walk/0@0"}"#)],
-    &[Ask(Op::ANSWER_LEASES), Ask(Op::SETTLE_LOANS), Http("POST /v1/groups/{name}/settle", "", r#"{"ack":["RECEIPT"]}"#)],
+    &[Ask(Op::ANSWER_LEASES), Ask(Op::ANSWER_DELIVERIES), Ask(Op::SETTLE_LOANS), Http("POST /v1/groups/{name}/settle", "", r#"{"ack":["RECEIPT"]}"#)],
     &[Publish("walk"), Http("POST /v1/topics/{name}/records", "", r#"{"records":[{"value":"x"}]}"#), Http("POST /v1/topics/{name}/ingest", "", "1"), Socket(r#"{"type":"publish","topic":"walk","message":{"payload":"x"}}"#)],
     &[Publish("keys"), Http("PUT /v1/topics/{name}/keys/{key}", "", r#"{"value":"x"}"#), Http("DELETE /v1/topics/{name}/keys/{key}", "", "")],
     &[Read, Http("GET /v1/topics/{name}/records", "", "")],
@@ -135,7 +135,7 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
     let zeros = (0..256).map(|length| Bytes::from(vec![0; length]));
     let is_added = |zeros: &Bytes| matches!(AddedRequest::decode(op, zeros), Ok(Some(_)));
     if let Some(zeros) = zeros.clone().find(is_added) {
-        return (op, job_body(op, &zeros).unwrap_or(zeros));
+        return (op, job_body(op, &zeros, walk).unwrap_or(zeros));
     }
     let mut decoded =
         zeros.filter_map(|zeros| Some((ClientRequest::decode(op, &zeros).ok()??, zeros)));
@@ -187,7 +187,7 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
     (op, body)
 }
 
-fn job_body(op: Op, zeros: &Bytes) -> Option<Bytes> {
+fn job_body(op: Op, zeros: &Bytes, walk: TopicId) -> Option<Bytes> {
     let (topic, name) = (Text::clipped("walk"), Text::clipped("crew"));
     Some(match AddedRequest::decode(op, zeros).unwrap()? {
         AddedRequest::ListJobs(r, _) => ListJobs {
@@ -196,6 +196,12 @@ fn job_body(op: Op, zeros: &Bytes) -> Option<Bytes> {
             ..r
         }
         .to_bytes(),
+        AddedRequest::AnswerDeliveries(mut r, _) => {
+            r.leases.answers.group = name;
+            r.leases.answers.topic = walk;
+            r.mode = HoldMode::TAKE;
+            r.to_bytes()
+        }
         AddedRequest::ListMemberProcesses(r, _) => ListGroupMembers { name, ..r }.to_bytes(),
         AddedRequest::RetryJob(r, _) | AddedRequest::FinishJob(r, _) => {
             let at = PartitionCursor { topic, ..r.at };

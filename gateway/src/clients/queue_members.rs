@@ -1,11 +1,12 @@
 //! Consumes work queues on behalf of callers that keep no connection.
 //!
 //! The gateway joins the consumer group, with a separate member for each caller. It returns each
-//! record with a receipt, by which any gateway can settle it. The brokers store the lease, so it
-//! survives a crash of the gateway. A record whose lease expires is redelivered.
+//! record with a receipt, by which any gateway can settle it. The brokers store the lease before
+//! that, so it survives a crash of the gateway. A record whose lease expires is redelivered.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use quorate::{
 };
 use quorate_net::memory::{MemoryPermit, Purpose};
 use quorate_protocol::internal::MEMBER_RECORDS_MAX;
+use quorate_protocol::{HoldMode, MemberWorker, RemoteWorker};
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -66,10 +68,32 @@ pub(crate) struct TakenRecord {
     pub(crate) receipt: LoanReceipt,
 }
 
+impl From<(GroupRecord, LoanReceipt)> for TakenRecord {
+    fn from((record, receipt): (GroupRecord, LoanReceipt)) -> Self {
+        let taken = Self {
+            record: (*record).clone(),
+            attempt: record.attempt(),
+            result_id: record.result_id(0),
+            receipt,
+        };
+        record.leave_to_receipt();
+        taken
+    }
+}
+
+/// Resolves to the records whose leases the brokers have stored. Dropping it gives them back.
+pub(crate) type StoringLeases =
+    Pin<Box<dyn Future<Output = quorate::Result<Vec<(GroupRecord, LoanReceipt)>>> + Send>>;
+
+/// Whether a member continues after it could not store leases. It may have other topics than a
+/// deleted one.
+pub(crate) fn may_store_later(error: &quorate::Error) -> bool {
+    error.is_retryable() || matches!(error.code(), ErrorCode::TIMEOUT | ErrorCode::UNKNOWN_TOPIC)
+}
+
 /// The records of one response.
-#[derive(Debug)]
 pub(crate) struct TakenBatch {
-    pub(crate) records: Vec<TakenRecord>,
+    pub(crate) records: StoringLeases,
     pub(crate) inherited: Vec<InheritedSetting>,
     pub(crate) permit: MemoryPermit,
 }
@@ -136,35 +160,6 @@ impl QueueMembers {
         })
     }
 
-    /// Returns up to `max` of the records that wait at the brokers, with the settings that the
-    /// member inherits from its group. If there are none, waits at most `wait` for the first one.
-    ///
-    /// If this future is dropped while it waits, no record is taken.
-    pub(crate) async fn take(
-        &self,
-        key: &MemberKey,
-        max: usize,
-        wait: Duration,
-        memory: &CallerMemory,
-    ) -> Result<TakenBatch, Problem> {
-        let mut batch = self.receive(key, max, wait, memory).await?;
-        let taken = &mut batch.records;
-        let receipts = taken.iter().map(|taken| taken.receipt);
-        let holding = receipts.fold(
-            self.clients.named(&key.principal).settle(&key.group),
-            |all, receipt| all.hold(receipt, key.hold),
-        );
-        match holding.await {
-            Ok(held) => taken.retain(|taken| !held.lost.contains(&taken.receipt)),
-            // The member keeps the leases that the brokers did not store, so the receipts stay
-            // valid while it lives.
-            Err(error) => {
-                tracing::warn!(group = key.group, %error, "could not store the leases of taken records")
-            }
-        }
-        Ok(batch)
-    }
-
     /// Why a member gets no records of some of its topics.
     pub(crate) async fn warnings(&self, key: &MemberKey) -> Vec<String> {
         let member = self.all.lock().get(key).cloned();
@@ -180,9 +175,14 @@ impl QueueMembers {
         missing.iter().map(ToString::to_string).collect()
     }
 
-    async fn receive(
+    /// Returns up to `max` of the records that wait at the brokers, with the settings that the
+    /// member inherits from its group. If there are none, waits at most `wait` for the first one.
+    ///
+    /// If this future is dropped while it waits, no record is taken.
+    pub(crate) async fn take(
         &self,
         key: &MemberKey,
+        worker: &RemoteWorker,
         max: usize,
         wait: Duration,
         memory: &CallerMemory,
@@ -191,26 +191,29 @@ impl QueueMembers {
         let until = self.clock.monotonic() + wait;
         let Some(mut group) = member.lock(wait).await else {
             return Ok(TakenBatch {
-                records: Vec::new(),
+                records: Box::pin(async { Ok(Vec::new()) }),
                 inherited: Vec::new(),
                 permit: memory.account.charge(Purpose::HttpPages, 0),
             });
         };
         let joined = match group.take() {
             Some(joined) => group.insert(joined),
-            None => group.insert(self.join(key, IN_FLIGHT_MAX).await?),
+            None => group.insert(self.join(key, IN_FLIGHT_MAX, None).await?),
         };
         let estimate = (max * RECORD_BYTES_ESTIMATE).min(RESPONSE_BYTES_MAX);
         let mut permit = memory.take(Purpose::HttpPages, estimate as u64).await?;
         let left = until.saturating_sub(self.clock.monotonic());
         let taken = next_batch(joined, max, left, &member.is_empty, memory, &mut permit).await;
+        let taken =
+            taken.map(|records| joined.store_leases(records, HoldMode::TAKE, key.hold, worker));
+
         let inherited = joined.inherited();
         if taken.is_err() {
             *group = None;
         }
         *member.used.lock() = self.clock.monotonic();
         Ok(TakenBatch {
-            records: taken?,
+            records: Box::pin(taken?),
             inherited,
             permit,
         })
@@ -236,7 +239,12 @@ impl QueueMembers {
     }
 
     /// Joins a group. The member has at most `max` unsettled records.
-    pub(crate) async fn join(&self, key: &MemberKey, max: usize) -> Result<Group, Problem> {
+    pub(crate) async fn join(
+        &self,
+        key: &MemberKey,
+        max: usize,
+        worker: Option<MemberWorker>,
+    ) -> Result<Group, Problem> {
         let hold = key.hold.as_millis().to_string();
         let joining = self
             .clients
@@ -244,7 +252,7 @@ impl QueueMembers {
             .group(&key.group)
             .topics(&key.topics);
         let joining = joining.set("group.handle_timeout_ms", &hold);
-        let joining = joining.in_flight_max(max).forwarding();
+        let joining = joining.in_flight_max(max).forwarding().worker(worker);
         match joining
             .clone()
             .set("group.order", key.order.unwrap_or("none"))
@@ -301,7 +309,7 @@ async fn next_batch(
     is_empty: &watch::Sender<bool>,
     memory: &CallerMemory,
     permit: &mut MemoryPermit,
-) -> Result<Vec<TakenRecord>, Problem> {
+) -> Result<Vec<GroupRecord>, Problem> {
     let timeout = tokio::time::sleep(wait);
     let mut taken = next_records(group, max, BatchWait::ForBrokers, memory).await?;
     if taken.is_empty() && !wait.is_zero() {
@@ -332,7 +340,7 @@ async fn next_batch(
         return Err(refusal);
     }
     permit.resize(bytes);
-    Ok(with_receipts(taken))
+    Ok(taken)
 }
 
 async fn next_records(
@@ -367,20 +375,6 @@ pub(crate) async fn next_or_gap(
     group: &mut Group,
     max: usize,
     wait: BatchWait,
-) -> Option<quorate::Result<Vec<TakenRecord>>> {
-    let batch = poll_fn(|cx| group.poll_batch(cx, max, RESPONSE_BYTES_MAX, wait));
-    Some(batch.await?.map(with_receipts))
-}
-
-fn with_receipts(records: Vec<GroupRecord>) -> Vec<TakenRecord> {
-    let taken = records.into_iter().filter_map(|record| {
-        Some(TakenRecord {
-            record: (*record).clone(),
-            attempt: record.attempt(),
-            result_id: record.result_id(0),
-            // Only work queues are joined, whose records have receipts.
-            receipt: record.into_receipt().ok()?,
-        })
-    });
-    taken.collect()
+) -> Option<quorate::Result<Vec<GroupRecord>>> {
+    poll_fn(|cx| group.poll_batch(cx, max, RESPONSE_BYTES_MAX, wait)).await
 }

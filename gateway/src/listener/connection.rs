@@ -41,6 +41,7 @@ const HEADER_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct ConnectionInfo {
     /// The client's address.
     pub(crate) address: IpAddr,
+    pub(crate) port: u16,
     /// `None`: no certificate was sent.
     pub(crate) certificate: Option<Arc<ClientCertificate>>,
     pub(crate) memory: Arc<TcpMemory>,
@@ -127,6 +128,7 @@ impl ConnectionHandler {
         let chain = chain.filter(|chain| !chain.is_empty());
         ConnectionInfo {
             address: address.ip().to_canonical(),
+            port: address.port(),
             memory,
             certificate: chain.map(|chain| Arc::new(ClientCertificate::new(chain))),
         }

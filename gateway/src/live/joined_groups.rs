@@ -3,17 +3,20 @@
 //!
 //! Memory is bounded: a group sends no further record while the client has too many unsettled ones.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::pin::{Pin, pin};
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::task::{Context, Poll};
 
-use quorate::{Error, ErrorCode, Group, GroupRecord};
+use quorate::{Client, Error, ErrorCode, Group, GroupRecord, LoanReceipt};
 use quorate_net::memory::{MemoryAccount, MemoryPermit, Purpose};
+use quorate_protocol::{MemberWorker, RemoteWorker};
 
 use crate::live::frame;
 use crate::live::frame::Opcode;
 use crate::live::reply_writer::ReplyWriter;
-use crate::live::request::{GroupDelivery, Join};
+use crate::live::request::{GroupDelivery, Join, RequestId};
+use crate::live::resuming_worker::{PREFETCH_MAX, ResumingWorker};
+use crate::live::sent_record::{SentRecord, SentRecords, StoredAnswer};
 use crate::memory::{CONSUMER_BYTES, record_bytes};
 use crate::problem::Problem;
 use crate::request::settlement::Settle;
@@ -25,19 +28,20 @@ const UNSETTLED_BYTES_MAX: usize = 4 << 20;
 /// The same while more than half of the memory for connections is in use.
 const UNSETTLED_BYTES_MIN: usize = 64 << 10;
 
-/// Resolves once a majority of brokers has stored that a record is done.
-pub(super) type StoredAck = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
+/// The memory for the receipt of a job from an earlier connection.
+const RESUMED_BYTES: usize = 1 << 10;
 
 /// One joined group.
 #[derive(Debug)]
-struct JoinedGroup {
+pub(super) struct JoinedGroup {
+    /// Dropped before the member, which then gives the unsent jobs back.
+    worker: Option<ResumingWorker>,
     /// Dropped before the records, which then do not count as failed.
-    group: Group,
+    pub(super) group: Group,
     /// The names and patterns of its topics.
     topics: Vec<String>,
     delivery: GroupDelivery,
-    /// The unsettled records, by the number in their receipt.
-    records: BTreeMap<u64, GroupRecord>,
+    records: SentRecords,
     bytes: usize,
     /// Counts the member and its unsettled records.
     permit: MemoryPermit,
@@ -47,8 +51,136 @@ struct JoinedGroup {
 }
 
 impl JoinedGroup {
+    pub(super) async fn join(
+        client: &Client,
+        request: Join,
+        worker: RemoteWorker,
+        permit: MemoryPermit,
+    ) -> Result<Self, Problem> {
+        let resumes = request.resume.is_some();
+        let prefetch = if resumes { PREFETCH_MAX } else { 0 };
+        let mut joining = client
+            .group(&request.group)
+            .topics(&request.topics)
+            .in_flight_max(request.max + prefetch)
+            .forwarding()
+            .worker(Some(MemberWorker {
+                worker: worker.clone(),
+                resumes,
+            }));
+        if let Some(from) = request.from {
+            joining = joining.from(from);
+        }
+        let group = joining.await?;
+
+        let resumed = request.resume.into_iter().flatten().map(|receipt| {
+            let job = SentRecord {
+                lease: Some(receipt),
+                bytes: RESUMED_BYTES,
+                ..SentRecord::default()
+            };
+            (receipt.to_string(), job)
+        });
+        let records: SentRecords = resumed.collect();
+        Ok(Self {
+            worker: resumes.then(|| ResumingWorker::new(&group, worker, request.max)),
+            group,
+            topics: request.topics,
+            delivery: request.delivery,
+            bytes: records.len() * RESUMED_BYTES,
+            records,
+            permit,
+            ended: false,
+            is_stopped: false,
+        })
+    }
+
+    /// Answers the join.
+    pub(super) fn confirm(
+        &self,
+        replies: ReplyWriter,
+        out: &mut Vec<u8>,
+        id: &RequestId,
+        warnings: Vec<String>,
+    ) {
+        let lease_time = self.worker.as_ref().and_then(|worker| worker.lease_time);
+        replies.joined(out, id, &self.group, warnings, lease_time);
+    }
+
+    /// Leaves the group, and gives back the jobs that would otherwise outlive the connection.
+    fn leave(mut self) {
+        for (_, job) in self.records.extract_if(.., |_, job| job.lease.is_some()) {
+            job.requeue();
+        }
+    }
+
+    fn unsettled_bytes(&self) -> usize {
+        self.bytes
+            + self
+                .worker
+                .as_ref()
+                .map_or(0, |worker| worker.unsent.count().bytes)
+    }
+
     fn count_records(&mut self) {
-        self.permit.resize(CONSUMER_BYTES + self.bytes as u64);
+        self.permit
+            .resize(CONSUMER_BYTES + self.unsettled_bytes() as u64);
+    }
+
+    fn send(
+        &mut self,
+        out: &mut Vec<u8>,
+        record: GroupRecord,
+        receipt: String,
+        lease: Option<LoanReceipt>,
+    ) {
+        write_event(out, self, &record, &receipt);
+
+        let bytes = record_bytes(&record);
+        self.bytes += bytes;
+        self.records.insert(
+            receipt,
+            SentRecord {
+                record: Some(record),
+                lease,
+                is_lost: false,
+                bytes,
+            },
+        );
+    }
+
+    /// Stores the leases of the worker's jobs, and sends those for which it has slots.
+    fn send_leased(
+        &mut self,
+        cx: &mut Context<'_>,
+        out: &mut Vec<u8>,
+        bytes_max: usize,
+    ) -> Result<(), Error> {
+        let jobs_before = self.jobs();
+        if let Some(worker) = &mut self.worker {
+            worker.poll_store(cx, &self.group)?;
+        }
+
+        while out.len() < bytes_max
+            && let Some(worker) = &mut self.worker
+            && let Some((record, receipt)) = worker.next_job(&self.records)
+        {
+            self.send(out, record, receipt.to_string(), Some(receipt));
+        }
+
+        if self.jobs() < jobs_before {
+            // Jobs without a lease have left room for others.
+            cx.waker().wake_by_ref();
+        }
+        Ok(())
+    }
+
+    fn jobs(&self) -> usize {
+        self.records.len()
+            + self
+                .worker
+                .as_ref()
+                .map_or(0, |worker| worker.unsent.count().jobs)
     }
 
     fn unsettled_bytes_max(account: &MemoryAccount) -> usize {
@@ -101,17 +233,8 @@ impl JoinedGroups {
         Ok(())
     }
 
-    pub(super) fn add(&mut self, group: Group, request: Join, permit: MemoryPermit) {
-        self.all.push(JoinedGroup {
-            group,
-            topics: request.topics,
-            delivery: request.delivery,
-            records: BTreeMap::new(),
-            bytes: 0,
-            permit,
-            ended: false,
-            is_stopped: false,
-        });
+    pub(super) fn add(&mut self, joined: JoinedGroup) {
+        self.all.push(joined);
     }
 
     /// The names and patterns of all topics.
@@ -123,7 +246,7 @@ impl JoinedGroups {
     pub(super) fn leave(&mut self, group: &str) -> Result<(), Problem> {
         let mut all = self.all.iter();
         let at = all.position(|joined| joined.group.name() == group);
-        self.all.remove(at.ok_or_else(|| no_member(group))?);
+        self.all.remove(at.ok_or_else(|| no_member(group))?).leave();
         Ok(())
     }
 
@@ -133,14 +256,30 @@ impl JoinedGroups {
         self.check_receipts(requeue.iter().map(String::as_str))?;
         let mut all = self.all.iter_mut();
         let joined = all.find(|joined| joined.group.name() == group);
-        joined.ok_or_else(|| no_member(group))?.is_stopped = true;
-        for record in requeue.iter().filter_map(|receipt| self.take(receipt)) {
-            record.requeue();
+        let joined = joined.ok_or_else(|| no_member(group))?;
+        joined.is_stopped = true;
+        if let Some(worker) = &mut joined.worker {
+            worker.stop(&joined.group);
         }
+
+        self.requeue(requeue);
         Ok(())
     }
 
-    /// Leaves all groups.
+    fn requeue(&mut self, receipts: &[String]) {
+        for receipt in receipts {
+            if let Some((record, _)) = self.take(receipt) {
+                record.requeue();
+            }
+        }
+    }
+
+    /// Leaves all groups, because the client wants that.
+    pub(super) fn leave_all(&mut self) {
+        self.all.drain(..).for_each(JoinedGroup::leave);
+    }
+
+    /// Leaves all groups. Jobs with leases stay with their worker.
     pub(super) fn clear(&mut self) {
         self.all = Vec::new();
     }
@@ -148,6 +287,7 @@ impl JoinedGroups {
     /// Leaves all groups as if the member had crashed.
     pub(super) fn abort(&mut self) {
         for joined in std::mem::take(&mut self.all) {
+            drop(joined.worker);
             joined.group.abort();
         }
     }
@@ -155,15 +295,20 @@ impl JoinedGroups {
     /// Sends available records of all groups in turn, until `out` has `bytes_max` bytes.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, out: &mut Vec<u8>, bytes_max: usize) {
         for joined in self.all.iter_mut().filter(|joined| !joined.is_stopped) {
+            if let Some(worker) = &mut joined.worker {
+                worker.limit_member(&joined.group, &joined.records);
+            }
+
             let unsettled_max = JoinedGroup::unsettled_bytes_max(&self.account);
-            while out.len() < bytes_max && joined.bytes < unsettled_max {
+            while out.len() < bytes_max && joined.unsettled_bytes() < unsettled_max {
                 match joined.poll_next(cx) {
-                    Poll::Ready(Some(Ok(record))) => {
-                        self.last_receipt += 1;
-                        write_event(out, joined, &record, self.last_receipt);
-                        joined.bytes += record_bytes(&record);
-                        joined.records.insert(self.last_receipt, record);
-                    }
+                    Poll::Ready(Some(Ok(record))) => match &mut joined.worker {
+                        Some(worker) if worker.lease_time.is_some() => worker.unsent.push(record),
+                        _ => {
+                            self.last_receipt += 1;
+                            joined.send(out, record, self.last_receipt.to_string(), None);
+                        }
+                    },
                     Poll::Ready(Some(Err(error))) => {
                         let group = joined.group.name();
                         match error.gap() {
@@ -178,7 +323,16 @@ impl JoinedGroups {
                     Poll::Pending => break,
                 }
             }
+
+            if !joined.ended
+                && let Err(error) = joined.send_leased(cx, out, bytes_max)
+            {
+                self.replies
+                    .group_error(out, joined.group.name(), &Problem::from(error));
+                joined.ended = true;
+            }
         }
+
         self.all.iter_mut().for_each(JoinedGroup::count_records);
         self.all.retain(|joined| !joined.ended);
         if out.len() >= bytes_max && !self.all.is_empty() {
@@ -187,16 +341,23 @@ impl JoinedGroups {
         }
     }
 
+    /// Keeps the leases of the workers' jobs alive, and reports lost jobs. Neither waits for a
+    /// quota or for memory.
+    pub(super) fn poll_leases(&mut self, cx: &mut Context<'_>, out: &mut Vec<u8>) {
+        for joined in &mut self.all {
+            if let Some(worker) = &mut joined.worker {
+                for receipt in worker.poll_lost(cx, &joined.group, &mut joined.records) {
+                    self.replies.job_lost(out, joined.group.name(), &receipt);
+                }
+            }
+        }
+    }
+
     /// Checks that each receipt belongs to another unsettled record.
     fn check_receipts<'a>(&self, given: impl Iterator<Item = &'a str>) -> Result<(), Problem> {
         let mut receipts = BTreeSet::new();
         for receipt in given {
-            let number = receipt.parse::<u64>().ok();
-            let waits = |number: &u64| self.all.iter().any(|all| all.records.contains_key(number));
-            if !number
-                .filter(waits)
-                .is_some_and(|number| receipts.insert(number))
-            {
+            if self.record(receipt).is_none() || !receipts.insert(receipt) {
                 let detail = format!(
                     "no record waits for an answer with the receipt `{receipt:.32}`: it was answered before, or \
                      belongs to another connection"
@@ -208,8 +369,12 @@ impl JoinedGroups {
     }
 
     /// Settles records. Has no effect unless all receipts are valid.
-    pub(super) fn settle(&mut self, settle: &Settle) -> Result<Vec<StoredAck>, Problem> {
-        self.check_receipts(settle.receipts())?;
+    pub(super) fn settle(
+        &mut self,
+        settle: &Settle,
+        requeue: &[String],
+    ) -> Result<Vec<StoredAnswer>, Problem> {
+        self.check_receipts(settle.receipts().chain(requeue.iter().map(String::as_str)))?;
         for receipt in &settle.extend {
             if let Some(record) = self.record(receipt)
                 && !record.extend()
@@ -218,38 +383,42 @@ impl JoinedGroups {
                 return Err(Problem::of(ErrorCode::STALE_GENERATION, detail));
             }
         }
-        let mut stored: Vec<StoredAck> = Vec::new();
+
+        let mut stored = Vec::new();
         for receipt in &settle.ack {
-            if let Some(record) = self.take(receipt) {
-                stored.push(Box::pin(record.ack_wait()));
-            }
+            stored.extend(self.take(receipt).map(|(record, group)| record.ack(group)));
         }
         for nack in &settle.nack {
-            if let Some(record) = self.take(&nack.receipt) {
-                record.nack_because(nack.reason(), nack.delay());
-            }
+            stored.extend(
+                self.take(&nack.receipt)
+                    .and_then(|(record, group)| record.nack(group, nack)),
+            );
         }
         for reject in &settle.reject {
-            if let Some(record) = self.take(&reject.receipt) {
-                record.reject(reject.reason());
-            }
+            stored.extend(
+                self.take(&reject.receipt)
+                    .and_then(|(record, group)| record.reject(group, reject)),
+            );
         }
+        self.requeue(requeue);
         Ok(stored)
     }
 
-    fn record(&self, receipt: &str) -> Option<&GroupRecord> {
-        let number = receipt.parse().ok()?;
-        let mut all = self.all.iter();
-        all.find_map(|joined| joined.records.get(&number))
+    fn record(&self, receipt: &str) -> Option<&SentRecord> {
+        self.all
+            .iter()
+            .find_map(|joined| joined.records.get(receipt))
     }
 
-    fn take(&mut self, receipt: &str) -> Option<GroupRecord> {
-        let number = receipt.parse().ok()?;
-        let mut all = self.all.iter_mut();
-        let joined = all.find(|joined| joined.records.contains_key(&number))?;
-        let record = joined.records.remove(&number)?;
-        joined.bytes = joined.bytes.saturating_sub(record_bytes(&record));
-        Some(record)
+    fn take(&mut self, receipt: &str) -> Option<(SentRecord, &Group)> {
+        self.all.iter_mut().find_map(|joined| {
+            let record = joined.records.remove(receipt)?;
+            joined.bytes -= record.bytes;
+            if let Some(worker) = &mut joined.worker {
+                worker.answers += 1;
+            }
+            Some((record, &joined.group))
+        })
     }
 
     /// Notifies all members that the broker is shutting down.
@@ -265,7 +434,7 @@ fn no_member(group: &str) -> Problem {
 }
 
 /// Writes a record as an event, with the receipt by which the client settles it.
-fn write_event(out: &mut Vec<u8>, joined: &JoinedGroup, record: &GroupRecord, receipt: u64) {
+fn write_event(out: &mut Vec<u8>, joined: &JoinedGroup, record: &GroupRecord, receipt: &str) {
     let mut event = joined.delivery.format.encode(record);
     // Names of groups need no escaping.
     let group = joined.group.name();

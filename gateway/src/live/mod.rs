@@ -13,10 +13,13 @@ mod pattern_subscribers;
 mod pending_requests;
 pub(crate) mod reply_writer;
 pub(crate) mod request;
+mod resuming_worker;
+mod sent_record;
 mod session;
 mod socket_stream;
 mod socket_timer;
 mod subscribers;
+mod unsent_jobs;
 mod upgrade;
 
 use crate::routes::{Guard, Routes};

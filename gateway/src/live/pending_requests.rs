@@ -8,9 +8,9 @@ use std::sync::atomic::AtomicBool;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate::{Client, Error, Group, MessageId, Receipt};
+use quorate::{Client, Error, MessageId, Receipt};
 use quorate_net::memory::{MemoryPermit, Purpose};
-use quorate_protocol::{Access, Permission};
+use quorate_protocol::{Access, Permission, RemoteWorker};
 
 use crate::app::App;
 use crate::clients::producer_cache::{Batching, is_outdated};
@@ -18,15 +18,17 @@ use crate::clients::publication::Publication;
 use crate::feeds::follower::{FollowStart, Follower};
 use crate::feeds::notifier::Notifier;
 use crate::host::Caller;
-use crate::live::joined_groups::StoredAck;
+use crate::live::joined_groups::JoinedGroup;
 use crate::live::message_id;
 use crate::live::pattern_subscribers::{PatternSubscriber, is_pattern};
 use crate::live::reply_writer::{ReplyWriter, SocketEventWriter, SubscriptionName};
 use crate::live::request::{Join, Publish, Request, RequestId, Subscribe};
+use crate::live::sent_record::StoredAnswer;
 use crate::live::subscribers::{Subscriber, Subscribers};
 use crate::memory::arrival::body_cost;
 use crate::memory::{CONSUMER_BYTES, FOLLOWER_BYTES, prefetch_bytes};
 use crate::problem::Problem;
+use crate::request::worker::CallerAddress;
 use crate::routes::authenticate::renew;
 
 /// How many requests may wait for brokers to store something. At the limit, no further request is
@@ -47,8 +49,8 @@ pub(super) enum MessageMemory {
 }
 
 /// The requests of one WebSocket that are in progress.
-#[derive(Default)]
 pub(super) struct PendingRequests {
+    address: CallerAddress,
     starting: Option<(RequestId, BoxedFuture<Result<Started, Problem>>)>,
     publishing: Vec<PendingPublish>,
     settling: Vec<PendingSettle>,
@@ -56,7 +58,7 @@ pub(super) struct PendingRequests {
 
 enum Started {
     /// With a warning for each topic that does not exist.
-    Joined(Box<Group>, Join, Vec<String>, MemoryPermit),
+    Joined(Box<JoinedGroup>, Vec<String>),
     Subscribed(Box<Subscriber>),
     SubscribedAll(Box<PatternSubscriber>),
     Renewed(Caller),
@@ -72,13 +74,13 @@ struct PendingPublish {
 /// A settle request whose acks the brokers have not stored yet.
 struct PendingSettle {
     request: RequestId,
-    stored: Vec<StoredAck>,
-    failed: Option<Error>,
+    stored: Vec<StoredAnswer>,
+    failed: Option<Problem>,
 }
 
 impl PendingSettle {
     /// Ready when no ack is left.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Problem>> {
         let failed = &mut self.failed;
         self.stored.retain_mut(|ack| match ack.as_mut().poll(cx) {
             Poll::Pending => true,
@@ -107,6 +109,20 @@ impl fmt::Debug for PendingRequests {
 }
 
 impl PendingRequests {
+    pub(super) const fn new(address: CallerAddress) -> Self {
+        Self {
+            address,
+            starting: None,
+            publishing: Vec::new(),
+            settling: Vec::new(),
+        }
+    }
+
+    /// Gives up all requests.
+    pub(super) fn clear(&mut self) {
+        *self = Self::new(self.address);
+    }
+
     /// Whether another request can be started.
     pub(super) fn can_start(&self) -> bool {
         self.starting.is_none() && self.publishing.len() + self.settling.len() < PENDING_MAX
@@ -180,7 +196,8 @@ impl PendingRequests {
                 }
                 subscribers.groups.check_new(&request.group)?;
                 let permit = app.memory_for(caller).admit(CONSUMER_BYTES)?;
-                Box::pin(join(app.client_for(caller), request, permit))
+                let worker = self.address.worker(request.name.as_deref())?;
+                Box::pin(join(app.client_for(caller), request, worker, permit))
             }
             Request::Leave { group } => {
                 subscribers.groups.leave(&group)?;
@@ -196,9 +213,9 @@ impl PendingRequests {
                 let (app, caller) = (app.clone(), caller.clone());
                 Box::pin(async move { renew(&caller, &token, &app).await.map(Started::Renewed) })
             }
-            Request::Settle(request) => {
+            Request::Settle { answers, requeue } => {
                 self.settling.push(PendingSettle {
-                    stored: subscribers.groups.settle(&request)?,
+                    stored: subscribers.groups.settle(&answers, &requeue)?,
                     request: id.clone(),
                     failed: None,
                 });
@@ -242,9 +259,9 @@ impl PendingRequests {
                     replies.ack(out, id, &subscriber.writer.subscription);
                     subscribers.patterns.add(*subscriber);
                 }
-                Ok(Started::Joined(group, request, warnings, permit)) => {
-                    replies.joined(out, id, &group, warnings);
-                    subscribers.groups.add(*group, request, permit);
+                Ok(Started::Joined(joined, warnings)) => {
+                    joined.confirm(replies, out, id, warnings);
+                    subscribers.groups.add(*joined);
                 }
                 Ok(Started::Renewed(caller)) => {
                     replies.group_ack(out, id, None);
@@ -264,7 +281,7 @@ impl PendingRequests {
             };
             match stored {
                 Ok(()) => replies.group_ack(out, &settling.request, None),
-                Err(error) => replies.error(out, &settling.request, &Problem::from(error), None),
+                Err(problem) => replies.error(out, &settling.request, &problem, None),
             }
             false
         });
@@ -328,16 +345,18 @@ async fn subscribe_all(
     Ok(Started::SubscribedAll(Box::new(subscriber)))
 }
 
-async fn join(client: Client, request: Join, permit: MemoryPermit) -> Result<Started, Problem> {
-    let mut joining = client.group(&request.group).topics(&request.topics);
-    if let Some(from) = request.from {
-        joining = joining.from(from);
-    }
-    let group = joining.in_flight_max(request.max).forwarding().await?;
-    let missing = tokio::time::timeout(LOOK_UP_TIME_MAX, group.missing_topics()).await;
+async fn join(
+    client: Client,
+    request: Join,
+    worker: RemoteWorker,
+    permit: MemoryPermit,
+) -> Result<Started, Problem> {
+    let joined = JoinedGroup::join(&client, request, worker, permit).await?;
+
+    let missing = tokio::time::timeout(LOOK_UP_TIME_MAX, joined.group.missing_topics()).await;
     let missing = missing.unwrap_or_default();
     let warnings = missing.iter().map(ToString::to_string).collect();
-    Ok(Started::Joined(Box::new(group), request, warnings, permit))
+    Ok(Started::Joined(Box::new(joined), warnings))
 }
 
 /// Accepts a message, which fixes its order among the messages of this connection.

@@ -1,9 +1,10 @@
 //! Writes the messages that a WebSocket client receives: replies, notices and events.
 
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use quorate::{Gap, GapReason, Group, MessageId, Receipt};
 use quorate_json::{InheritedView, timestamp};
+use quorate_protocol::internal::millis;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
@@ -113,6 +114,17 @@ pub(crate) struct GroupAck {
     /// One for each topic of a join that does not exist.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// After a join of a work queue with resume: how long jobs outlive the connection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease_ms: Option<u64>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct LostJob<'a> {
+    msg: &'static str,
+    /// The job that was taken from this worker. It counts against max until it is answered.
+    receipt: &'a str,
 }
 
 #[derive(Serialize)]
@@ -216,6 +228,7 @@ impl ReplyWriter {
             status: "ok",
             inherited: Vec::new(),
             warnings: Vec::new(),
+            lease_ms: None,
         };
         self.write(out, "ack", id, GroupContent { group, content }, self.now());
     }
@@ -227,6 +240,7 @@ impl ReplyWriter {
         id: &RequestId,
         group: &Group,
         warnings: Vec<String>,
+        lease_time: Option<Duration>,
     ) {
         let inherited = group.inherited().iter().map(InheritedView::from).collect();
         let group = Some(group.name());
@@ -234,6 +248,7 @@ impl ReplyWriter {
             status: "ok",
             inherited,
             warnings,
+            lease_ms: lease_time.map(millis),
         };
         self.write(out, "ack", id, GroupContent { group, content }, self.now());
     }
@@ -259,6 +274,22 @@ impl ReplyWriter {
             gap: GapContent::from(MissingRange::from(gap)),
         };
         let group = Some(group);
+        self.write(
+            out,
+            "info",
+            &None,
+            GroupContent { group, content },
+            self.now(),
+        );
+    }
+
+    /// Reports that a job was taken from its worker.
+    pub(super) fn job_lost(self, out: &mut Vec<u8>, group: &str, receipt: &str) {
+        let group = Some(group);
+        let content = LostJob {
+            msg: "lost",
+            receipt,
+        };
         self.write(
             out,
             "info",

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::{AckLevel, Message, MessageId, Start};
+use quorate::{AckLevel, LoanReceipt, Message, MessageId, Start};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -21,6 +21,8 @@ const NAME_BYTES_MAX: usize = 256;
 /// Records of a consumer group that may be unsettled: the default and the maximum.
 const UNSETTLED_DEFAULT: usize = 100;
 const UNSETTLED_MAX: usize = 1_000;
+/// Receipts in `resume`: enough for the unsettled records, and for the answers without a reply.
+const RESUMED_MAX: usize = 4_096;
 
 /// The client's id of a request: a string or a number, returned unchanged in the reply.
 pub(super) type RequestId = Option<Box<RawValue>>;
@@ -29,13 +31,26 @@ pub(super) type RequestId = Option<Box<RawValue>>;
 #[derive(Debug)]
 pub(super) enum Request {
     Subscribe(Subscribe),
-    Unsubscribe { topic: String, client_id: String },
+    Unsubscribe {
+        topic: String,
+        client_id: String,
+    },
     Publish(Publish),
     Join(Join),
-    Leave { group: String },
-    Stop { group: String, requeue: Vec<String> },
-    Settle(Settle),
-    Renew { token: String },
+    Leave {
+        group: String,
+    },
+    Stop {
+        group: String,
+        requeue: Vec<String>,
+    },
+    Settle {
+        answers: Settle,
+        requeue: Vec<String>,
+    },
+    Renew {
+        token: String,
+    },
     Ping,
 }
 
@@ -87,6 +102,9 @@ pub(super) struct Join {
     /// How many records may be unsettled.
     pub(super) max: usize,
     pub(super) delivery: GroupDelivery,
+    pub(super) name: Option<String>,
+    /// The jobs from earlier connections. `None`: the jobs of this client end with its connection.
+    pub(super) resume: Option<Vec<LoanReceipt>>,
 }
 
 /// How a member gets the records of its group.
@@ -139,6 +157,11 @@ pub(crate) struct RequestFields {
     /// In a group with partition order, sends a record only after the answer for the one before it
     /// in its partition, so that no record overtakes a failed one. Default: false.
     one_per_partition: Option<bool>,
+    /// The name of the worker in the list of jobs, at most 128 bytes.
+    name: Option<String>,
+    /// The receipts of the jobs that the worker still has from earlier connections, at most 4,096.
+    /// With this list, even an empty one, its jobs of a work queue outlive the connection.
+    resume: Option<Vec<String>>,
     /// Records to redeliver.
     #[serde(default, deserialize_with = "null_as_default")]
     nack: Vec<Nack>,
@@ -240,7 +263,10 @@ impl RequestFields {
                 group: self.group()?,
                 requeue: self.requeue,
             }),
-            "settle" => self.settle().map(Request::Settle),
+            "settle" => Ok(Request::Settle {
+                requeue: std::mem::take(&mut self.requeue),
+                answers: self.settle()?,
+            }),
             "renew" => Ok(Request::Renew {
                 token: self.token.ok_or("token is missing")?,
             }),
@@ -327,6 +353,8 @@ impl RequestFields {
                 one_per_partition: self.one_per_partition == Some(true),
             },
             topics: self.topics,
+            name: self.name,
+            resume: self.resume.as_deref().map(resumed_receipts).transpose()?,
             max,
         })
     }
@@ -367,6 +395,13 @@ impl RequestFields {
             message: with_ttl(message, fields.ttl_ms)?,
         })
     }
+}
+
+fn resumed_receipts(texts: &[String]) -> Result<Vec<LoanReceipt>, InvalidReason> {
+    if texts.len() > RESUMED_MAX {
+        return Err(format!("resume may have at most {RESUMED_MAX} receipts"));
+    }
+    texts.iter().map(|text| text.parse()).collect()
 }
 
 impl MessageFields {
@@ -424,6 +459,25 @@ mod tests {
         let (id, request) = read(r#"{"type":"ping","request_id":17}"#);
         assert_eq!(id.as_deref(), Some("17"));
         assert!(matches!(request, Ok(Request::Ping)));
+    }
+
+    #[test]
+    fn resumed_receipts_are_checked_and_limited() {
+        let receipts = |count| vec![format!("r1-{ID}-{ID}-0-0-1-1"); count];
+        assert_eq!(
+            resumed_receipts(&receipts(RESUMED_MAX)).unwrap().len(),
+            RESUMED_MAX
+        );
+        assert!(
+            resumed_receipts(&receipts(RESUMED_MAX + 1))
+                .unwrap_err()
+                .contains("at most")
+        );
+        assert!(
+            resumed_receipts(&["7".to_owned()])
+                .unwrap_err()
+                .contains("not a receipt")
+        );
     }
 
     #[test]

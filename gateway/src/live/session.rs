@@ -29,6 +29,7 @@ use crate::live::subscribers::Subscribers;
 use crate::live::{close_reason, frame, request};
 use crate::memory::OutputGate;
 use crate::problem::Problem;
+use crate::request::worker::CallerAddress;
 use crate::routes::quota::StreamPace;
 
 /// How many bytes may wait for the client, in addition to one event.
@@ -60,7 +61,7 @@ pub(super) struct Session<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
-    pub(super) fn new(app: App, caller: Caller, stream: S) -> Self {
+    pub(super) fn new(app: App, caller: Caller, address: CallerAddress, stream: S) -> Self {
         let replies = ReplyWriter(app.clock());
         let mut delivered = StreamPace::new(&app, &caller, QuotaLimit::Deliver);
         // The first events wait for those of the caller's earlier connections.
@@ -69,7 +70,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             socket: SocketStream::new(stream, app.limits().body_bytes_max),
             notifier: Arc::default(),
             subscribers: Subscribers::new(app.limits(), replies, app.account().clone()),
-            requests: PendingRequests::default(),
+            requests: PendingRequests::new(address),
             timer: SocketTimer::new(app.clock()),
             published: StreamPace::new(&app, &caller, QuotaLimit::Publish),
             delivered,
@@ -88,12 +89,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// Serves the client until one side closes the connection.
     pub(super) async fn run(mut self) {
         let ended = std::future::poll_fn(|cx| self.poll(cx)).await;
-        if matches!(ended, SessionEnd::Disconnected) {
-            self.subscribers.groups.abort();
+        match ended {
+            SessionEnd::Disconnected => self.subscribers.groups.abort(),
+            SessionEnd::ByClient(_) => self.subscribers.groups.leave_all(),
+            SessionEnd::ByGateway(_) => {}
         }
         self.subscribers.clear();
         // Closing can take a minute, for which only the output keeps its memory.
-        self.requests = PendingRequests::default();
+        self.requests.clear();
         self.large = LargeMessage::None;
         self.held = None;
         let unpaid = self.delivered.cancel();
@@ -130,6 +133,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 // Counts them, and sets the timer if they have used up the quota.
                 let _ = self.delivered.poll_turn(cx);
             }
+            self.subscribers.groups.poll_leases(cx, out);
             let full = out.len() >= OUTPUT_BYTES_MAX;
             let sent = match self.socket.poll_send(cx) {
                 Poll::Ready(Err(_)) => return Poll::Ready(SessionEnd::Disconnected),

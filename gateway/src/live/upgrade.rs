@@ -16,6 +16,7 @@ use crate::live::session::Session;
 use crate::memory::connection::SOCKET_BYTES;
 use crate::problem::Problem;
 use crate::request::headers::list_items;
+use crate::request::worker::CallerAddress;
 use crate::routes::quota;
 
 /// The constant that the RFC appends to the client's key.
@@ -32,6 +33,7 @@ const SUBPROTOCOL: &str = "quorate";
 pub(super) async fn socket(
     State(app): State<App>,
     caller: Caller,
+    address: CallerAddress,
     mut request: Request,
 ) -> Result<Response, Problem> {
     let accept = accept(request.headers())?;
@@ -50,7 +52,7 @@ pub(super) async fn socket(
     app.tracker().spawn(async move {
         match upgrade.await {
             Ok(stream) => {
-                let session = Session::new(session_app, caller, TokioIo::new(stream));
+                let session = Session::new(session_app, caller, address, TokioIo::new(stream));
                 Box::pin(session.run()).await;
             }
             Err(error) => tracing::debug!(%error, "WebSocket upgrade failed"),

@@ -12,3 +12,4 @@ pub(crate) mod search_filter;
 pub(crate) mod settings;
 pub(crate) mod settlement;
 pub(crate) mod unread_body;
+pub(crate) mod worker;

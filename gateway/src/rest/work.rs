@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use quorate::LoanReceipt;
+use quorate::{ErrorCode, LoanReceipt};
 use quorate_json::{InheritedView, RecordView};
 use quorate_protocol::{Access, Permission, rpc};
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ use crate::problem::Problem;
 use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
 use crate::request::parameters::GroupPath;
 use crate::request::settlement::Settle;
+use crate::request::worker::CallerAddress;
 use crate::response::json_response::JsonResponse;
 use crate::response::page;
 use crate::rest::work_stream;
@@ -73,6 +74,8 @@ pub(super) struct Take {
     /// new one.
     #[cfg_attr(test, schemars(extend("enum" = ["none", "key"])))]
     pub(super) order: Option<String>,
+    /// The name of the worker in the list of jobs, at most 128 bytes.
+    pub(super) name: Option<String>,
 }
 
 impl Take {
@@ -201,23 +204,33 @@ async fn take(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
+    address: CallerAddress,
     body: JsonBody<Take>,
 ) -> Result<JsonResponse<TakenRecords<'static>>, Problem> {
     // The checked parameters are small, and a long wait must not hold the memory for acks.
     let (params, _) = body.read(DOCUMENT_BYTES_MAX).await?;
     let wait = between("wait_ms", params.wait_ms, WAIT_DEFAULT_MS, (0, WAIT_MAX_MS))?;
+    let worker = address.worker(params.name.as_deref())?;
     let (member, max) = params.check(&app, &caller, group)?;
     let wait = Duration::from_millis(wait);
+
     let memory = app.memory_for(&caller);
     let TakenBatch {
-        records: taken,
+        records: storing,
         inherited,
         permit,
     } = tokio::select! {
         biased;
         withdrawn = app.access_withdrawn(&caller, &member.topics) => return Err(withdrawn),
-        taken = app.queue_members().take(&member, max, wait, &memory) => taken?,
+        () = app.stop().cancelled() => {
+            let detail = "this broker is shutting down: take records at another gateway";
+            return Err(Problem::of(ErrorCode::DRAINING, detail));
+        }
+        taken = app.queue_members().take(&member, &worker, max, wait, &memory) => taken?,
     };
+
+    // Nothing interrupts this, because a lease of which no worker knows delays its record.
+    let taken: Vec<_> = storing.await?.into_iter().map(TakenRecord::from).collect();
     if taken.is_empty() {
         app.check_staying(&member.topics)?;
     }

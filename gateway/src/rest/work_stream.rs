@@ -12,16 +12,18 @@ use axum::response::Response;
 use bytes::Bytes;
 use quorate::{BatchWait, Error, Group};
 use quorate_json::InheritedView;
+use quorate_protocol::{HoldMode, MemberWorker, RemoteWorker};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::app::App;
-use crate::clients::queue_members::next_or_gap;
+use crate::clients::queue_members::{TakenRecord, may_store_later, next_or_gap};
 use crate::host::Caller;
 use crate::memory::{CONSUMER_BYTES, OutputGate};
 use crate::problem::Problem;
 use crate::request::parameters::{GroupPath, QueryParameters};
+use crate::request::worker::CallerAddress;
 use crate::response::sse;
 use crate::response::sse::SseChunks;
 use crate::rest::work::{Take, TakenView};
@@ -48,6 +50,8 @@ pub(super) struct StreamParameters {
     /// new one.
     #[cfg_attr(test, schemars(extend("enum" = ["none", "key"])))]
     order: Option<String>,
+    /// The name of the worker in the list of jobs, at most 128 bytes.
+    name: Option<String>,
 }
 
 impl From<StreamParameters> for Take {
@@ -60,6 +64,7 @@ impl From<StreamParameters> for Take {
             wait_ms: None,
             hold_ms: params.hold_ms,
             order: params.order,
+            name: params.name,
         }
     }
 }
@@ -67,7 +72,7 @@ impl From<StreamParameters> for Take {
 /// Takes records of a work queue as server-sent events, with `Accept: text/event-stream`.
 ///
 /// * status 200: One event for each record, until the connection ends. Its unsettled records are
-///   then redelivered.
+///   then redelivered, unless the gateway has ended: then their receipts stay valid for hold_ms.
 /// * content `text/event-stream`: Unnamed events hold a TakenRecord each. Other events are named
 ///   inherited, gap or failed. The last event of a failed stream holds a Problem; it is sent as
 ///   failed and again as error.
@@ -75,6 +80,7 @@ pub(super) async fn stream(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
+    address: CallerAddress,
     headers: HeaderMap,
     QueryParameters(params): QueryParameters<StreamParameters>,
 ) -> Result<Response, Problem> {
@@ -85,6 +91,8 @@ pub(super) async fn stream(
         );
         return Err(Problem::invalid(detail));
     }
+
+    let worker = address.worker(params.name.as_deref())?;
     let (member, max) = Take::from(params).check(&app, &caller, group)?;
     let memory = app.memory_for(&caller);
     let counted = (
@@ -92,7 +100,16 @@ pub(super) async fn stream(
         memory.admit(CONSUMER_BYTES)?,
     );
     let gate = OutputGate::new(memory);
-    let mut joined = app.queue_members().join(&member, max).await?;
+
+    let only_worker = MemberWorker {
+        worker: worker.clone(),
+        resumes: false,
+    };
+    let mut joined = app
+        .queue_members()
+        .join(&member, max, Some(only_worker))
+        .await?;
+
     let (sender, receiver) = mpsc::channel(1);
     let watching = app.clone();
     let stop = app.stop().clone();
@@ -100,7 +117,9 @@ pub(super) async fn stream(
         let _counted = counted;
         let withdrawn = tokio::select! {
             // A disconnect cannot be distinguished from a crash of the caller, so it counts as one.
-            () = send_all(&mut joined, max, sender.clone(), gate) => return joined.abort(),
+            () = send_all(&mut joined, max, member.hold, &worker, sender.clone(), gate) => {
+                return joined.abort();
+            }
             () = stop.cancelled() => return,
             withdrawn = watching.access_withdrawn(&caller, &member.topics) => withdrawn,
         };
@@ -112,6 +131,8 @@ pub(super) async fn stream(
 async fn send_all(
     group: &mut Group,
     max: usize,
+    hold: Duration,
+    worker: &RemoteWorker,
     sender: mpsc::Sender<Bytes>,
     mut gate: OutputGate,
 ) {
@@ -139,12 +160,20 @@ async fn send_all(
         };
         let mut out = Vec::new();
         let ended = match next {
-            Some(Ok(records)) => {
-                for taken in records {
-                    sse::write_sse_event(&mut out, None, &TakenView::from(&taken));
+            Some(Ok(records)) => match group
+                .store_leases(records, HoldMode::KEEP, hold, worker)
+                .await
+            {
+                Ok(leased) => {
+                    for taken in leased.into_iter().map(TakenRecord::from) {
+                        sse::write_sse_event(&mut out, None, &TakenView::from(&taken));
+                    }
+                    false
                 }
-                false
-            }
+                // The records have gone back, and come again once their partition has a leader.
+                Err(error) if may_store_later(&error) => continue,
+                Err(error) => write_error(&mut out, error),
+            },
             Some(Err(error)) => write_error(&mut out, error),
             None => true,
         };

@@ -122,5 +122,8 @@ pub const HISTORY_EVICTION_LEVEL: u16 = 6;
 
 // Level 7: version 0.7
 
+/// Receipts have the numbers of their deliveries, and cursors store the workers of leases.
+pub const DELIVERIES_LEVEL: u16 = 7;
+
 /// A starting broker tells the others how many replicas it has opened.
 pub const START_PROGRESS_LEVEL: u16 = 7;

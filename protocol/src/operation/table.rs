@@ -5,8 +5,9 @@ use crate::bounded::Text;
 use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::{
-    access, admin, balance, certificate, cluster, copy, debug, gateway, group_admin, group_moves,
-    history, jobs, join, leases, producer_names, quota, revocation, session, spool, stream, zones,
+    access, admin, balance, certificate, cluster, copy, debug, deliveries, gateway, group_admin,
+    group_moves, history, jobs, join, leases, producer_names, quota, revocation, session, spool,
+    stream, zones,
 };
 
 operations! {
@@ -241,6 +242,10 @@ operations! {
         #[doc(hidden)]
         REPLAY_GROUP = 155: ReplayGroup(group_moves::MoveGroup) -> group_moves::GroupMoved,
             Change, ManageGroup, "group.replay", |r| Resource::group(&r.name).in_topic(&r.topic);
+        /// As `ANSWER_LEASES`, for several deliveries, and with the worker that gets the leases.
+        #[doc(hidden)]
+        ANSWER_DELIVERIES = 156: AnswerDeliveries(deliveries::AnswerDeliveries) -> deliveries::DeliveriesAnswered,
+            Write, Subscribe, "settle_loans", |r| receipts(&r.leases.answers);
         /// Whether the client has the rights for this `SET_GROUP`.
         #[doc(hidden)]
         CHECK_GROUP_RIGHTS = 160: CheckGroupRights(group_admin::SetGroup) -> cluster::ClusterChanged,

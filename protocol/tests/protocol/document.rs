@@ -13,7 +13,7 @@ use quorate_protocol::{
 };
 
 /// The source files of messages, in the order of the document.
-const MESSAGES: [&str; 34] = [
+const MESSAGES: [&str; 35] = [
     "hello",
     "control",
     "tagged_reply",
@@ -31,6 +31,7 @@ const MESSAGES: [&str; 34] = [
     "group_moves",
     "jobs",
     "leases",
+    "deliveries",
     "admin",
     "copy",
     "cluster",

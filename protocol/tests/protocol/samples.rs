@@ -118,7 +118,7 @@ numbers! {
     GoAwayReason: u16, StorageMode: u16, AckLevel: u8,
     ConsumerGroupId: u32,
     LogIndex: u64, GroupTag: u64, ReplicaId: u64, StorageId: u128, ClusterId: u128, PeerPurpose: u16,
-    Generation: u32, MemberId: u128, GroupChangeKind: u16, JobState: u16,
+    Generation: u32, MemberId: u128, GroupChangeKind: u16, JobState: u16, HoldMode: u16,
     DebugPart: u16, MoveReason: u16,
     SnapshotFileKind: u16, ClusterHealth: u16, BrokerState: u16, ClusterChangeKind: u16,
 }
@@ -631,6 +631,12 @@ structs! {
     Fetch { request demand }
     MemberName { name }
     Backoffs { records }
+    NumberDeliveries { after }
+    DeliveryNumbers { assignment records last }
+    RemoteWorker { name address }
+    MemberWorker { worker resumes }
+    AnswerDeliveries { leases numbers mode worker }
+    DeliveriesAnswered { leases finished }
     MemberProcess { name client_id address }
     MemberProcesses { members more }
     JobPlace { appended_us at offset }
@@ -783,6 +789,9 @@ wire_types! {
         Fetch: "fetch",
         MemberName: "member_name",
         Backoffs: "backoffs",
+        NumberDeliveries: "number_deliveries",
+        DeliveryNumbers: "delivery_numbers",
+        MemberWorker: "member_worker",
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",
         PeerStarts: "peer_starts",
@@ -932,6 +941,8 @@ wire_types! {
         MoveGroup: "move_group",
         GroupMoved: "group_moved",
         CheckGrowth: "check_growth",
+        AnswerDeliveries: "answer_deliveries",
+        DeliveriesAnswered: "deliveries_answered",
         SettleLoans: "settle_loans",
         LoansSettled: "loans_settled",
         AnswerLeases: "answer_leases",

@@ -384,6 +384,7 @@ const KNOWN: &[Kind] = &[
     Kind::ASSIGN_DETAILS,
     Kind::SUSPECTS,
     Kind::BACKOFFS,
+    Kind::NUMBER_DELIVERIES,
     Kind::INHERITED,
     Kind::COPIED,
     Kind::POSITION_PIECE,

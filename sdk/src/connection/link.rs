@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use quinn::VarInt;
 use quorate_protocol::internal::{micros, millis_u32};
 use quorate_protocol::{
-    Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_FAILING_JOBS,
-    FEATURE_FETCH, FEATURE_JOBS, FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS, FEATURE_SPOOLS,
-    ForCaller, HelloAck, Kind, Limits, Op, Outcome, Rpc, StreamAccept, StreamOpen, StreamReject,
-    StreamType, Text,
+    Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_DELIVERIES,
+    FEATURE_FAILING_JOBS, FEATURE_FETCH, FEATURE_JOBS, FEATURE_PATTERNS, FEATURE_RETENTION_COUNTS,
+    FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits, Op, Outcome, Rpc, StreamAccept, StreamOpen,
+    StreamReject, StreamType, Text,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -68,6 +68,8 @@ pub(crate) struct Link {
     knows_fetch: bool,
     /// Whether the broker has `FEATURE_JOBS`.
     pub(crate) knows_jobs: bool,
+    /// Whether the broker has `FEATURE_DELIVERIES`.
+    pub(crate) knows_deliveries: bool,
     /// Whether the broker has `FEATURE_SPOOLS`.
     pub(crate) knows_spools: bool,
     /// Whether the broker has `FEATURE_RETENTION_COUNTS`.
@@ -114,6 +116,8 @@ pub(crate) struct Stream {
     pub(crate) knows_fetch: bool,
     /// Whether the broker has `FEATURE_JOBS`.
     pub(crate) knows_jobs: bool,
+    /// Whether the broker has `FEATURE_DELIVERIES`.
+    pub(crate) knows_deliveries: bool,
     /// The round-trip time of the connection when the stream was accepted.
     pub(crate) rtt: Duration,
     /// The shortest one until then: that of the network, without time in queues.
@@ -212,6 +216,7 @@ impl Link {
             knows_failing_jobs: ack.features & FEATURE_FAILING_JOBS != 0,
             knows_fetch: ack.features & FEATURE_FETCH != 0,
             knows_jobs: ack.features & FEATURE_JOBS != 0,
+            knows_deliveries: ack.features & FEATURE_DELIVERIES != 0,
             knows_spools: ack.features & FEATURE_SPOOLS != 0,
             counts_retention: ack.features & FEATURE_RETENTION_COUNTS != 0,
             knows_callers: ack.features & FEATURE_CALLERS != 0,
@@ -400,6 +405,7 @@ impl Link {
                 knows_failing_jobs: self.knows_failing_jobs,
                 knows_fetch: self.knows_fetch,
                 knows_jobs: self.knows_jobs,
+                knows_deliveries: self.knows_deliveries,
                 rtt: self.connection.rtt(),
                 rtt_min: self.connection.min_rtt(),
                 _slot: slot,

@@ -483,7 +483,7 @@ impl Core {
 
     /// Asks any broker, and retries within the request timeout while that may help. The outcome of
     /// an error is `Unknown` if a broker may have carried out the request.
-    async fn ask<Question: Body, Answer: Body>(
+    pub(crate) async fn ask<Question: Body, Answer: Body>(
         &self,
         op: Rpc<Question, Answer>,
         request: &Question,
@@ -598,7 +598,7 @@ impl<F: FnOnce(Error)> Drop for UnfinishedTask<F> {
 
 /// Whether a request may be sent to two brokers at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Hedging {
+pub(crate) enum Hedging {
     /// Yes, if the first broker is late.
     IfLate,
     /// No.

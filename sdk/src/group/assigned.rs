@@ -276,6 +276,7 @@ impl Assigned {
         let AssignedState {
             partitions,
             notices,
+            last_receipt,
             ..
         } = &mut *state;
         if let Some(owned) = partitions.get_mut(&key) {
@@ -283,6 +284,9 @@ impl Assigned {
                 .iter()
                 .for_each(|details| owned.progress.add_details(details));
             owned.progress.add_backoffs(backoffs, now);
+            if let Some((receipts, last)) = owned.progress.receipts().zip(*last_receipt) {
+                receipts.repeat(last);
+            }
             if self.options.commit == Commit::Manual {
                 owned.progress.staged.get_or_insert_with(RangeSet::default);
             }
@@ -386,11 +390,9 @@ impl Assigned {
         }
     }
 
-    /// Waits until a partition of the member has lost its leader, unless one has since the last
-    /// call. Cancel-safe.
-    pub(super) async fn leader_lost(&self) {
-        let lost = Arc::clone(&self.state.lock().leader_lost);
-        lost.notified().await;
+    /// Changes whenever a partition of the member loses its leader.
+    pub(super) fn lost_leaders(&self) -> watch::Receiver<()> {
+        self.state.lock().leader_lost.subscribe()
     }
 
     /// Gives up the partitions whose session has ended.

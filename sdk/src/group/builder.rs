@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::{
-    Bounded, ErrorCode, InitProducer, MemberId, MessageId, ProducerEpoch, Text, TopicPatterns,
+    Bounded, ErrorCode, InitProducer, MemberId, MemberWorker, MessageId, ProducerEpoch, Text,
+    TopicPatterns,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -46,6 +47,7 @@ pub struct JoinGroup {
     topics: Vec<String>,
     options: GroupOptions,
     is_forwarding: bool,
+    worker: Option<MemberWorker>,
     error: Option<Error>,
 }
 
@@ -57,6 +59,7 @@ impl JoinGroup {
             name: name.to_owned(),
             topics: Vec::new(),
             is_forwarding: false,
+            worker: None,
             error: None,
         }
     }
@@ -118,6 +121,13 @@ impl JoinGroup {
     #[doc(hidden)]
     pub const fn forwarding(mut self) -> Self {
         self.is_forwarding = true;
+        self
+    }
+
+    /// The one process that gets all records of this member. Operators see it in its place.
+    #[doc(hidden)]
+    pub fn worker(mut self, worker: Option<MemberWorker>) -> Self {
+        self.worker = worker;
         self
     }
 
@@ -190,6 +200,7 @@ impl JoinGroup {
                 epoch,
                 topics: Bounded::clipped(topics),
                 stays: named.is_some(),
+                worker: self.worker,
             },
             broker: quorate_protocol::BrokerId::new(0),
             cancel: cancel.clone(),
@@ -206,7 +217,7 @@ impl JoinGroup {
         let leaving = leave_with_client(Arc::clone(&assigned), cancel.clone(), tasks.clone());
         core.spawn(core.members.track_future(leaving));
         let group = Group {
-            _handle: self.handle,
+            handle: self.handle,
             commit: assigned.options.commit,
             named: self
                 .topics
@@ -281,6 +292,7 @@ async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
     let core = Arc::clone(&assigned.core);
     let cancel = template.cancel.clone();
     let mut known = std::collections::BTreeSet::new();
+    let mut lost_leaders = assigned.lost_leaders();
     loop {
         for broker in core.pool.brokers() {
             if known.insert(broker.id) {
@@ -299,7 +311,7 @@ async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
             () = sleep(BROKERS_INTERVAL) => {}
             // The next leader may be a new broker, which has to hear from the member within its
             // session timeout.
-            () = assigned.leader_lost() => {}
+            Ok(()) = lost_leaders.changed() => {}
             () = cancel.cancelled() => return,
             () = core.cancel.cancelled() => return,
         }

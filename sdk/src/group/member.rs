@@ -25,8 +25,8 @@ use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Assign, AssignDetails, AssignTerm, Backoffs, Body, Bounded, BrokerId, Capacity, Demand, End,
     ErrorClass, ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams, GroupSettings, Kind,
-    Lend, MemberId, MemberName, PartitionId, Ping, Pong, ProducerEpoch, Recall, Settled,
-    StreamOpen, StreamType, Suspects, Term, Text, TopicId, Unassign,
+    Lend, MemberId, MemberName, MemberWorker, PartitionId, Ping, Pong, ProducerEpoch, Recall,
+    Settled, StreamOpen, StreamType, Suspects, Term, Text, TopicId, Unassign,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -41,7 +41,7 @@ use crate::group::heartbeats::{PINGS_PER_SESSION, UnansweredPings};
 use crate::runtime::clock::sleep;
 use crate::runtime::random::random;
 use crate::runtime::timers::timeout;
-use crate::timeouts::retry::Retry;
+use crate::timeouts::retry::{RETRY_MIN, Retry};
 
 /// How long releasing the partitions may take when the member leaves.
 const LEAVE_TIME_MAX: Duration = Duration::from_secs(3);
@@ -54,6 +54,8 @@ pub(super) struct MemberIdentity {
     pub(super) topics: Bounded<Text<128>, 64>,
     /// Whether the member keeps its partitions while it is away.
     pub(super) stays: bool,
+    /// The process to which it passes all its records.
+    pub(super) worker: Option<MemberWorker>,
 }
 
 /// A member's stream to one broker.
@@ -140,8 +142,10 @@ impl MemberStream {
         let _give_up = GiveUpOnDrop(Arc::clone(&self.assigned), self.broker);
         let _user = core.pool.register_user();
         let mut retry = Retry::new(core.options.client.reconnect_max);
+        let mut lost_leaders = self.assigned.lost_leaders();
         loop {
             let since = core.clock.monotonic();
+            lost_leaders.mark_unchanged();
             let ended = tokio::select! {
                 ended = self.connect() => ended,
                 () = core.cancel.cancelled() => {
@@ -169,9 +173,10 @@ impl MemberStream {
             tracing::debug!(group = self.assigned.name, broker = %self.broker, %error, "member disconnected");
             let lasted = core.clock.monotonic().saturating_sub(since);
             retry.ended(lasted > self.assigned.options.session_timeout, lasted);
-            let wait = error.retry_after().unwrap_or_else(|| retry.wait(random()));
+
+            let pause = pause(error.retry_after(), retry.wait(random()), &mut lost_leaders);
             tokio::select! {
-                () = sleep(wait) => self.assigned.expire(),
+                () = pause => self.assigned.expire(),
                 () = self.cancel.cancelled() => return,
                 () = core.cancel.cancelled() => {
                     self.assigned.fail(Error::closed("client"));
@@ -241,6 +246,13 @@ impl MemberStream {
         if let Some(name) = options.member.as_ref().filter(|_| stream.knows_jobs) {
             let name = Text::clipped(name);
             stream.sender.send(&MemberName { name }).await?;
+        } else if let Some(worker) = self
+            .identity
+            .worker
+            .as_ref()
+            .filter(|_| stream.knows_deliveries)
+        {
+            stream.sender.send(worker).await?;
         }
         stream.sender.send(&join).await?;
         self.assigned
@@ -386,6 +398,11 @@ impl MemberStream {
         for _ in 0..take(&mut schedule.unconfirmed) {
             send_demand(stream, last).await?;
         }
+
+        for report in self.assigned.receipt_reports(self.broker) {
+            stream.sender.send(&report).await?;
+        }
+
         // A claim comes after failures, and before other answers.
         loop {
             for request in self.assigned.requests(self.broker, release) {
@@ -438,6 +455,7 @@ impl MemberStream {
                     self.assigned.confirm_session(self.broker, sent);
                 }
             }
+            Kind::NUMBER_DELIVERIES => self.assigned.begin_numbering(frame.decode()?),
             Kind::ASSIGN_TERM => schedule.term = frame.decode::<AssignTerm>()?.term,
             Kind::ASSIGN => {
                 let assign: Assign = frame.decode()?;
@@ -567,6 +585,29 @@ impl MemberStream {
     }
 }
 
+/// Waits for the time that a broker has `requested`, or else for the backoff. That ends early when
+/// a partition loses its leader: the next one may be the broker that was away, and it has to hear
+/// from the member within the session timeout.
+async fn pause(
+    requested: Option<Duration>,
+    backoff: Duration,
+    lost_leaders: &mut watch::Receiver<()>,
+) {
+    if let Some(requested) = requested {
+        return sleep(requested).await;
+    }
+
+    let leader_lost = async {
+        sleep(RETRY_MIN).await;
+        lost_leaders.changed().await
+    };
+    tokio::select! {
+        biased;
+        () = sleep(backoff) => {}
+        Ok(()) = leader_lost => {}
+    }
+}
+
 async fn send_demand(stream: &mut Stream, demand: Option<Demand>) -> Result<()> {
     match demand {
         Some(demand) if stream.knows_failing_jobs => stream.sender.send(&demand).await,
@@ -586,5 +627,27 @@ fn is_final(error: &Error) -> bool {
         ErrorClass::Fault | ErrorClass::Fenced | ErrorClass::Auth => !code.is_retryable(),
         ErrorClass::Throttled => code == ErrorCode::QUOTA_EXCEEDED,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(3_600);
+
+    #[tokio::test(start_paused = true)]
+    async fn lost_leader_ends_a_backoff_but_no_requested_wait() {
+        for (requested, is_lost, ends) in [
+            (None, true, true),
+            (None, false, false),
+            (Some(LONG), true, false),
+        ] {
+            let (lost, mut lost_leaders) = watch::channel(());
+            lost.send_if_modified(|()| is_lost);
+
+            let paused = timeout(LONG / 2, pause(requested, LONG, &mut lost_leaders)).await;
+            assert_eq!(paused.is_ok(), ends);
+        }
     }
 }

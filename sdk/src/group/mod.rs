@@ -88,7 +88,7 @@ pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 /// ```
 pub struct Group {
     /// Keeps the client running.
-    _handle: Arc<ClientHandle>,
+    handle: Arc<ClientHandle>,
     assigned: Arc<Assigned>,
     commit: Commit,
     /// With `group.commit = on_next`: follows from how the application last asked for a record.

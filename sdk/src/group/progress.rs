@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 
 use crate::error::{Error, Result};
 use crate::group::queue::key_order::KeyQueues;
+use crate::group::queue::receipt_numbers::ReceiptNumbers;
 use crate::record::Record;
 
 pub(super) use retry_rules::RetryRules;
@@ -100,6 +101,7 @@ struct LeaseState {
     keys: Option<KeyQueues>,
     /// Items to deliver before the received records.
     front: VecDeque<Result<Record>>,
+    receipts: ReceiptNumbers,
 }
 
 /// One partition that a member owns.
@@ -402,6 +404,7 @@ impl PartitionProgress {
             return;
         };
         leases.open.remove(offset, offset.next());
+        leases.receipts.remove(offset);
         let Some(keys) = &mut leases.keys else {
             return;
         };

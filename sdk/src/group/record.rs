@@ -50,7 +50,8 @@ pub struct GroupRecord {
     record: Record,
     implicit_ack: ImplicitAck,
     topic_id: TopicId,
-    /// Set when the `for_each` that has passed the record to its handler is cancelled.
+    /// While it is set, dropping the record counts no attempt: its `for_each` was cancelled, or it
+    /// is on its way to a worker.
     pub(super) is_cancelled: Option<Arc<AtomicBool>>,
 }
 
@@ -140,16 +141,32 @@ impl GroupRecord {
     /// # Errors
     /// The group is not a work queue. The error holds the record.
     #[expect(clippy::result_large_err, reason = "the record is given back whole")]
-    pub fn into_receipt(mut self) -> std::result::Result<LoanReceipt, Self> {
-        let delivered = self.delivered.as_ref();
-        let receipt = delivered.and_then(|delivered| self.assigned.receipt_of(delivered));
-        match receipt {
+    pub fn into_receipt(self) -> std::result::Result<LoanReceipt, Self> {
+        match self.issue_receipt() {
             Some(receipt) => {
-                self.delivered = None;
+                self.leave_to_receipt();
                 Ok(receipt)
             }
             None => Err(self),
         }
+    }
+
+    pub(super) fn issue_receipt(&self) -> Option<LoanReceipt> {
+        self.assigned.issue_receipt(self.delivered.as_ref()?)
+    }
+
+    /// Keeps a record in flight whose receipt has been given out.
+    #[doc(hidden)]
+    pub fn leave_to_receipt(mut self) {
+        self.delivered = None;
+    }
+
+    /// Whether this delivery is still in flight at its member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_in_flight(&self) -> bool {
+        let delivered = self.delivered.as_ref();
+        delivered.is_some_and(|delivered| self.assigned.state.lock().holding(delivered).is_some())
     }
 
     /// Acknowledges the record. Does not wait: `group.commit` determines when the acknowledgement

@@ -22,7 +22,7 @@ use std::time::Duration;
 use quorate_protocol::{
     Assign, BrokerId, ErrorCode, GroupOrder, LentRecord, Offset, Suspects, Term, TopicPatterns,
 };
-use tokio::sync::Notify;
+use tokio::sync::watch;
 
 use crate::error::{Error, Result};
 use crate::group::circuit_breaker::{CircuitBreaker, FAILURES_MAX};
@@ -68,6 +68,10 @@ pub(super) struct AssignedState {
     pub(super) breaker: CircuitBreaker,
     /// Records that were delivered and not yet answered.
     pub(super) in_flight: usize,
+    /// A limit of `in_flight` that the application has set, besides `group.in_flight_max`.
+    pub(super) in_flight_limit: usize,
+    /// The number in the last receipt. `None` until a broker has allowed numbers.
+    pub(super) last_receipt: Option<u64>,
     /// The partition whose turn it is, and how many records it has had.
     pub(super) turn: Option<(PartitionKey, u32)>,
     /// The number of the last request to any broker.
@@ -75,8 +79,8 @@ pub(super) struct AssignedState {
     /// Counts new assignments of partitions.
     pub(super) periods: u64,
     pub(super) ending: Ending,
-    /// Notified when a partition has lost its leader.
-    pub(super) leader_lost: Arc<Notify>,
+    /// Changes when a partition has lost its leader.
+    pub(super) leader_lost: watch::Sender<()>,
     pub(super) lost: LostAnswers,
     /// With `group.commit = on_next`: the records that the next poll of the `Stream` acknowledges.
     pub(super) dropped: Vec<Delivered>,
@@ -140,11 +144,13 @@ impl AssignedState {
             is_aborted: false,
             breaker: CircuitBreaker::default(),
             in_flight: 0,
+            in_flight_limit: usize::MAX,
+            last_receipt: None,
             turn: None,
             last_request: 0,
             periods: 0,
             ending: Ending::No,
-            leader_lost: Arc::default(),
+            leader_lost: watch::Sender::new(()),
             lost: LostAnswers::default(),
             dropped: Vec::new(),
             warnings: MemberWarnings::default(),
@@ -441,7 +447,7 @@ impl AssignedState {
     pub(super) fn suspend(&mut self, key: PartitionKey) {
         if let Some(owned) = self.partitions.get_mut(&key) {
             if owned.suspended_until.is_none() {
-                self.leader_lost.notify_one();
+                self.leader_lost.send_replace(());
             }
             // The time is fixed now: later heartbeats with this broker say nothing about the
             // partition.

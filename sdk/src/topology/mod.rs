@@ -108,6 +108,13 @@ impl Topology {
         known.topics.get(name).map(|entry| Arc::clone(&entry.info))
     }
 
+    /// The name of a known topic.
+    pub(crate) fn name_of(&self, id: TopicId) -> Option<String> {
+        let known = self.known.lock();
+        let mut topics = known.topics.iter();
+        topics.find_map(|(name, entry)| (entry.info.id == id).then(|| name.clone()))
+    }
+
     pub(crate) fn epoch(&self) -> u64 {
         self.known.lock().epoch
     }

@@ -67,7 +67,8 @@ pub(crate) fn run(input: &[u8]) {
         Audience, MarkTimes, TimeMark, GroupJoin, GroupJoined, Assign, Recall, Unassign, Settle,
         Settled, Capacity, Claim, Lend, LoansAnswered, Missed, AssignTerm, Inherited,
         AssignDetails, Suspects, Announce, Demand, Fetch, MemberName, Throttled, ClusterIdentity,
-        CopyState, CopyStep, PositionPiece, Copied, TaggedReply, Backoffs,
+        CopyState, CopyStep, PositionPiece, Copied, TaggedReply, Backoffs, NumberDeliveries,
+        DeliveryNumbers, MemberWorker,
     } bodies {
         0x80: ProduceParams,
         0x81: SubscribeParams,
@@ -215,6 +216,8 @@ pub(crate) fn run(input: &[u8]) {
         0x19: MoveGroup,
         0x1A: GroupMoved,
         0x1B: CheckGrowth,
+        0x1E: AnswerDeliveries,
+        0x1F: DeliveriesAnswered,
         0xE2: ForCaller,
         0xF5: CreateCopy,
         0xF6: PromoteCopy,

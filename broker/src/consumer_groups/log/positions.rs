@@ -7,7 +7,7 @@ use quorate_protocol::{ErrorCode, Generation, GroupStart, MemberId, Offset, Star
 
 use crate::metadata::ConsumerGroup;
 use crate::partition::Partition;
-use crate::partition::cursors::{CURSORS_MAX, CursorChange};
+use crate::partition::cursors::{CURSORS_MAX, CursorChange, LeaseTerms};
 
 /// Records appended up to this long before a group was created still count as new, to allow for
 /// clock skew between brokers.
@@ -84,6 +84,7 @@ fn parts<T>(changes: &[(T, CursorChange)]) -> impl Iterator<Item = &[(T, CursorC
             CursorChange::Fail { reason, .. }
             | CursorChange::Park { reason, .. }
             | CursorChange::BackOff { reason, .. } => 48 + reason.len(),
+            CursorChange::Deliver { records, .. } => LeaseTerms::BYTES_MAX + 20 * records.len(),
             _ => 48,
         };
         let is_full = bytes >= RECORD_BYTES_MAX;

@@ -270,6 +270,8 @@ impl World {
                     stays: false,
                     announces: true,
                     delivers_early: true,
+                    knows_deliveries: true,
+                    resumes: false,
                     process: Default::default(),
                 };
                 let stream = self.leader.join(now, joining).unwrap();
@@ -444,6 +446,8 @@ fn wave_of_members_shares_one_choice_of_owners() {
             stays: false,
             announces: true,
             delivers_early: true,
+            knows_deliveries: true,
+            resumes: false,
             process: Default::default(),
         };
         group.join(now, joining).unwrap();

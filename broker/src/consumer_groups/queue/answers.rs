@@ -1,34 +1,30 @@
 //! Applies acks, failures and lease extensions, whether they come from a member's stream or by
 //! receipt.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::internal::{micros, millis};
 use quorate_protocol::{
-    Bounded, ErrorCode, FailedLoan, FailedRecord, LentRecord, LoansAnswered, MemberId, Offset,
-    RangeSet, Settle, offset_runs, retry_wait,
+    Bounded, FailedLoan, FailedRecord, HoldMode, LentRecord, MemberId, Offset, RangeSet, Settle,
+    delivery_number, offset_runs, retry_wait,
 };
 
 use crate::consumer_groups::queue::WorkQueue;
+use crate::consumer_groups::queue::notices::HolderNotice;
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::events::{
-    Action, DeadLetterWriter, PartitionKey, ReceiptAnswers, UnusedAnswers,
+    DeadLetterWriter, PartitionKey, ReceiptAnswers, UnusedAnswers,
 };
-use crate::partition::cursors::RetryDelay;
-
-/// Maximum failed records in one `LoansAnswered` frame.
-const FAILED_MAX: usize = 128;
-/// How long capacity is withheld from a member that confirms no notice: more than a round trip on a
-/// long link. Its demand may not change, so the broker cannot wait for a new one.
-pub(super) const WITHHOLD_MAX: Duration = Duration::from_millis(500);
+use crate::partition::cursors::{LeaseTerms, RetryDelay, StoredDelivery};
 
 /// Answers whose receipts are valid.
 #[derive(Default)]
 struct ValidAnswers {
     done: Vec<Offset>,
     failed: Vec<FailedRecord>,
-    /// Receipt leases to grant or extend, with their durations.
-    receipt_leases: Vec<(LentRecord, Duration)>,
+    /// Receipt leases to grant or to renew.
+    leases: Vec<(Offset, StoredDelivery)>,
     /// Extended records whose handler timeout is kept by the member.
     extended: Vec<Offset>,
 }
@@ -42,97 +38,74 @@ impl WorkQueue {
         request: u64,
         wanted: &ReceiptAnswers,
     ) -> Option<UnusedAnswers> {
-        let id = wanted.answers.member;
         let key = (wanted.answers.topic, wanted.answers.partition);
         let partition = self
             .partitions
             .get(&key)
             .filter(|partition| partition.is_loaded())?;
-        let (valid, unused) = self.check_receipts(partition, wanted)?;
-        let assigned = partition
-            .members
-            .get(&id)
-            .and_then(|leases| leases.assigned);
-        let withheld = if valid.done.is_empty()
-            && valid.failed.is_empty()
-            && valid.receipt_leases.is_empty()
-        {
-            self.answer(0, request, ErrorCode::OK);
-            0
-        } else {
-            self.settle_for(now, request, id, key, &valid)
-        };
-        let Some(assigned) = assigned else {
-            return Some(unused);
-        };
-        let (parked, retried): (Vec<_>, Vec<_>) =
-            valid.failed.iter().partition(|failed| failed.aside);
-        let mut passed = valid.done;
-        passed.extend(parked.iter().map(|failed| failed.offset));
-        // To the member, a receipt lease looks like a failure: it no longer holds the record, and
-        // later records of the key have to wait.
-        let leased = valid.receipt_leases.iter().map(|(record, _)| record.offset);
-        let gone: Vec<Offset> = retried
-            .iter()
-            .map(|failed| failed.offset)
-            .chain(leased)
-            .collect();
-        let mut parts = gone.chunks(FAILED_MAX);
-        if let Some(load) = self.loads.get_mut(&assigned.stream)
-            && let Some(notice) = load.add_notices(parts.len() as u64, withheld)
-        {
-            self.withheld_until
-                .push_back((now + WITHHOLD_MAX, assigned.stream, notice));
+        let id = partition.issuer(wanted.answers.member);
+        let (valid, unused) = self.check_receipts(partition, id, wanted)?;
+
+        self.settle_for(now, id, key, &valid);
+        let partition = self
+            .partitions
+            .get_mut(&key)
+            .expect("an answer removes no partition");
+        partition.store_leases(&valid.leases, now, micros(self.wall_start + now));
+        if wanted.mode != HoldMode::KEEP {
+            for (offset, _) in &valid.leases {
+                if partition.holds(id, *offset) {
+                    partition.detach_when_stored(*offset);
+                }
+            }
         }
-        let first = (passed, parts.next().unwrap_or_default(), valid.extended);
-        let others = parts.map(|part| (Vec::new(), part, Vec::new()));
-        for (passed, failed, extended) in std::iter::once(first).chain(others) {
-            self.actions.push(Action::ReceiptsAnswered {
-                stream: assigned.stream,
-                answered: LoansAnswered {
-                    assignment: assigned.number,
-                    passed: Bounded::clipped(passed),
-                    failed: Bounded::clipped(failed.iter().copied()),
-                    extended: Bounded::clipped(extended),
-                },
-            });
+
+        // Even a lost receipt waits for the write in flight, which may be what has ended it.
+        partition.requests.push((0, request));
+        self.changed.insert(key);
+
+        let mut notice = HolderNotice {
+            passed: valid.done,
+            extended: valid.extended,
+            ..HolderNotice::default()
+        };
+        for failed in valid.failed {
+            if failed.aside {
+                notice.passed.push(failed.offset);
+            } else {
+                notice.gone.push(failed.offset);
+            }
         }
+        self.notify(now, id, key, &notice);
         Some(unused)
     }
 
-    /// Frees the capacity that was withheld for too long. Returns when that is due next.
-    pub(super) fn free_withheld(&mut self, now: Duration) -> Option<Duration> {
-        loop {
-            let (until, stream, notice) = *self.withheld_until.front()?;
-            if now < until {
-                return Some(until);
-            }
-            self.withheld_until.pop_front();
-            if let Some(load) = self.loads.get_mut(&stream) {
-                load.stop_withholding(notice);
-            }
-        }
-    }
-
-    /// Splits answers by whether their receipts are valid. `None` if that is not known yet.
+    /// Splits answers by whether their receipts, which member `id` has given out, are valid. `None`
+    /// if that is not known yet.
     fn check_receipts(
         &self,
         partition: &QueuePartition,
+        id: MemberId,
         wanted: &ReceiptAnswers,
     ) -> Option<(ValidAnswers, UnusedAnswers)> {
         let answers = &wanted.answers;
-        let id = wanted.answers.member;
-        let mut valid = ValidAnswers::default();
-        let mut unused = UnusedAnswers::default();
-        let has_receipt_lease =
-            |record: &LentRecord| partition.receipt_lease_time(id, record).is_some();
+        let numbered = answers
+            .done
+            .iter()
+            .filter(|record| wanted.id_of(record) != id);
         let failed = answers.failed.iter().map(|failed| &failed.record);
-        let mut not_done = failed.chain(&answers.extended).chain(&wanted.held);
-        if !partition.knows_leases_of(id) && !not_done.all(has_receipt_lease) {
+        let mut checked = numbered
+            .chain(failed)
+            .chain(&answers.extended)
+            .chain(&wanted.held);
+        if checked.any(|record| partition.awaits_claim(id, record.offset)) {
             return None;
         }
+
+        let mut valid = ValidAnswers::default();
+        let mut unused = UnusedAnswers::default();
         let mut holds = |record: &LentRecord| {
-            let holds = has_receipt_lease(record) || partition.is_leased_to(id, record);
+            let holds = partition.is_current(id, wanted.id_of(record), record);
             unused.lost.extend((!holds).then_some(record.offset));
             holds
         };
@@ -144,24 +117,30 @@ impl WorkQueue {
                 None => unused.to_copy.push(failed.record.offset),
             }
         }
+
         let held = wanted.held.iter().filter(|record| holds(record));
-        valid
-            .receipt_leases
-            .extend(held.map(|record| (*record, wanted.hold)));
-        for record in answers.extended.iter().filter(|record| holds(record)) {
-            match partition.receipt_lease_time(id, record) {
-                Some(time) => valid.receipt_leases.push((*record, time)),
-                None => valid.extended.push(record.offset),
-            }
-        }
-        if partition
+        valid.leases = new_leases(partition, id, wanted, held);
+
+        let is_assigned = partition
             .members
             .get(&id)
-            .is_none_or(|leases| leases.assigned.is_none())
-        {
-            // The member keeps the timeout, and cannot be notified.
-            unused.lost.append(&mut valid.extended);
+            .is_some_and(|member| member.assigned.is_some());
+        let extended: Vec<_> = answers
+            .extended
+            .iter()
+            .filter(|record| holds(record))
+            .collect();
+        for &LentRecord { offset, .. } in extended {
+            match partition.leased_delivery(offset) {
+                Some(delivery) if !partition.holds(id, offset) => {
+                    valid.leases.push((offset, delivery.clone()))
+                }
+                // The member keeps the timeout, and cannot be notified.
+                None if !is_assigned => unused.lost.push(offset),
+                Some(_) | None => valid.extended.push(offset),
+            }
         }
+
         // A record that the same request settles or fails gets no receipt lease.
         let failed = valid.failed.iter().map(|failed| failed.offset);
         let answered: RangeSet = valid
@@ -172,11 +151,12 @@ impl WorkQueue {
             .map(|at| (at, at.next()))
             .collect();
         valid
-            .receipt_leases
-            .retain(|(record, _)| !answered.contains(record.offset));
+            .leases
+            .retain(|(offset, _)| !answered.contains(*offset));
         valid
             .failed
             .retain(|failed| !valid.done.contains(&failed.offset));
+
         // Defer an answer that is out of key order: if the member crashed now, an earlier record of
         // the key would be handled after this one.
         let mut offsets = answered.iter().flat_map(|(from, to)| from.get()..to.get());
@@ -259,19 +239,12 @@ impl WorkQueue {
         })
     }
 
-    /// Returns how many records of the member have become receipt leases.
-    fn settle_for(
-        &mut self,
-        now: Duration,
-        request: u64,
-        id: MemberId,
-        key: PartitionKey,
-        valid: &ValidAnswers,
-    ) -> u64 {
+    /// Applies the acks and failures as if the member had sent them.
+    fn settle_for(&mut self, now: Duration, id: MemberId, key: PartitionKey, valid: &ValidAnswers) {
         let settled: RangeSet = valid.done.iter().map(|at| (*at, at.next())).collect();
         let from = settled.first().unwrap_or(Offset::ZERO);
         let settle = Settle {
-            request,
+            request: 0,
             assignment: 0,
             from,
             settled: Bounded::clipped(offset_runs(from, settled.iter(), usize::MAX)),
@@ -279,29 +252,39 @@ impl WorkQueue {
             returned: Bounded::empty(),
             release: false,
         };
+
         let freed = self.take_answers(now, id, key, &settle, true);
-        let wait = self.wait_from(now, 0);
-        let partition = self
-            .partitions
-            .get_mut(&key)
-            .expect("the answers were checked against this partition");
-        let mut moved = 0;
-        for (record, time) in &valid.receipt_leases {
-            let delay_ms = millis(*time);
-            moved += partition.lease_to_receipt(id, *record, now, RetryDelay { delay_ms, ..wait });
-        }
-        partition.requests.push((0, request));
-        let leases = partition
-            .members
-            .get(&id)
-            .filter(|leases| leases.has_claimed);
-        let stream = leases
-            .and_then(|leases| leases.assigned)
-            .map(|assigned| assigned.stream);
-        if let Some(load) = stream.and_then(|stream| self.loads.get_mut(&stream)) {
-            load.release(freed + moved);
-        }
-        self.changed.insert(key);
-        moved
+        self.release_load(id, key, freed);
     }
+}
+
+/// The leases that a request asks for, for those of its records whose receipts are valid.
+fn new_leases<'a>(
+    partition: &QueuePartition,
+    member: MemberId,
+    wanted: &ReceiptAnswers,
+    records: impl Iterator<Item = &'a LentRecord>,
+) -> Vec<(Offset, StoredDelivery)> {
+    let asked = Arc::new(LeaseTerms {
+        member,
+        length_ms: millis(wanted.hold),
+        is_timed: wanted.mode == HoldMode::TAKE,
+        worker: wanted.worker.clone(),
+    });
+
+    let leases = records.map(|record| {
+        let terms = match partition.leased_delivery(record.offset) {
+            Some(StoredDelivery { terms: before, .. }) => Arc::new(LeaseTerms {
+                member: before.member,
+                length_ms: asked.length_ms,
+                // The log has counted the attempt of a timed lease.
+                is_timed: asked.is_timed || before.is_timed,
+                worker: asked.worker.clone().or_else(|| before.worker.clone()),
+            }),
+            None => Arc::clone(&asked),
+        };
+        let number = delivery_number(wanted.id_of(record));
+        (record.offset, StoredDelivery { number, terms })
+    });
+    leases.collect()
 }

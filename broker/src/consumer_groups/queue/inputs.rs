@@ -28,6 +28,7 @@ impl WorkQueue {
                 assignment,
                 held,
             } => self.claim(now, stream, assignment, &held),
+            QueueEvent::Numbers { stream, report } => self.add_numbers(stream, &report),
             QueueEvent::LeaseRead {
                 lease,
                 term,

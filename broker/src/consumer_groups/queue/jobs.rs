@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use quorate_protocol::{Bounded, GroupSettings, JobState, LoansAnswered, MemberId};
+use quorate_protocol::{JobState, MemberId};
 
 use crate::consumer_groups::queue::WorkQueue;
-use crate::consumer_groups::queue::answers::WITHHOLD_MAX;
 use crate::consumer_groups::queue::member_load::MemberLoad;
-use crate::consumer_groups::strategy::events::{Action, PartitionKey};
+use crate::consumer_groups::queue::notices::HolderNotice;
+use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::jobs::{JobAction, JobChange, JobRefusal};
 use crate::consumer_groups::strategy::members::{Member, MemberAssignment};
 
@@ -20,7 +20,7 @@ impl WorkQueue {
         change: JobChange,
     ) -> Result<JobState, JobRefusal> {
         let partition = self.partitions.get(&key).ok_or(JobRefusal::Undecided)?;
-        let mut job = partition.job(change.offset, self.wall_start)?;
+        let job = partition.job(change.offset, self.wall_start)?;
         let holder = partition.holder_of(change.offset);
         let assigned = holder.and_then(|id| self.claimed_assignment(id, key));
         let load = assigned.and_then(|assigned| self.loads.get(&assigned.stream));
@@ -36,14 +36,14 @@ impl WorkQueue {
         {
             return Err(JobRefusal::EarlierClient);
         }
-        job.attempts = attempts_after_retry(&self.settings, job.attempts);
+
         self.withdraw(now, key, change);
         let partition = self
             .partitions
             .get_mut(&key)
             .expect("a notice removes no partition");
         match change.action {
-            JobAction::Retry => partition.retry_job(&job),
+            JobAction::Retry => partition.retry_job(&job, &self.settings),
             JobAction::Finish => partition.finish_job(change.offset),
         }
         partition.requests.push((0, request));
@@ -57,6 +57,14 @@ impl WorkQueue {
         leases.assigned.filter(|_| leases.has_claimed)
     }
 
+    /// Deducts records of a partition from the load of a member that no longer holds them.
+    pub(super) fn release_load(&mut self, id: MemberId, key: PartitionKey, records: u64) {
+        let assigned = self.claimed_assignment(id, key);
+        if let Some(load) = assigned.and_then(|assigned| self.loads.get_mut(&assigned.stream)) {
+            load.release(records);
+        }
+    }
+
     /// Takes a record from the member that holds it, if one does.
     pub(super) fn withdraw(&mut self, now: Duration, key: PartitionKey, change: JobChange) {
         let partition = self
@@ -67,10 +75,7 @@ impl WorkQueue {
             return;
         };
         partition.take_from_holder(change.offset);
-        let assigned = self.claimed_assignment(id, key);
-        if let Some(load) = assigned.and_then(|assigned| self.loads.get_mut(&assigned.stream)) {
-            load.release(1);
-        }
+        self.release_load(id, key, 1);
         self.notify_holder(now, id, key, change);
     }
 
@@ -82,36 +87,19 @@ impl WorkQueue {
         key: PartitionKey,
         change: JobChange,
     ) {
-        let Some(MemberAssignment { stream, number }) = self.claimed_assignment(id, key) else {
+        if self.claimed_assignment(id, key).is_none() {
             return;
-        };
-        let is_retried = change.action == JobAction::Retry;
-        // Its handler may hang, so the member must ask again before it gets the record back.
-        if is_retried
-            && let Some(load) = self.loads.get_mut(&stream)
-            && let Some(notice) = load.add_notices(1, 1)
-        {
-            self.withheld_until
-                .push_back((now + WITHHOLD_MAX, stream, notice));
         }
-        let answered = LoansAnswered {
-            assignment: number,
-            passed: Bounded::clipped((!is_retried).then_some(change.offset)),
-            failed: Bounded::clipped(is_retried.then_some(change.offset)),
-            extended: Bounded::empty(),
-        };
-        self.actions
-            .push(Action::ReceiptsAnswered { stream, answered });
-    }
-}
 
-/// After the last attempt, a member would publish the dead letter and not handle the record.
-/// Repeating its number would make its receipt valid again, so the one before is repeated.
-pub(super) fn attempts_after_retry(settings: &GroupSettings, attempts: u32) -> u32 {
-    let last = settings.retry_attempts_max;
-    if !settings.dead_letter.is_empty() && (1..=attempts).contains(&last) {
-        last.saturating_sub(2)
-    } else {
-        attempts
+        // Its handler may hang, so the member must ask again before it gets the record back.
+        let mut notice = HolderNotice {
+            withholds: true,
+            ..HolderNotice::default()
+        };
+        match change.action {
+            JobAction::Retry => notice.gone.push(change.offset),
+            JobAction::Finish => notice.passed.push(change.offset),
+        }
+        self.notify(now, id, key, &notice);
     }
 }

@@ -4,6 +4,7 @@
 //! A record is leased to at most one member at a time. Leases live in the leader's memory; the log
 //! only lists the members that may hold any. A new leader asks each of them to claim what it holds,
 //! and leases no record that one of them may hold until it has claimed or its session has expired.
+//! Only the leases of receipts, such as those of workers behind a gateway, are in the log.
 
 #![expect(
     clippy::indexing_slicing,
@@ -15,6 +16,7 @@ mod inputs;
 mod jobs;
 mod leasing;
 mod member_load;
+mod notices;
 mod partition;
 mod sessions;
 
@@ -22,7 +24,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quorate_protocol::{
-    ErrorCode, GroupOrder, GroupSettings, JobState, MemberId, Offset, Settle, offset_ranges,
+    DeliveryNumbers, ErrorCode, GroupOrder, GroupSettings, JobState, MemberId, Offset, Settle,
+    offset_ranges,
 };
 
 use crate::consumer_groups::queue::member_load::MemberLoad;
@@ -95,9 +98,9 @@ impl WorkQueue {
     }
 
     /// Frees the leases of a member that has left the group.
-    fn forget(&mut self, id: MemberId) {
+    fn forget(&mut self, id: MemberId, now: Duration) {
         for (key, partition) in &mut self.partitions {
-            if partition.forget(id) {
+            if partition.forget(id, now) {
                 self.changed.insert(*key);
             }
         }
@@ -146,7 +149,7 @@ impl WorkQueue {
         let load = self.loads.get_mut(&stream).expect("each stream has a load");
         load.release(freed);
         if settle.release {
-            partition.forget(id);
+            partition.forget(id, now);
             let member = self
                 .members
                 .of_mut(stream)
@@ -176,7 +179,7 @@ impl WorkQueue {
             && partition.has_assignment(id, stream, assignment)
         {
             let lost = partition.lost_by(id, held.iter().copied());
-            let mut records = partition.claim(id, held);
+            let mut records = partition.claim(id, held, now);
             for offset in &lost {
                 records -= partition.take_back(id, *offset, offset.next());
             }
@@ -193,7 +196,19 @@ impl WorkQueue {
                     },
                 );
             }
+            self.repeat_notices(now, id, key, held);
             self.changed.insert(key);
+        }
+    }
+
+    /// Notes the receipts that a member has given out, unless its assignment has ended since.
+    fn add_numbers(&mut self, stream: StreamNumber, report: &DeliveryNumbers) {
+        if let Some(member) = self.members.of(stream)
+            && let Some(key) = member.assignments.get(&report.assignment)
+            && let Some(partition) = self.partitions.get_mut(key)
+            && partition.has_assignment(member.joining.member, stream, report.assignment)
+        {
+            partition.add_numbers(member.joining.member, report);
         }
     }
 
@@ -271,7 +286,7 @@ impl Strategy for WorkQueue {
         self.sessions_at = now;
         if let Some(id) = self.members.closed(stream, finished) {
             self.count_crashes();
-            self.forget(id);
+            self.forget(id, now);
         }
     }
 
@@ -418,16 +433,23 @@ impl Strategy for WorkQueue {
 
     fn written(
         &mut self,
-        _now: Duration,
+        now: Duration,
         key: PartitionKey,
         term: u64,
         result: Result<(), ErrorCode>,
         ownership: Ownership,
     ) -> bool {
-        let partition = self.partitions.get_mut(&key);
-        let Some(partition) = partition.filter(|partition| partition.term == term) else {
+        if self.term(key) != Some(term) {
             return false;
-        };
+        }
+        if result.is_ok() {
+            self.detach_stored(now, key);
+        }
+
+        let partition = self
+            .partitions
+            .get_mut(&key)
+            .expect("the partition has a term");
         let code = result.err().unwrap_or(ErrorCode::OK);
         let (answered, may_have) = partition.written();
         let moved = partition

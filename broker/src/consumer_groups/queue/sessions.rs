@@ -81,6 +81,12 @@ impl WorkQueue {
                 _ => crash.running,
             };
             for (key, partition) in &mut self.partitions {
+                if crash.ends_leases {
+                    for offset in partition.attached_to(id) {
+                        partition.end_lease(offset);
+                    }
+                }
+
                 match running {
                     Some((of, record)) if of == *key => {
                         partition.count_crash(id, record, attempts_max);
@@ -100,7 +106,7 @@ impl WorkQueue {
         for (key, partition) in &mut self.partitions {
             let sessions = partition.check_sessions(now, &self.members);
             for id in sessions.over {
-                partition.forget(id);
+                partition.forget(id, now);
             }
             self.sessions_at = self
                 .sessions_at

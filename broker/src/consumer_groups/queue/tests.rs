@@ -285,6 +285,8 @@ impl World {
                     stays: false,
                     announces: client.id.is_multiple_of(2),
                     delivers_early: true,
+                    knows_deliveries: true,
+                    resumes: false,
                     process: Default::default(),
                 };
                 let stream = leader.join(now, joining).unwrap();

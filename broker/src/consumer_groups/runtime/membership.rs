@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_net::memory::Holder;
 use quorate_protocol::{
-    Announce, Claim, Demand, ErrorCode, Fetch, GroupJoin, GroupOrder, GroupParams, MemberProcess,
-    Settle, TopicPatterns, is_pattern, offset_ranges,
+    Announce, Claim, DeliveryNumbers, Demand, ErrorCode, Fetch, GroupJoin, GroupOrder, GroupParams,
+    MemberProcess, Settle, TopicPatterns, is_pattern, offset_ranges,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -30,6 +30,8 @@ const SESSION_MAX: Duration = Duration::from_secs(60 * 60);
 pub(crate) struct MemberClient {
     pub(crate) announces: bool,
     pub(crate) delivers_early: bool,
+    pub(crate) knows_deliveries: bool,
+    pub(crate) resumes: bool,
     pub(crate) process: MemberProcess,
 }
 
@@ -89,6 +91,8 @@ impl ConsumerGroups {
             stays: params.stays,
             announces: client.announces,
             delivers_early: client.delivers_early,
+            knows_deliveries: client.knows_deliveries,
+            resumes: client.resumes,
             process: client.process,
         });
         let (answer, joined) = oneshot::channel();
@@ -229,6 +233,13 @@ impl Membership {
     pub(crate) async fn fetch(&self, fetch: Fetch) -> bool {
         let stream = self.stream;
         let event = QueueEvent::Fetch { stream, fetch };
+        self.inputs.send(Input::Queue(event)).await.is_ok()
+    }
+
+    /// Forwards the receipts that the member has given out.
+    pub(crate) async fn add_numbers(&self, report: DeliveryNumbers) -> bool {
+        let stream = self.stream;
+        let event = QueueEvent::Numbers { stream, report };
         self.inputs.send(Input::Queue(event)).await.is_ok()
     }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_protocol::internal::levels::CURSOR_DETAILS_LEVEL;
 use quorate_protocol::{
-    AnswerLeases, Bounded, ErrorCode, GroupOrder, LeasesAnswered, LoansSettled, SettleLoans, Text,
-    TopicPatterns,
+    AnswerDeliveries, Bounded, DeliveriesAnswered, ErrorCode, GroupOrder, HoldMode, LeasesAnswered,
+    LoansSettled, SettleLoans, Text, TopicPatterns,
 };
 use tokio::sync::oneshot;
 
@@ -36,12 +36,7 @@ impl ConsumerGroups {
         &self,
         answers: SettleLoans,
     ) -> Result<LoansSettled, GroupError> {
-        let wanted = ReceiptAnswers {
-            answers,
-            held: Vec::new(),
-            hold: Duration::ZERO,
-            dead_letters: DeadLetterWriter::NextMember,
-        };
+        let wanted = ReceiptAnswers::new(answers, DeadLetterWriter::NextMember);
         Ok(settled(self.take_receipts(wanted).await?.as_ref()))
     }
 
@@ -50,12 +45,21 @@ impl ConsumerGroups {
     ///
     /// # Errors
     /// There is no such group, the lease is too long, or the log could not be written.
-    pub(crate) async fn answer_leases(
+    pub(crate) async fn answer_deliveries(
         &self,
-        wanted: AnswerLeases,
+        request: AnswerDeliveries,
         principal: &Principal,
         topic: &str,
-    ) -> Result<LeasesAnswered, GroupError> {
+    ) -> Result<DeliveriesAnswered, GroupError> {
+        if !matches!(
+            request.mode,
+            HoldMode::TAKE | HoldMode::KEEP | HoldMode::RESUME
+        ) {
+            let detail = format!("this broker knows no lease of the kind {:?}", request.mode);
+            return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
+        }
+
+        let wanted = request.leases;
         let hold = Duration::from_millis(wanted.hold_ms);
         if hold > HOLD_MAX {
             let detail = format!(
@@ -65,6 +69,7 @@ impl ConsumerGroups {
             );
             return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
         }
+
         let group = self.group(wanted.answers.group.as_str())?;
         let dead_letter = group.settings.dead_letter.as_str();
         let caller = MemberProfile {
@@ -82,13 +87,14 @@ impl ConsumerGroups {
         let parks = wanted.park
             || dead_letter == topic
             || (!wanted.answers.failed.is_empty() && withholds());
+
         let has_leases = self.shared.parts.metadata.feature_level() >= CURSOR_DETAILS_LEVEL;
         let partition = self
             .shared
             .parts
             .partitions
             .get(wanted.answers.topic, wanted.answers.partition);
-        let generation = partition.and_then(|partition| {
+        let generation = partition.as_ref().and_then(|partition| {
             partition
                 .cursors()
                 .read()
@@ -99,6 +105,11 @@ impl ConsumerGroups {
             answers: wanted.answers,
             held: wanted.held.iter().copied().filter(|_| has_leases).collect(),
             hold,
+            mode: request.mode,
+            worker: request
+                .worker
+                .map(|worker| (Text::clipped(&principal.to_string()), worker)),
+            numbers: request.numbers.into_iter().collect(),
             dead_letters: if parks {
                 DeadLetterWriter::None
             } else {
@@ -106,12 +117,24 @@ impl ConsumerGroups {
             },
         };
         let unused = self.take_receipts(wanted).await?;
-        Ok(LeasesAnswered {
+        let leases = LeasesAnswered {
             settled: settled(unused.as_ref()),
             topic: Text::clipped(topic),
             dead_letter: Text::clipped(dead_letter),
             generation: generation.unwrap_or_default(),
             to_copy: Bounded::clipped(unused.unwrap_or_default().to_copy),
+        };
+
+        let cursors = partition
+            .as_ref()
+            .map(|partition| partition.cursors().read());
+        let cursor = cursors.as_ref().and_then(|cursors| cursors.get(group.id));
+        let lost = leases.settled.lost.iter().copied();
+        let finished =
+            lost.filter(|offset| cursor.is_some_and(|cursor| !cursor.is_unsettled(*offset)));
+        Ok(DeliveriesAnswered {
+            finished: Bounded::clipped(finished),
+            leases,
         })
     }
 

@@ -5,9 +5,9 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use quorate_protocol::{
-    Demand, ErrorCode, Fetch, Generation, LentRecord, LoansAnswered, MemberId, MemberProcess,
-    Missed, Offset, PartitionId, ProducerEpoch, RangeSet, SettleLoans, Suspects, TopicId,
-    TopicPatterns,
+    DeliveryNumbers, Demand, ErrorCode, Fetch, Generation, HoldMode, LentRecord, LoansAnswered,
+    MemberId, MemberProcess, Missed, Offset, PartitionId, ProducerEpoch, RangeSet, RemoteWorker,
+    SettleLoans, Suspects, Text, TopicId, TopicPatterns, delivery_id,
 };
 
 use crate::auth::PrincipalKey;
@@ -171,7 +171,35 @@ pub(crate) struct ReceiptAnswers {
     /// Records to lease to their receipts for `hold`, even if the member goes away.
     pub(crate) held: Vec<LentRecord>,
     pub(crate) hold: Duration,
+    pub(crate) mode: HoldMode,
+    /// The principal and the process that get these leases.
+    pub(crate) worker: Option<(Text<256>, RemoteWorker)>,
+    /// The numbers of deliveries, where they may differ from that in the member's id.
+    pub(crate) numbers: BTreeMap<Offset, u64>,
     pub(crate) dead_letters: DeadLetterWriter,
+}
+
+impl ReceiptAnswers {
+    /// Answers that ask for no lease.
+    pub(crate) const fn new(answers: SettleLoans, dead_letters: DeadLetterWriter) -> Self {
+        Self {
+            answers,
+            held: Vec::new(),
+            hold: Duration::ZERO,
+            mode: HoldMode::TAKE,
+            worker: None,
+            numbers: BTreeMap::new(),
+            dead_letters,
+        }
+    }
+
+    /// The id in the receipt of a record.
+    pub(crate) fn id_of(&self, record: &LentRecord) -> MemberId {
+        let member = self.answers.member;
+        self.numbers
+            .get(&record.offset)
+            .map_or(member, |number| delivery_id(member, *number))
+    }
 }
 
 /// Who publishes the dead letter of a record that was failed or rejected by receipt.
@@ -209,6 +237,11 @@ pub(crate) enum QueueEvent {
         stream: StreamNumber,
         assignment: u32,
         held: Vec<(Offset, Offset)>,
+    },
+    /// A member reports the receipts that it has given out.
+    Numbers {
+        stream: StreamNumber,
+        report: DeliveryNumbers,
     },
     /// A lease was read. `term` is the term in which it was granted.
     LeaseRead {
@@ -269,6 +302,10 @@ pub(crate) struct Joining {
     /// Whether it delivers a delayed record that was retried and understands Backoffs frames, as
     /// clients do since version 0.6.
     pub(crate) delivers_early: bool,
+    /// Whether it can number its deliveries, as clients can since version 0.7.
+    pub(crate) knows_deliveries: bool,
+    /// Whether it passes its records to a worker that continues them after a lost connection.
+    pub(crate) resumes: bool,
     pub(crate) process: MemberProcess,
 }
 

@@ -40,6 +40,8 @@ pub(crate) struct Crash {
     pub(crate) running: Option<(PartitionKey, LentRecord)>,
     /// See [`Joining::announces`].
     pub(crate) announces: bool,
+    /// Whether it has lost a worker that does not continue its jobs.
+    pub(crate) ends_leases: bool,
 }
 
 impl Member {
@@ -48,6 +50,7 @@ impl Member {
             member: self.joining.member,
             running: self.running,
             announces: self.joining.announces,
+            ends_leases: self.aborted && !self.joining.resumes,
         })
     }
 
@@ -375,6 +378,8 @@ mod tests {
                 stays: false,
                 announces: true,
                 delivers_early: true,
+                knows_deliveries: true,
+                resumes: false,
                 process: Default::default(),
             };
             members.join(Duration::ZERO, joining).err()

@@ -22,15 +22,21 @@
 //! | 21 finish (level 6) | offset |
 //! | 22 back off (level 6) | offset, attempts, time of the failure, delay in ms, reason |
 //! | 23 replay (level 6) | offset, generation |
+//! | 24 deliver (level 7) | u128 member, length in ms, u8 timed, u8 has a worker, if so its principal, name and address; count, pairs of offset and number |
+//! | 25 return (level 7) | offset |
 //!
 //! [`CursorChange`] has their effects. A parked record counts as settled.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::internal::levels::{CURSOR_DETAILS_LEVEL, RETRY_REASONS_LEVEL};
+use quorate_protocol::internal::levels::{
+    CURSOR_DETAILS_LEVEL, DELIVERIES_LEVEL, JOB_ACTIONS_LEVEL, RETRY_REASONS_LEVEL,
+};
 use quorate_protocol::{ConsumerGroupId, Generation, GroupPosition, MemberId, Offset};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
+use crate::partition::cursors::deliveries::LeaseTerms;
 
 const VERSION: u8 = 1;
 const BEGIN: u8 = 1;
@@ -49,6 +55,8 @@ const RETRY: u8 = 20;
 const FINISH: u8 = 21;
 const BACK_OFF: u8 = 22;
 const REPLAY: u8 = 23;
+const DELIVER: u8 = 24;
+const RETURN: u8 = 25;
 
 /// Changes and runs in one control record.
 const CHANGES_MAX: usize = 65_536;
@@ -165,6 +173,14 @@ pub(crate) enum CursorChange {
         delay: RetryDelay,
         reason: String,
     },
+    /// Records are leased, each under the number of its delivery, until they are settled, fail or
+    /// are returned. A timed lease follows its [`Self::Lease`]. From feature level 7 on.
+    Deliver {
+        terms: Arc<LeaseTerms>,
+        records: Vec<(Offset, u64)>,
+    },
+    /// The delivery of a record ends without an attempt. From feature level 7 on.
+    Return { offset: Offset },
 }
 
 impl CursorChange {
@@ -199,6 +215,8 @@ impl CursorChange {
                 delay,
                 reason,
             }),
+            Self::Retry { .. } if level < JOB_ACTIONS_LEVEL => None,
+            Self::Deliver { .. } | Self::Return { .. } if level < DELIVERIES_LEVEL => None,
             change => Some(change),
         }
     }
@@ -221,6 +239,8 @@ impl CursorChange {
             Self::Retry { .. } => RETRY,
             Self::Finish { .. } => FINISH,
             Self::BackOff { .. } => BACK_OFF,
+            Self::Deliver { .. } => DELIVER,
+            Self::Return { .. } => RETURN,
         }
     }
 
@@ -319,7 +339,10 @@ fn encode_change(change: &CursorChange, writer: &mut Writer) {
             writer.varint(u64::from(*attempts));
             writer.u128(revoked_from.map_or(0, MemberId::get));
         }
-        CursorChange::Finish { offset } => writer.varint(offset.get()),
+        CursorChange::Finish { offset } | CursorChange::Return { offset } => {
+            writer.varint(offset.get())
+        }
+        CursorChange::Deliver { terms, records } => encode_deliver(terms, records, writer),
         CursorChange::BackOff {
             offset,
             attempts,
@@ -336,6 +359,24 @@ fn encode_change(change: &CursorChange, writer: &mut Writer) {
             writer.varint(*due_us);
         }
     }
+}
+
+fn encode_deliver(terms: &LeaseTerms, records: &[(Offset, u64)], writer: &mut Writer) {
+    terms.encode(writer);
+    writer.count(records.len());
+    for (offset, number) in records {
+        writer.varint(offset.get());
+        writer.varint(*number);
+    }
+}
+
+fn decode_deliver(reader: &mut Reader<'_>) -> Result<CursorChange, CodecError> {
+    let terms = LeaseTerms::decode(reader)?;
+    let mut records = Vec::new();
+    for _ in 0..reader.count("deliveries", CHANGES_MAX)? {
+        records.push((Offset::new(reader.varint()?), reader.varint()?));
+    }
+    Ok(CursorChange::Deliver { terms, records })
 }
 
 /// Decodes the content of a control record.
@@ -441,6 +482,10 @@ fn decode_change(tag: u8, reader: &mut Reader<'_>) -> Result<CursorChange, Codec
             reason: reader
                 .text("bytes of a reason", REASON_BYTES_MAX)?
                 .to_owned(),
+        },
+        DELIVER => decode_deliver(reader)?,
+        RETURN => CursorChange::Return {
+            offset: Offset::new(reader.varint()?),
         },
         _ => return Err(CodecError::Invalid("unknown change of a cursor")),
     })

@@ -4,6 +4,7 @@ mod jobs;
 mod replay;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quorate_protocol::{
     FailedPosition, Generation, GroupPosition, MemberId, Offset, ParkedReason, offset_ranges,
@@ -12,6 +13,9 @@ use quorate_protocol::{
 
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::cursors::change::{CursorChange, RetryDelay};
+use crate::partition::cursors::deliveries::{
+    DELIVERIES_MAX, LeaseTerms, StoredDeliveries, StoredDelivery,
+};
 use crate::partition::cursors::details::{BLOCK, CursorDetails, ParkReason};
 use crate::partition::cursors::offset_set::OffsetSet;
 use crate::partition::cursors::usage::{Evictable, Usage};
@@ -43,6 +47,7 @@ pub(crate) struct GroupCursor {
     /// milliseconds.
     holders: BTreeMap<MemberId, u32>,
     pub(super) details: CursorDetails,
+    pub(crate) deliveries: StoredDeliveries,
 }
 
 /// The failed attempts to handle a record.
@@ -254,6 +259,7 @@ impl GroupCursor {
             failures: self.failed.len(),
             due_times: self.details.deferred.len(),
             holders: self.holders.len(),
+            deliveries: self.deliveries.len(),
             offset_bytes: self.open.bytes() + self.parked.bytes(),
         }
     }
@@ -271,6 +277,9 @@ impl GroupCursor {
             }
             Evictable::DueTimes => {
                 self.details.deferred.pop_last();
+            }
+            Evictable::Deliveries => {
+                self.deliveries.pop_last();
             }
             Evictable::Holders => {
                 self.holders.pop_last();
@@ -325,6 +334,10 @@ impl GroupCursor {
                 attempt: attempts,
                 time: delay,
             } => self.fail(offset, FailedAttempts { attempts, delay }, Some(member)),
+            CursorChange::Deliver { terms, records } => self.deliver(&terms, records),
+            CursorChange::Return { offset } => {
+                self.deliveries.remove(&offset);
+            }
             CursorChange::Defer { block, due_us } => self.details.defer(block, due_us),
             CursorChange::Hold { member, session_ms } => self.hold(member, session_ms),
             CursorChange::Reopen => self.reopen(),
@@ -356,6 +369,18 @@ impl GroupCursor {
         }
     }
 
+    fn deliver(&mut self, terms: &Arc<LeaseTerms>, records: Vec<(Offset, u64)>) {
+        for (offset, number) in records {
+            let has_room =
+                self.deliveries.len() < DELIVERIES_MAX || self.deliveries.contains_key(&offset);
+            if has_room && self.is_unsettled(offset) {
+                let terms = Arc::clone(terms);
+                self.deliveries
+                    .insert(offset, StoredDelivery { number, terms });
+            }
+        }
+    }
+
     fn hold(&mut self, member: MemberId, session_ms: u32) {
         if session_ms == 0 {
             self.holders.remove(&member);
@@ -384,6 +409,9 @@ impl GroupCursor {
 
     fn settle(&mut self, start: Offset, end: Offset) {
         self.details.settle(start, end);
+        self.deliveries
+            .extract_if(start..end, |_, _| true)
+            .for_each(drop);
         if start > self.reach {
             self.open.insert(self.reach, start);
         }
@@ -397,6 +425,8 @@ impl GroupCursor {
     }
 
     fn fail(&mut self, offset: Offset, failure: FailedAttempts, lessee: Option<MemberId>) {
+        self.deliveries.remove(&offset);
+
         // A late answer must not reopen a record.
         if offset < self.reach && !self.open.contains(offset) {
             return;
@@ -417,6 +447,7 @@ impl GroupCursor {
         self.open.remove(from, self.reach);
         self.reach = self.reach.min(from);
         drop(self.failed.split_off(&from));
+        drop(self.deliveries.split_off(&from));
         self.parked.remove(from, Offset::new(u64::MAX));
         self.details.settle(from, Offset::new(u64::MAX));
         self.details.undefer(from, Offset::new(u64::MAX));
@@ -455,6 +486,7 @@ impl GroupCursor {
             parked: OffsetSet::decode(reader)?,
             holders: decode_holders(reader)?,
             details: CursorDetails::default(),
+            deliveries: StoredDeliveries::new(),
         })
     }
 }

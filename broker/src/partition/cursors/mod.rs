@@ -6,6 +6,7 @@
 
 mod change;
 mod cursor;
+mod deliveries;
 mod details;
 mod offset_set;
 mod usage;
@@ -19,6 +20,8 @@ use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::cursors::change::decode_changes;
 pub(crate) use crate::partition::cursors::change::{CursorChange, RetryDelay, encode_changes};
 pub(crate) use crate::partition::cursors::cursor::{FAILED_MAX, GroupCursor, HOLDERS_MAX};
+use crate::partition::cursors::deliveries::DELIVERIES_MAX;
+pub(crate) use crate::partition::cursors::deliveries::{LeaseTerms, StoredDelivery};
 pub(crate) use crate::partition::cursors::details::BLOCK;
 use crate::partition::cursors::details::CursorDetails;
 use crate::partition::cursors::usage::{Evictable, OFFSET_BYTES_MAX, OFFSET_BYTES_SHARE, Usage};
@@ -110,10 +113,12 @@ impl Cursors {
             })
     }
 
-    /// Whether failures of a group's records may be left out or evicted.
+    /// Whether failures or leases of a group's records may be left out or evicted.
     pub(crate) fn is_full_of_failures(&self, group: ConsumerGroupId) -> bool {
         self.usage_of(group).failures >= FAILED_MAX
             || self.usage.failures + FAILED_MAX > Evictable::Failures.total_max()
+            || self.usage_of(group).deliveries >= DELIVERIES_MAX
+            || self.usage.deliveries + DELIVERIES_MAX > Evictable::Deliveries.total_max()
     }
 
     /// Applies [`GroupCursor::forget_parked`] to each cursor of a log that no broker writes.
@@ -196,12 +201,34 @@ impl Cursors {
         self.recount();
         Ok(())
     }
+
+    /// Encodes the deliveries of all cursors, in the order of [`Self::encode`]. Writes nothing if
+    /// there are none, as below feature level 7.
+    pub(crate) fn encode_deliveries(&self, writer: &mut Writer) {
+        if self.usage.deliveries > 0 {
+            for cursor in self.by_group.values() {
+                deliveries::encode(&cursor.deliveries, writer);
+            }
+        }
+    }
+
+    pub(crate) fn decode_deliveries(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        for cursor in self.by_group.values_mut() {
+            cursor.deliveries = deliveries::decode(reader)?;
+        }
+        self.recount();
+
+        if self.usage.deliveries == 0 {
+            return Err(CodecError::Invalid("the list of deliveries is empty"));
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use quorate_protocol::{Generation, MemberId};
+    use quorate_protocol::{Generation, MemberId, RemoteWorker, Text};
 
     use super::*;
 
@@ -460,6 +487,78 @@ mod tests {
             writer.into_bytes(),
             b"\x01\x01\x02\x02no\x01\x03\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x07\x08"
         );
+    }
+
+    fn deliver(offsets: std::ops::Range<u64>) -> CursorChange {
+        let worker = RemoteWorker {
+            name: Text::clipped("n"),
+            address: Text::clipped("a"),
+        };
+        let terms = LeaseTerms {
+            member: MemberId::new(7),
+            length_ms: 6,
+            is_timed: false,
+            worker: Some((Text::clipped("p"), worker)),
+        };
+        CursorChange::Deliver {
+            terms: terms.into(),
+            records: offsets.map(|offset| (Offset::new(offset), 9)).collect(),
+        }
+    }
+
+    #[test]
+    fn deliveries_have_stable_bytes_and_need_level_seven() {
+        let changes = [
+            deliver(3..5),
+            CursorChange::Return {
+                offset: Offset::new(3),
+            },
+        ];
+        assert_eq!(
+            changes.clone().map(|change| change.at_level(6)),
+            [None, None]
+        );
+
+        let terms: &[u8] = b"\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x06\0\x01\x01p\x01n\x01a";
+        let record = encode_changes(&changes.map(|change| (group(1), change.at_level(7).unwrap())));
+        assert_eq!(
+            record,
+            [
+                b"\x01\x02\x18\x01",
+                terms,
+                b"\x02\x03\x09\x04\x09\x19\x01\x03"
+            ]
+            .concat()
+        );
+
+        let mut cursors = Cursors::default();
+        apply_all(
+            &mut cursors,
+            1,
+            [CursorChange::Begin { next: Offset::ZERO }].into_iter(),
+        );
+        cursors.apply(&record).unwrap();
+        let mut writer = Writer::default();
+        cursors.encode_deliveries(&mut writer);
+        assert_eq!(writer.into_bytes(), [b"\x01\x04\x09", terms].concat());
+    }
+
+    #[test]
+    fn deliveries_beyond_their_limits_are_reported() {
+        let mut cursors = Cursors::default();
+        let limit = Evictable::Deliveries.total_max();
+        for number in 0..=u32::try_from(limit / DELIVERIES_MAX).unwrap() {
+            let begin = CursorChange::Begin { next: Offset::ZERO };
+            apply_all(
+                &mut cursors,
+                number,
+                [begin, deliver(0..DELIVERIES_MAX as u64 + 1)].into_iter(),
+            );
+
+            assert!(cursors.usage_of(group(number)).deliveries <= DELIVERIES_MAX);
+            assert!(cursors.usage.deliveries <= limit);
+            assert!(cursors.is_full_of_failures(group(number)));
+        }
     }
 
     #[test]

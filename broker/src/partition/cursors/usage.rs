@@ -22,16 +22,25 @@ pub(super) enum Evictable {
     DueTimes,
     /// The next leader does not wait for the claim of a member that has none.
     Holders,
+    /// The next leader knows no worker of such a record, and only a timed lease outlives its
+    /// member.
+    Deliveries,
 }
 
 impl Evictable {
-    pub(super) const ALL: [Self; 4] =
-        [Self::Reasons, Self::Failures, Self::DueTimes, Self::Holders];
+    pub(super) const ALL: [Self; 5] = [
+        Self::Reasons,
+        Self::Failures,
+        Self::DueTimes,
+        Self::Holders,
+        Self::Deliveries,
+    ];
 
     /// The entries of all cursors of a partition.
     pub(super) const fn total_max(self) -> usize {
         match self {
             Self::Reasons => 65_536,
+            Self::Deliveries => 32_768,
             Self::Failures | Self::DueTimes | Self::Holders => 262_144,
         }
     }
@@ -44,6 +53,7 @@ pub(super) struct Usage {
     pub(super) failures: usize,
     pub(super) due_times: usize,
     pub(super) holders: usize,
+    pub(super) deliveries: usize,
     pub(super) offset_bytes: usize,
 }
 
@@ -54,6 +64,7 @@ impl Usage {
             Evictable::Failures => self.failures,
             Evictable::DueTimes => self.due_times,
             Evictable::Holders => self.holders,
+            Evictable::Deliveries => self.deliveries,
         }
     }
 
@@ -63,6 +74,7 @@ impl Usage {
         self.failures = self.failures - old.failures + new.failures;
         self.due_times = self.due_times - old.due_times + new.due_times;
         self.holders = self.holders - old.holders + new.holders;
+        self.deliveries = self.deliveries - old.deliveries + new.deliveries;
         self.offset_bytes = self.offset_bytes - old.offset_bytes + new.offset_bytes;
     }
 }

@@ -16,8 +16,8 @@ use std::time::Duration;
 use quorate_protocol::internal::levels::SPOOLS_LEVEL;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
-    Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, MemberProcess, ProducerId, ReplicaId,
-    SessionId, Text,
+    Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, MemberProcess, ProducerId, RemoteWorker,
+    ReplicaId, SessionId, Text,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -157,6 +157,20 @@ impl Session {
             name: Text::clipped(&printable(name)),
             client_id: Text::clipped(&self.params.program),
             address: Text::clipped(&self.connection.remote().to_string()),
+        }
+    }
+
+    /// A worker as operators see it. Only the gateway in a broker may name another address than
+    /// its own.
+    pub(crate) fn checked_worker(&self, named: &RemoteWorker) -> RemoteWorker {
+        let own = self.member_process(named.name.as_str());
+        let address = match self.caller {
+            Some(_) => named.address.clone(),
+            None => own.address,
+        };
+        RemoteWorker {
+            name: own.name,
+            address,
         }
     }
 

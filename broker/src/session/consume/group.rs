@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::{
-    Access, Announce, Capacity, Claim, Credit, Demand, End, ErrorCode, FEATURE_CALLERS,
-    FEATURE_FAILING_JOBS, FEATURE_JOBS, FRAME_HEADER_LEN, Fetch, FrameHeader, GroupJoin,
-    GroupJoined, GroupParams, GroupSettings, Kind, Limits, MemberName, MemberProcess, Message,
-    Offset, Permission, Ping, Pong, ProducerId, Settle, StreamAccept, StreamOpen, Text,
+    Access, Announce, Capacity, Claim, Credit, DeliveryNumbers, Demand, End, ErrorCode,
+    FEATURE_CALLERS, FEATURE_DELIVERIES, FEATURE_FAILING_JOBS, FEATURE_JOBS, FRAME_HEADER_LEN,
+    Fetch, FrameHeader, GroupJoin, GroupJoined, GroupParams, GroupSettings, Kind, Limits,
+    MemberName, MemberProcess, MemberWorker, Message, Offset, Permission, Ping, Pong, ProducerId,
+    RemoteWorker, Settle, StreamAccept, StreamOpen, Text,
 };
 use tokio::sync::mpsc;
 
@@ -51,12 +52,12 @@ pub(crate) async fn serve(
         credit: Credit::new(0),
     };
     stream.send(&accept).await?;
-    let join = tokio::time::timeout(JOIN_TIMEOUT, Box::pin(receive_join(stream))).await;
+    let join = tokio::time::timeout(JOIN_TIMEOUT, Box::pin(receive_join(session, stream))).await;
     let join = join.map_err(|_| {
         let detail = "the member did not say what it consumes";
         StreamError::fault(ErrorCode::FRAME_TIMEOUT, detail)
     })?;
-    let Some((name, join)) = join? else {
+    let Some((client, join)) = join? else {
         return Ok(());
     };
     let check = || {
@@ -72,12 +73,7 @@ pub(crate) async fn serve(
     };
     let (frames, received) = mpsc::channel(FRAMES_MAX);
     let groups = session.service().consumer_groups();
-    let process = session.member_process(name.as_str());
-    let client = MemberClient {
-        announces: session.has_feature(FEATURE_FAILING_JOBS),
-        delivers_early: session.has_feature(FEATURE_JOBS),
-        process: process.clone(),
-    };
+    let process = client.process.clone();
     // Boxed, so that an idle member does not keep the memory of joining.
     let joining = Box::pin(groups.join(session.identity(), &params, &join, client, frames));
     let joined = joining.await;
@@ -103,21 +99,48 @@ pub(crate) async fn serve(
     }
 }
 
-/// The name of the member, which may be empty, and its request. `None` if the stream ends first.
-async fn receive_join(stream: &mut Stream) -> Result<Option<(Text<128>, GroupJoin)>, StreamError> {
-    let mut name = Text::default();
+/// What the member says about itself, and its request. `None` if the stream ends first.
+async fn receive_join(
+    session: &Session,
+    stream: &mut Stream,
+) -> Result<Option<(MemberClient, GroupJoin)>, StreamError> {
+    let mut client = MemberClient {
+        announces: session.has_feature(FEATURE_FAILING_JOBS),
+        delivers_early: session.has_feature(FEATURE_JOBS),
+        knows_deliveries: session.has_feature(FEATURE_DELIVERIES),
+        resumes: false,
+        process: session.member_process(""),
+    };
+
     let mut next = stream.receiver.next().await?;
-    if let Some(frame) = next.take_if(|frame| frame.header.kind == Kind::MEMBER_NAME) {
-        name = MemberName::decode_frame(&frame.header, &frame.body)?.name;
+    if let Some(frame) =
+        next.take_if(|frame| matches!(frame.header.kind, Kind::MEMBER_NAME | Kind::MEMBER_WORKER))
+    {
+        if frame.header.kind == Kind::MEMBER_NAME {
+            let MemberName { name } = MemberName::decode_frame(&frame.header, &frame.body)?;
+            client.process = session.member_process(name.as_str());
+        } else {
+            let MemberWorker { worker, resumes } =
+                MemberWorker::decode_frame(&frame.header, &frame.body)?;
+            let RemoteWorker { name, address } = session.checked_worker(&worker);
+            client.process = MemberProcess {
+                name,
+                client_id: Text::default(),
+                address,
+            };
+            client.resumes = resumes;
+        }
+
         // The next frame may wait for memory.
         drop(frame);
         next = stream.receiver.next().await?;
     }
+
     let Some(frame) = next else {
         return Ok(None);
     };
     Ok(Some((
-        name,
+        client,
         GroupJoin::decode_frame(&frame.header, &frame.body)?,
     )))
 }
@@ -285,6 +308,10 @@ async fn take(
         Kind::ANNOUNCE => {
             let running = Announce::decode_frame(&frame.header, &frame.body)?;
             Ok(membership.announce(running).await)
+        }
+        Kind::DELIVERY_NUMBERS => {
+            let report = DeliveryNumbers::decode_frame(&frame.header, &frame.body)?;
+            Ok(membership.add_numbers(report).await)
         }
         Kind::CLAIM => {
             let claim = Claim::decode_frame(&frame.header, &frame.body)?;

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use quorate_protocol::internal::levels::JOB_ACTIONS_LEVEL;
 use quorate_protocol::{
-    Access, AnswerLeases, AsideList, Body, ChangeGroup, ChangeJob, DescribeGroup, DropParked,
-    ErrorCode, GroupChangeKind, GroupChanged, GroupDescription, GroupList, GroupMembers, GroupSet,
-    GroupSettings, GroupSurvey, GroupWork, JobChanged, JobList, LeasesAnswered, ListAside,
-    ListGroupMembers, ListGroups, ListJobs, ListParked, LoansSettled, MemberProcesses, ParkedList,
-    Permission, SetGroup, SettleLoans, SurveyGroup, TaggedReply, Text,
+    Access, AnswerDeliveries, AnswerLeases, AsideList, Body, Bounded, ChangeGroup, ChangeJob,
+    DeliveriesAnswered, DescribeGroup, DropParked, ErrorCode, GroupChangeKind, GroupChanged,
+    GroupDescription, GroupList, GroupMembers, GroupSet, GroupSettings, GroupSurvey, GroupWork,
+    HoldMode, JobChanged, JobList, LeasesAnswered, ListAside, ListGroupMembers, ListGroups,
+    ListJobs, ListParked, LoansSettled, MemberProcesses, ParkedList, Permission, SetGroup,
+    SettleLoans, SurveyGroup, TaggedReply, Text,
 };
 
 use crate::consumer_groups::{ConsumerGroups, JobAction, Viewer};
@@ -346,8 +347,24 @@ pub(super) async fn answer_leases(
     session: &Session,
     wanted: &AnswerLeases,
 ) -> Result<LeasesAnswered, Refusal> {
-    let topic = topic_of_receipts(session, &wanted.answers)?;
+    let request = AnswerDeliveries {
+        leases: wanted.clone(),
+        numbers: Bounded::empty(),
+        mode: HoldMode::TAKE,
+        worker: None,
+    };
+    Ok(answer_deliveries(session, request).await?.leases)
+}
+
+pub(super) async fn answer_deliveries(
+    session: &Session,
+    mut request: AnswerDeliveries,
+) -> Result<DeliveriesAnswered, Refusal> {
+    session.service().metadata().check_fence()?;
+    let topic = topic_of_receipts(session, &request.leases.answers)?;
+
+    request.worker = request.worker.map(|worker| session.checked_worker(&worker));
     Ok(groups(session)
-        .answer_leases(wanted.clone(), session.identity(), &topic)
+        .answer_deliveries(request, session.identity(), &topic)
         .await?)
 }

@@ -323,7 +323,7 @@ fn check_fence(session: &Session, request: &ClientRequest) -> Result<(), Refusal
     use ClientRequest as R;
     let is_forbidden = match request {
         // A new topic would take the name that the failback needs.
-        R::CreateTopic(..) | R::SettleLoans(..) | R::AnswerLeases(..) | R::FindSpool(..) => true,
+        R::CreateTopic(..) | R::SettleLoans(..) | R::FindSpool(..) => true,
         R::ChangeGroup(change, _) => change.kind != GroupChangeKind::DELETE && !change.dry_run,
         R::DropParked(parked, _) => !parked.dry_run,
         // This cluster does not learn what the other one revokes, and the other one would accept
@@ -362,6 +362,9 @@ async fn execute_added(at: &Running<'_>, request: &AddedRequest) -> Result<Bytes
             rpc.reply(&checks::group_rights(at.session, r).await?)
         }
         AddedRequest::CheckGrowth(r, rpc) => rpc.reply(&checks::growth(at.session, r)?),
+        AddedRequest::AnswerDeliveries(r, rpc) => {
+            rpc.reply(&groups::answer_deliveries(at.session, r.clone()).await?)
+        }
         AddedRequest::ListJobs(r, rpc) => rpc.reply(&groups::jobs(at.session, r).await?),
         AddedRequest::RetryJob(r, rpc) => {
             rpc.reply(&groups::change_job(at, r, JobAction::Retry).await?)

@@ -17,6 +17,7 @@ use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::body::{JsonBody, RawBody};
 use crate::request::parameters::{GroupPath, QueryParameters, TopicPath};
+use crate::request::worker::CallerAddress;
 use crate::response::json_response::JsonResponse;
 use crate::routes::tests::query;
 use crate::routes::tests::schemas::Schemas;
@@ -70,6 +71,7 @@ documented!(A B);
 documented!(A B C);
 documented!(A B C D);
 documented!(A B C D E);
+documented!(A B C D E G);
 
 /// An argument or the result of a handler.
 pub(crate) trait Describe {
@@ -79,6 +81,7 @@ pub(crate) trait Describe {
 // The path of the route names its parameters, and the doc comment names headers.
 impl Describe for State<App> {}
 impl Describe for Caller {}
+impl Describe for CallerAddress {}
 impl Describe for HeaderMap {}
 impl Describe for Request {}
 impl Describe for Response {}

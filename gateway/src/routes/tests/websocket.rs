@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 
 use crate::feeds::event_format::EventObject;
 use crate::live::reply_writer::{
-    AckContent, ErrorContent, GroupAck, GroupContent, GroupGap, InfoContent, PublishReceipt,
-    SocketMessage,
+    AckContent, ErrorContent, GroupAck, GroupContent, GroupGap, InfoContent, LostJob,
+    PublishReceipt, SocketMessage,
 };
 use crate::live::request::RequestFields;
 use crate::routes::tests::schemas::Schemas;
@@ -20,27 +20,28 @@ const REQUESTS: [&str; 9] = [
     "type=subscribe request_id? topic client_id last_n? from? partitions? policy? ordered_within_ms? raw?",
     "type=unsubscribe request_id? topic client_id",
     "type=publish request_id? topic ack:string? message",
-    "type=join request_id? group topics from? max? one_per_partition? raw?",
+    "type=join request_id? group topics from? max? one_per_partition? raw? name? resume?",
     "type=leave request_id? group",
-    "type=settle request_id? ack:array? nack? reject? extend?",
+    "type=settle request_id? ack:array? nack? reject? extend? requeue?",
     "type=ping request_id?",
     "type=stop request_id? group requeue?",
     "type=renew request_id? token",
 ];
 
-const MESSAGES: [&str; 11] = [
+const MESSAGES: [&str; 12] = [
     "type=ack request_id? topic status=ok client_id ts",
     "type=ack request_id? topic status=ok id partition offset term level duplicate ts",
     "type=event topic client_id partition offset key? key_base64? headers? message ts late? tombstone?",
     "type=error request_id? error qrt retryable outcome topic? client_id? resume? group? ts",
     "type=info msg=caught_up|topic_deleted|draining topic client_id ts",
     "type=info msg=gap topic client_id partition from to reason ts",
-    "type=ack request_id? group? status=ok inherited? warnings? ts",
+    "type=ack request_id? group? status=ok inherited? warnings? lease_ms? ts",
     "type=event topic partition offset key? key_base64? headers? message ts group attempt \
      derived_id result_id topic_id receipt tombstone?",
     "type=info msg=gap topic group partition from to reason ts",
     "type=info msg=draining group ts",
     "type=pong request_id? ts",
+    "type=info msg=lost group receipt ts",
 ];
 
 /// Adds `SocketRequest` and `SocketMessage` to the components.
@@ -53,6 +54,7 @@ pub(super) fn components(mut schemas: Schemas) -> Map<String, Value> {
         schemas.response::<GroupAck>(),
         schemas.response::<GroupGap<'_>>(),
         schemas.response::<PublishReceipt>(),
+        schemas.response::<LostJob<'_>>(),
     ];
     let mut events = vec![schemas.response::<EventObject<'_>>()];
     let mut components = schemas.into_components();

@@ -37,7 +37,7 @@ pub(super) struct Reader {
 pub(super) struct Event {
     name: String,
     id: String,
-    data: Value,
+    pub(super) data: Value,
 }
 
 impl Reader {
@@ -49,7 +49,11 @@ impl Reader {
         Self::follow(server, &format!("{RECORDS}{query}"), last).await
     }
 
-    async fn follow(server: &TestServer, path: &str, last: Option<&str>) -> Result<Self, u16> {
+    pub(super) async fn follow(
+        server: &TestServer,
+        path: &str,
+        last: Option<&str>,
+    ) -> Result<Self, u16> {
         let address = server.gateway.address();
         let identity = Some(&server.files.certificates.admin);
         let stream = dial(server, address, identity).await.unwrap();

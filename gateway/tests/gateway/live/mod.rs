@@ -5,6 +5,7 @@ mod events;
 mod groups;
 mod invalid_input;
 mod leader;
+mod leases;
 mod order;
 mod quota;
 mod slow_subscriber;

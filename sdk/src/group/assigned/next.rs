@@ -90,7 +90,7 @@ impl Assigned {
             return NextDelivery::Ended;
         }
         state.offered = None;
-        if state.in_flight >= self.options.in_flight_max() {
+        if state.in_flight >= self.options.in_flight_max().min(state.in_flight_limit) {
             return NextDelivery::Wait(None);
         }
         let mut retry_at = None;

@@ -1,6 +1,5 @@
 //! Which records a member still owns, and when it gets the next one.
 
-use futures_util::FutureExt;
 use quorate_protocol::{Bounded, Generation, Text, TopicId};
 
 use super::*;
@@ -40,10 +39,10 @@ fn own(state: &mut AssignedState) -> u64 {
 fn member_looks_for_new_brokers_once_when_a_leader_is_lost() {
     let mut state = AssignedState::new(TopicPatterns::default());
     own(&mut state);
+    let mut lost_leaders = state.leader_lost.subscribe();
     for is_first in [true, false] {
         state.suspend(PARTITION);
-        let notified = state.leader_lost.notified().now_or_never();
-        assert_eq!(notified.is_some(), is_first);
+        assert_eq!(lost_leaders.borrow_and_update().has_changed(), is_first);
     }
 }
 

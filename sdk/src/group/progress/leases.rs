@@ -7,6 +7,7 @@ use quorate_protocol::{Bounded, Claim, Offset, RangeSet, offset_runs};
 use crate::error::Result;
 use crate::group::progress::PartitionProgress;
 use crate::group::queue::key_order::KeyQueues;
+use crate::group::queue::receipt_numbers::ReceiptNumbers;
 use crate::record::Record;
 
 /// The maximum number of offset ranges in a claim.
@@ -98,6 +99,10 @@ impl PartitionProgress {
             from,
             held: Bounded::clipped(runs),
         })
+    }
+
+    pub(in crate::group) fn receipts(&mut self) -> Option<&mut ReceiptNumbers> {
+        self.leases.as_mut().map(|leases| &mut leases.receipts)
     }
 
     /// Items to deliver before the received records of a work queue.

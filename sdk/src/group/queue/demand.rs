@@ -204,7 +204,11 @@ impl Assigned {
         // The application has already asked for a record whose announcement is not confirmed yet,
         // so that record must not be returned as unused.
         let ahead = ahead.max(usize::from(wants_record || state.guard.waiting.is_some()));
-        let free = self.options.leases_max().saturating_sub(state.in_flight);
+        let free = self
+            .options
+            .leases_max()
+            .min(state.in_flight_limit)
+            .saturating_sub(state.in_flight);
         // Any one broker may have all records of a batch.
         let batch = if is_open { 0 } else { state.batch.wanted };
         let share = state.share_of(broker, ahead.min(free), now);

@@ -9,5 +9,8 @@ mod leases;
 pub(super) mod rate;
 pub(super) mod receipt;
 mod receipt_answers;
+pub(super) mod receipt_numbers;
 pub(super) mod settle;
+mod settle_request;
 pub(super) mod transfer_rate;
+mod worker_leases;

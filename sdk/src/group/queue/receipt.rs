@@ -12,11 +12,12 @@ use quorate_protocol::{BrokerId, LentRecord, MemberId, Offset, PartitionId, Topi
 /// Its text form can be sent to the process that does the work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LoanReceipt {
-    pub(in crate::group) member: MemberId,
+    /// The id of the delivery, or below feature level 7 that of its member.
+    pub(in crate::group) id: MemberId,
     pub(in crate::group) topic: TopicId,
     pub(in crate::group) partition: PartitionId,
     pub(in crate::group) record: LentRecord,
-    /// The broker that has leased the record. Another one may lead the partition by now.
+    /// The broker that has leased the record. Only clients up to version 0.6 use it.
     pub(in crate::group) broker: BrokerId,
 }
 
@@ -31,18 +32,15 @@ impl LoanReceipt {
 /// The length of an id as text.
 const ID_LEN: usize = 36;
 
-/// `r1-MEMBER-TOPIC-PARTITION-OFFSET-ATTEMPT-BROKER`.
+/// `r1-ID-TOPIC-PARTITION-OFFSET-ATTEMPT-BROKER`.
 impl fmt::Display for LoanReceipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let LentRecord { offset, attempt } = self.record;
-        let member = self.member;
+        let id = self.id;
         let topic = self.topic;
         let partition = self.partition;
         let broker = self.broker;
-        write!(
-            f,
-            "r1-{member}-{topic}-{partition}-{offset}-{attempt}-{broker}"
-        )
+        write!(f, "r1-{id}-{topic}-{partition}-{offset}-{attempt}-{broker}")
     }
 }
 
@@ -51,11 +49,11 @@ impl FromStr for LoanReceipt {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let parse = || {
-            let (member, rest) = text.strip_prefix("r1-")?.split_at_checked(ID_LEN)?;
+            let (id, rest) = text.strip_prefix("r1-")?.split_at_checked(ID_LEN)?;
             let (topic, rest) = rest.strip_prefix('-')?.split_at_checked(ID_LEN)?;
             let mut numbers = rest.strip_prefix('-')?.split('-');
             let receipt = Self {
-                member: member.parse().ok()?,
+                id: id.parse().ok()?,
                 topic: topic.parse().ok()?,
                 partition: PartitionId::new(numbers.next()?.parse().ok()?),
                 record: LentRecord {
@@ -79,7 +77,7 @@ mod tests {
     #[test]
     fn receipt_survives_its_text() {
         let receipt = LoanReceipt {
-            member: MemberId::new(u128::MAX / 7),
+            id: MemberId::new(u128::MAX / 7),
             topic: TopicId::new(9),
             partition: PartitionId::new(3),
             record: LentRecord {

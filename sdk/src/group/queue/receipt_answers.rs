@@ -1,20 +1,57 @@
 //! Creates receipts for leased records, and applies the answers that other processes give with
 //! them.
 
-use quorate_protocol::{BrokerId, LentRecord, LoansAnswered};
+use quorate_protocol::{
+    BrokerId, DeliveryNumbers, LentRecord, LoansAnswered, NumberDeliveries, delivery_id,
+};
 
 use crate::group::assigned::Assigned;
 use crate::group::owned::Delivered;
 use crate::group::queue::receipt::LoanReceipt;
 
 impl Assigned {
-    /// The receipt of a record in flight. `None` unless the group is a work queue.
-    pub(in crate::group) fn receipt_of(&self, delivered: &Delivered) -> Option<LoanReceipt> {
-        let state = self.state.lock();
-        let owned = state.partitions.get(&delivered.partition);
-        let broker = owned.map(|owned| owned.broker).unwrap_or_default();
-        state.is_work_queue().then_some(LoanReceipt {
-            member: self.member,
+    /// A broker allows numbers in receipts.
+    pub(in crate::group) fn begin_numbering(&self, allowed: NumberDeliveries) {
+        self.state.lock().last_receipt.get_or_insert(allowed.after);
+    }
+
+    /// The numbers of receipts that a broker does not know yet.
+    pub(in crate::group) fn receipt_reports(&self, broker: BrokerId) -> Vec<DeliveryNumbers> {
+        let mut state = self.state.lock();
+        let owned = state
+            .partitions
+            .values_mut()
+            .filter(|owned| owned.broker == broker);
+        let reports = owned.filter_map(|owned| {
+            let assignment = owned.progress.number?;
+            Some(owned.progress.receipts()?.take_reports(assignment))
+        });
+        reports.flatten().collect()
+    }
+
+    /// Creates the one receipt of a delivery. `None` unless the group is a work queue.
+    pub(in crate::group) fn issue_receipt(&self, delivered: &Delivered) -> Option<LoanReceipt> {
+        let mut state = self.state.lock();
+        if !state.is_work_queue() {
+            return None;
+        }
+
+        let number = state.last_receipt.map(|last| last.wrapping_add(1));
+        state.last_receipt = number;
+
+        let offset = state.holding(delivered).map(|_| delivered.record.offset);
+        let owned = state.partitions.get_mut(&delivered.partition);
+        let broker = owned.as_ref().map(|owned| owned.broker).unwrap_or_default();
+        if let Some((receipts, number)) = owned
+            .and_then(|owned| owned.progress.receipts())
+            .zip(number)
+        {
+            receipts.add(offset, number);
+            state.add_work(broker);
+        }
+
+        Some(LoanReceipt {
+            id: number.map_or(self.member, |number| delivery_id(self.member, number)),
             topic: delivered.partition.0,
             partition: delivered.partition.1,
             record: LentRecord {

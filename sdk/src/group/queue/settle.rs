@@ -9,26 +9,22 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use quorate_protocol::internal::millis;
 use quorate_protocol::{
-    AnswerLeases, Bounded, BrokerId, ErrorCode, FailedLoan, Generation, LeasesAnswered,
-    LoansSettled, Offset, SettleLoans, Text, rpc,
+    AnswerDeliveries, AnswerLeases, Bounded, ErrorCode, FailedLoan, HoldMode, LeasesAnswered,
+    Offset, RemoteWorker, SettleLoans, Text, delivery_id, delivery_number,
 };
 
 use crate::client_handle::ClientHandle;
-use crate::connection::Link;
-use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::group::dead_letter::{FailedDelivery, without_dead_letter};
 use crate::group::name::group_name;
 use crate::group::queue::receipt::LoanReceipt;
+use crate::group::queue::settle_request::ask_leader;
 use crate::reader::Read;
-use crate::runtime::timers::Timers;
 
 /// Records in one request to a broker.
 const RECORDS_MAX: usize = 128;
 /// Requests, or dead letters of one request, that are on their way at a time.
 const PARALLEL_MAX: usize = 8;
-/// The wait before the brokers are asked again, while none of them knows the member's leases.
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 type Answers = Vec<(LoanReceipt, LeaseAnswer)>;
 
@@ -58,6 +54,19 @@ pub struct SettleRecords {
     handle: Arc<ClientHandle>,
     group: String,
     answers: Answers,
+    mode: HoldMode,
+    worker: Option<RemoteWorker>,
+    /// Whether the caller may have sent these answers before.
+    is_repetition: bool,
+}
+
+/// The receipts whose answers are not known to be stored.
+#[derive(Debug, Default)]
+pub(super) struct UnstoredAnswers {
+    pub(super) lost: Vec<LoanReceipt>,
+    /// Those of the requests that have failed, and the first of their errors.
+    pub(super) unknown: Vec<LoanReceipt>,
+    pub(super) error: Option<Error>,
 }
 
 /// The results of the answers for records.
@@ -77,6 +86,9 @@ impl SettleRecords {
             handle: Arc::clone(handle),
             group: group.to_owned(),
             answers: Vec::new(),
+            mode: HoldMode::TAKE,
+            worker: None,
+            is_repetition: false,
         }
     }
 
@@ -133,30 +145,142 @@ impl SettleRecords {
         self.add(receipt, LeaseAnswer::Hold(time))
     }
 
+    /// The leases of [`Self::hold`] are of this kind, and belong to this worker.
+    #[doc(hidden)]
+    pub fn for_worker(mut self, mode: HoldMode, worker: &RemoteWorker) -> Self {
+        self.mode = mode;
+        self.worker = Some(worker.clone());
+        self
+    }
+
+    /// The answers may be stored already, so one for a finished record is not lost.
+    #[doc(hidden)]
+    pub const fn repeated(mut self) -> Self {
+        self.is_repetition = true;
+        self
+    }
+
     async fn settle(self) -> Result<SettledRecords> {
+        let UnstoredAnswers { lost, error, .. } = self.store_all().await?;
+        let settled = self.answers.len().saturating_sub(lost.len()) as u64;
+        error.map_or(Ok(SettledRecords { settled, lost }), Err)
+    }
+
+    pub(super) async fn store_all(&self) -> Result<UnstoredAnswers> {
         let group = group_name(&self.group)?;
         refuse_contradictions(&self.answers)?;
-        let total = self.answers.len();
-        let mut parts: BTreeMap<_, Answers> = BTreeMap::new();
-        for (receipt, answer) in self.answers {
-            let time = match answer {
-                LeaseAnswer::Hold(time) => Some(time),
-                _ => None,
-            };
-            let part = (receipt.member, receipt.topic, receipt.partition, time);
-            parts.entry(part).or_default().push((receipt, answer));
+
+        let parts = divide(&self.answers);
+        let requests: Vec<_> = parts.iter().map(|part| self.store(&group, part)).collect();
+        let results = run_concurrently(requests).await;
+
+        let mut unstored = UnstoredAnswers::default();
+        for (part, result) in parts.iter().zip(results) {
+            let receipts = part.iter().map(|(receipt, _)| *receipt);
+            match result {
+                Ok(lost) => unstored
+                    .lost
+                    .extend(receipts.filter(|receipt| lost.contains(&receipt.record.offset))),
+                Err(error) => {
+                    unstored.unknown.extend(receipts);
+                    unstored.error.get_or_insert(error);
+                }
+            }
         }
-        let parts = parts.values().flat_map(|part| part.chunks(RECORDS_MAX));
-        let requests =
-            parts.map(|part| store(Arc::clone(&self.handle), group.clone(), part.to_vec()));
-        let requests: Vec<_> = requests.collect();
-        let mut lost = Vec::new();
-        for result in run_concurrently(requests).await {
-            lost.extend(result?);
-        }
-        let settled = total.saturating_sub(lost.len()) as u64;
-        Ok(SettledRecords { settled, lost })
+        Ok(unstored)
     }
+
+    /// Stores the answers of one request. Returns the records whose receipts are no longer valid.
+    async fn store(&self, group: &Text<128>, answers: &Answers) -> Result<Vec<Offset>> {
+        let reply = Arc::new(self.ask(group, answers, false).await?);
+        let mut lost = reply.settled.lost.to_vec();
+
+        let mut dead = Vec::new();
+        for (receipt, answer) in answers {
+            if let LeaseAnswer::Failed { reason, .. } = answer
+                && reply.to_copy.contains(&receipt.record.offset)
+            {
+                dead.push(copy(
+                    Arc::clone(&self.handle),
+                    group.clone(),
+                    Arc::clone(&reply),
+                    *receipt,
+                    reason.clone(),
+                ));
+            }
+        }
+
+        if !dead.is_empty() {
+            let copied = run_concurrently(dead).await;
+            lost.extend(&self.ask(group, &copied, true).await?.settled.lost);
+        }
+        Ok(lost)
+    }
+
+    async fn ask(
+        &self,
+        group: &Text<128>,
+        answers: &Answers,
+        park: bool,
+    ) -> Result<LeasesAnswered> {
+        let request = AnswerDeliveries {
+            leases: request(group, answers, park),
+            numbers: Bounded::clipped(
+                answers
+                    .iter()
+                    .map(|(receipt, _)| (receipt.record.offset, delivery_number(receipt.id))),
+            ),
+            mode: self.mode,
+            worker: self.worker.clone(),
+        };
+        let (mut reply, was_retried) = ask_leader(&self.handle.core, &request).await?;
+
+        if was_retried || self.is_repetition {
+            let sent = &request.leases.answers;
+            let is_stored = |offset: &Offset| {
+                let mut answered = sent
+                    .done
+                    .iter()
+                    .chain(sent.failed.iter().map(|failed| &failed.record));
+                reply.finished.contains(offset) && answered.any(|record| record.offset == *offset)
+            };
+            let lost = reply.leases.settled.lost.iter().copied();
+            reply.leases.settled.lost = Bounded::clipped(lost.filter(|offset| !is_stored(offset)));
+        }
+        Ok(reply.leases)
+    }
+}
+
+/// Divides answers into requests. Each has one member, partition and lease time, and one receipt of
+/// a record, because the reply names records by their offsets.
+fn divide(answers: &Answers) -> Vec<Answers> {
+    let mut first_receipts = BTreeMap::new();
+    let mut parts: BTreeMap<_, Answers> = BTreeMap::new();
+    for (receipt, answer) in answers {
+        let time = match answer {
+            LeaseAnswer::Hold(time) => Some(*time),
+            _ => None,
+        };
+        let part = (
+            delivery_id(receipt.id, 0),
+            receipt.topic,
+            receipt.partition,
+            time,
+        );
+
+        let delivery = (receipt.id, receipt.record.attempt);
+        let first = *first_receipts
+            .entry((part, receipt.record.offset))
+            .or_insert(delivery);
+        let other_delivery = (delivery != first).then_some(delivery);
+        parts
+            .entry((part, other_delivery))
+            .or_default()
+            .push((*receipt, answer.clone()));
+    }
+
+    let requests = parts.values().flat_map(|part| part.chunks(RECORDS_MAX));
+    requests.map(<[_]>::to_vec).collect()
 }
 
 /// A record cannot be both done and failed, or both retried and rejected.
@@ -185,43 +309,6 @@ fn refuse_contradictions(answers: &Answers) -> Result<()> {
 /// Runs futures a few at a time, and returns their results in order.
 async fn run_concurrently<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     stream::iter(futures).buffered(PARALLEL_MAX).collect().await
-}
-
-/// Stores the answers for records of one partition that one member got. Returns the receipts that
-/// are no longer valid.
-async fn store(
-    handle: Arc<ClientHandle>,
-    group: Text<128>,
-    answers: Answers,
-) -> Result<Vec<LoanReceipt>> {
-    let likely = answers
-        .first()
-        .map(|(receipt, _)| receipt.broker)
-        .unwrap_or_default();
-    let reply = Arc::new(ask(&handle, likely, &request(&group, &answers, false)).await?);
-    let mut lost: Vec<Offset> = reply.settled.lost.to_vec();
-    let dead = answers.iter().filter_map(|(receipt, answer)| match answer {
-        LeaseAnswer::Failed { reason, .. } if reply.to_copy.contains(&receipt.record.offset) => {
-            Some(copy(
-                Arc::clone(&handle),
-                group.clone(),
-                Arc::clone(&reply),
-                *receipt,
-                reason.clone(),
-            ))
-        }
-        _ => None,
-    });
-    let dead: Vec<_> = dead.collect();
-    if !dead.is_empty() {
-        let copied = run_concurrently(dead).await;
-        let reply = ask(&handle, likely, &request(&group, &copied, true)).await?;
-        lost.extend(&reply.settled.lost);
-    }
-    let receipts = answers.iter().map(|(receipt, _)| *receipt);
-    Ok(receipts
-        .filter(|receipt| lost.contains(&receipt.record.offset))
-        .collect())
 }
 
 /// Publishes the dead letter of a record. Returns the answer that follows: the record is done, or
@@ -305,7 +392,7 @@ fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool
             }),
         }
     }
-    let place = first.map(|first| (first.member, first.topic, first.partition));
+    let place = first.map(|first| (first.id, first.topic, first.partition));
     let (member, topic, partition) = place.unwrap_or_default();
     let answers = SettleLoans {
         group: group.clone(),
@@ -321,71 +408,5 @@ fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool
         held: Bounded::clipped(held),
         hold_ms,
         park,
-    }
-}
-
-/// Asks the leader of the partition, which is `likely` this broker.
-async fn ask(
-    handle: &ClientHandle,
-    likely: BrokerId,
-    question: &AnswerLeases,
-) -> Result<LeasesAnswered> {
-    let core = &handle.core;
-    let limit = core.options.client.request_timeout;
-    let asking = async {
-        loop {
-            let mut brokers = core.pool.brokers();
-            brokers.sort_by_key(|broker| broker.id != likely);
-            for broker in brokers {
-                // A broker that is down leads no partition.
-                let Ok(link) = core.pool.connection_to(broker.id).await else {
-                    continue;
-                };
-                if let Some(reply) = ask_broker(core, &link, question, limit).await? {
-                    return Ok(reply);
-                }
-            }
-            // The leader has just been elected, and waits for the member's claim.
-            core.executor.sleep(ASK_AGAIN_AFTER).await;
-            core.refresh_brokers().await?;
-        }
-    };
-    let answered = core.executor.timeout(limit, asking).await;
-    answered.unwrap_or_else(|_| {
-        let message = format!("no broker has stored the answers within {limit:?}");
-        let error = Error::new(ErrorCode::TIMEOUT, message);
-        let check = "send them again: records that are answered already come back as lost";
-        Err(error.with_unknown_outcome("they may be stored", check))
-    })
-}
-
-/// `None` if this broker does not lead the partition.
-async fn ask_broker(
-    core: &Core,
-    link: &Link,
-    question: &AnswerLeases,
-    limit: Duration,
-) -> Result<Option<LeasesAnswered>> {
-    let answer = if link.knows_failing_jobs {
-        core.request(link, rpc::ANSWER_LEASES, question, limit)
-            .await
-    } else {
-        // Such a broker has no leases, and leaves dead letters to the next member.
-        let answer = core
-            .request(link, rpc::SETTLE_LOANS, &question.answers, limit)
-            .await;
-        answer.map(|settled: LoansSettled| LeasesAnswered {
-            settled,
-            topic: Text::default(),
-            dead_letter: Text::default(),
-            generation: Generation::default(),
-            to_copy: Bounded::empty(),
-        })
-    };
-    match answer {
-        Ok(reply) => Ok(reply.settled.decided.then_some(reply)),
-        // The leadership has ended meanwhile, or the connection.
-        Err(error) if error.is_retryable() => Ok(None),
-        Err(error) => Err(error),
     }
 }

@@ -1,7 +1,5 @@
-//! The failed records of a work queue partition: their attempts, backoffs and receipt leases.
-//!
-//! A receipt lease reserves a record for the holder of its receipt, independently of any member. It
-//! is tracked like a backoff, because the attempt counts as failed if the lease expires.
+//! The failed records of a work queue partition: their attempts, and their waits for the end of a
+//! backoff or of a receipt lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,14 +11,11 @@ use crate::consumer_groups::strategy::jobs::KnownJob;
 /// Maximum failed records in one lease.
 const LISTED_MAX: usize = 1_024;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct RetryState {
     attempts: u32,
     /// When the backoff or the receipt lease ends.
     due: Option<Duration>,
-    /// The member named in the receipt and the lease duration, if the last attempt is leased to a
-    /// receipt.
-    receipt_lease: Option<Box<(MemberId, Duration)>>,
 }
 
 /// The failed records of one partition.
@@ -39,66 +34,30 @@ impl FailedAttempts {
     pub(super) fn add(&mut self, offset: Offset, attempts: u32, due: Option<Duration>) {
         self.forget(offset, offset.next());
         self.waiting.extend(due.map(|due| (due, offset)));
-        let receipt_lease = None;
-        self.records.insert(
-            offset,
-            RetryState {
-                attempts,
-                due,
-                receipt_lease,
-            },
-        );
+        self.records.insert(offset, RetryState { attempts, due });
         if attempts > 0 {
             self.tried.insert(offset, offset.next());
         }
     }
 
-    /// Leases a record to its receipt until `due`, when the attempt counts as failed.
-    pub(super) fn add_receipt_lease(
-        &mut self,
-        offset: Offset,
-        attempt: u32,
-        due: Duration,
-        member: MemberId,
-        length: Duration,
-    ) {
-        self.add(offset, attempt, Some(due));
-        let record = self.records.get_mut(&offset).expect("it was just added");
-        record.receipt_lease = Some(Box::new((member, length)));
+    /// Makes a record wait until `due`, without counting an attempt.
+    pub(super) fn wait(&mut self, offset: Offset, due: Duration) {
+        self.end_wait(offset);
+        self.records.entry(offset).or_default().due = Some(due);
+        self.waiting.insert((due, offset));
     }
 
-    /// The member and duration of a record's receipt lease for this attempt, and whether the record
-    /// still waits for the lease to expire.
-    pub(super) fn receipt_lease(
-        &self,
-        offset: Offset,
-        attempt: u32,
-    ) -> Option<((MemberId, Duration), bool)> {
-        let record = self
-            .records
+    pub(super) fn end_wait(&mut self, offset: Offset) {
+        let record = self.records.get_mut(&offset);
+        if let Some(due) = record.and_then(|record| record.due.take()) {
+            self.waiting.remove(&(due, offset));
+        }
+    }
+
+    pub(super) fn is_waiting(&self, offset: Offset) -> bool {
+        self.records
             .get(&offset)
-            .filter(|record| record.attempts == attempt)?;
-        Some((**record.receipt_lease.as_ref()?, record.due.is_some()))
-    }
-
-    /// The records that are leased to receipts.
-    pub(super) fn leased_to_receipts(&self) -> impl Iterator<Item = Offset> {
-        let records = self.records.iter();
-        let leased =
-            records.filter(|(_, record)| record.receipt_lease.is_some() && record.due.is_some());
-        leased.map(|(offset, _)| *offset)
-    }
-
-    /// The records from `from` on with receipt leases, even if a member has claimed them.
-    pub(super) fn receipt_jobs(&self, from: Offset) -> Vec<KnownJob> {
-        let jobs = self.records.range(from..).filter_map(|(offset, record)| {
-            let (member, _) = **record.receipt_lease.as_ref()?;
-            Some(KnownJob {
-                attempts: record.attempts,
-                ..KnownJob::new(*offset, JobState::RUNNING).with_holder(member, true)
-            })
-        });
-        jobs.collect()
+            .is_some_and(|record| record.due.is_some())
     }
 
     /// The number of records that are backing off or leased to receipts.
@@ -125,9 +84,8 @@ impl FailedAttempts {
         }
     }
 
-    /// Takes the next record whose wait is over. Also returns whether it waited for a receipt
-    /// lease.
-    pub(super) fn take_due(&mut self, now: Duration) -> Option<(Offset, bool)> {
+    /// Takes the next record whose wait is over.
+    pub(super) fn take_due(&mut self, now: Duration) -> Option<Offset> {
         let (due, offset) = self.waiting.first().copied()?;
         if due > now {
             return None;
@@ -138,19 +96,7 @@ impl FailedAttempts {
             .get_mut(&offset)
             .expect("a record that is forgotten stops waiting");
         record.due = None;
-        Some((offset, record.receipt_lease.take().is_some()))
-    }
-
-    /// Ends the wait of the records in a range, and returns them.
-    pub(super) fn take_waiting(&mut self, from: Offset, to: Offset) -> Vec<Offset> {
-        let mut taken = Vec::new();
-        for (offset, record) in self.records.range_mut(from..to) {
-            if let Some(due) = record.due.take() {
-                self.waiting.remove(&(due, *offset));
-                taken.push(*offset);
-            }
-        }
-        taken
+        Some(offset)
     }
 
     /// When the next wait is over.
@@ -177,17 +123,18 @@ impl FailedAttempts {
         from: Offset,
         wall_start: Duration,
     ) -> impl Iterator<Item = KnownJob> {
-        self.records.range(from..).map(move |(offset, record)| {
-            let job = |state| KnownJob {
+        self.records
+            .range(from..)
+            .map(move |(offset, record)| KnownJob {
                 attempts: record.attempts,
                 due: record.due.map(|due| wall_start.saturating_add(due)),
-                ..KnownJob::new(*offset, state)
-            };
-            match (record.receipt_lease.as_deref(), record.due) {
-                (Some((member, _)), Some(_)) => job(JobState::RUNNING).with_holder(*member, true),
-                _ => job(JobState::RETRYING),
-            }
-        })
+                ..KnownJob::new(*offset, JobState::RETRYING)
+            })
+    }
+
+    /// The number of the attempt that runs, or begins next.
+    pub(super) fn next_attempt(&self, offset: Offset) -> u32 {
+        self.attempts(offset).saturating_add(1)
     }
 
     /// How many attempts have failed for a record.

@@ -1,17 +1,15 @@
-//! Failed attempts: reported by a member, caused by its crash, or due to an expired receipt lease.
+//! Failed attempts: reported by a member, or caused by its crash.
 
 use std::time::Duration;
 
-use quorate_protocol::{FailedRecord, LentRecord, MemberId, Offset, RangeSet};
+use quorate_protocol::{FailedRecord, LentRecord, MemberId, Offset, RangeSet, is_delivery_of};
 
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::members::CRASH_REASON;
 use crate::partition::cursors::{CursorChange, GroupCursor, RetryDelay};
 
-const EXPIRY_REASON: &str = "the lease ended without an answer";
-
 impl QueuePartition {
-    /// Loads the persisted failures and receipt leases.
+    /// Loads the persisted failures. The log counts the attempt of a timed lease among them.
     pub(super) fn load_failures(
         &mut self,
         cursor: &GroupCursor,
@@ -20,20 +18,14 @@ impl QueuePartition {
     ) {
         for (offset, failure) in cursor.failed() {
             let due = now + failure.delay.left(wall_start + now);
-            let lessee = cursor.lessee(offset);
-            if lessee.is_some() || due > now {
+            let is_leased = cursor.lessee(offset).is_some();
+            let due = (is_leased || due > now).then_some(due);
+            if due.is_some() {
                 self.free.remove(offset, offset.next());
             }
-            let time = Duration::from_millis(failure.delay.delay_ms);
-            match lessee {
-                Some(id) => self
-                    .failed
-                    .add_receipt_lease(offset, failure.attempts, due, id, time),
-                None => {
-                    self.failed
-                        .add(offset, failure.attempts, Some(due).filter(|due| *due > now))
-                }
-            }
+
+            let attempts = failure.attempts.saturating_sub(u32::from(is_leased));
+            self.failed.add(offset, attempts, due);
             if let Some(id) = cursor.revoked_from(offset) {
                 self.failed.revoked.insert(offset, id);
             }
@@ -48,7 +40,17 @@ impl QueuePartition {
         if self.is_revoked_from(id, offset) && failed.attempts <= self.failed.attempts(offset) {
             return false;
         }
-        let waits = self.failed.waiting_in(offset, offset.next()).count() > 0;
+        if let Some(lease) = self.leases.get(&offset)
+            && !self.holds(id, offset)
+            && (lease.is_timed()
+                || !is_delivery_of(lease.id(), id)
+                || failed.attempts != self.failed.next_attempt(offset))
+        {
+            // The failure is that of an earlier delivery.
+            return false;
+        }
+
+        let waits = self.failed.is_waiting(offset);
         self.holds(id, offset)
             || !self.knows_leases_of(id)
                 && offset < self.unknown_below
@@ -56,7 +58,7 @@ impl QueuePartition {
                 && failed.attempts >= self.failed.attempts(offset)
     }
 
-    fn holds(&self, id: MemberId, offset: Offset) -> bool {
+    pub(crate) fn holds(&self, id: MemberId, offset: Offset) -> bool {
         let leases = self.members.get(&id);
         leases.is_some_and(|leases| leases.held.contains(offset))
     }
@@ -81,7 +83,13 @@ impl QueuePartition {
         self.take_held(id, offset, offset.next())
     }
 
-    fn store_failure(&mut self, offset: Offset, attempts: u32, delay: RetryDelay, reason: &str) {
+    pub(super) fn store_failure(
+        &mut self,
+        offset: Offset,
+        attempts: u32,
+        delay: RetryDelay,
+        reason: &str,
+    ) {
         self.changes.push(CursorChange::Fail {
             offset,
             attempts,
@@ -91,7 +99,7 @@ impl QueuePartition {
         });
     }
 
-    fn park(&mut self, offset: Offset, attempts: u32, reason: &str) {
+    pub(super) fn park(&mut self, offset: Offset, attempts: u32, reason: &str) {
         self.settle_range(offset, offset.next());
         self.parked.insert(offset, offset.next());
         self.changes.push(CursorChange::Fail {
@@ -131,7 +139,12 @@ impl QueuePartition {
         if !self.holds(id, offset) || !self.is_leased_to(id, &record) {
             return;
         }
-        if attempts_max > 0 && attempt >= attempts_max {
+
+        if let Some(lease) = self.leases.get_mut(&offset) {
+            lease.count_crash();
+            self.crashes
+                .add(RangeSet::from_iter([(offset, offset.next())]));
+        } else if attempts_max > 0 && attempt >= attempts_max {
             self.take_held(id, offset, offset.next());
             self.park(offset, attempt, CRASH_REASON);
         } else {
@@ -142,47 +155,14 @@ impl QueuePartition {
         }
     }
 
-    /// The duration of the receipt lease for this member's record, unless it has expired. A member
-    /// that missed the start of the receipt lease claims the record from the next leader.
-    pub(crate) fn receipt_lease_time(&self, id: MemberId, record: &LentRecord) -> Option<Duration> {
-        let ((lessee, time), waits) = self.failed.receipt_lease(record.offset, record.attempt)?;
-        (lessee == id && (waits || self.holds(id, record.offset))).then_some(time)
-    }
-
-    /// Grants or extends a receipt lease. Returns 1 if the member held the record.
-    pub(crate) fn lease_to_receipt(
-        &mut self,
-        id: MemberId,
-        record: LentRecord,
-        now: Duration,
-        time: RetryDelay,
-    ) -> u64 {
-        let LentRecord { offset, attempt } = record;
-        let length = Duration::from_millis(time.delay_ms);
-        self.drop_records(offset, offset.next());
-        self.failed
-            .add_receipt_lease(offset, attempt, now + length, id, length);
-        self.changes.push(CursorChange::Lease {
-            member: id,
-            offset,
-            attempt,
-            time,
-        });
-        self.take_held(id, offset, offset.next())
-    }
-
     /// Frees the records whose backoff or receipt lease has ended. Parks those whose receipt lease
     /// was attempt `attempts_max`.
     pub(crate) fn end_waits(&mut self, now: Duration, attempts_max: u32) {
-        while let Some((offset, had_receipt_lease)) = self.failed.take_due(now) {
-            let attempts = self.failed.attempts(offset);
-            if !had_receipt_lease {
-                self.free.insert(offset, offset.next());
-            } else if attempts_max > 0 && attempts >= attempts_max {
-                self.park(offset, attempts, EXPIRY_REASON);
+        while let Some(offset) = self.failed.take_due(now) {
+            if self.leases.contains_key(&offset) {
+                self.expire_lease(offset, attempts_max);
             } else {
-                self.reclaim(offset, offset.next());
-                self.store_failure(offset, attempts, RetryDelay::default(), EXPIRY_REASON);
+                self.free.insert(offset, offset.next());
             }
         }
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use quorate_protocol::{GroupSettings, JobState, MemberId, Offset, RangeSet};
 
-use crate::consumer_groups::queue::jobs::attempts_after_retry;
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::jobs::{
     FirstJobs, JOBS_AT_ONCE, JobFilter, JobRefusal, KnownJob,
@@ -27,7 +26,10 @@ impl QueuePartition {
             first.is_loading = self.is_unclaimed(filter.from, self.end);
         }
         if filter.wants(JobState::RUNNING) || filter.wants(JobState::RETRYING) {
-            let failed = self.failed.jobs(filter.from, wall_start);
+            let failed = self
+                .failed
+                .jobs(filter.from, wall_start)
+                .map(|job| self.with_lease(job));
             let waits = |job: &KnownJob| job.due.is_some() || self.free.all().contains(job.offset);
             first.add(failed.filter(|job| filter.wants(job.state) && waits(job)));
         }
@@ -47,10 +49,10 @@ impl QueuePartition {
     }
 
     fn held_job(&self, id: MemberId, offset: Offset) -> KnownJob {
-        KnownJob {
-            attempts: self.failed.attempts(offset).saturating_add(1),
+        self.with_lease(KnownJob {
+            attempts: self.failed.next_attempt(offset),
             ..KnownJob::new(offset, JobState::RUNNING).with_holder(id, false)
-        }
+        })
     }
 
     /// The member to which a record is leased.
@@ -76,7 +78,7 @@ impl QueuePartition {
         }
         let failed = self.failed.jobs(offset, wall_start).next();
         if let Some(job) = failed.filter(|job| job.offset == offset) {
-            return Ok(job);
+            return Ok(self.with_lease(job));
         }
         let state = if is_free {
             JobState::WAITING
@@ -98,11 +100,14 @@ impl QueuePartition {
     }
 
     /// Makes an unfinished record due, and takes it from its member. Its running attempt counts as
-    /// failed, so that the receipt of that attempt is no longer valid.
-    pub(crate) fn retry_job(&mut self, job: &KnownJob) {
-        let KnownJob {
-            offset, attempts, ..
-        } = *job;
+    /// failed, unless the record would then become a dead letter without another one.
+    pub(crate) fn retry_job(&mut self, job: &KnownJob, settings: &GroupSettings) {
+        let offset = job.offset;
+        let attempts = match settings.retry_attempts_max {
+            last @ 1.. if !settings.dead_letter.is_empty() => job.attempts.min(last - 1),
+            _ => job.attempts,
+        };
+
         let holder = job.holder.as_ref().map(|holder| holder.id);
         let revoked_from = holder.or_else(|| self.failed.revoked.get(&offset).copied());
         self.take_from_holder(offset);
@@ -136,9 +141,15 @@ impl QueuePartition {
         let Some(from) = starts.min() else {
             return;
         };
-        for mut job in self.failed.receipt_jobs(from) {
-            job.attempts = attempts_after_retry(settings, job.attempts);
-            self.retry_job(&job);
+
+        let timed = self
+            .leases
+            .range(from..)
+            .filter(|(_, lease)| lease.is_timed());
+        let jobs =
+            timed.map(|(offset, _)| self.with_lease(KnownJob::new(*offset, JobState::RUNNING)));
+        for job in jobs.collect::<Vec<_>>() {
+            self.retry_job(&job, settings);
         }
     }
 

@@ -1,8 +1,9 @@
 //! One member's leases in one partition of a work queue.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::RangeSet;
+use quorate_protocol::{Offset, RangeSet};
 
 use crate::consumer_groups::strategy::members::MemberAssignment;
 
@@ -21,6 +22,10 @@ pub(crate) struct MemberLeases {
     /// Whether this leader knows which records the member holds.
     pub(crate) known: bool,
     pub(crate) held: RangeSet,
+    /// The held records for which it has reported receipts, with the numbers of their deliveries.
+    pub(crate) numbers: BTreeMap<Offset, u64>,
+    /// It has reported all its current deliveries up to this number.
+    pub(crate) last_number: u64,
 }
 
 impl MemberLeases {
@@ -34,7 +39,20 @@ impl MemberLeases {
             has_claimed: false,
             known: true,
             held: RangeSet::default(),
+            numbers: BTreeMap::new(),
+            last_number: 0,
         }
+    }
+
+    /// Takes records from the member. Returns those that it held.
+    pub(crate) fn remove(&mut self, start: Offset, end: Offset) -> Vec<(Offset, Offset)> {
+        let removed = self.held.remove(start, end);
+        for (from, to) in &removed {
+            self.numbers
+                .extract_if(from..to, |_, _| true)
+                .for_each(drop);
+        }
+        removed
     }
 
     /// A member listed in the log, which may hold leases of an earlier leader.

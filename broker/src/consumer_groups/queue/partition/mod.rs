@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | free | `free` | it is leased or claimed |
 //! | leased | `held` of a member | the member answers for it, returns it, or is forgotten |
-//! | in its backoff, or leased to a receipt | `failed` | that time is over |
+//! | in its backoff, or detached with a receipt lease | `failed` | that time is over |
 //! | delayed | `delayed` | its delivery time |
 //! | parked | `parked` | a redrive: `reopening`, then `Writing::reopened`, then free |
 //! | settled | none of these | |
@@ -15,8 +15,9 @@
 //!
 //! Invariants:
 //! * Only free records are leased, and only to a member in `members`.
-//! * Leases are not in the log, but their possible holders are. A new leader leases nothing below
-//!   `unknown_below` until each of those members has claimed its records or is forgotten.
+//! * The log has the receipt leases, and the members that may hold other records. A new leader
+//!   leases nothing below `unknown_below` until each of those members has claimed its records or is
+//!   forgotten.
 //! * A record that is taken from its holder is leased again only once the log has that change. This
 //!   broker may have been deposed, and its successor still accepts the holder's claim or receipt.
 //! * A request succeeds only after the write with its changes.
@@ -32,6 +33,8 @@ mod jobs;
 mod key_order;
 mod member_leases;
 mod missed;
+mod receipt_leases;
+mod receipts;
 mod sessions;
 
 use std::collections::BTreeMap;
@@ -44,6 +47,7 @@ use crate::consumer_groups::queue::partition::delayed_records::DelayedRecords;
 use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
 use crate::consumer_groups::queue::partition::free_records::FreeRecords;
 use crate::consumer_groups::queue::partition::member_leases::MemberLeases;
+use crate::consumer_groups::queue::partition::receipt_leases::ReceiptLease;
 use crate::consumer_groups::strategy::crashes::Crashes;
 use crate::consumer_groups::strategy::events::{KeysRead, Led, StreamNumber, WorkCounts};
 use crate::consumer_groups::strategy::members::{MemberAssignment, Members};
@@ -64,6 +68,8 @@ struct Writing {
     done: RangeSet,
     /// The write takes records below this offset from their holders.
     reclaimed_below: Offset,
+    /// The receipt leases to detach once the write commits, with their ids.
+    detaching: Vec<(Offset, MemberId)>,
 }
 
 /// The unfinished business of a partition that is being closed.
@@ -98,6 +104,9 @@ pub(super) struct QueuePartition {
     /// The next write takes records below this offset from their holders.
     reclaiming_below: Offset,
     failed: FailedAttempts,
+    leases: BTreeMap<Offset, ReceiptLease>,
+    /// The receipt leases to detach after the next write, with their ids.
+    detaching: Vec<(Offset, MemberId)>,
     pub(super) crashes: Crashes,
     delayed: DelayedRecords,
     /// Free records from this offset on may be delayed: their delivery times are not read yet.
@@ -147,6 +156,8 @@ impl QueuePartition {
             unknown_below: Offset::ZERO,
             reclaiming_below: Offset::ZERO,
             failed: FailedAttempts::default(),
+            leases: BTreeMap::new(),
+            detaching: Vec::new(),
             crashes: Crashes::default(),
             delayed: DelayedRecords::default(),
             timed_below: Offset::ZERO,
@@ -177,6 +188,7 @@ impl QueuePartition {
         partition.consumed_below = partition.end;
         partition.free.insert(cursor.reach(), partition.end);
         partition.load_failures(cursor, now, wall_start);
+        partition.load_leases(cursor, now);
         partition.load_delays(cursor);
         let members = cursor.holders().map(|(member, session_ms)| {
             let session = Duration::from_millis(u64::from(session_ms));
@@ -230,7 +242,7 @@ impl QueuePartition {
 
     pub(super) fn counts(&self) -> WorkCounts {
         let held = self.members.values().map(|leases| &leases.held);
-        let leased = self.failed.leased_to_receipts().count() as u64;
+        let leased = self.detached().count() as u64;
         let firsts = held
             .clone()
             .chain([self.free.all()])
@@ -238,7 +250,7 @@ impl QueuePartition {
         WorkCounts {
             running: held.map(RangeSet::len).sum::<u64>() + leased,
             delayed: self.delayed.len() + self.failed.waiting() - leased,
-            first_due: firsts.chain(self.failed.leased_to_receipts().next()).min(),
+            first_due: firsts.chain(self.detached().next()).min(),
         }
     }
 
@@ -277,6 +289,9 @@ impl QueuePartition {
             writing.reopened.remove(start, end);
         }
         self.failed.forget(start, end);
+        self.leases
+            .extract_if(start..end, |_, _| true)
+            .for_each(drop);
         self.delayed.remove(start, end);
     }
 
@@ -317,8 +332,11 @@ impl QueuePartition {
         assigned == Some(MemberAssignment { stream, number })
     }
 
-    /// Removes a member and frees its records. Returns whether the partition knew it.
-    pub(super) fn forget(&mut self, id: MemberId) -> bool {
+    /// Removes a member and frees its records, except those with receipt leases. Returns whether
+    /// the partition knew it.
+    pub(super) fn forget(&mut self, id: MemberId, now: Duration) -> bool {
+        self.detach_from(id, now);
+
         let Some(leases) = self.members.remove(&id) else {
             return false;
         };
@@ -373,7 +391,7 @@ impl QueuePartition {
             return 0;
         };
         let before = leases.held.len();
-        leases.held.remove(start, end);
+        leases.remove(start, end);
         before - leases.held.len()
     }
 
@@ -382,9 +400,12 @@ impl QueuePartition {
         let Some(leases) = self.members.get_mut(&id) else {
             return 0;
         };
-        let returned = leases.held.remove(start, end);
+
         let mut records = 0;
-        for (from, to) in returned {
+        for (from, to) in leases.remove(start, end) {
+            for offset in self.leased_in(from, to) {
+                self.return_lease(offset);
+            }
             self.free.insert(from, to);
             records += to.distance_from(from);
         }
@@ -412,7 +433,24 @@ impl QueuePartition {
     }
 
     /// Applies a member's claim. Returns the number of records that it keeps.
-    pub(super) fn claim(&mut self, id: MemberId, claimed: &[(Offset, Offset)]) -> u64 {
+    pub(super) fn claim(
+        &mut self,
+        id: MemberId,
+        claimed: &[(Offset, Offset)],
+        now: Duration,
+    ) -> u64 {
+        self.detach_from(id, now);
+
+        // By the previous leader's clock, the backoff of a claimed record was over.
+        let waiting = claimed
+            .iter()
+            .flat_map(|(start, end)| self.failed.waiting_in(*start, *end));
+        for offset in waiting.collect::<Vec<_>>() {
+            if self.claim_waiting(id, offset) {
+                self.free.insert(offset, offset.next());
+            }
+        }
+
         let leases = self
             .members
             .get_mut(&id)
@@ -423,10 +461,6 @@ impl QueuePartition {
         }
         let mut held = RangeSet::default();
         for (start, end) in claimed {
-            // By the previous leader's clock, the wait of such a record was over.
-            for offset in self.failed.take_waiting(*start, *end) {
-                self.free.insert(offset, offset.next());
-            }
             for (from, to) in self.delayed.remove(*start, *end).iter() {
                 self.free.insert(from, to);
             }
@@ -645,6 +679,7 @@ impl QueuePartition {
             reopened: std::mem::take(&mut self.reopening),
             done: std::mem::take(&mut self.settling),
             reclaimed_below: std::mem::take(&mut self.reclaiming_below),
+            detaching: std::mem::take(&mut self.detaching),
         });
         Some(std::mem::take(&mut self.changes))
     }

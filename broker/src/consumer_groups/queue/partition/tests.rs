@@ -1,6 +1,7 @@
 //! Tests of single rules of a work queue partition, against the cursors of its log.
 
 mod jobs;
+mod receipt_leases;
 
 use std::num::NonZeroU64;
 
@@ -10,7 +11,9 @@ use super::*;
 use crate::consumer_groups::queue::partition::free_records::ENOUGH;
 use crate::consumer_groups::strategy::events::{Ownership, TimesRead};
 use crate::consumer_groups::strategy::members::Members;
-use crate::partition::cursors::{BLOCK, Cursors, HOLDERS_MAX, RetryDelay, encode_changes};
+use crate::partition::cursors::{
+    BLOCK, Cursors, HOLDERS_MAX, LeaseTerms, RetryDelay, StoredDelivery, encode_changes,
+};
 
 const GROUP: ConsumerGroupId = ConsumerGroupId::new(1);
 const MEMBER: MemberId = MemberId::new(7);
@@ -42,7 +45,7 @@ fn lead(log: &mut Cursors, now: Duration) -> QueuePartition {
     let mut partition = take_over(log, now);
     partition.add_member(MEMBER, Duration::from_secs(10));
     write(&mut partition, log);
-    partition.claim(MEMBER, &[]);
+    partition.claim(MEMBER, &[], START);
     partition
 }
 
@@ -114,7 +117,7 @@ fn next_leader_knows_which_record_failed_and_when_it_is_due() {
         delay_ms: failed.delay_ms,
     };
     partition.fail(MEMBER, &failed, due, delay);
-    partition.forget(MEMBER);
+    partition.forget(MEMBER, START);
     write(&mut partition, &mut log);
 
     let mut partition = lead(&mut log, due / 2);
@@ -148,7 +151,10 @@ fn member_keeps_a_record_that_still_waits_for_the_next_leader() {
     };
     log.apply(&encode_changes(&[(GROUP, failure)])).unwrap();
     let mut partition = lead(&mut log, START);
-    assert_eq!(partition.claim(MEMBER, &[(offset, offset.next())]), 1);
+    assert_eq!(
+        partition.claim(MEMBER, &[(offset, offset.next())], START),
+        1
+    );
     partition.end_waits(Duration::from_secs(2), 0);
     assert_eq!(lease(&mut partition, 3).0, [1, 2]);
 }
@@ -165,7 +171,10 @@ fn record_leased_again_stays_with_its_second_member() {
         write(&mut last, &mut log);
         let mut partition = take_over(&log, START);
         let claim = |partition: &mut QueuePartition| {
-            assert_eq!(partition.claim(second, &[(offset, offset.next())]), 1);
+            assert_eq!(
+                partition.claim(second, &[(offset, offset.next())], START),
+                1
+            );
         };
         if !failure_comes_first {
             claim(&mut partition);
@@ -174,7 +183,7 @@ fn record_leased_again_stays_with_its_second_member() {
         if partition.may_have_had(MEMBER, &failed) {
             partition.fail(MEMBER, &failed, due, RetryDelay::default());
         }
-        partition.claim(MEMBER, &[]);
+        partition.claim(MEMBER, &[], START);
         if failure_comes_first {
             claim(&mut partition);
         }
@@ -191,7 +200,7 @@ fn next_leader_takes_a_failure_that_the_last_did_not_store() {
     let failed = first_failure(offset, 60_000);
     assert!(partition.may_have_had(MEMBER, &failed));
     partition.fail(MEMBER, &failed, due, RetryDelay::default());
-    partition.claim(MEMBER, &[]);
+    partition.claim(MEMBER, &[], START);
     assert_eq!(lease(&mut partition, 3), (vec![1, 2], vec![]));
     partition.end_waits(due, 0);
     assert_eq!(lease(&mut partition, 3), (vec![0], vec![(offset, 1)]));
@@ -209,7 +218,7 @@ fn next_leader_reads_a_block_of_delayed_records_when_due() {
     let mut partition = lead(&mut log, START);
     partition.times_read(START, START, Offset::ZERO, delayed(0, end));
     partition.end_delays(START, START);
-    partition.forget(MEMBER);
+    partition.forget(MEMBER, START);
     write(&mut partition, &mut log);
 
     let led = Led {
@@ -250,32 +259,31 @@ fn lease_outlasts_member_and_leader_and_ends_as_an_attempt() {
         offset: Offset::ZERO,
         attempt: 1,
     };
-    partition.lease_to_receipt(
-        MEMBER,
-        record,
-        START,
-        RetryDelay {
-            since_us: 0,
-            delay_ms: 60_000,
-        },
-    );
-    partition.forget(MEMBER);
+    let terms = LeaseTerms {
+        member: MEMBER,
+        length_ms: 60_000,
+        is_timed: true,
+        worker: None,
+    };
+    let delivery = StoredDelivery {
+        number: 0,
+        terms: terms.into(),
+    };
+    partition.store_leases(&[(record.offset, delivery)], START, 0);
+    partition.forget(MEMBER, START);
     write(&mut partition, &mut log);
     for (attempts_max, again) in [(2, vec![0]), (1, vec![])] {
         let mut log = log.clone();
         let mut partition = lead(&mut log, hold / 2);
-        assert_eq!(partition.receipt_lease_time(MEMBER, &record), Some(hold));
-        assert_eq!(
-            partition.receipt_lease_time(MemberId::new(8), &record),
-            None
-        );
+        assert!(partition.is_current(MEMBER, MEMBER, &record));
+        assert!(!partition.is_current(MemberId::new(8), MemberId::new(8), &record));
         assert_eq!(
             (partition.counts().running, partition.counts().delayed),
             (1, 0)
         );
         assert_eq!(lease(&mut partition, 3).0, [1, 2]);
         partition.end_waits(hold, attempts_max);
-        assert_eq!(partition.receipt_lease_time(MEMBER, &record), None);
+        assert!(!partition.is_current(MEMBER, MEMBER, &record));
         // Another leader may have extended the lease, unless this one can still write.
         assert!(lease(&mut partition, 3).0.is_empty());
         write(&mut partition, &mut log);
@@ -295,12 +303,12 @@ fn records_of_a_removed_member_wait_for_the_write() {
         write(&mut partition, &mut log);
         let mut partition = lead(&mut log, START);
         if has_claimed {
-            partition.claim(removed, &[(Offset::ZERO, Offset::new(3))]);
+            partition.claim(removed, &[(Offset::ZERO, Offset::new(3))], START);
         }
         // A write that began before the removal does not count.
         partition.requests.push((0, 1));
         partition.take_changes().unwrap();
-        partition.forget(removed);
+        partition.forget(removed, START);
         partition.written();
         assert!(lease(&mut partition, 3).0.is_empty());
         partition.take_changes().unwrap();

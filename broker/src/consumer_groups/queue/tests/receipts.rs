@@ -3,15 +3,18 @@
 use std::time::Duration;
 
 use quorate_protocol::{
-    Bounded, Demand, Fetch, GroupOrder, LentRecord, LoansAnswered, MemberId, SettleLoans, Text,
+    Bounded, Demand, Fetch, GroupOrder, HoldMode, LentRecord, LoansAnswered, MemberId, SettleLoans,
+    Text,
 };
 
-use crate::consumer_groups::queue::answers::WITHHOLD_MAX;
+use crate::consumer_groups::queue::notices::WITHHOLD_MAX;
 use crate::consumer_groups::queue::tests::World;
 use crate::consumer_groups::queue::tests::records::Place;
 use crate::consumer_groups::queue::tests::steps::ModelStep;
 use crate::consumer_groups::strategy::Strategy;
-use crate::consumer_groups::strategy::events::{DeadLetterWriter, QueueEvent, ReceiptAnswers};
+use crate::consumer_groups::strategy::events::{
+    Action, DeadLetterWriter, Ownership, QueueEvent, ReceiptAnswers,
+};
 
 impl World {
     /// Programs with receipts answer for the records of a member, also if it has ended.
@@ -31,12 +34,7 @@ impl World {
                 failed: Bounded::empty(),
                 extended: Bounded::empty(),
             };
-            let wanted = ReceiptAnswers {
-                answers,
-                held: Vec::new(),
-                hold: Duration::ZERO,
-                dead_letters: DeadLetterWriter::Caller,
-            };
+            let wanted = ReceiptAnswers::new(answers, DeadLetterWriter::Caller);
             self.last_received += 1;
             let state = &mut self.leaders[0].state;
             let lost = state.settle_receipts(self.now, self.last_received, &wanted);
@@ -87,12 +85,30 @@ fn world_after_take() -> World {
             },
             held: vec![LentRecord { offset, attempt }],
             hold: Duration::from_secs(30),
+            mode: HoldMode::TAKE,
+            worker: None,
+            numbers: Default::default(),
             dead_letters: DeadLetterWriter::Caller,
         };
         let unused = world.leaders[0]
             .state
             .settle_receipts(world.now, 1, &wanted);
         assert!(unused.unwrap().lost.is_empty());
+
+        let state = &mut world.leaders[0].state;
+        let is_notice = |action: &Action| matches!(action, Action::ReceiptsAnswered { .. });
+        assert!(
+            !state.poll(world.now).0.iter().any(is_notice),
+            "the lease is not stored yet"
+        );
+
+        let key = (topic, partition);
+        let ownership = Ownership {
+            generation: state.partitions[&key].generation.unwrap(),
+            ..Ownership::default()
+        };
+        state.written(world.now, key, state.term(key).unwrap(), Ok(()), ownership);
+        assert!(state.poll(world.now).0.iter().any(is_notice));
     }
     world
 }

@@ -41,7 +41,9 @@ impl Dispatcher {
     ) -> FirstJobs {
         let first = self.with_position(key, |strategy, stored| strategy.jobs(now, stored, filter));
         let mut first = first.unwrap_or(FirstJobs::LOADING);
-        for holder in first.jobs.iter_mut().filter_map(|job| job.holder.as_mut()) {
+
+        let holders = first.jobs.iter_mut().filter_map(|job| job.holder.as_mut());
+        for holder in holders.filter(|holder| holder.process.is_none()) {
             let member = self.strategy.members().get(holder.id);
             holder.process = member.map(|member| {
                 let joining = &member.joining;

@@ -83,6 +83,7 @@ impl Dispatcher {
                 }
                 CursorChange::Fail { .. }
                 | CursorChange::Lease { .. }
+                | CursorChange::Deliver { .. }
                 | CursorChange::Retry { .. } => has_failures = true,
                 _ => {}
             }

@@ -13,6 +13,10 @@ impl GroupCursor {
         }
         self.generation = generation;
         self.passed = false;
+        // Members start over, and so do the workers that are connected to them.
+        self.deliveries
+            .retain(|_, delivery| delivery.terms.is_timed);
+
         if from >= self.reach {
             return;
         }

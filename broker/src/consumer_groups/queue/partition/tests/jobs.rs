@@ -1,6 +1,6 @@
 //! Tests of listing, retrying and finishing single records.
 
-use quorate_protocol::JobState;
+use quorate_protocol::{GroupSettings, JobState};
 
 use super::*;
 use crate::consumer_groups::strategy::jobs::{JOBS_AT_ONCE, JobFilter, JobRefusal};
@@ -9,7 +9,7 @@ const FIRST: Offset = Offset::ZERO;
 
 fn retry(partition: &mut QueuePartition, offset: Offset) {
     let job = partition.job(offset, START).unwrap();
-    partition.retry_job(&job);
+    partition.retry_job(&job, &GroupSettings::default());
 }
 
 /// A new leader of this many delayed records.
@@ -88,7 +88,7 @@ fn next_leader_ignores_the_former_holder() {
         let receipt = LentRecord { offset, attempt: 1 };
         assert_eq!(next.may_have_had(MEMBER, &first_failure(offset, 0)), counts);
         assert_eq!(next.is_leased_to(MEMBER, &receipt), counts);
-        assert_eq!(next.receipt_lease_time(MEMBER, &receipt), None);
+        assert_eq!(next.leased_delivery(offset), None);
     }
     let claimed = || [(FIRST, Offset::new(3))].into_iter();
     assert_eq!(next.lost_by(MEMBER, claimed()), [FIRST]);

@@ -1,0 +1,286 @@
+//! Receipt leases: the log reserves a record for one delivery, whatever happens to its member.
+//!
+//! | a leased record is | while | then |
+//! |---|---|---|
+//! | held by its member | the lease is being stored, or the member keeps it for a connected worker | it is detached |
+//! | detached, and waits in `failed` | the time of the lease runs | the lease expires |
+//!
+//! An answer ends the lease in both states. The running attempt is not among the failed ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_protocol::{
+    JobHolder, JobState, MemberId, MemberProcess, Offset, Text, delivery_id, delivery_number,
+    is_delivery_of,
+};
+
+use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::strategy::jobs::KnownJob;
+use crate::consumer_groups::strategy::members::CRASH_REASON;
+use crate::partition::cursors::{
+    CursorChange, GroupCursor, LeaseTerms, RetryDelay, StoredDelivery,
+};
+
+const EXPIRY_REASON: &str = "the lease ended without an answer";
+
+#[derive(Debug)]
+pub(super) struct ReceiptLease {
+    pub(super) delivery: StoredDelivery,
+    /// Why the attempt has failed if the lease expires. `None`: the expiry counts no attempt.
+    failure: Option<&'static str>,
+}
+
+impl ReceiptLease {
+    fn new(delivery: StoredDelivery) -> Self {
+        let failure = delivery.terms.is_timed.then_some(EXPIRY_REASON);
+        Self { delivery, failure }
+    }
+
+    /// The id in its receipt.
+    pub(super) fn id(&self) -> MemberId {
+        delivery_id(self.delivery.terms.member, self.delivery.number)
+    }
+
+    pub(super) fn is_timed(&self) -> bool {
+        self.delivery.terms.is_timed
+    }
+
+    /// Makes the expiry count as a crash with this record. A worker that is alive renews the lease.
+    pub(super) const fn count_crash(&mut self) {
+        self.failure = Some(CRASH_REASON);
+    }
+}
+
+impl QueuePartition {
+    /// Loads the leases, all detached. The failures must be loaded.
+    pub(super) fn load_leases(&mut self, cursor: &GroupCursor, now: Duration) {
+        for (offset, failure) in cursor.failed() {
+            let Some(id) = cursor.lessee(offset) else {
+                continue;
+            };
+            let without_worker = || StoredDelivery {
+                number: delivery_number(id),
+                terms: Arc::new(LeaseTerms {
+                    member: id,
+                    length_ms: failure.delay.delay_ms,
+                    is_timed: true,
+                    worker: None,
+                }),
+            };
+            let delivery = cursor
+                .deliveries
+                .get(&offset)
+                .cloned()
+                .unwrap_or_else(without_worker);
+            self.leases.insert(offset, ReceiptLease::new(delivery));
+        }
+
+        for (offset, delivery) in &cursor.deliveries {
+            if !delivery.terms.is_timed {
+                self.leases
+                    .insert(*offset, ReceiptLease::new(delivery.clone()));
+                self.free.remove(*offset, offset.next());
+                self.start_lease_time(*offset, now);
+            }
+        }
+    }
+
+    /// Grants or renews the leases of deliveries whose receipts are valid. `now_us` is the Unix
+    /// time.
+    pub(crate) fn store_leases(
+        &mut self,
+        deliveries: &[(Offset, StoredDelivery)],
+        now: Duration,
+        now_us: u64,
+    ) {
+        for (offset, delivery) in deliveries {
+            let lease = ReceiptLease::new(delivery.clone());
+            if lease.is_timed() {
+                self.changes.push(CursorChange::Lease {
+                    member: lease.id(),
+                    offset: *offset,
+                    attempt: self.failed.next_attempt(*offset),
+                    time: RetryDelay {
+                        since_us: now_us,
+                        delay_ms: delivery.terms.length_ms,
+                    },
+                });
+            }
+
+            self.failed.revoked.remove(offset);
+            self.leases.insert(*offset, lease);
+            if self.failed.is_waiting(*offset) {
+                self.start_lease_time(*offset, now);
+            }
+        }
+
+        for alike in deliveries.chunk_by(|(_, one), (_, other)| one.terms == other.terms) {
+            let (_, first) = &alike[0];
+            let records = alike
+                .iter()
+                .map(|(offset, delivery)| (*offset, delivery.number));
+            self.changes.push(CursorChange::Deliver {
+                terms: Arc::clone(&first.terms),
+                records: records.collect(),
+            });
+        }
+    }
+
+    fn start_lease_time(&mut self, offset: Offset, now: Duration) {
+        let length = Duration::from_millis(self.leases[&offset].delivery.terms.length_ms);
+        self.failed.wait(offset, now.saturating_add(length));
+    }
+
+    /// Detaches a lease once the next write has stored it. If that write fails, the member still
+    /// holds the record, and claims it from the next leader.
+    pub(crate) fn detach_when_stored(&mut self, offset: Offset) {
+        self.detaching.push((offset, self.leases[&offset].id()));
+    }
+
+    /// Detaches the leases that the write in flight has stored. Returns their former holders.
+    pub(crate) fn detach_stored(&mut self, now: Duration) -> Vec<(MemberId, Offset)> {
+        let stored = self
+            .writing
+            .as_mut()
+            .map(|writing| std::mem::take(&mut writing.detaching));
+
+        let mut detached = Vec::new();
+        for (offset, id) in stored.into_iter().flatten() {
+            // The lease may have been answered during the write.
+            let lease = self.leases.get(&offset).filter(|lease| lease.id() == id);
+            if let Some(member) = lease.map(|lease| lease.delivery.terms.member)
+                && self.take_held(member, offset, offset.next()) > 0
+            {
+                self.start_lease_time(offset, now);
+                detached.push((member, offset));
+            }
+        }
+        detached
+    }
+
+    /// The leased records that a member holds.
+    pub(crate) fn attached_to(&self, id: MemberId) -> Vec<Offset> {
+        let held = self
+            .members
+            .get(&id)
+            .into_iter()
+            .flat_map(|member| member.held.iter());
+        held.flat_map(|(from, to)| self.leased_in(from, to))
+            .collect()
+    }
+
+    pub(super) fn leased_in(&self, from: Offset, to: Offset) -> Vec<Offset> {
+        self.leases
+            .range(from..to)
+            .map(|(offset, _)| *offset)
+            .collect()
+    }
+
+    /// The leased records that no member holds.
+    pub(super) fn detached(&self) -> impl Iterator<Item = Offset> {
+        self.leases
+            .keys()
+            .copied()
+            .filter(|offset| self.failed.is_waiting(*offset))
+    }
+
+    /// Detaches all leases of a member, before its other records are freed.
+    pub(super) fn detach_from(&mut self, id: MemberId, now: Duration) {
+        for offset in self.attached_to(id) {
+            self.take_held(id, offset, offset.next());
+            self.start_lease_time(offset, now);
+        }
+    }
+
+    /// Decides a member's claim of a record that waits. Returns whether the member gets it.
+    pub(super) fn claim_waiting(&mut self, id: MemberId, offset: Offset) -> bool {
+        match self.leases.get(&offset) {
+            // The previous leader has taken an answer, but did not live to store it.
+            Some(lease) if !is_delivery_of(lease.id(), id) => self.end_lease(offset),
+            // The member has missed the notice of the lease.
+            Some(lease) if lease.is_timed() => return false,
+            Some(_) | None => {}
+        }
+
+        self.failed.end_wait(offset);
+        true
+    }
+
+    /// Ends the lease of a record that its member gives back, and counts no attempt.
+    pub(super) fn return_lease(&mut self, offset: Offset) {
+        let lease = self
+            .leases
+            .remove(&offset)
+            .expect("the caller has found the lease");
+
+        self.changes.push(if lease.is_timed() {
+            CursorChange::Retry {
+                offset,
+                attempts: self.failed.attempts(offset),
+                revoked_from: None,
+            }
+        } else {
+            CursorChange::Return { offset }
+        });
+    }
+
+    /// Ends a lease without an answer. The caller decides who gets the record.
+    pub(crate) fn end_lease(&mut self, offset: Offset) {
+        let lease = self
+            .leases
+            .remove(&offset)
+            .expect("the caller has found the lease");
+
+        match lease.failure {
+            Some(reason) => {
+                let attempt = self.failed.next_attempt(offset);
+                self.failed.add(offset, attempt, None);
+                self.store_failure(offset, attempt, RetryDelay::default(), reason);
+            }
+            None => self.changes.push(CursorChange::Return { offset }),
+        }
+    }
+
+    /// Frees the record of an expired lease, or parks it if attempt `attempts_max` has failed.
+    pub(super) fn expire_lease(&mut self, offset: Offset, attempts_max: u32) {
+        let attempt = self.failed.next_attempt(offset);
+
+        match self.leases[&offset].failure {
+            Some(reason) if (1..=attempt).contains(&attempts_max) => {
+                self.park(offset, attempt, reason)
+            }
+            _ => {
+                self.end_lease(offset);
+                self.reclaim(offset, offset.next());
+            }
+        }
+    }
+
+    /// Shows a job as running at its worker, if it has a lease.
+    pub(super) fn with_lease(&self, job: KnownJob) -> KnownJob {
+        let Some(lease) = self.leases.get(&job.offset) else {
+            return job;
+        };
+        let terms = &lease.delivery.terms;
+
+        let process = terms.worker.clone().map(|(principal, worker)| {
+            let process = MemberProcess {
+                name: worker.name,
+                client_id: Text::default(),
+                address: worker.address,
+            };
+            (principal, process)
+        });
+        KnownJob {
+            state: JobState::RUNNING,
+            attempts: self.failed.next_attempt(job.offset),
+            holder: Some(JobHolder {
+                id: terms.member,
+                by_receipt: job.due.is_some(),
+                process,
+            }),
+            ..job
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! A record that a WebSocket's client has to answer, and the way of that answer to the brokers.
+//!
+//! The answer goes through the member while that holds the record, so that its circuit breaker
+//! sees it. Otherwise it goes to the leader with the receipt of its lease.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+
+use quorate::{ErrorCode, Group, GroupRecord, LoanReceipt, SettleRecords};
+
+use crate::problem::Problem;
+use crate::request::settlement::{Nack, Reject};
+
+/// Resolves once a majority of brokers has stored an answer.
+pub(super) type StoredAnswer = Pin<Box<dyn Future<Output = Result<(), Problem>> + Send>>;
+
+/// The unanswered records of one group, by their receipts.
+pub(super) type SentRecords = BTreeMap<String, SentRecord>;
+
+#[derive(Debug, Default)]
+pub(super) struct SentRecord {
+    /// `None` if it is from an earlier connection, or is known to have left the member.
+    pub(super) record: Option<GroupRecord>,
+    /// `None` if it has no stored lease.
+    pub(super) lease: Option<LoanReceipt>,
+    /// Whether the client was told that the record was taken from it.
+    pub(super) is_lost: bool,
+    /// What it counts for in the memory of its group.
+    pub(super) bytes: usize,
+}
+
+impl SentRecord {
+    pub(super) fn ack(self, group: &Group) -> StoredAnswer {
+        let by_receipt = self.lease.map(|receipt| group.settle().ack(receipt));
+        let by_member = self.into_record().map(GroupRecord::ack_wait);
+        Box::pin(async { require_valid(store(by_member, by_receipt).await?) })
+    }
+
+    /// Without a lease, a failure is confirmed at once.
+    pub(super) fn nack(self, group: &Group, nack: &Nack) -> Option<StoredAnswer> {
+        let lease = self.lease;
+        let given = self
+            .into_record()
+            .map(|record| record.nack_because(nack.reason(), nack.delay()));
+
+        let by_receipt = group.settle().nack(lease?, nack.reason(), nack.delay());
+        let stored = store(given.map(|()| group.commit()), Some(by_receipt));
+        // A record whose receipt is lost is delivered again too.
+        Some(Box::pin(async { stored.await.map(drop) }))
+    }
+
+    /// Without a lease, a rejection is confirmed at once.
+    pub(super) fn reject(self, group: &Group, reject: &Reject) -> Option<StoredAnswer> {
+        let lease = self.lease;
+        let given = self
+            .into_record()
+            .map(|record| record.reject(reject.reason()));
+
+        let by_receipt = group.settle().reject(lease?, reject.reason());
+        let stored = store(given.map(|()| group.commit()), Some(by_receipt));
+        Some(Box::pin(async { require_valid(stored.await?) }))
+    }
+
+    /// Gives the record back without an attempt. A lease that the member does not hold expires.
+    pub(super) fn requeue(self) {
+        if let Some(record) = self.record {
+            record.requeue();
+        }
+    }
+
+    /// Whether the client may still work on the record.
+    pub(super) fn extend(&self) -> bool {
+        !self.is_lost
+            && (self.lease.is_some() || self.record.as_ref().is_some_and(GroupRecord::extend))
+    }
+
+    /// The record, if its answer goes through the member.
+    fn into_record(self) -> Option<GroupRecord> {
+        self.record
+            .filter(|record| self.lease.is_none() || record.is_in_flight())
+    }
+}
+
+/// Uses the receipt unless the member has stored the answer. Returns whether the answer was valid.
+async fn store(
+    by_member: Option<impl Future<Output = quorate::Result<()>>>,
+    by_receipt: Option<SettleRecords>,
+) -> Result<bool, Problem> {
+    if let Some(stored) = by_member {
+        match stored.await {
+            Ok(()) => return Ok(true),
+            Err(error) if by_receipt.is_none() => return Err(error.into()),
+            // The member has lost the partition, which does not end the lease.
+            Err(_) => {}
+        }
+    }
+
+    match by_receipt {
+        Some(request) => Ok(request.repeated().await?.lost.is_empty()),
+        None => Ok(false),
+    }
+}
+
+fn require_valid(is_valid: bool) -> Result<(), Problem> {
+    let detail = "the job was taken from this worker before its answer: by an operator, or because its lease or session ended";
+    is_valid
+        .then_some(())
+        .ok_or_else(|| Problem::of(ErrorCode::STALE_GENERATION, detail))
+}

@@ -1,0 +1,318 @@
+//! Workers of every kind have the same leases behind a gateway.
+
+use quorate_gateway::Limits;
+use quorate_tests::eventually;
+use serde_json::{Value, json};
+
+use crate::http_client::HttpClient;
+use crate::live::client;
+use crate::live::events::Reader;
+use crate::live::socket::Socket;
+use crate::server::TestServer;
+
+const KINDS: [&str; 3] = ["take", "events", "socket"];
+
+/// A worker with one slot. Its group, its topic and it have the name of its kind.
+enum Worker {
+    Take(HttpClient),
+    Events(Box<Reader>),
+    Socket(Box<Socket>, Option<Value>),
+}
+
+impl Worker {
+    async fn start(server: &TestServer, kind: &str) -> Self {
+        match kind {
+            "take" => Self::Take(HttpClient::admin(server).await),
+            "events" => {
+                let path = "/v1/groups/events/take?topics=events&max=1&name=events&hold_ms=600000";
+                let mut reader = Reader::follow(server, path, None).await.unwrap();
+                let inherited = reader.next().await.unwrap().data;
+                assert!(inherited.is_array(), "{inherited}");
+                Self::Events(Box::new(reader))
+            }
+            _ => Self::Socket(Box::new(join(server, &[]).await), None),
+        }
+    }
+
+    /// The next job. The one before it must have been taken from the worker.
+    async fn next(&mut self) -> Value {
+        match self {
+            Self::Take(caller) => {
+                let wanted = json!({"topics":["take"],"max":1,"name":"take","hold_ms":600_000});
+                eventually("a job is taken", async || {
+                    post(caller, "take/take", &wanted).await["records"]
+                        .get(0)
+                        .cloned()
+                })
+                .await
+            }
+            Self::Events(reader) => reader.next().await.unwrap().data,
+            Self::Socket(socket, running) => {
+                if let Some(receipt) = running {
+                    expect_loss(socket, receipt).await;
+                    assert_eq!(
+                        socket
+                            .answer(json!({"type":"settle","requeue":[receipt]}))
+                            .await["type"],
+                        "ack"
+                    );
+                }
+                let job = socket.next().await;
+                *running = Some(job["receipt"].clone());
+                job
+            }
+        }
+    }
+}
+
+async fn join(server: &TestServer, resume: &[&Value]) -> Socket {
+    let mut socket = Socket::admin(server).await;
+    let join = json!({"type":"join","group":"socket","topics":["socket"],"max":1,"name":"socket","resume":resume});
+    let joined = socket.answer(join).await;
+    assert_eq!(joined["lease_ms"], 10_000, "{joined}");
+    socket
+}
+
+async fn expect_loss(socket: &mut Socket, receipt: &Value) {
+    let notice = socket.next().await;
+    assert_eq!(
+        (&notice["msg"], &notice["receipt"]),
+        (&json!("lost"), receipt),
+        "{notice}"
+    );
+}
+
+async fn post(admin: &mut HttpClient, path: &str, body: &Value) -> Value {
+    let response = admin
+        .post(&format!("/v1/groups/{path}"), body.to_string())
+        .await;
+    assert_eq!(response.status, 200, "{path}: {response:?}");
+    response.json()
+}
+
+/// Creates a work queue whose jobs have one attempt.
+async fn create_queue(admin: &mut HttpClient, name: &str, jobs: usize) {
+    admin.put("/v1/topics/dead", "{}").await;
+    admin
+        .put(&format!("/v1/topics/{name}"), r#"{"partitions":1}"#)
+        .await;
+    let settings = r#"{"order":"none","retry_attempts_max":1,"dead_letter":"dead"}"#;
+    assert_eq!(
+        admin
+            .put(&format!("/v1/groups/{name}"), settings)
+            .await
+            .status,
+        201
+    );
+
+    let records = json!({"records": vec![json!({"value":"job"}); jobs]}).to_string();
+    assert_eq!(
+        admin
+            .post(&format!("/v1/topics/{name}/records"), records)
+            .await
+            .status,
+        200
+    );
+}
+
+async fn running(admin: &mut HttpClient, group: &str) -> Vec<Value> {
+    let list = admin
+        .get(&format!("/v1/groups/{group}/jobs?state=running"))
+        .await
+        .json();
+    list["jobs"].as_array().unwrap().clone()
+}
+
+#[quorate_tests::test]
+async fn old_receipt_is_not_valid_for_a_repeated_attempt() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+
+    for kind in KINDS {
+        create_queue(&mut admin, kind, 1).await;
+        let mut worker = Worker::start(&server, kind).await;
+        let mut job = worker.next().await;
+
+        let mut old = Vec::new();
+        for (action, body) in [
+            ("retry", json!({"record": format!("{kind}/0@0")})),
+            ("reset", json!({"to":"earliest"})),
+        ] {
+            post(&mut admin, &format!("{kind}/{action}"), &body).await;
+            old.push(job["receipt"].clone());
+            job = worker.next().await;
+            assert_eq!(job["attempt"], 1, "{kind} after {action}");
+
+            let answers = json!({"ack": old, "extend": [job["receipt"]]});
+            let settled = post(&mut admin, &format!("{kind}/settle"), &answers).await;
+            assert_eq!(
+                settled,
+                json!({"settled":1,"lost":old}),
+                "{kind} after {action}"
+            );
+        }
+    }
+}
+
+#[quorate_tests::test]
+async fn lease_names_its_worker_and_outlives_its_gateway() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+
+    for kind in KINDS {
+        create_queue(&mut admin, kind, 1).await;
+        let cluster = client(&server).await;
+        let giver = TestServer::in_front_of(Limits::default(), Some(cluster.clone())).await;
+        let mut worker = Worker::start(&giver, kind).await;
+        let job = worker.next().await;
+
+        // The worker confirms no end of its connection.
+        giver.gateway.close(std::time::Duration::ZERO).await;
+        cluster.close(quorate_tests::PATIENCE).await.unwrap();
+
+        let holder = running(&mut admin, kind).await.remove(0)["holder"].take();
+        assert_eq!(
+            (&holder["name"], &holder["by_receipt"]),
+            (&json!(kind), &json!(true)),
+            "{holder}"
+        );
+        let settled = post(
+            &mut admin,
+            &format!("{kind}/settle"),
+            &json!({"ack":[job["receipt"]]}),
+        )
+        .await;
+        assert_eq!(settled, json!({"settled":1,"lost":[]}), "{kind}");
+    }
+}
+
+#[quorate_tests::test]
+async fn workers_of_one_gateway_have_their_own_addresses() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+
+    for kind in KINDS {
+        create_queue(&mut admin, kind, 2).await;
+        let mut workers = [
+            Worker::start(&server, kind).await,
+            Worker::start(&server, kind).await,
+        ];
+        for worker in &mut workers {
+            worker.next().await;
+        }
+
+        let jobs = running(&mut admin, kind).await;
+        assert_ne!(
+            jobs[0]["holder"]["address"], jobs[1]["holder"]["address"],
+            "{kind}"
+        );
+    }
+
+    for (length, status) in [(128, 200), (129, 400)] {
+        let wanted = json!({"topics":["take"],"wait_ms":0,"name":"x".repeat(length)});
+        assert_eq!(
+            admin
+                .post("/v1/groups/take/take", wanted.to_string())
+                .await
+                .status,
+            status
+        );
+    }
+}
+
+#[quorate_tests::test]
+async fn resumed_job_outlasts_a_lease_that_nobody_resumes() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    create_queue(&mut admin, "socket", 2).await;
+
+    let resumed = join(&server, &[]).await.next().await;
+    let mut back = join(&server, &[&resumed["receipt"]]).await;
+    let abandoned = join(&server, &[]).await.next().await;
+
+    let mut other = join(&server, &[]).await;
+    let again = other.next().await;
+    assert_eq!(
+        (&again["offset"], &again["attempt"]),
+        (&abandoned["offset"], &json!(1))
+    );
+
+    let ack = json!({"type":"settle","ack":[resumed["receipt"]]});
+    assert_eq!(back.answer(ack).await["type"], "ack");
+    let mut late = join(&server, &[&abandoned["receipt"]]).await;
+    expect_loss(&mut late, &abandoned["receipt"]).await;
+}
+
+#[quorate_tests::test]
+async fn hung_worker_keeps_its_slot_and_no_prefetched_job() {
+    const JOBS: usize = 300;
+    const ANSWERED: usize = 200;
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    create_queue(&mut admin, "socket", JOBS).await;
+
+    let mut socket = join(&server, &[]).await;
+    let mut jobs = Vec::new();
+    let mut confirmed = 0;
+    while jobs.len() <= ANSWERED || confirmed < ANSWERED {
+        let message = socket.next().await;
+        if message["type"] == "ack" {
+            confirmed += 1;
+            continue;
+        }
+        if jobs.len() < ANSWERED {
+            socket
+                .ask(json!({"type":"settle","ack":[message["receipt"]]}))
+                .await;
+        }
+        jobs.push(message);
+    }
+
+    let hung = &jobs[ANSWERED];
+    post(
+        &mut admin,
+        "socket/done",
+        &json!({"record": format!("socket/0@{}", hung["offset"])}),
+    )
+    .await;
+    expect_loss(&mut socket, &hung["receipt"]).await;
+
+    let mut left = JOBS - ANSWERED - 1;
+    while left > 0 {
+        let taken = post(
+            &mut admin,
+            "socket/take",
+            &json!({"topics":["socket"],"max":JOBS}),
+        )
+        .await;
+        left -= taken["records"].as_array().unwrap().len();
+    }
+    assert_eq!(socket.answer(json!({"type":"ping"})).await["type"], "pong");
+}
+
+#[quorate_tests::test]
+async fn waiting_take_ends_when_its_gateway_stops() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    let mut worker = HttpClient::admin(&server).await;
+    admin.put("/v1/topics/jobs", "{}").await;
+
+    let waiting = worker.post(
+        "/v1/groups/idle/take",
+        r#"{"topics":["jobs"],"wait_ms":60000}"#,
+    );
+    let stopping = async {
+        eventually("the worker waits", async || {
+            admin.get("/v1/groups/idle").await.json()["members"]
+                .get(0)
+                .cloned()
+        })
+        .await;
+        server.stop().await;
+    };
+    let (refused, ()) = tokio::join!(waiting, stopping);
+    assert_eq!(
+        (refused.status.as_u16(), &refused.json()["retryable"]),
+        (503, &json!(true))
+    );
+}

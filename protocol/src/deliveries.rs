@@ -1,0 +1,115 @@
+//! Numbered deliveries of a work queue, and the workers that get them through a gateway. All
+//! frames and requests need `FEATURE_DELIVERIES`.
+//!
+//! A member numbers the deliveries for which it gives out receipts. A *delivery id* is the member's
+//! id with that number in its upper half. It takes the place of the member's id in a receipt, so a
+//! released client that answers with the receipt names the delivery too.
+
+use serde::{Deserialize, Serialize};
+
+use crate::bounded::{Bounded, Text};
+use crate::ids::{MemberId, Offset};
+use crate::leases::{AnswerLeases, LOANS_MAX, LeasesAnswered};
+use crate::message::{bodies, messages};
+use crate::wire_code::wire_code;
+
+/// The id of a delivery. `member` may be the id of another delivery of that member.
+pub fn delivery_id(member: MemberId, number: u64) -> MemberId {
+    let lower_half = member.get() & u128::from(u64::MAX);
+    MemberId::new(u128::from(number) << u64::BITS | lower_half)
+}
+
+/// The number in a delivery id.
+pub const fn delivery_number(id: MemberId) -> u64 {
+    (id.get() >> 64) as u64
+}
+
+/// Whether the id in a receipt is that of a member, or of one of its deliveries.
+pub fn is_delivery_of(id: MemberId, member: MemberId) -> bool {
+    id == delivery_id(member, delivery_number(id))
+}
+
+/// Tells a member that every broker of the cluster accepts delivery ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NumberDeliveries {
+    /// The member uses higher numbers than this. The processes of a named member share its id, so
+    /// each epoch has its own range.
+    pub after: u64,
+}
+
+/// The receipts that a member has given out for records of one partition. Before a `Claim`, it
+/// repeats those of the records that it still holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeliveryNumbers {
+    /// Number of the assignment.
+    pub assignment: u32,
+    /// Each record with the number of its delivery.
+    pub records: Bounded<(Offset, u64), LOANS_MAX>,
+    /// The member has reported all current deliveries up to this number.
+    pub last: u64,
+}
+
+/// The process that handles records which a gateway passes on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoteWorker {
+    /// The name that it has given; empty = none.
+    pub name: Text<128>,
+    /// The IP address and port from which it has reached the gateway.
+    pub address: Text<64>,
+}
+
+/// Comes before the `GroupJoin` of a member that passes all its records to one worker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberWorker {
+    /// The worker.
+    pub worker: RemoteWorker,
+    /// Whether the worker continues its jobs after it has lost its connection. If not, its leases
+    /// end when the member reports that loss.
+    pub resumes: bool,
+}
+
+wire_code! {
+    /// When the time of a stored lease begins, and what its expiry means.
+    HoldMode(u16) {
+        /// The member gives the record up at once. The expiry is a failed attempt.
+        TAKE = 1,
+        /// The member keeps the record, and the time begins when the member ends. The expiry is a
+        /// crash of the worker.
+        KEEP = 2,
+        /// The worker of a kept record has another connection, so the time begins again now.
+        RESUME = 3,
+    }
+}
+
+/// An `AnswerLeases` for several deliveries of one member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnswerDeliveries {
+    /// The answers.
+    pub leases: AnswerLeases,
+    /// Records with the numbers of their deliveries, which replace that in `member`.
+    pub numbers: Bounded<(Offset, u64), LOANS_MAX>,
+    /// For the records in `held`.
+    pub mode: HoldMode,
+    /// The process that gets the records in `held`.
+    pub worker: Option<RemoteWorker>,
+}
+
+/// The answer to [`AnswerDeliveries`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeliveriesAnswered {
+    /// The results of the answers.
+    pub leases: LeasesAnswered,
+    /// Those of the lost records that the log has as done or parked.
+    pub finished: Bounded<Offset, LOANS_MAX>,
+}
+
+messages! {
+    NumberDeliveries: NUMBER_DELIVERIES v 1,
+    DeliveryNumbers: DELIVERY_NUMBERS v 1,
+    MemberWorker: MEMBER_WORKER v 1,
+}
+
+bodies! {
+    AnswerDeliveries,
+    DeliveriesAnswered,
+}

@@ -1,0 +1,177 @@
+//! Sends the answers for records of one partition to its current leader.
+
+use std::sync::Arc;
+
+use quorate_protocol::{
+    AnswerDeliveries, AnswerLeases, Bounded, DeliveriesAnswered, ErrorCode, Generation, HoldMode,
+    LeasesAnswered, ListTopics, SettleLoans, Text, rpc,
+};
+
+use crate::connection::{Link, Rejected};
+use crate::core::{Core, Hedging};
+use crate::error::{Error, Result};
+use crate::routing::leadership::LeaderAttempts;
+use crate::runtime::timers::Timers;
+use crate::topology::PartitionRef;
+
+/// Asks until a leader has decided. Also returns whether an earlier attempt may have been stored.
+pub(super) async fn ask_leader(
+    core: &Arc<Core>,
+    request: &AnswerDeliveries,
+) -> Result<(DeliveriesAnswered, bool)> {
+    let limit = core.options.client.request_timeout;
+    let answered = core
+        .executor
+        .timeout(limit, Box::pin(ask_until_decided(core, request)))
+        .await;
+
+    answered.unwrap_or_else(|_| {
+        let message = format!("no broker has stored the answers within {limit:?}");
+        let error = Error::new(ErrorCode::TIMEOUT, message);
+        let check = "send them again: records that are answered already come back as lost";
+        Err(error.with_unknown_outcome("they may be stored", check))
+    })
+}
+
+async fn ask_until_decided(
+    core: &Arc<Core>,
+    request: &AnswerDeliveries,
+) -> Result<(DeliveriesAnswered, bool)> {
+    let answers = &request.leases.answers;
+    let mut attempts = LeaderAttempts::new(core);
+    let mut may_be_stored = false;
+
+    loop {
+        let name = match look_up_topic(core, answers).await {
+            Ok(name) => name,
+            Err(error) if error.is_retryable() => {
+                attempts.back_off().await;
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        let partition = PartitionRef {
+            name: &name,
+            topic: answers.topic,
+            partition: answers.partition,
+        };
+
+        let is_repetition = may_be_stored;
+        let attempt = async {
+            let leader = attempts.leader(partition)?;
+            let asking = async {
+                let link = core.pool.connection_to(leader).await?;
+                may_be_stored = true;
+                Ok(ask_broker(core, &link, request).await?)
+            };
+            core.while_leader_unchanged(partition, leader, asking).await
+        };
+
+        let failure = match attempt.await {
+            Ok(reply) if reply.leases.settled.decided => return Ok((reply, is_repetition)),
+            Ok(_) => {
+                may_be_stored = is_repetition;
+                let why = "the broker does not lead the partition, or waits for a member's claim";
+                Rejected::from(Error::new(ErrorCode::NOT_LEADER, why))
+            }
+            Err(failure) if failure.error.is_retryable() => failure,
+            Err(failure) => return Err(failure.error),
+        };
+        attempts
+            .wait(partition, &failure.error, failure.leader)
+            .await;
+    }
+}
+
+/// Makes the leaders of a receipt's topic known, and returns its name. A receipt has only its id.
+async fn look_up_topic(core: &Core, answers: &SettleLoans) -> Result<String> {
+    if let Some(name) = core.topology.name_of(answers.topic) {
+        core.topic(&name, false).await?;
+        return Ok(name);
+    }
+
+    let name = Box::pin(ask_for_name(core, answers)).await?.into_string();
+    core.topic_now(&name, false).await?;
+    Ok(name)
+}
+
+async fn ask_for_name(core: &Core, answers: &SettleLoans) -> Result<Text<128>> {
+    if !core.pool.any_in_time().await?.knows_failing_jobs {
+        let list = core
+            .ask(
+                rpc::LIST_TOPICS,
+                &ListTopics { internal: true },
+                Hedging::IfLate,
+            )
+            .await?;
+        let topic = list
+            .topics
+            .into_iter()
+            .find(|topic| topic.id == answers.topic);
+        let deleted = || {
+            Error::new(
+                ErrorCode::UNKNOWN_TOPIC,
+                "the topic of these receipts was deleted",
+            )
+        };
+        return Ok(topic.ok_or_else(deleted)?.name);
+    }
+
+    // Every broker names the topic in its reply, also to a request without answers.
+    let empty = AnswerLeases {
+        answers: SettleLoans {
+            done: Bounded::empty(),
+            failed: Bounded::empty(),
+            extended: Bounded::empty(),
+            ..answers.clone()
+        },
+        held: Bounded::empty(),
+        hold_ms: 0,
+        park: false,
+    };
+    Ok(core
+        .ask(rpc::ANSWER_LEASES, &empty, Hedging::IfLate)
+        .await?
+        .topic)
+}
+
+/// Sends the request in the form that the broker knows. While the cluster has an older broker, no
+/// receipt has a number.
+async fn ask_broker(
+    core: &Core,
+    link: &Link,
+    request: &AnswerDeliveries,
+) -> Result<DeliveriesAnswered> {
+    let limit = core.options.client.request_timeout;
+    if link.knows_deliveries {
+        return core
+            .request(link, rpc::ANSWER_DELIVERIES, request, limit)
+            .await;
+    }
+
+    let mut older = request.leases.clone();
+    if request.mode == HoldMode::KEEP {
+        // Such a broker would take the records from their member.
+        older.held = Bounded::empty();
+    }
+
+    let leases = if link.knows_failing_jobs {
+        core.request(link, rpc::ANSWER_LEASES, &older, limit)
+            .await?
+    } else {
+        // Such a broker has no leases, and leaves dead letters to the next member.
+        LeasesAnswered {
+            settled: core
+                .request(link, rpc::SETTLE_LOANS, &older.answers, limit)
+                .await?,
+            topic: Text::default(),
+            dead_letter: Text::default(),
+            generation: Generation::default(),
+            to_copy: Bounded::empty(),
+        }
+    };
+    Ok(DeliveriesAnswered {
+        leases,
+        finished: Bounded::empty(),
+    })
+}
