@@ -1,5 +1,6 @@
 import { type ClientOptions, Gateways } from './gateways.js';
-import { type Handler, run, type RunOptions } from './group.js';
+import { run, type RunOptions } from './group.js';
+import type { Handler } from './job.js';
 import type { Message } from './message.js';
 import type { OrNull } from './options.js';
 import { type AtomicOptions, Publisher, type PublishOptions } from './publish.js';

@@ -61,7 +61,7 @@ const OPTIONS = {
     onConnect: FUNCTION,
     signal,
   },
-  run: { parallel: NUMBER, settings: OBJECT, onConnect: FUNCTION, signal },
+  run: { parallel: NUMBER, name: STRING, settings: OBJECT, onConnect: FUNCTION, signal },
   'this call': { signal },
 } satisfies Record<string, Record<string, Kind>>;
 

@@ -8,7 +8,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import type { ServerResponse } from 'node:http';
 import { request as forward } from 'node:https';
 import { createRequire } from 'node:module';
-import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
 import { posix } from 'node:path';
 import { type Duplex, PassThrough, Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
@@ -737,6 +737,78 @@ test('member does not recreate a group that was deleted meanwhile', async (t) =>
   server.on('upgrade', (_, socket) => sockets.push(socket) && serveSocket(socket, [{ type: 'ack' }]));
   const onConnect = (): void => assert.equal(sockets.map((socket) => socket.destroy()).length, 1);
   await assert.rejects(connect({ gateways: [url] }).run('g', ['t'], () => 0, { onConnect }), /no group g/);
+});
+
+test('job of a queue survives lost connections, also during the stop', async (t) => {
+  await createTopic('reconnected');
+  await client.publish('reconnected', { value: '' });
+
+  const target = new URL(gateways[0] ?? '');
+  const sockets: Socket[] = [];
+  const cut = (): void => sockets.splice(0).forEach((socket) => socket.destroy());
+  const proxy = createServer((near) => {
+    const far = createConnection(Number(target.port), target.hostname);
+    for (const socket of [near, far]) sockets.push(socket.on('error', () => socket.destroy()));
+    near.pipe(far).pipe(near);
+  });
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => {
+    proxy.close();
+    cut();
+  });
+
+  const stop = new AbortController();
+  const events = new EventEmitter();
+  const started: Job[] = [];
+  const handler = async (job: Job): Promise<void> => {
+    started.push(job);
+    for (let cuts = 0; cuts < 3; cuts++) {
+      cut();
+      await once(events, 'connected');
+    }
+    stop.abort();
+    cut();
+  };
+  const worker = connect({ gateways: [`https://127.0.0.1:${(proxy.address() as AddressInfo).port}`] });
+  const onConnect = (): void => void events.emit('connected');
+  await worker.run('reconnected', ['reconnected'], handler, { parallel: 2, settings: { order: 'key' }, signal: stop.signal, onConnect });
+
+  assert.deepEqual(started.map((job) => job.signal.aborted), [false]);
+  assert.match(await call('GET', '/v1/groups/reconnected'), /"lag":0/);
+});
+
+test('retry and done abort the signal of a named worker in each order', async () => {
+  for (const order of ['none', 'key', 'partition']) {
+    const topic = `hung-${order}`;
+    await createTopic(topic, { partitions: 1 });
+    await client.publish(topic, [{ value: 'hangs' }, { value: 'good' }]);
+
+    const actions = ['retry', 'done'];
+    const lists: string[] = [];
+    const stop = new AbortController();
+    const handler = async (job: Job): Promise<void> => {
+      if (job.text() === 'good') return;
+      const aborted = once(job.signal, 'abort');
+      lists.push(await call('GET', `/v1/groups/${topic}/jobs?partial=true`));
+      await call('POST', `/v1/groups/${topic}/${actions.shift() ?? ''}`, JSON.stringify({ record: `${topic}/0@0` }));
+      await aborted;
+      if (actions.length === 0) stop.abort();
+      job.signal.throwIfAborted();
+    };
+    await client.run(topic, [topic], handler, { name: 'mailer-7', settings: { order } as object, signal: stop.signal });
+
+    assert.deepEqual(lists.map((list) => list.includes('"name":"mailer-7"')), [true, true]);
+  }
+});
+
+test('gateway of 0.6 is joined without a name', async (t) => {
+  const refusal = { type: 'error', error: { code: 'BAD_REQUEST', message: 'unknown field `name`, expected one of' } };
+  const { url, server } = await standIn(t, () => 0);
+  server.on('upgrade', (_, socket) => serveSocket(socket, [refusal], (write) => write({ type: 'ack' })));
+
+  const stop = new AbortController();
+  await connect({ gateways: [url] }).run('g', ['t'], () => 0, { signal: stop.signal, onConnect: (gateway) => stop.abort(gateway) });
+  assert.equal(stop.signal.reason, url);
 });
 
 test('first example of the guide runs and exits', async () => {

@@ -1,0 +1,43 @@
+import { wholeMs } from './options.js';
+import type { StoredRecord } from './records.js';
+
+export interface Job extends StoredRecord {
+  /** From 1. */
+  readonly attempt: number;
+  /**
+   * The same in every delivery to this group: the id of a message that the handler publishes, or a
+   * unique key in a database. With a gateway before version 0.6, reading it ends `run`.
+   */
+  readonly resultId: string;
+  /**
+   * Like `resultId`, but the same for all groups: if two of them publish with it to one topic, the
+   * messages of one are dropped as duplicates.
+   */
+  readonly derivedId: string;
+  /**
+   * Aborted when the job is taken from this worker: by an operator, or after a lost connection. A
+   * job of a work queue survives that if the worker reaches a gateway again within 10 s.
+   */
+  readonly signal: AbortSignal;
+}
+
+export type Handler = (job: Job) => unknown;
+
+/** Thrown by a handler: parks the job, or makes it a dead letter, without further attempts. */
+export class Reject extends Error {
+  override name = 'Reject';
+}
+
+/**
+ * Thrown by a handler: fails the attempt without a warning. `delayMs` replaces the backoff of the
+ * group.
+ */
+export class Retry extends Error {
+  override name = 'Retry';
+  readonly delayMs: number | undefined;
+
+  constructor(message?: string, delayMs?: number) {
+    super(message);
+    this.delayMs = delayMs === undefined || (delayMs as unknown) === null ? undefined : wholeMs('delayMs', delayMs);
+  }
+}

@@ -1,0 +1,298 @@
+import { types } from 'node:util';
+import { onAbort } from './aborts.js';
+import { fromProblem, isError, type Outcome, QuorateError, textOf, UnusableGateway, withCauses } from './errors.js';
+import type { Gateways } from './gateways.js';
+import { type Handler, Reject, Retry } from './job.js';
+import { StoredRecord, type WireRecord } from './records.js';
+import type { WebSocket } from './websocket.js';
+
+export interface Work {
+  group: string;
+  topics: string[];
+  handler: Handler;
+}
+
+type Delivery = Omit<WireRecord, 'id' | 'timestamp'> & {
+  type: 'event';
+  ts: string;
+  message: { id: string | null; payload?: string | null; payload_base64?: string };
+  attempt: number;
+  derived_id: string;
+  result_id?: string;
+  receipt: string;
+};
+type Refusal = { type: 'error'; error: { code: string; message: string }; qrt: string; retryable: boolean; outcome: Outcome };
+type Inherited = { name: string; value: string; ignored_because?: string };
+export type Confirmation = { type: 'ack'; warnings?: string[]; inherited?: Inherited[]; lease_ms?: number };
+type Notice = { type: 'info'; msg: 'gap' | 'draining'; topic: string; partition: number; from: number; to: number; reason: string };
+type Loss = { type: 'info'; msg: 'lost'; receipt: string };
+export type SocketMessage = (Delivery | Refusal | Confirmation | Notice | Loss) & { request_id?: string };
+
+/** A WebSocket on which the gateway has confirmed the join. */
+export interface Connection {
+  socket: WebSocket;
+  messages: AsyncGenerator<SocketMessage, void>;
+  reply: Confirmation;
+  /** Whether the gateway has accepted `resume`, as it does from version 0.7 on. */
+  resumes: boolean;
+  gateway: string;
+  /** The token that has opened it. */
+  token: string | undefined;
+}
+
+/** Keeps an answer far below the gateway's limit for a message, which would end the connection. */
+const REASON_BYTES_MAX = 1_000;
+/** The wait before an answer is repeated that the gateway's limit of requests has refused. */
+const THROTTLED_PAUSE_MS = 200;
+/** How often a member looks for a new token. */
+const TOKEN_CHECK_MS = 500;
+const NO_RESULT_ID = '`job.resultId` needs a gateway of version 0.6 or newer; upgrade the brokers';
+export const GENERATOR = 'the handler is a generator, so its body would not run; remove `*` and `yield`';
+
+/** The handlers and answers of one `run`. Those of jobs with leases outlive a connection. */
+export class Member {
+  /** Set if the handler cannot work. The member stops as after an abort. */
+  mistake: Error | undefined;
+  /** The answers for which the stopping member has got a refusal, or no reply. */
+  lostAtStop = 0;
+  /** A gateway before version 0.7 sends more than `parallel` jobs if it has withdrawn some. */
+  readonly #waiting: Delivery[] = [];
+  /** By their receipts. */
+  readonly #running = new Map<string, { handled: Promise<void>; lost: AbortController }>();
+  /** Requests without a reply, by their ids. */
+  readonly #requests = new Map<string, { type: string }>();
+  /** Those that answer a job. Their id is its receipt. */
+  readonly #unconfirmed = new Set<string>();
+  #stopTimer: NodeJS.Timeout | undefined;
+  #hasSentStop = false;
+  #connection: Connection | undefined;
+  /** Runs while the member has no connection. */
+  #leaseTimer: NodeJS.Timeout | undefined;
+  readonly #finished = new AbortController();
+  readonly #unwatch: (() => void) | undefined;
+
+  constructor(
+    private readonly gateways: Gateways,
+    private readonly work: Work,
+    private readonly parallel: number,
+    private readonly stop: AbortSignal | undefined,
+  ) {
+    this.#unwatch = stop && onAbort(stop, this.#advance);
+    this.#advance();
+  }
+
+  /** Aborted when the member has stopped, and needs no further connection for its answers. */
+  get finished(): AbortSignal {
+    return this.#finished.signal;
+  }
+
+  /** The jobs to continue on the next connection. */
+  get receipts(): string[] {
+    return [...new Set([...this.#running.keys(), ...this.#requests.keys()])];
+  }
+
+  /** Throws why the connection has ended. */
+  async serve(connection: Connection): Promise<void> {
+    clearTimeout(this.#leaseTimer);
+    this.#connection = connection;
+    const renewing = this.gateways.credentials.isRenewable ? this.#keepRenewing(connection.token) : undefined;
+
+    try {
+      for (const id of this.#requests.keys()) this.#send(id);
+      this.#advance();
+      for await (const message of connection.messages) {
+        this.#receive(message);
+        this.#advance();
+      }
+    } finally {
+      clearInterval(renewing);
+      await this.#disconnect(connection.reply.lease_ms);
+    }
+  }
+
+  async #disconnect(leaseMs: number | undefined): Promise<void> {
+    this.#connection = undefined;
+    this.#hasSentStop = false;
+    this.#waiting.length = 0;
+    for (const id of ['stop', 'renew']) this.#requests.delete(id);
+
+    if (leaseMs === undefined) await this.abandonJobs();
+    else this.#leaseTimer = setTimeout(() => this.#abortJobs(), leaseMs);
+    this.#advance();
+  }
+
+  #abortJobs(): void {
+    for (const { lost } of this.#running.values()) lost.abort();
+  }
+
+  /** Waits for the handlers, so that no job runs beside its own repetition. */
+  async abandonJobs(): Promise<void> {
+    clearTimeout(this.#leaseTimer);
+    this.#abortJobs();
+    await Promise.all([...this.#running.values()].map(({ handled }) => handled));
+
+    const { size } = this.#unconfirmed;
+    if (size > 0) this.#warn(unconfirmed(size));
+    if (this.#isStopping) this.lostAtStop += size;
+    this.#unconfirmed.clear();
+    this.#requests.clear();
+  }
+
+  async close(): Promise<void> {
+    await this.abandonJobs();
+    this.#unwatch?.();
+    clearTimeout(this.#stopTimer);
+  }
+
+  /** A connection ends with its token, which would interrupt the running jobs. */
+  #keepRenewing(sent: string | undefined): NodeJS.Timeout {
+    const renew = (token: string | undefined): void => {
+      if (token !== sent && this.#connection) this.#request('renew', { type: 'renew', token: (sent = token) });
+    };
+    const look = (): void => {
+      this.gateways.credentials.token().then(renew, (error: unknown) => this.#warn(textOf(error), error));
+    };
+    return setInterval(look, TOKEN_CHECK_MS).unref();
+  }
+
+  #receive(message: SocketMessage): void {
+    const { request_id: id } = message;
+    if (message.type === 'event') {
+      this.#waiting.push(message);
+    } else if (message.type === 'info' && message.msg === 'lost') {
+      this.#running.get(message.receipt)?.lost.abort();
+    } else if (message.type === 'info') {
+      const { msg, topic, partition, from, to, reason } = message;
+      if (msg === 'gap') this.#warn(`${topic}/${partition} lacks the offsets ${from} to ${to - 1}: ${reason}`);
+    } else if (id === undefined) {
+      if (message.type === 'error') throw fromRefusal(message);
+    } else if (message.type === 'error' && message.error.code === 'THROTTLED') {
+      setTimeout(() => this.#send(id), THROTTLED_PAUSE_MS).unref();
+    } else {
+      const type = this.#requests.get(id)?.type ?? 'settle';
+      this.#requests.delete(id);
+      if (this.#unconfirmed.delete(id) && message.type === 'error' && this.#isStopping) this.lostAtStop++;
+      // A gateway of version 0.4 knows no `stop`, and gives the jobs back when the member leaves.
+      if (message.type !== 'error' || (type === 'stop' && message.error.code === 'BAD_REQUEST')) return;
+      const what = type === 'settle' ? 'an answer was not stored' : `the gateway has refused \`${type}\``;
+      this.#warn(`${what}: ${message.error.message}`, fromRefusal(message));
+    }
+  }
+
+  get #isStopping(): boolean {
+    return Boolean(this.mistake ?? this.stop?.aborted);
+  }
+
+  /** Starts the jobs that may run, or leaves the group once nothing is left to wait for. */
+  readonly #advance = (): void => {
+    while (!this.#isStopping && this.#running.size < this.parallel) {
+      const delivery = this.#waiting.shift();
+      if (!delivery) return;
+      const lost = new AbortController();
+      // The handler starts once it is counted, because it may abort `stop` at once.
+      const handled = Promise.resolve().then(async () => {
+        await this.#handle(delivery, lost.signal);
+        this.#running.delete(delivery.receipt);
+        this.#advance();
+      });
+      this.#running.set(delivery.receipt, { handled, lost });
+    }
+    if (!this.#isStopping) return;
+
+    if (this.#running.size > 0) {
+      if (!this.#connection) return;
+      // Otherwise each answer would bring another job.
+      if (!this.#hasSentStop) this.#request('stop', { type: 'stop', group: this.work.group });
+      this.#hasSentStop = true;
+      for (const { receipt } of this.#waiting.splice(0)) this.#requeue(receipt);
+      return;
+    }
+
+    this.#stopTimer ??= setTimeout(() => {
+      this.#finished.abort();
+      this.#connection?.socket.abort();
+    }, this.gateways.timeoutMs);
+    if (this.#unconfirmed.size === 0) {
+      this.#finished.abort();
+      this.#connection?.socket.close();
+    }
+  };
+
+  async #handle(delivery: Delivery, signal: AbortSignal): Promise<void> {
+    const { message, ts, receipt, attempt, derived_id: derivedId, result_id: resultId = '' } = delivery;
+    const wire = { ...delivery, id: message.id, timestamp: ts, value: message.payload, value_base64: message.payload_base64 };
+    const { handler } = this.work;
+    let answer: object = { ack: [receipt] };
+    try {
+      const job = Object.assign(new StoredRecord(wire), { attempt, derivedId, resultId, signal });
+      if (!resultId) Object.defineProperty(job, 'resultId', { enumerable: false, get: () => this.#refuseResultId() });
+      const result = await handler(job);
+      if (types.isGeneratorObject(result)) {
+        this.mistake = new TypeError(GENERATOR);
+        this.#requeue(receipt);
+        return;
+      }
+    } catch (error) {
+      const place = `${wire.topic}/${wire.partition}@${wire.offset}`;
+      // Each library has its own error for a cancellation, and programs wrap them in others.
+      if (signal.aborted || (this.#isStopping && !(error instanceof Reject))) {
+        if (!isCancellation(error, [signal, this.stop])) this.#warn(`${place} has failed after an abort: ${withCauses(textOf(error), error)}`, error);
+        this.#requeue(receipt);
+        return;
+      }
+      const isAnswer = error instanceof Reject || error instanceof Retry;
+      // Buffer also replaces unpaired surrogates, which the gateway would refuse.
+      const why = Buffer.from(withCauses(isAnswer ? error.message : textOf(error), error)).toString('utf8', 0, REASON_BYTES_MAX) || undefined;
+      const delay_ms = error instanceof Retry ? error.delayMs : undefined;
+      answer = { [error instanceof Reject ? 'reject' : 'nack']: [{ receipt, why, delay_ms }] };
+      if (!isAnswer) this.#warn(`attempt ${attempt} of ${place} has failed: ${why ?? ''}`, error);
+    }
+    this.#unconfirmed.add(receipt);
+    this.#request(receipt, { type: 'settle', ...answer });
+  }
+
+  /** With `undefined` as its id, a result would get a random one, and could be stored twice. */
+  #refuseResultId(): never {
+    this.mistake = new QuorateError(NO_RESULT_ID, { code: 'EPROTO' });
+    throw this.mistake;
+  }
+
+  /** Gives a job back without an attempt. */
+  #requeue(receipt: string): void {
+    // An older gateway takes jobs back only from a member that stops.
+    const request = this.#connection?.resumes === false ? { type: 'stop', group: this.work.group } : { type: 'settle' };
+    this.#request(receipt, { ...request, requeue: [receipt] });
+  }
+
+  #request(id: string, request: { type: string } & Record<string, unknown>): void {
+    this.#requests.set(id, request);
+    this.#send(id);
+  }
+
+  #send(id: string): void {
+    const request = this.#requests.get(id);
+    if (request) this.#connection?.socket.send({ ...request, request_id: id });
+  }
+
+  #warn(message: string, cause?: unknown): void {
+    this.gateways.warn(`group ${this.work.group}: ${message}`, cause);
+  }
+}
+
+export function unconfirmed(answers: number): string {
+  return `${answers} answers were not confirmed; their jobs may be delivered again`;
+}
+
+/** Whether an error after an abort says nothing new, so that it needs no warning. */
+function isCancellation(error: unknown, signals: (AbortSignal | undefined)[]): boolean {
+  if (error instanceof Retry || (isError(error) && /Abort|Cancel/.test(error.name))) return true;
+  return signals.some((signal) => signal?.aborted && [error, isError(error) && error.cause].includes(signal.reason));
+}
+
+export function fromRefusal({ error, qrt: code, retryable, outcome }: Refusal): QuorateError {
+  if (/^unknown field `(one_per_partition|raw)`/.test(error.message)) {
+    return new UnusableGateway('`run` needs a gateway of version 0.4 or newer; upgrade this broker', { code });
+  }
+  const status = ['UNAVAILABLE', 'TIMEOUT'].includes(error.code) ? 503 : 400;
+  return fromProblem({ status, code, detail: error.message, retryable, outcome });
+}
