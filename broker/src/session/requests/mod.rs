@@ -43,14 +43,16 @@ type ReplyBody = Result<Blob<1_000_000>, Refusal>;
 /// A request of any operation.
 enum DecodedRequest {
     Client(Box<ClientRequest>),
-    Added(AddedRequest),
+    Added(Box<AddedRequest>),
 }
 
 impl DecodedRequest {
     fn of(op: Op, body: &[u8]) -> Result<Option<Self>, DecodeError> {
         Ok(match ClientRequest::decode(op, body)? {
             Some(request) => Some(Self::Client(Box::new(request))),
-            None => AddedRequest::decode(op, body)?.map(Self::Added),
+            None => AddedRequest::decode(op, body)?
+                .map(Box::new)
+                .map(Self::Added),
         })
     }
 
@@ -64,10 +66,12 @@ impl DecodedRequest {
     fn is_audited(&self) -> bool {
         match self {
             Self::Client(request) => audited::is_audited(request),
-            Self::Added(
-                AddedRequest::ResetGroup(wanted, _) | AddedRequest::ReplayGroup(wanted, _),
-            ) => !wanted.dry_run,
-            Self::Added(request) => request.spec().effect == OpEffect::Change,
+            Self::Added(request) => match &**request {
+                AddedRequest::ResetGroup(wanted, _) | AddedRequest::ReplayGroup(wanted, _) => {
+                    !wanted.dry_run
+                }
+                other => other.spec().effect == OpEffect::Change,
+            },
         }
     }
 
@@ -81,6 +85,7 @@ impl DecodedRequest {
                 action
             }
             Self::Added(request) => {
+                let request = &**request;
                 let mut action = AuditedAction::new(request.spec().audit_name, access);
                 if let AddedRequest::ChangeTopicQuota(wanted, _) = request {
                     quotas::describe_topic_quota(wanted, &mut action);
@@ -113,7 +118,9 @@ pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> TaggedR
         Err(refusal) => return TaggedReply::new(reply(request.correlation, Err(refusal))),
     };
     let page = match &wanted {
-        DecodedRequest::Added(AddedRequest::ListTopicPage(page, _)) => Some(page),
+        DecodedRequest::Added(added) if let AddedRequest::ListTopicPage(page, _) = &**added => {
+            Some(page)
+        }
         _ => None,
     };
     let lists_topics = page.is_some()
