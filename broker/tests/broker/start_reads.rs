@@ -74,7 +74,6 @@ impl FilledBroker {
         self.runs[0].ready().await.unwrap();
 
         let read = gate.bytes();
-        println!("read {read} of {stored} bytes");
         self.client = self.brokers.application(&self.runs).await;
         100 * read / stored
     }
