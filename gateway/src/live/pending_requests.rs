@@ -230,6 +230,11 @@ impl PendingRequests {
         Ok(())
     }
 
+    /// The settle requests without a reply.
+    pub(super) const fn unconfirmed_answers(&self) -> usize {
+        self.settling.len()
+    }
+
     /// Answers a request that this gateway has denied, once that is confirmed.
     pub(super) fn deny(&mut self, app: &App, id: RequestId, denied: Problem) {
         let app = app.clone();

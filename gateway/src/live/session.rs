@@ -161,7 +161,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                     return Poll::Ready(SessionEnd::by_gateway(code, problem.detail()));
                 }
             }
-            let received = match self.poll_receive(cx) {
+            let received = match self.poll_requests(cx) {
                 Poll::Ready(ControlFlow::Break(end)) => return Poll::Ready(end),
                 received => received.is_ready(),
             };
@@ -194,6 +194,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
 
     fn is_open_for_requests(&self) -> bool {
         self.requests.can_start() && self.held.is_none() && self.socket.out.len() < OUTPUT_BYTES_MAX
+    }
+
+    /// Receives one request, or a run of answers. The jobs that replace those then share one write.
+    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<SessionEnd>> {
+        let mut received = Poll::Pending;
+        loop {
+            let answers = self.requests.unconfirmed_answers();
+            let Poll::Ready(flow) = self.poll_receive(cx) else {
+                return received;
+            };
+            if flow.is_break() || self.requests.unconfirmed_answers() == answers {
+                return Poll::Ready(flow);
+            }
+            received = Poll::Ready(flow);
+        }
     }
 
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<SessionEnd>> {
