@@ -2,7 +2,7 @@ import { hostname } from 'node:os';
 import { text } from 'node:stream/consumers';
 import { types } from 'node:util';
 import { QuorateError } from './errors.js';
-import type { Call, Gateways } from './gateways.js';
+import type { Call, Gateways, Send } from './gateways.js';
 import { type Confirmation, type Connection, fromRefusal, GENERATOR, Member, type SocketMessage, unconfirmed, type Work } from './member.js';
 import { check, type OrNull, pathOf, STRINGS, withoutNulls } from './options.js';
 import { WebSocket } from './websocket.js';
@@ -103,14 +103,6 @@ function join(
   worker: { name: string; resume: string[] },
 ): Promise<Connection> {
   return gateways.retry(call, async (send, gateway, token) => {
-    if (call.endless) {
-      // A join would create a group that was deleted meanwhile, and start over. It reports all
-      // other errors itself.
-      const path = `${pathOf('group', wanted.group)}?partial=true`;
-      const described = await send({ method: 'GET', path }).then(text, (error: unknown) => error);
-      if (described instanceof QuorateError && described.code === UNKNOWN_GROUP) throw described;
-    }
-
     const socket = await WebSocket.open(send);
     const messages = socket.messages<SocketMessage>();
     const ask = async (more: object): Promise<SocketMessage | undefined> => {
@@ -119,14 +111,28 @@ function join(
       return next.done ? undefined : next.value;
     };
 
-    const first = await ask(worker);
-    const resumes = !(first?.type === 'error' && first.error.message.startsWith('unknown field `name`'));
-    const reply = resumes ? first : await ask({});
-    if (reply?.type === 'ack') return { socket, messages, reply, resumes, gateway, token };
-
-    await messages.return();
-    throw reply?.type === 'error' ? fromRefusal(reply) : new Error('the gateway has not confirmed the join');
+    // A join must not create a group that was deleted meanwhile, and start over.
+    let reply = await ask({ ...worker, create: !call.endless });
+    const resumes = !(reply?.type === 'error' && reply.error.message.startsWith('unknown field `name`'));
+    try {
+      if (!resumes) {
+        if (call.endless) await checkExists(send, wanted.group);
+        reply = await ask({});
+      }
+      if (reply?.type === 'ack') return { socket, messages, reply, resumes, gateway, token };
+      throw reply?.type === 'error' ? fromRefusal(reply) : new Error('the gateway has not confirmed the join');
+    } catch (error) {
+      await messages.return();
+      throw error;
+    }
   });
+}
+
+/** The join that follows reports all other errors itself. */
+async function checkExists(send: Send, group: string): Promise<void> {
+  const path = `${pathOf('group', group)}?partial=true`;
+  const described = await send({ method: 'GET', path }).then(text, (error: unknown) => error);
+  if (described instanceof QuorateError && described.code === UNKNOWN_GROUP) throw described;
 }
 
 async function leave({ socket, messages }: Connection): Promise<void> {

@@ -46,6 +46,8 @@ const REASON_BYTES_MAX = 1_000;
 const THROTTLED_PAUSE_MS = 200;
 /** How often a member looks for a new token. */
 const TOKEN_CHECK_MS = 500;
+/** How often a member with leases checks that its gateway answers. */
+const SILENCE_CHECK_MS = 1_000;
 const NO_RESULT_ID = '`job.resultId` needs a gateway of version 0.6 or newer; upgrade the brokers';
 export const GENERATOR = 'the handler is a generator, so its body would not run; remove `*` and `yield`';
 
@@ -68,6 +70,7 @@ export class Member {
   #connection: Connection | undefined;
   /** Runs while the member has no connection. */
   #leaseTimer: NodeJS.Timeout | undefined;
+  #silentMs = 0;
   readonly #finished = new AbortController();
   readonly #unwatch: (() => void) | undefined;
 
@@ -96,6 +99,8 @@ export class Member {
     clearTimeout(this.#leaseTimer);
     this.#connection = connection;
     const renewing = this.gateways.credentials.isRenewable ? this.#keepRenewing(connection.token) : undefined;
+    const leaseMs = connection.reply.lease_ms;
+    const watching = leaseMs === undefined ? undefined : this.#watch(connection.socket, leaseMs);
 
     try {
       for (const id of this.#requests.keys()) this.#send(id);
@@ -106,8 +111,28 @@ export class Member {
       }
     } finally {
       clearInterval(renewing);
-      await this.#disconnect(connection.reply.lease_ms);
+      clearInterval(watching);
+      await this.#disconnect(leaseMs);
     }
+  }
+
+  /**
+   * Leaves a silent gateway while half of the lease time is left. It counts its checks, so that a
+   * handler that blocks the event loop is not taken for silence.
+   */
+  #watch(socket: WebSocket, leaseMs: number): NodeJS.Timeout {
+    let { bytesRead } = socket;
+    this.#silentMs = 0;
+
+    const check = (): void => {
+      const isSilent = socket.bytesRead === bytesRead && this.#running.size + this.#requests.size > 0;
+      this.#silentMs = isSilent ? this.#silentMs + SILENCE_CHECK_MS : 0;
+      ({ bytesRead } = socket);
+
+      if (this.#silentMs >= leaseMs / 2) socket.abort();
+      else if (isSilent) socket.ping();
+    };
+    return setInterval(check, SILENCE_CHECK_MS).unref();
   }
 
   async #disconnect(leaseMs: number | undefined): Promise<void> {
@@ -117,7 +142,7 @@ export class Member {
     for (const id of ['stop', 'renew']) this.#requests.delete(id);
 
     if (leaseMs === undefined) await this.abandonJobs();
-    else this.#leaseTimer = setTimeout(() => this.#abortJobs(), leaseMs);
+    else this.#leaseTimer = setTimeout(() => this.#abortJobs(), leaseMs - this.#silentMs);
     this.#advance();
   }
 

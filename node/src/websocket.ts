@@ -35,6 +35,14 @@ export class WebSocket {
     this.#write(TEXT, Buffer.from(JSON.stringify(message)));
   }
 
+  get bytesRead(): number {
+    return this.#socket.bytesRead;
+  }
+
+  ping(): void {
+    this.#write(PING, Buffer.alloc(0));
+  }
+
   /** Ends the connection in a way that the gateway does not take for a crash. */
   close(): void {
     this.#write(CLOSE, NORMAL_CLOSURE);

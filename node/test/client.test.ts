@@ -28,6 +28,7 @@ const { frames } = (await import(packageFile('websocket.js').href)) as typeof im
 const client = connect();
 const numbers = (count: number): number[] => [...Array(count).keys()];
 const JOB = { type: 'event', message: { payload: '' }, receipt: '1' };
+const UNKNOWN_NAME = { type: 'error', error: { code: 'BAD_REQUEST', message: 'unknown field `name`, expected one of' } };
 const RECEIPT = { topic: 't', partition: 0, offset: 0, term: 1, timestamp: null, level: 'quorum', duplicate: false };
 
 async function take<T>(count: number, items: AsyncIterable<T>): Promise<T[]> {
@@ -728,13 +729,13 @@ test('failure of a handler names up to eight causes', async (t) => {
   assert.match((stop.signal.reason as Error).message, /Error: 0: 1: 2: 3: 4: 5: 6: 7: 8$/);
 });
 
-test('member does not recreate a group that was deleted meanwhile', async (t) => {
+test('member does not recreate a deleted group at a gateway of 0.6', async (t) => {
   const problem = { status: 404, code: 'QRT-0410', detail: 'there is no group g' };
   const { url, server } = await standIn(t, (_, response) =>
     response.writeHead(404, { 'content-type': 'application/problem+json' }).end(JSON.stringify(problem)),
   );
   const sockets: Duplex[] = [];
-  server.on('upgrade', (_, socket) => sockets.push(socket) && serveSocket(socket, [{ type: 'ack' }]));
+  server.on('upgrade', (_, socket) => sockets.push(socket) && serveSocket(socket, [UNKNOWN_NAME], (write) => write({ type: 'ack' })));
   const onConnect = (): void => assert.equal(sockets.map((socket) => socket.destroy()).length, 1);
   await assert.rejects(connect({ gateways: [url] }).run('g', ['t'], () => 0, { onConnect }), /no group g/);
 });
@@ -801,10 +802,24 @@ test('retry and done abort the signal of a named worker in each order', async ()
   }
 });
 
-test('gateway of 0.6 is joined without a name', async (t) => {
-  const refusal = { type: 'error', error: { code: 'BAD_REQUEST', message: 'unknown field `name`, expected one of' } };
+test('worker leaves a silent gateway, and aborts its job at the end of the lease', async (t) => {
   const { url, server } = await standIn(t, () => 0);
-  server.on('upgrade', (_, socket) => serveSocket(socket, [refusal], (write) => write({ type: 'ack' })));
+  let connections = 0;
+  server.on('upgrade', (_, socket) => serveSocket(socket, connections++ === 0 ? [{ type: 'ack', lease_ms: 2000 }, JOB] : []));
+
+  const stop = new AbortController();
+  const handler = async (job: Job): Promise<void> => {
+    // Without a job, the member waits 45 s for a silent gateway.
+    await once(job.signal, 'abort', { signal: AbortSignal.timeout(30_000) }).finally(() => stop.abort(job.signal.aborted));
+    job.signal.throwIfAborted();
+  };
+  await connect({ gateways: [url] }).run('g', ['t'], handler, { signal: stop.signal });
+  assert.equal(stop.signal.reason, true);
+});
+
+test('gateway of 0.6 is joined without a name', async (t) => {
+  const { url, server } = await standIn(t, () => 0);
+  server.on('upgrade', (_, socket) => serveSocket(socket, [UNKNOWN_NAME], (write) => write({ type: 'ack' })));
 
   const stop = new AbortController();
   await connect({ gateways: [url] }).run('g', ['t'], () => 0, { signal: stop.signal, onConnect: (gateway) => stop.abort(gateway) });

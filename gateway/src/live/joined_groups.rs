@@ -6,17 +6,19 @@
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use quorate::{Client, Error, ErrorCode, Group, GroupRecord, LoanReceipt};
 use quorate_net::memory::{MemoryAccount, MemoryPermit, Purpose};
 use quorate_protocol::{MemberWorker, RemoteWorker};
+use tokio::time::timeout;
 
 use crate::live::frame;
 use crate::live::frame::Opcode;
 use crate::live::reply_writer::ReplyWriter;
 use crate::live::request::{GroupDelivery, Join, RequestId};
 use crate::live::resuming_worker::{PREFETCH_MAX, ResumingWorker};
-use crate::live::sent_record::{SentRecord, SentRecords, StoredAnswer};
+use crate::live::sent_record::{AnswerSender, SentRecord, SentRecords, StoredAnswer};
 use crate::memory::{CONSUMER_BYTES, record_bytes};
 use crate::problem::Problem;
 use crate::request::settlement::Settle;
@@ -31,6 +33,9 @@ const UNSETTLED_BYTES_MIN: usize = 64 << 10;
 /// The memory for the receipt of a job from an earlier connection.
 const RESUMED_BYTES: usize = 1 << 10;
 
+/// How long a join waits to learn whether its group exists. The leases of its jobs run meanwhile.
+const EXISTENCE_CHECK_MAX: Duration = Duration::from_secs(2);
+
 /// One joined group.
 #[derive(Debug)]
 pub(super) struct JoinedGroup {
@@ -42,6 +47,7 @@ pub(super) struct JoinedGroup {
     topics: Vec<String>,
     delivery: GroupDelivery,
     records: SentRecords,
+    answers: AnswerSender,
     bytes: usize,
     /// Counts the member and its unsettled records.
     permit: MemoryPermit,
@@ -71,6 +77,15 @@ impl JoinedGroup {
         if let Some(from) = request.from {
             joining = joining.from(from);
         }
+
+        // The join reports all other errors itself.
+        if !request.creates
+            && let Ok(Err(error)) =
+                timeout(EXISTENCE_CHECK_MAX, Box::pin(joining.check_exists())).await
+            && error.code() == ErrorCode::UNKNOWN_GROUP
+        {
+            return Err(error.into());
+        }
         let group = joining.await?;
 
         let resumed = request.resume.into_iter().flatten().map(|receipt| {
@@ -89,6 +104,7 @@ impl JoinedGroup {
             delivery: request.delivery,
             bytes: records.len() * RESUMED_BYTES,
             records,
+            answers: AnswerSender::new(),
             permit,
             ended: false,
             is_stopped: false,
@@ -157,6 +173,7 @@ impl JoinedGroup {
         bytes_max: usize,
     ) -> Result<(), Error> {
         let jobs_before = self.jobs();
+        let sent_before = self.records.len();
         if let Some(worker) = &mut self.worker {
             worker.poll_store(cx, &self.group)?;
         }
@@ -168,8 +185,8 @@ impl JoinedGroup {
             self.send(out, record, receipt.to_string(), Some(receipt));
         }
 
-        if self.jobs() < jobs_before {
-            // Jobs without a lease have left room for others.
+        if self.jobs() < jobs_before || self.records.len() > sent_before {
+            // Jobs without a lease have left room for others, or further leases may be due.
             cx.waker().wake_by_ref();
         }
         Ok(())
@@ -386,19 +403,21 @@ impl JoinedGroups {
 
         let mut stored = Vec::new();
         for receipt in &settle.ack {
-            stored.extend(self.take(receipt).map(|(record, group)| record.ack(group)));
+            stored.extend(
+                self.take(receipt)
+                    .map(|(record, joined)| record.ack(&joined.group, &joined.answers)),
+            );
         }
         for nack in &settle.nack {
-            stored.extend(
-                self.take(&nack.receipt)
-                    .and_then(|(record, group)| record.nack(group, nack)),
-            );
+            stored
+                .extend(self.take(&nack.receipt).and_then(|(record, joined)| {
+                    record.nack(&joined.group, &joined.answers, nack)
+                }));
         }
         for reject in &settle.reject {
-            stored.extend(
-                self.take(&reject.receipt)
-                    .and_then(|(record, group)| record.reject(group, reject)),
-            );
+            stored.extend(self.take(&reject.receipt).and_then(|(record, joined)| {
+                record.reject(&joined.group, &joined.answers, reject)
+            }));
         }
         self.requeue(requeue);
         Ok(stored)
@@ -410,14 +429,14 @@ impl JoinedGroups {
             .find_map(|joined| joined.records.get(receipt))
     }
 
-    fn take(&mut self, receipt: &str) -> Option<(SentRecord, &Group)> {
+    fn take(&mut self, receipt: &str) -> Option<(SentRecord, &JoinedGroup)> {
         self.all.iter_mut().find_map(|joined| {
             let record = joined.records.remove(receipt)?;
             joined.bytes -= record.bytes;
             if let Some(worker) = &mut joined.worker {
                 worker.answers += 1;
             }
-            Some((record, &joined.group))
+            Some((record, &*joined))
         })
     }
 

@@ -103,6 +103,8 @@ pub(super) struct Join {
     pub(super) max: usize,
     pub(super) delivery: GroupDelivery,
     pub(super) name: Option<String>,
+    /// Whether a group that does not exist is created.
+    pub(super) creates: bool,
     /// The jobs from earlier connections. `None`: the jobs of this client end with its connection.
     pub(super) resume: Option<Vec<LoanReceipt>>,
 }
@@ -162,6 +164,8 @@ pub(crate) struct RequestFields {
     /// The receipts of the jobs that the worker still has from earlier connections, at most 4,096.
     /// With this list, even an empty one, its jobs of a work queue outlive the connection.
     resume: Option<Vec<String>>,
+    /// With false, a group that does not exist is an error. Default: true.
+    create: Option<bool>,
     /// Records to redeliver.
     #[serde(default, deserialize_with = "null_as_default")]
     nack: Vec<Nack>,
@@ -354,6 +358,7 @@ impl RequestFields {
             },
             topics: self.topics,
             name: self.name,
+            creates: self.create != Some(false),
             resume: self.resume.as_deref().map(resumed_receipts).transpose()?,
             max,
         })

@@ -5,11 +5,17 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use quorate::{ErrorCode, Group, GroupRecord, LoanReceipt, SettleRecords};
+use tokio::sync::Semaphore;
 
 use crate::problem::Problem;
 use crate::request::settlement::{Nack, Reject};
+
+/// The answers of one worker that are on their way by receipt. Each is a request of its own, and
+/// a thousand at once would time out behind each other, and delay the renewal of leases.
+const RECEIPT_REQUESTS_MAX: usize = 32;
 
 /// Resolves once a majority of brokers has stored an answer.
 pub(super) type StoredAnswer = Pin<Box<dyn Future<Output = Result<(), Problem>> + Send>>;
@@ -30,34 +36,49 @@ pub(super) struct SentRecord {
 }
 
 impl SentRecord {
-    pub(super) fn ack(self, group: &Group) -> StoredAnswer {
+    pub(super) fn ack(self, group: &Group, sender: &AnswerSender) -> StoredAnswer {
         let by_receipt = self.lease.map(|receipt| group.settle().ack(receipt));
         let by_member = self.into_record().map(GroupRecord::ack_wait);
-        Box::pin(async { require_valid(store(by_member, by_receipt).await?) })
+        let stored = sender.clone().store(by_member, by_receipt);
+        Box::pin(async { require_valid(stored.await?) })
     }
 
     /// Without a lease, a failure is confirmed at once.
-    pub(super) fn nack(self, group: &Group, nack: &Nack) -> Option<StoredAnswer> {
+    pub(super) fn nack(
+        self,
+        group: &Group,
+        sender: &AnswerSender,
+        nack: &Nack,
+    ) -> Option<StoredAnswer> {
         let lease = self.lease;
         let given = self
             .into_record()
             .map(|record| record.nack_because(nack.reason(), nack.delay()));
 
         let by_receipt = group.settle().nack(lease?, nack.reason(), nack.delay());
-        let stored = store(given.map(|()| group.commit()), Some(by_receipt));
+        let stored = sender
+            .clone()
+            .store(given.map(|()| group.commit()), Some(by_receipt));
         // A record whose receipt is lost is delivered again too.
         Some(Box::pin(async { stored.await.map(drop) }))
     }
 
     /// Without a lease, a rejection is confirmed at once.
-    pub(super) fn reject(self, group: &Group, reject: &Reject) -> Option<StoredAnswer> {
+    pub(super) fn reject(
+        self,
+        group: &Group,
+        sender: &AnswerSender,
+        reject: &Reject,
+    ) -> Option<StoredAnswer> {
         let lease = self.lease;
         let given = self
             .into_record()
             .map(|record| record.reject(reject.reason()));
 
         let by_receipt = group.settle().reject(lease?, reject.reason());
-        let stored = store(given.map(|()| group.commit()), Some(by_receipt));
+        let stored = sender
+            .clone()
+            .store(given.map(|()| group.commit()), Some(by_receipt));
         Some(Box::pin(async { require_valid(stored.await?) }))
     }
 
@@ -81,23 +102,45 @@ impl SentRecord {
     }
 }
 
-/// Uses the receipt unless the member has stored the answer. Returns whether the answer was valid.
-async fn store(
-    by_member: Option<impl Future<Output = quorate::Result<()>>>,
-    by_receipt: Option<SettleRecords>,
-) -> Result<bool, Problem> {
-    if let Some(stored) = by_member {
-        match stored.await {
-            Ok(()) => return Ok(true),
-            Err(error) if by_receipt.is_none() => return Err(error.into()),
-            // The member has lost the partition, which does not end the lease.
-            Err(_) => {}
+/// Stores the answers of one worker.
+#[derive(Debug, Clone)]
+pub(super) struct AnswerSender {
+    requests: Arc<Semaphore>,
+}
+
+impl AnswerSender {
+    pub(super) fn new() -> Self {
+        Self {
+            requests: Arc::new(Semaphore::new(RECEIPT_REQUESTS_MAX)),
         }
     }
 
-    match by_receipt {
-        Some(request) => Ok(request.repeated().await?.lost.is_empty()),
-        None => Ok(false),
+    /// Uses the receipt unless the member has stored the answer. Returns whether it was valid.
+    async fn store(
+        self,
+        by_member: Option<impl Future<Output = quorate::Result<()>>>,
+        by_receipt: Option<SettleRecords>,
+    ) -> Result<bool, Problem> {
+        if let Some(stored) = by_member {
+            match stored.await {
+                Ok(()) => return Ok(true),
+                Err(error) if by_receipt.is_none() => return Err(error.into()),
+                // The member has lost the partition, which does not end the lease.
+                Err(_) => {}
+            }
+        }
+        let Some(request) = by_receipt else {
+            return Ok(false);
+        };
+
+        // A worker cannot answer twice on one connection, so this waits until a leader decides.
+        loop {
+            let _permit = self.requests.acquire().await.expect("it is never closed");
+            match request.clone().repeated().await {
+                Err(error) if error.code() == ErrorCode::TIMEOUT => {}
+                settled => return Ok(settled?.lost.is_empty()),
+            }
+        }
     }
 }
 

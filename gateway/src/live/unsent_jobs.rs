@@ -84,8 +84,11 @@ impl UnsentJobs {
         cx: &mut Context<'_>,
         store: impl Fn(Vec<GroupRecord>) -> StoringLeases,
     ) -> quorate::Result<()> {
+        // Each request costs a commit, so jobs gather for it while most of them have their leases.
+        let is_due = 2 * self.stored.len() <= self.count.jobs;
+
         for partition in self.unstored.values_mut() {
-            while partition.storing.is_some() || !partition.waiting.is_empty() {
+            while partition.storing.is_some() || (is_due && !partition.waiting.is_empty()) {
                 let (storing, count) = partition.storing.get_or_insert_with(|| {
                     let count = JobCount::of(&partition.waiting);
                     (store(std::mem::take(&mut partition.waiting)), count)
@@ -108,7 +111,7 @@ impl UnsentJobs {
         }
 
         self.unstored
-            .retain(|_, partition| partition.storing.is_some());
+            .retain(|_, partition| partition.storing.is_some() || !partition.waiting.is_empty());
         Ok(())
     }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::{
-    Bounded, ErrorCode, InitProducer, MemberId, MemberWorker, MessageId, ProducerEpoch, Text,
-    TopicPatterns,
+    Bounded, ErrorCode, InitProducer, ListGroupMembers, MemberId, MemberWorker, MessageId,
+    ProducerEpoch, Text, TopicPatterns, rpc,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 use crate::client_handle::ClientHandle;
 use crate::config::{Commit, GroupOptions, Options};
 use crate::consumer::time_slice::TimeSlice;
+use crate::core::Hedging;
 use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
 use crate::group::member::{MemberIdentity, MemberStream};
@@ -151,6 +152,26 @@ impl JoinGroup {
     pub fn commit_interval(mut self, interval: Duration) -> Self {
         self.options.commit_interval = interval;
         self
+    }
+
+    /// Asks one broker whether the group exists, because joining would create it.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// There is no such group, or the request has failed.
+    #[doc(hidden)]
+    pub async fn check_exists(&self) -> Result<()> {
+        // The page after the last member is empty.
+        let request = ListGroupMembers {
+            name: group_name(&self.name)?,
+            after: Some(MemberId::new(u128::MAX)),
+        };
+        self.handle
+            .core
+            .ask(rpc::LIST_GROUP_MEMBERS, &request, Hedging::IfLate)
+            .await
+            .map(drop)
     }
 
     /// The topics as they are sent, and as patterns.

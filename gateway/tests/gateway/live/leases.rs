@@ -244,6 +244,33 @@ async fn resumed_job_outlasts_a_lease_that_nobody_resumes() {
 }
 
 #[quorate_tests::test]
+async fn all_jobs_of_the_largest_worker_are_answered_at_once_after_a_reconnect() {
+    const JOBS: usize = 1_000;
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    create_queue(&mut admin, "socket", JOBS).await;
+
+    let mut first = Socket::admin(&server).await;
+    let wanted = json!({"type":"join","group":"socket","topics":["socket"],"max":JOBS,"resume":[]});
+    assert_eq!(first.answer(wanted).await["type"], "ack");
+    let mut receipts = Vec::new();
+    for _ in 0..JOBS {
+        receipts.push(first.next().await["receipt"].take());
+    }
+    drop(first);
+
+    let mut back = join(&server, &receipts.iter().collect::<Vec<_>>()).await;
+    for receipt in &receipts {
+        back.ask(json!({"type":"settle","ack":[receipt]})).await;
+    }
+    for _ in 0..JOBS {
+        let reply = back.next().await;
+        assert_eq!(reply["type"], "ack", "{reply}");
+    }
+    assert_eq!(running(&mut admin, "socket").await.len(), 0);
+}
+
+#[quorate_tests::test]
 async fn hung_worker_keeps_its_slot_and_no_prefetched_job() {
     const JOBS: usize = 300;
     const ANSWERED: usize = 200;
@@ -315,4 +342,15 @@ async fn waiting_take_ends_when_its_gateway_stops() {
         (refused.status.as_u16(), &refused.json()["retryable"]),
         (503, &json!(true))
     );
+}
+
+#[quorate_tests::test]
+async fn rejoining_worker_creates_no_group() {
+    let server = TestServer::start().await;
+    let mut socket = Socket::admin(&server).await;
+    let join = json!({"type":"join","group":"socket","topics":["socket"],"create":false});
+    assert_eq!(socket.answer(join.clone()).await["qrt"], "QRT-0410");
+
+    create_queue(&mut HttpClient::admin(&server).await, "socket", 1).await;
+    assert_eq!(socket.answer(join).await["type"], "ack");
 }
