@@ -135,7 +135,8 @@ impl AnswerSender {
 
         // A worker cannot answer twice on one connection, so this waits until a leader decides.
         loop {
-            let _permit = self.requests.acquire().await.expect("it is never closed");
+            // The semaphore is never closed.
+            let _permit = self.requests.acquire().await;
             match request.clone().repeated().await {
                 Err(error) if error.code() == ErrorCode::TIMEOUT => {}
                 settled => return Ok(settled?.lost.is_empty()),
