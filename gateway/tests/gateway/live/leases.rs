@@ -244,7 +244,7 @@ async fn resumed_job_outlasts_a_lease_that_nobody_resumes() {
 }
 
 #[quorate_tests::test]
-async fn all_jobs_of_the_largest_worker_are_answered_at_once_after_a_reconnect() {
+async fn thousand_resumed_jobs_are_answered_at_once() {
     const JOBS: usize = 1_000;
     let server = TestServer::start().await;
     let mut admin = HttpClient::admin(&server).await;
