@@ -166,15 +166,18 @@ async fn brokers_find_each_other_when_all_have_moved() {
     let mut client = brokers.client(&runs[2]).await;
     client.create_topic("orders").await;
     let moves = [Brokers::move_to_new_addresses, Brokers::exchange_addresses];
-    // The last start has no list: the metadata has the newest addresses.
+    let [kill, drain] = [BrokerRun::kill, BrokerRun::drain];
+    // The last starts have no list: the metadata has the newest addresses. A start applies it only
+    // up to the saved commit index, which can be a second old after a kill.
     let starts = [
-        (Some(moves[0]), &[1, 2, 3][..]),
-        (Some(moves[1]), &[1, 2, 3]),
-        (None, &[]),
+        (kill, Some(moves[0]), &[1, 2, 3][..]),
+        (kill, Some(moves[1]), &[1, 2, 3]),
+        (drain, None, &[]),
+        (kill, None, &[]),
     ];
-    for (move_all, listed) in starts {
+    for (stop, move_all, listed) in starts {
         status_when(&mut client, is_whole).await;
-        runs.into_iter().for_each(BrokerRun::kill);
+        runs.into_iter().for_each(stop);
         if let Some(move_all) = move_all {
             move_all(&mut brokers);
         }
