@@ -21,7 +21,6 @@ use crate::group_reader::{Demand, Fetched, GroupReader};
 use crate::handle::{Kind, Table};
 use crate::pending_records::PendingRecords;
 use crate::topic_reader::TopicReader;
-use crate::unseen_failures::{UnseenFailures, UnseenResult};
 use crate::{boundary, call, message, settings, strings};
 
 pub(crate) static CONSUMERS: Table<quorate_consumer_t, Consumer> = Table::new(Kind::Consumer);
@@ -34,7 +33,6 @@ pub(crate) const RECORDS_MAX: usize = 100_000;
 pub(crate) struct Consumer {
     source: RecordSource,
     event: OnceLock<Arc<EventFd>>,
-    unseen: UnseenFailures,
     /// Cancelled when the consumer or its client is closed.
     closed: CancellationToken,
     client: Arc<Client>,
@@ -52,7 +50,6 @@ impl Consumer {
         Self {
             source,
             event: OnceLock::new(),
-            unseen: UnseenFailures::default(),
             closed: client.closed.child_token(),
             client,
         }
@@ -367,14 +364,13 @@ pub extern "C" fn quorate_consumer_commit(
         let consumer = CONSUMERS.get(consumer)?;
         let member = Arc::clone(&consumer);
         let storing = async move { member.member()?.commit().await };
-        let storing = consumer.unseen.watch(&caller, storing);
         caller.wait(
             &consumer.client.executor,
             wait,
             &consumer.closed,
             storing,
             |stored| {
-                let stored = stored.and_then(UnseenResult::report);
+                let stored = stored.and_then(|result| Ok(result.report()?));
                 stored.map_err(|failure| match failure.code() {
                     ErrorCode::WAIT_TIMEOUT | ErrorCode::WOULD_BLOCK => {
                         failure.with_unknown_outcome("the acknowledgements are still being stored")

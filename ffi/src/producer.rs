@@ -16,7 +16,6 @@ use crate::client::{CLIENTS, Client, write_close_report};
 use crate::delivery_reports::{DeliveryReports, Function};
 use crate::failure::Failure;
 use crate::handle::{Kind, Table};
-use crate::unseen_failures::{UnseenFailures, UnseenResult};
 use crate::{boundary, call, message, settings};
 
 pub(crate) static PRODUCERS: Table<quorate_producer_t, Producer> = Table::new(Kind::Producer);
@@ -26,7 +25,6 @@ pub(crate) static PRODUCERS: Table<quorate_producer_t, Producer> = Table::new(Ki
 pub(crate) struct Producer {
     pub(crate) sdk: quorate::Producer,
     reports: Arc<DeliveryReports>,
-    unseen: UnseenFailures,
     pub(crate) closed: CancellationToken,
     pub(crate) client: Arc<Client>,
 }
@@ -167,7 +165,6 @@ pub unsafe extern "C" fn quorate_producer_open(
             out.set(PRODUCERS.insert(Producer {
                 sdk: sdk?,
                 reports,
-                unseen: UnseenFailures::default(),
                 closed: owner.closed.child_token(),
                 client: owner,
             })?);
@@ -372,11 +369,10 @@ pub extern "C" fn quorate_producer_flush(
         let wait = Wait::new(timeout_ms)?;
         let producer = PRODUCERS.get(producer)?;
         let sdk = producer.sdk.for_current_caller();
-        let flushing = async move { sdk.flush().await.map_err(Failure::from) };
-        let flushing = producer.unseen.watch(&caller, flushing);
+        let flushing = async move { Ok::<_, Failure>(sdk.flush_unreported().await) };
         let executor = &producer.client.executor;
         caller.wait(executor, wait, &producer.closed, flushing, |flushed| {
-            let flushed = flushed.and_then(UnseenResult::report);
+            let flushed = flushed.and_then(|result| Ok(result.report()?));
             flushed.map_err(|failure| match failure.code() {
                 ErrorCode::WAIT_TIMEOUT => {
                     failure.with_unknown_outcome("the messages are still being sent")

@@ -147,7 +147,7 @@ pub(crate) fn of(code: ErrorCode) -> quorate_status_t {
 }
 
 /// The error code of a status; `None` if the status is not an error.
-fn code(status: quorate_status_t) -> Option<ErrorCode> {
+pub(crate) fn code(status: quorate_status_t) -> Option<ErrorCode> {
     let raw = u16::try_from(status.checked_neg()?).ok()?;
     (raw != 0).then(|| ErrorCode::new(raw))
 }

@@ -5,14 +5,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_protocol::ErrorCode;
 
-use crate::config::Options;
+use crate::config::{Hosting, Options};
 use crate::connection::Environment;
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::pool::PoolMaintainer;
 use crate::position::issued_positions::IssuedPositions;
 use crate::producer::{ProducerOwner, ProducerRegistry, Unanswered};
+use crate::runtime::client_runtime::ClientRuntime;
 
 /// Ends the client's tasks when it is dropped.
 pub(crate) struct ClientHandle {
@@ -43,12 +45,9 @@ impl ClientHandle {
                  auto and client.proxy to an empty value",
             ));
         }
-        if tokio::runtime::Handle::try_current().is_err() {
-            return Err(Error::invalid(
-                "connect within a tokio runtime, which then runs the client; after that, any thread may use it",
-            ));
-        }
-        let core = Core::new(options, environment);
+
+        let executor = choose_runtime(options.client.hosting, &environment)?;
+        let core = Core::new(options, environment, executor);
         let (pool, cancelled) = (Arc::clone(&core.pool), core.cancel.clone());
         core.spawn_or(cancelled.cancelled_owned(), move |error| {
             pool.abandon(error)
@@ -78,6 +77,21 @@ impl ClientHandle {
     }
 }
 
+fn choose_runtime(hosting: Hosting, environment: &Environment) -> Result<ClientRuntime> {
+    if hosting == Hosting::ClientThread && environment.is_real() {
+        return ClientRuntime::on_client_thread().map_err(|error| {
+            let message = format!("cannot start the client's thread: {error}");
+            Error::new(ErrorCode::CONNECT, message)
+                .with_help("raise the limits of threads and open files of this process")
+        });
+    }
+
+    ClientRuntime::current().ok_or_else(|| {
+        Error::invalid("the client is to run on the current tokio runtime, but there is none")
+            .with_help("connect within a tokio runtime, or leave out `on_current_runtime`")
+    })
+}
+
 impl fmt::Debug for ClientHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.core, f)
@@ -95,17 +109,20 @@ impl ProducerOwner for ClientHandle {
 }
 
 impl Drop for ClientHandle {
-    /// Does not block: a task sends the accepted messages, then ends the client. If the runtime
-    /// ends first, it drops that task, and the senders report what is lost.
+    /// Does not block: a task sends the accepted messages, then ends the client.
     fn drop(&mut self) {
         let core = Arc::clone(&self.core);
         if core.cancel.is_cancelled() {
             // `Client::close` has ended it.
             return;
         }
+        if let Some(warning) = core.exit_warning.as_ref().filter(|_| self.owner.is_none()) {
+            warning.note_dropped_client();
+        }
+
         let unanswered = Unanswered::close(&self.producers);
         let owner = self.owner.take();
-        self.core.spawner.spawn(async move {
+        self.core.executor.spawn(async move {
             unanswered.wait(&core.executor).await;
             if owner.is_none() {
                 core.leave_groups().await;
@@ -113,5 +130,30 @@ impl Drop for ClientHandle {
                 core.end().await;
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gets_thread(hosting: Hosting, wall: Option<fn() -> u64>) -> bool {
+        let environment = Environment {
+            wall,
+            ..Environment::default()
+        };
+        choose_runtime(hosting, &environment)
+            .unwrap()
+            .is_client_thread()
+    }
+
+    #[tokio::test]
+    async fn only_clients_in_real_time_get_a_thread() {
+        assert!(gets_thread(Hosting::ClientThread, None));
+        assert!(!gets_thread(Hosting::CurrentRuntime, None));
+        assert!(!gets_thread(Hosting::ClientThread, Some(|| 0)));
+
+        tokio::time::pause();
+        assert!(!gets_thread(Hosting::ClientThread, None));
     }
 }

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod caller;
 mod client;
 mod client_handle;
 mod config;
@@ -36,16 +37,18 @@ pub use admin::{
     AsideRecords, BalanceReport, BalanceSettings, BalanceStep, Broker, BrokerBalance, BrokerState,
     BrokerStatus, ChangeAccess, ChangeCluster, Cluster, ClusterChanged, ClusterHealth,
     ClusterMember, ClusterStatus, ConfigureGroup, ConfiguredGroup, CreateJoinToken, CreateTopic,
-    CreatedTopic, DebugReport, DeleteRecords, DeleteTopic, DeletedRecords, GatewayTokenKind,
-    GatewayTokenSummary, GroupDescription, GroupMember, GroupPartition, GroupSummary, HistoryEntry,
-    Job, JobCounts, JobCursor, JobHolder, JobPage, JobQuery, JobState, JoinTokenSummary,
-    JoinedBroker, JoinedCluster, MetadataStatus, MoveProgress, MoveReason, MovedPosition,
-    NewGatewayToken, NewJoinToken, Partial, PartitionCounts, PartitionDescription, PartitionHealth,
-    ProducerName, Quota, QuotaReport, QuotaUse, RecordAddress, RedriveDeadLetters, ResetCounts,
-    ResetGroup, Revocation, RevocationReport, Revoke, SetBalancing, SetQuota, SetTopicQuota,
-    TopicDescription, TopicQuota, TopicQuotaUse, TopicSummary, UsedAccess, UsedAccessReport,
-    ZoneStatus,
+    CreatedTopic, DeadLetterSummary, DebugReport, DeleteRecords, DeleteTopic, DeletedRecords,
+    GatewayTokenKind, GatewayTokenSummary, GroupDescription, GroupMember, GroupPartition,
+    GroupPause, GroupSummary, HistoryEntry, Job, JobCounts, JobCursor, JobHolder, JobPage,
+    JobQuery, JobState, JoinTokenSummary, JoinedBroker, JoinedCluster, MetadataStatus,
+    MoveProgress, MoveReason, MovedPosition, NewGatewayToken, NewJoinToken, Partial,
+    PartitionCounts, PartitionDescription, PartitionHealth, ProducerName, Quota, QuotaReport,
+    QuotaUse, RecordAddress, RedriveDeadLetters, ResetCounts, ResetGroup, Revocation,
+    RevocationReport, Revoke, SetBalancing, SetQuota, SetTopicQuota, TopicDescription, TopicQuota,
+    TopicQuotaUse, TopicSummary, UsedAccess, UsedAccessReport, ZoneStatus,
 };
+#[doc(hidden)]
+pub use caller::{UnreportedResult, set_caller};
 #[doc(hidden)]
 pub use client::topic_details::TopicDetails;
 pub use client::{Client, ClientBuilder};
@@ -73,8 +76,8 @@ pub use error::{Error, ErrorKind, Result};
 pub use event::inherited::InheritedSetting;
 pub use event::{Event, Events, QuotaLimit};
 pub use group::{
-    BatchWait, Group, GroupRecord, JoinGroup, LoanReceipt, PartitionChange, PartitionNotice,
-    PartitionNotices, RecordPlace, SettleRecords, SettledRecords,
+    BatchWait, Group, GroupRecord, HandlerRecord, JoinGroup, LoanReceipt, PartitionChange,
+    PartitionNotice, PartitionNotices, RecordPlace, SettleRecords, SettledRecords,
 };
 pub use message::{Message, MessageRef};
 pub use pool::State;

@@ -33,7 +33,7 @@ impl Service {
             let builder = options.fold(Client::builder(), |builder, (name, value)| {
                 builder.set(name, &value)
             });
-            // Real instances do not share a runtime, whose queue would look like a blocked program.
+            // On the shared client threads, the test's probes would wait behind this load.
             builder.on_dedicated_runtime().into_future()
         };
         self.tally.repeat("connecting", connecting).await

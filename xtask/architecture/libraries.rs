@@ -92,6 +92,7 @@ const HOMES: [(&[&str], &[&str]); 20] = [
         &[
             "broker/src/clock/",
             "sdk/src/runtime/clock.rs",
+            "ffi/src/log_limit.rs",
             "gateway/src/clock.rs",
             "copy/src/clock.rs",
             "bench/src/",
@@ -138,7 +139,7 @@ const HOMES: [(&[&str], &[&str]); 20] = [
             "storage/src/file/",
             "ffi/src/threads.rs",
             "copy/src/task.rs",
-            "sdk/src/runtime/standby.rs",
+            "sdk/src/runtime/threads.rs",
             "sdk/src/spool/directory.rs",
             "cli/src/server/gateway/",
             "cli/src/server/thread_limit.rs",

@@ -93,7 +93,11 @@ async fn client_works_on_a_thread_without_a_runtime() {
     let (done, result) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
         done.send(block_on(async {
-            let refused = Client::builder().servers("localhost:1").await.unwrap_err();
+            let refused = Client::builder()
+                .on_current_runtime()
+                .servers("localhost:1")
+                .await
+                .unwrap_err();
             assert!(refused.to_string().contains("tokio runtime"), "{refused}");
             use_topics(&client).await?;
             use_groups(&client).await?;

@@ -30,8 +30,6 @@ pub mod platform;
 mod revocation_lists;
 mod routes;
 mod sources;
-#[doc(hidden)]
-pub mod standby;
 mod trace_context;
 #[doc(hidden)]
 pub mod tunnel;

@@ -13,8 +13,6 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-use crate::standby::is_standby_thread;
-
 /// After this many failed receives in a row, the error is the socket's. A single one concerns a
 /// datagram that was sent earlier, which QUIC treats as lost.
 const FAILED_RECEIVES_MAX: usize = 1_000;
@@ -65,7 +63,7 @@ impl UdpPoller for Writable {
     fn poll_writable(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Self { socket, waiting } = self.get_mut();
         // The socket's own `poll_send_ready` would wake only one of the connections that share it.
-        if socket.socket.try_io(Interest::WRITABLE, || Ok(())).is_err() && !is_standby_thread() {
+        if socket.socket.try_io(Interest::WRITABLE, || Ok(())).is_err() {
             let socket = Arc::clone(socket);
             let writable = || -> Pin<Box<dyn Future<Output = _> + Send + Sync>> {
                 Box::pin(async move { socket.socket.writable().await })
@@ -96,13 +94,6 @@ impl AsyncUdpSocket for MachineSocket {
             ..*transmit
         };
         let send = || self.state.send((&self.socket).into(), &corrected);
-        if is_standby_thread() {
-            // This thread cannot wait for space in the buffer, so QUIC sees a lost datagram.
-            return match send() {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
-                sent => sent,
-            };
-        }
         self.socket.try_io(Interest::WRITABLE, send)
     }
 
@@ -114,15 +105,7 @@ impl AsyncUdpSocket for MachineSocket {
     ) -> Poll<io::Result<usize>> {
         let capacity = buffers.len().min(BATCH_SIZE);
         loop {
-            if self.socket.poll_recv_ready(context)?.is_pending() {
-                // An error that lasts is counted below, once the runtime continues.
-                if is_standby_thread()
-                    && let Ok(received) = self.state.recv((&self.socket).into(), buffers, meta)
-                {
-                    return Poll::Ready(Ok(received));
-                }
-                return Poll::Pending;
-            }
+            ready!(self.socket.poll_recv_ready(context))?;
             let mut received = 0;
             let receive = || {
                 received = self.state.recv((&self.socket).into(), buffers, meta)?;

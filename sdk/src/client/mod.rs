@@ -14,7 +14,7 @@ use quorate_net::memory::MemoryPermit;
 
 use crate::admin::Admin;
 use crate::client_handle::ClientHandle;
-use crate::config::{OpenLockFile, Options};
+use crate::config::{Hosting, OpenLockFile, Options};
 use crate::connection::Environment;
 use crate::consumer::table::OpenTable;
 use crate::consumer::{Subscribe, SubscribeTopics};
@@ -40,13 +40,13 @@ use crate::stats::{CloseReport, LinkStats, Stats};
 /// producers and subscriptions are dropped.
 ///
 /// Dropping a client does not block. Messages that `send` accepted are still sent within their
-/// delivery timeout, as long as the tokio runtime runs: await [`Client::close`] before the runtime
-/// ends. Each message that is lost is reported by an
+/// delivery timeout, as long as the process runs: await [`Client::close`] before it exits. Each
+/// message that fails is reported by an
 /// [`Event::DeliveryFailed`](crate::Event::DeliveryFailed) and in the log.
 ///
-/// The runtime in which the client was connected runs its tasks. When that runtime ends, the client
-/// is closed. While the program blocks the runtime, a thread that its clients share continues with
-/// heartbeats, acknowledgements and retries.
+/// The client runs on a background thread, which it may share with other clients. So any executor
+/// can await its calls, and heartbeats, acknowledgements and retries go on while the program
+/// blocks. [`ClientBuilder::on_current_runtime`] does without that thread.
 ///
 /// ```no_run
 /// # async fn start() -> quorate::Result<()> {
@@ -514,11 +514,22 @@ impl ClientBuilder {
         self
     }
 
-    /// Declares that no application code runs on the client's runtime. The client then has no
-    /// standby thread, and its consumers do not yield. Not part of the stable interface.
+    /// Runs the client on the tokio runtime in which it connects, instead of a background thread.
+    /// That saves two wake-ups of a thread in each round trip, and the client follows
+    /// `tokio::time::pause`. A client that connects in paused time always runs like this.
+    ///
+    /// While the program blocks that runtime, the client sends nothing, not even heartbeats. When
+    /// the runtime ends, the client is closed.
+    pub fn on_current_runtime(mut self) -> Self {
+        self.options.client.hosting = Hosting::CurrentRuntime;
+        self
+    }
+
+    /// Like [`Self::on_current_runtime`], for a runtime without application code: consumers do not
+    /// yield. Not part of the stable interface.
     #[doc(hidden)]
     pub fn on_dedicated_runtime(mut self) -> Self {
-        self.options.client.has_dedicated_runtime = true;
+        self.options.client.hosting = Hosting::DedicatedRuntime;
         self
     }
 

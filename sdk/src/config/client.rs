@@ -80,8 +80,7 @@ pub(crate) struct ClientOptions {
     pub(crate) zone: String,
     /// Whether opening the client returns before a broker has accepted it.
     pub(crate) connects_lazily: bool,
-    /// Whether no application code runs on the client's runtime.
-    pub(crate) has_dedicated_runtime: bool,
+    pub(crate) hosting: Hosting,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) reconnect_min: Duration,
@@ -90,6 +89,15 @@ pub(crate) struct ClientOptions {
     /// The largest datagram to try. The network may carry less.
     pub(crate) datagram_bytes_max: u16,
     pub(crate) congestion: Congestion,
+}
+
+/// Where the tasks of a client run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hosting {
+    ClientThread,
+    CurrentRuntime,
+    /// The current runtime, which runs no application code.
+    DedicatedRuntime,
 }
 
 impl Default for ClientOptions {
@@ -114,7 +122,7 @@ impl Default for ClientOptions {
             client_id: String::new(),
             zone: String::new(),
             connects_lazily: false,
-            has_dedicated_runtime: false,
+            hosting: Hosting::ClientThread,
             connect_timeout: Duration::from_millis(5000),
             request_timeout: Duration::from_millis(5000),
             reconnect_min: Duration::from_millis(200),

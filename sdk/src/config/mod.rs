@@ -18,7 +18,7 @@ mod subscribe;
 mod topic;
 mod variables;
 
-pub(crate) use client::{BrokerCheck, ClientOptions};
+pub(crate) use client::{BrokerCheck, ClientOptions, Hosting};
 pub(crate) use group::GroupOptions;
 pub(crate) use identity_text::{IdentityText, PemSource};
 pub(crate) use producer::ProducerOptions;

@@ -11,6 +11,7 @@ use quorate_protocol::{
     Blob, ErrorCode, GoAway, GoAwayReason, Kind, Outcome, Ping, Pong, Reply, Request,
 };
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Sleep, sleep};
 
 use crate::connection::failure::no_answer;
 use crate::connection::frames::{Frame, FrameReceiver, FrameSender};
@@ -18,7 +19,7 @@ use crate::connection::link::{Call, Link};
 use crate::connection::liveness::{CHECK_INTERVAL, Liveness, LivenessCheck};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
-use crate::runtime::clock::{Clock, TaskSleep, sleep};
+use crate::runtime::clock::Clock;
 use crate::timeouts::congested_time::extended_limit;
 use crate::topology::Topology;
 
@@ -108,7 +109,7 @@ impl Control {
         end
     }
 
-    fn until_ping(&self) -> TaskSleep {
+    fn until_ping(&self) -> Sleep {
         let now = Duration::from_micros(self.clock.wall_micros());
         sleep(ping_wait(now, self.keepalive))
     }

@@ -15,8 +15,8 @@ use quorate_protocol::{
     HelloReject, InstanceId, Kind, Limits, Message, PROTOCOL_VERSION, TaggedReply, Text,
 };
 use rustls::crypto::CryptoProvider;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use crate::config::{ClientOptions, PemSource};
 use crate::connection::cluster_pin::ClusterPin;
@@ -36,9 +36,8 @@ use crate::connection::tunnel::{OpenTunnel, Tunnels, udp_or_tunnel};
 use crate::connection::validity::renewal_help;
 use crate::error::{Error, Result};
 use crate::event::EventBus;
-use crate::runtime::clock::{Clock, is_real_time};
-use crate::runtime::standby::TaskSpawner;
-use crate::runtime::timers::timeout;
+use crate::runtime::client_runtime::{ClientRuntime, in_context_of};
+use crate::runtime::clock::Clock;
 use crate::timeouts::congested_time::CongestedTime;
 use crate::topology::Topology;
 
@@ -86,8 +85,7 @@ pub(crate) struct Dialer {
     tunnels: Option<Tunnels>,
     inherited: Option<InheritedTunnel>,
     pub(crate) congested: CongestedTime,
-    executor: Handle,
-    pub(crate) spawner: TaskSpawner,
+    pub(crate) executor: ClientRuntime,
     instance: InstanceId,
     cluster: ClusterPin,
     topology: Arc<Topology>,
@@ -116,28 +114,21 @@ impl Dialer {
         instance: InstanceId,
         topology: Arc<Topology>,
         events: EventBus,
+        executor: ClientRuntime,
     ) -> Self {
         let routes = NameDialer::new(environment.has_machine_sockets());
         let routes = routes.with_resolver(options.resolver());
-        let is_real =
-            environment.has_machine_sockets() && environment.wall.is_none() && is_real_time();
-        let spawner = if is_real && !options.has_dedicated_runtime {
-            TaskSpawner::with_standby()
-        } else {
-            TaskSpawner::without_standby()
-        };
         Self {
             cluster: ClusterPin::new(&options),
             inherited: InheritedTunnel::of(&options),
-            congested: CongestedTime::new(Clock::start(None)),
-            tunnels: Tunnels::new(&options, &environment, &spawner),
+            congested: CongestedTime::new(executor.start_clock(None)),
+            tunnels: Tunnels::new(&options, &environment, &executor),
             options,
             crypto: Arc::clone(&environment.crypto),
-            clock: Clock::start(environment.wall),
+            clock: executor.start_clock(environment.wall),
             routes,
-            endpoints: Endpoints::new(environment, spawner.clone()),
-            spawner,
-            executor: Handle::current(),
+            endpoints: Endpoints::new(environment),
+            executor,
             instance,
             topology,
             events,
@@ -173,7 +164,7 @@ impl Dialer {
     pub(crate) async fn look_up(&self, server: &str) {
         // A tunnel needs no address of a broker.
         if self.tunnels.is_none() {
-            self.routes.prepare(server).await;
+            in_context_of(Some(self.executor.handle()), self.routes.prepare(server)).await;
         }
     }
 
@@ -426,6 +417,7 @@ impl Dialer {
             &ack,
             calls,
             self.congested.clone(),
+            self.executor.clone(),
         );
         let link = Arc::new(link);
         let keepalive = Duration::from_millis(u64::from(ack.keepalive_ms)).max(KEEPALIVE_MIN);
@@ -502,30 +494,6 @@ fn hello_rejected(server: &str, reject: &HelloReject) -> Error {
 mod tests {
     use super::*;
 
-    fn has_standby(has_dedicated_runtime: bool, wall: Option<fn() -> u64>) -> bool {
-        let options = ClientOptions {
-            has_dedicated_runtime,
-            ..ClientOptions::default()
-        };
-        let environment = Environment {
-            wall,
-            ..Environment::default()
-        };
-        let events = EventBus::new();
-        let topology = Arc::new(Topology::new(events.clone()));
-        let dialer = Dialer::new(options, environment, InstanceId::new(1), topology, events);
-        dialer.spawner.has_standby()
-    }
-
-    #[tokio::test]
-    async fn only_programs_in_real_time_get_a_standby_thread() {
-        assert!(has_standby(false, None));
-        assert!(!has_standby(true, None));
-        assert!(!has_standby(false, Some(|| 0)));
-        tokio::time::pause();
-        assert!(!has_standby(false, None));
-    }
-
     #[tokio::test]
     async fn refused_certificates_name_their_context() {
         let mut options = ClientOptions::default();
@@ -540,6 +508,7 @@ mod tests {
             InstanceId::new(1),
             Arc::new(Topology::new(events.clone())),
             events,
+            ClientRuntime::current().unwrap(),
         );
         let error = dialer.identity().await.unwrap_err();
         assert_eq!(error.code(), ErrorCode::IDENTITY_FILES);

@@ -5,15 +5,13 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{
-    AsyncTimer, AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, IdleTimeout, Runtime,
-    TokioRuntime, TransportConfig, VarInt,
+    ClientConfig, Endpoint, EndpointConfig, IdleTimeout, TokioRuntime, TransportConfig, VarInt,
 };
 use quorate_net::narrow_link::{DelayLimitFactory, SEND_WINDOW_BYTES};
 use quorate_net::{CappedSocket, Congestion, MTU_JUMBO, PathLimit, SourcePort, payload_bytes_max};
@@ -23,14 +21,13 @@ use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
-use tokio::runtime::Handle;
 
 use crate::config::ClientOptions;
 use crate::connection::environment::Environment;
 use crate::connection::identity::Identity;
 use crate::connection::verifier::{BrokerVerifier, NameCheck};
 use crate::error::{Error, Result};
-use crate::runtime::standby::TaskSpawner;
+use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::timers::Timers;
 
 const ALPN: &[u8] = b"quorate/1";
@@ -92,7 +89,6 @@ impl Reach {
 #[derive(Debug)]
 pub(super) struct Endpoints {
     environment: Environment,
-    spawner: TaskSpawner,
     open: Mutex<Vec<OpenEndpoint>>,
 }
 
@@ -129,10 +125,9 @@ impl OpenEndpoint {
 }
 
 impl Endpoints {
-    pub(super) fn new(environment: Environment, spawner: TaskSpawner) -> Self {
+    pub(super) fn new(environment: Environment) -> Self {
         Self {
             environment,
-            spawner,
             open: Mutex::default(),
         }
     }
@@ -199,7 +194,7 @@ impl Endpoints {
             return Ok(idle.begin_attempt(address));
         }
         let mut new = OpenEndpoint {
-            endpoint: Arc::new(endpoint_on(socket, reach, &self.spawner).map_err(failed)?),
+            endpoint: Arc::new(endpoint_on(socket, reach).map_err(failed)?),
             kind,
             dialled: BTreeSet::new(),
         };
@@ -209,7 +204,7 @@ impl Endpoints {
     }
 
     /// Closes every connection, and waits at most `LINGER` until the brokers know.
-    pub(super) async fn close(&self, executor: &Handle) {
+    pub(super) async fn close(&self, executor: &ClientRuntime) {
         let open = std::mem::take(&mut *self.open.lock());
         for OpenEndpoint { endpoint, .. } in &open {
             endpoint.close(VarInt::from_u32(0), b"closed");
@@ -229,36 +224,13 @@ pub(super) fn host_of(server: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-fn endpoint_on(
-    socket: Arc<CappedSocket>,
-    reach: Reach,
-    spawner: &TaskSpawner,
-) -> io::Result<Endpoint> {
+fn endpoint_on(socket: Arc<CappedSocket>, reach: Reach) -> io::Result<Endpoint> {
     let payload_max = payload_bytes_max(reach.mtu());
     let mut config = EndpointConfig::default();
     config
         .max_udp_payload_size(payload_max)
         .map_err(io::Error::other)?;
-    Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(spawner.clone()))
-}
-
-impl Runtime for TaskSpawner {
-    /// quinn compares its deadline with the clock in each poll, also on the standby thread.
-    fn new_timer(&self, deadline: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        TokioRuntime.new_timer(deadline)
-    }
-
-    fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        self.spawn_boxed(future);
-    }
-
-    fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        quorate_net::machine_socket(socket)
-    }
-
-    fn now(&self) -> Instant {
-        TokioRuntime.now()
-    }
+    Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
 }
 
 pub(super) fn client_config(
@@ -343,7 +315,7 @@ mod tests {
 
     #[tokio::test]
     async fn new_ports_reuse_endpoints() {
-        let endpoints = Endpoints::new(Environment::default(), TaskSpawner::without_standby());
+        let endpoints = Endpoints::new(Environment::default());
         let new = |broker| {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, broker));
             endpoints.endpoint(address, SourcePort::New).unwrap()

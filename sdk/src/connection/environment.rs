@@ -7,6 +7,8 @@ use std::{fmt, io};
 use quinn::AsyncUdpSocket;
 use rustls::crypto::CryptoProvider;
 
+use crate::runtime::clock::is_real_time;
+
 const SOCKET_BUFFER_BYTES: u64 = 4 << 20;
 
 /// Binds a UDP socket.
@@ -27,6 +29,11 @@ pub struct Environment {
 }
 
 impl Environment {
+    /// False in a simulation, and in the paused time of a test.
+    pub(crate) fn is_real(&self) -> bool {
+        self.has_machine_sockets() && self.wall.is_none() && is_real_time()
+    }
+
     /// Whether the sockets are those of this machine, and not of a simulated network.
     pub(super) fn has_machine_sockets(&self) -> bool {
         Arc::ptr_eq(&self.sockets, &MACHINE_SOCKETS)

@@ -16,12 +16,12 @@ use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
 use rustls::{InconsistentKeys, RootCertStore};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use tokio::runtime::Handle;
 use webpki::EndEntityCert;
 
 use crate::config::{BrokerCheck, ClientOptions, PemSource};
 use crate::connection::validity::Validity;
 use crate::error::{Error, Result};
+use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::timers::Timers;
 
 /// How often the files are read while the certificate and the private key do not belong together.
@@ -64,7 +64,7 @@ impl Identity {
     pub(super) async fn load(
         options: &ClientOptions,
         crypto: &CryptoProvider,
-        executor: &Handle,
+        executor: &ClientRuntime,
     ) -> Result<Self> {
         for _ in 1..READS_MAX {
             if let Some(identity) = Self::read(options, crypto)? {

@@ -14,7 +14,6 @@ use quorate_protocol::{
     FEATURE_SPOOLS, ForCaller, HelloAck, Kind, Limits, Op, Outcome, Rpc, StreamAccept, StreamOpen,
     StreamReject, StreamType, Text,
 };
-use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +23,7 @@ use crate::connection::identity::Identity;
 use crate::connection::liveness::{Traffic, acknowledged_frames};
 use crate::connection::tunnel::TunnelSocket;
 use crate::error::{Error, Result};
+use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::clock::Clock;
 use crate::runtime::timers::Timers;
 use crate::stats::LinkStats;
@@ -76,7 +76,7 @@ pub(crate) struct Link {
     pub(crate) counts_retention: bool,
     /// Whether the broker has `FEATURE_CALLERS`.
     knows_callers: bool,
-    executor: Handle,
+    executor: ClientRuntime,
     pub(super) congested: CongestedTime,
     limits: Limits,
     slots: Arc<Semaphore>,
@@ -183,6 +183,7 @@ impl Link {
         ack: &HelloAck,
         calls: mpsc::Sender<Call>,
         congested: CongestedTime,
+        executor: ClientRuntime,
     ) -> Self {
         let known = ack.brokers.iter().find(|broker| broker.id == ack.broker);
         let name = match known {
@@ -210,7 +211,7 @@ impl Link {
             // Certificates count in whole seconds.
             ends_with_certificate: end + Duration::from_secs(1) >= *identity.validity.range().end(),
             expiring: CancellationToken::new(),
-            greeted: (ack.now.micros(), Clock::start(None)),
+            greeted: (ack.now.micros(), executor.start_clock(None)),
             renews_certificates: ack.features & FEATURE_CERTIFICATES != 0,
             knows_patterns: ack.features & FEATURE_PATTERNS != 0,
             knows_failing_jobs: ack.features & FEATURE_FAILING_JOBS != 0,
@@ -220,7 +221,7 @@ impl Link {
             knows_spools: ack.features & FEATURE_SPOOLS != 0,
             counts_retention: ack.features & FEATURE_RETENTION_COUNTS != 0,
             knows_callers: ack.features & FEATURE_CALLERS != 0,
-            executor: Handle::current(),
+            executor,
             congested,
             limits: established(ack),
             slots: Arc::new(Semaphore::new(streams)),

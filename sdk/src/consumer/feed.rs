@@ -33,6 +33,7 @@ use quorate_protocol::{
     StreamAccept, StreamOpen, StreamType, SubscribeParams, TimeMark, TopicId, Until,
 };
 use tokio::sync::oneshot;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{OnTruncated, WhenSlow};
@@ -49,7 +50,6 @@ use crate::error::{Error, Result};
 use crate::event::{Event, QuotaLimit};
 use crate::record::{Gap, GapReason};
 use crate::routing::leadership::LeaderAttempts;
-use crate::runtime::clock::sleep;
 use crate::timeouts::silence::SilenceTimer;
 use crate::topology::PartitionRef;
 

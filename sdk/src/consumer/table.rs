@@ -11,6 +11,7 @@ use parking_lot::RwLock;
 use quorate_protocol::internal::Backoff;
 use quorate_protocol::{ErrorCode, Offset, PartitionId};
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::client_handle::ClientHandle;
@@ -19,8 +20,6 @@ use crate::consumer::{Subscribe, Subscription};
 use crate::error::{Error, Result, in_topic};
 use crate::position::Start;
 use crate::record::Record;
-use crate::runtime::clock::sleep;
-use crate::runtime::timers::timeout;
 
 /// How often the table checks whether compaction has removed records that it had not read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);

@@ -1,14 +1,18 @@
 //! Makes a loop over prefetched records yield, so that the program's other tasks run.
 
+use std::pin::pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use crate::core::Core;
+use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::clock::Clock;
-use crate::runtime::standby::TaskSpawner;
 
 /// How long a task gets records without yielding. tokio's own budget counts polls, of which each
 /// may be followed by any amount of work.
 const SLICE_MICROS: u64 = 10_000;
+/// One step of tokio's timers.
+const YIELD_TIME_MAX: Duration = Duration::from_millis(1);
 
 /// The time for which a consumer has returned records without waiting.
 #[derive(Debug)]
@@ -17,16 +21,14 @@ pub(crate) struct TimeSlice {
     clock: Option<Clock>,
     /// By the wall clock, which is the cheapest to read. A change of it causes one early yield.
     began: Option<u64>,
-    spawner: TaskSpawner,
+    executor: ClientRuntime,
 }
 
 impl TimeSlice {
-    /// Clients without a standby thread do not yield: the simulator must not depend on real time,
-    /// and the C library takes a pending poll to mean that there is no record.
     pub(crate) fn new(core: &Core) -> Self {
         Self {
-            clock: core.spawner.has_standby().then_some(core.clock),
-            spawner: core.spawner.clone(),
+            clock: core.consumers_yield.then_some(core.clock),
+            executor: core.executor.clone(),
             began: None,
         }
     }
@@ -47,14 +49,15 @@ impl TimeSlice {
             return Poll::Ready(());
         }
         self.end();
-        // `yield_now` returns after the runtime has served its timers and sockets. It needs a task
-        // of its own: inside another executor's `block_on`, it would never return.
+
+        // tokio wakes the task after it has served the program's timers and signals. In another
+        // executor's `block_on` inside a tokio task it never does, so the client wakes it too.
         let waker = cx.waker().clone();
-        self.spawner.spawn(async move {
-            tokio::task::yield_now().await;
+        self.executor.spawn(async move {
+            tokio::time::sleep(YIELD_TIME_MAX).await;
             waker.wake();
         });
-        Poll::Pending
+        pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(cx.waker()))
     }
 
     /// Notes that the consumer waits. The next record begins a new slice.
@@ -68,7 +71,6 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::sync::{Arc, mpsc};
     use std::task::{Wake, Waker};
-    use std::time::Duration;
 
     use super::*;
 
@@ -77,7 +79,7 @@ mod tests {
         static NOW: AtomicU64 = AtomicU64::new(0);
         let mut slice = TimeSlice {
             clock: Some(Clock::start(Some(|| NOW.load(Ordering::Relaxed)))),
-            spawner: TaskSpawner::without_standby(),
+            executor: ClientRuntime::current().unwrap(),
             began: None,
         };
         let cx = Context::from_waker(Waker::noop());
@@ -104,7 +106,7 @@ mod tests {
         let mut slice = TimeSlice {
             clock: Some(Clock::start(Some(|| 2 * SLICE_MICROS))),
             began: Some(0),
-            spawner: TaskSpawner::with_standby(),
+            executor: ClientRuntime::on_client_thread().unwrap(),
         };
         let (wakes, woken) = mpsc::channel();
         let waker = Waker::from(Arc::new(WakeSender(wakes)));

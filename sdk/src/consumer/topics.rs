@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use quorate_protocol::{ErrorCode, TopicId, TopicInfo, TopicPatterns, is_pattern};
+use tokio::time::timeout;
 
 use crate::client_handle::ClientHandle;
 use crate::config::SubscribeOptions;
@@ -19,7 +20,7 @@ use crate::consumer::record_ref::RecordRef;
 use crate::error::{Error, Result};
 use crate::position::{End, Start};
 use crate::record::Record;
-use crate::runtime::timers::{Timers, timeout};
+use crate::runtime::timers::Timers;
 use crate::topology::FollowedPatterns;
 
 /// The maximum number of names and patterns of one subscription.

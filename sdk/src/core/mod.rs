@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::config::Options;
+use crate::config::{Hosting, Options};
 use crate::connection::{Dialer, Environment, Link};
 use crate::core::budget::{MemoryBudget, PageAdmission};
 use crate::core::keyed_semaphore::KeyedSemaphore;
@@ -30,9 +30,10 @@ use crate::error::{Error, Result};
 use crate::event::{Event, EventBus, QuotaLimit};
 use crate::pool::Pool;
 use crate::record::expiry::Expiry;
+use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::clock::Clock;
+use crate::runtime::exit_warning::ExitWarning;
 use crate::runtime::random::{random, random_id};
-use crate::runtime::standby::TaskSpawner;
 use crate::runtime::timers::Timers;
 use crate::stats::Counters;
 use crate::timeouts::throttling::Throttling;
@@ -69,8 +70,14 @@ pub(crate) struct Core {
     pub(crate) renewer: Arc<CertificateRenewer>,
     pub(crate) tracker: TaskTracker,
     /// Runs the client's tasks.
-    pub(crate) executor: Handle,
-    pub(crate) spawner: TaskSpawner,
+    pub(crate) executor: ClientRuntime,
+    /// The runtime in which the program opened the client.
+    pub(crate) opener: Option<Handle>,
+    /// None on a runtime of the program, whose end fails and logs everything that is unconfirmed.
+    pub(crate) exit_warning: Option<Arc<ExitWarning>>,
+    /// Whether consumers yield by elapsed time. The simulator must not depend on real time, and the
+    /// C library takes a pending poll to mean that there is no record.
+    pub(crate) consumers_yield: bool,
     /// One task for each member of a group, until it has left.
     pub(crate) members: TaskTracker,
     /// Tells the members to leave.
@@ -160,8 +167,14 @@ impl Core {
         }
     }
 
-    pub(crate) fn new(options: Options, environment: Environment) -> Arc<Self> {
-        let clock = Clock::start(environment.wall);
+    pub(crate) fn new(
+        options: Options,
+        environment: Environment,
+        executor: ClientRuntime,
+    ) -> Arc<Self> {
+        let consumers_yield =
+            environment.is_real() && options.client.hosting != Hosting::DedicatedRuntime;
+        let clock = executor.start_clock(environment.wall);
         let events = EventBus::new();
         let topology = Arc::new(Topology::new(events.clone()));
         let tracker = TaskTracker::new();
@@ -172,8 +185,12 @@ impl Core {
             instance(),
             Arc::clone(&topology),
             events.clone(),
+            executor.clone(),
         );
-        let spawner = dialer.spawner.clone();
+        let opener = Handle::try_current().ok();
+        let exit_warning = executor
+            .is_client_thread()
+            .then(|| ExitWarning::start(opener.as_ref(), cancel.clone()));
         let pool = Arc::new(Pool::new(
             dialer,
             options.client.clone(),
@@ -195,8 +212,10 @@ impl Core {
             topology,
             pool,
             tracker,
-            executor: Handle::current(),
-            spawner,
+            executor,
+            opener,
+            exit_warning,
+            consumers_yield,
             members: TaskTracker::new(),
             closing: CancellationToken::new(),
             cancel,
@@ -360,12 +379,21 @@ impl Core {
             .map(str::to_owned)
             .collect();
         let partitions = topic.partitions.len();
-        tracing::warn!(
-            topic = name,
-            partitions,
-            ?similar,
-            "the topic did not exist and was created"
-        );
+        // Only a similar name suggests a mistake.
+        if similar.is_empty() {
+            tracing::info!(
+                topic = name,
+                partitions,
+                "the topic did not exist and was created"
+            );
+        } else {
+            tracing::warn!(
+                topic = name,
+                partitions,
+                ?similar,
+                "the topic did not exist and was created"
+            );
+        }
         self.events.publish(Event::TopicCreated {
             topic: Arc::from(name),
             partitions,
@@ -390,7 +418,7 @@ impl Core {
 
     /// Runs a task on the client's runtime. Works from any thread.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.spawner.spawn(self.tracker.track_future(task));
+        self.executor.spawn(self.tracker.track_future(task));
     }
 
     /// Like [`spawn`](Self::spawn). If the runtime ends before the task, `abandoned` gets the error
@@ -589,7 +617,7 @@ impl<F: FnOnce(Error)> Drop for UnfinishedTask<F> {
     fn drop(&mut self) {
         if let Some(abandoned) = self.0.take() {
             let message = "the client is closed, because the tokio runtime in which it was connected has ended";
-            let help = "connect in a runtime that lives as long as the client; in tests, connect in each test";
+            let help = "connect in a runtime that lives as long as the client; in tests with paused time, connect in each test";
             let error = Error::new(ErrorCode::CLOSED, message).with_help(help);
             abandoned(error.with_outcome(Outcome::NotApplied));
         }

@@ -10,12 +10,13 @@ use std::time::{Duration, SystemTime};
 use quorate_protocol::internal::{micros, micros_of};
 use quorate_protocol::{ErrorCode, rpc};
 use tokio::sync::Mutex;
+use tokio::time::sleep;
 
 use crate::connection::Link;
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
 use crate::pool::Pool;
-use crate::runtime::clock::{Clock, sleep, time_of};
+use crate::runtime::clock::{Clock, time_of};
 use crate::runtime::random::random;
 use crate::runtime::timers::Timers;
 

@@ -3,10 +3,8 @@
 //! Tasks and threads may share a member. A loss fails the next commit of the member, and the next
 //! one of each caller that had answered a record. Answers are merged, so it may be that of any.
 
-use std::collections::HashMap;
-
+use crate::caller::{CallerId, CallerMap};
 use crate::error::Error;
-use crate::producer::failures::{CALLERS_MAX, CallerId};
 
 #[derive(Debug, Default)]
 pub(super) struct LostAnswers {
@@ -17,9 +15,7 @@ pub(super) struct LostAnswers {
     /// Commits have returned the losses up to this number.
     reported: u64,
     /// For each caller that has answered: the losses up to this number no longer concern it.
-    callers: HashMap<CallerId, u64>,
-    /// Takes the entries of `callers` when that is full.
-    older_callers: HashMap<CallerId, u64>,
+    callers: CallerMap<u64>,
     /// Saves the lookup while one caller answers.
     last_caller: Option<CallerId>,
     /// Whether no answer has counted since the newest loss.
@@ -53,21 +49,13 @@ impl LostAnswers {
 
     #[inline]
     pub(super) fn note_caller(&mut self, caller: CallerId) {
-        if self.last_caller.replace(caller) == Some(caller) {
-            return;
-        }
-        let known = self.older_callers.remove(&caller).unwrap_or(self.last);
-        self.callers.entry(caller).or_insert(known);
-        if self.callers.len() >= CALLERS_MAX {
-            self.older_callers = std::mem::take(&mut self.callers);
+        if self.last_caller.replace(caller) != Some(caller) {
+            self.callers.remember(caller, self.last);
         }
     }
 
     pub(super) fn check(&self, caller: CallerId) -> Result<(), Error> {
-        let own = self
-            .callers
-            .get(&caller)
-            .or_else(|| self.older_callers.get(&caller));
+        let own = self.callers.get(caller);
         let known = own.map_or(self.reported, |own| self.reported.min(*own));
         self.error
             .clone()
@@ -77,10 +65,8 @@ impl LostAnswers {
 
     pub(super) fn mark_reported(&mut self, caller: CallerId, number: u64) {
         self.reported = self.reported.max(number);
-        for callers in [&mut self.callers, &mut self.older_callers] {
-            if let Some(known) = callers.get_mut(&caller) {
-                *known = number.max(*known);
-            }
+        if let Some(known) = self.callers.get_mut(caller) {
+            *known = number.max(*known);
         }
     }
 }
@@ -88,6 +74,7 @@ impl LostAnswers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::caller::CALLERS_MAX;
 
     #[test]
     fn commit_does_not_clear_a_loss_after_its_start() {

@@ -35,7 +35,7 @@ pub use partitioned::notice_queue::PartitionChange;
 pub use partitioned::notices::{PartitionNotice, PartitionNotices};
 pub use queue::receipt::LoanReceipt;
 pub use queue::settle::{SettleRecords, SettledRecords};
-pub use record::{GroupRecord, RecordPlace};
+pub use record::{GroupRecord, HandlerRecord, RecordPlace};
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -46,10 +46,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_core::Stream;
+use futures_util::FutureExt;
 use quorate_protocol::{ErrorCode, GroupSettings, Offset, PartitionId};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use crate::caller::UnreportedResult;
 use crate::client_handle::ClientHandle;
 use crate::config::Commit;
 use crate::consumer::time_slice::TimeSlice;
@@ -198,6 +200,7 @@ impl Group {
         self.ack_earlier(taking, implicit_ack);
         self.take_record(taking).map_or_else(
             |wake| {
+                self.assigned.note_empty_poll(taking);
                 self.wake_at(cx, wake);
                 Poll::Pending
             },
@@ -271,6 +274,13 @@ impl Group {
     /// had answered a record gets the error once, whoever commits first. A later success does not
     /// store the lost answers: their records are delivered again.
     pub fn commit(&self) -> impl Future<Output = Result<()>> + Send + use<> {
+        self.commit_unreported().map(UnreportedResult::report)
+    }
+
+    /// Like [`Self::commit`], for a binding whose program can still cancel a complete call. If this
+    /// future is dropped, the acknowledgements are still stored.
+    #[doc(hidden)]
+    pub fn commit_unreported(&self) -> impl Future<Output = UnreportedResult> + Send + use<> {
         self.assigned.commit(true)
     }
 
@@ -323,7 +333,8 @@ impl Group {
             .core
             .executor
             .timeout(STORE_TIME_MAX, self.assigned.commit(false))
-            .await;
+            .await
+            .map(UnreportedResult::report);
         if !matches!(stored, Ok(Ok(()))) {
             let group = self.name();
             tracing::warn!(

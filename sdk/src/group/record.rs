@@ -321,10 +321,54 @@ impl Drop for GroupRecord {
         } else {
             "the program dropped it without an answer"
         };
-        self.answer(Answer::Retry {
+        let counts = self.answer(Answer::Retry {
             record,
             delay: None,
             reason: reason.to_owned(),
         });
+        if counts {
+            self.assigned.warn_of_dropped_record(&self.record, reason);
+        }
+    }
+}
+
+/// The record that [`Group::process`](crate::Group::process) passes to its handler.
+///
+/// It dereferences to a [`GroupRecord`], for [`result_id`](GroupRecord::result_id),
+/// [`attempt`](GroupRecord::attempt) and [`extend`](GroupRecord::extend). It cannot be answered,
+/// because the handler's result is the answer.
+#[derive(Debug)]
+pub struct HandlerRecord(GroupRecord);
+
+impl HandlerRecord {
+    pub(super) fn of(original: &GroupRecord) -> Self {
+        Self(GroupRecord {
+            assigned: Arc::clone(&original.assigned),
+            delivered: original.delivered.clone(),
+            record: original.record.clone(),
+            is_cancelled: None,
+            ..*original
+        })
+    }
+}
+
+impl Deref for HandlerRecord {
+    type Target = GroupRecord;
+
+    fn deref(&self) -> &GroupRecord {
+        &self.0
+    }
+}
+
+impl fmt::Display for HandlerRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
+
+impl Drop for HandlerRecord {
+    fn drop(&mut self) {
+        // Otherwise dropping this copy would count as a failed attempt.
+        self.0.delivered = None;
     }
 }

@@ -10,12 +10,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use crate::error::Result;
-use crate::group::{Group, GroupRecord};
+use crate::group::{Group, GroupRecord, HandlerRecord};
 use crate::record::Record;
+use crate::runtime::client_runtime::in_context_of;
 
 impl Group {
     /// Calls `handler` for each record, for up to `parallel` records at a time, until `stop` is
@@ -23,7 +28,20 @@ impl Group {
     /// which the record is handled again. The error is formatted with `{:#}`, which includes the
     /// causes of an `anyhow` error, stored as the reason, and logged at most once a second.
     /// The sources of an `io::Error` or a `Box<dyn Error + Send + Sync>` are added.
-    /// Handlers run in the caller's `tracing` span.
+    /// [`Self::process`] adds those of any error, and its handler has `result_id`.
+    ///
+    /// Handlers run in the caller's `tracing` span, as tasks of the caller's tokio runtime. Under
+    /// another executor they run within this future. A handler must await the work that it starts;
+    /// one that returns it unfinished does not compile:
+    ///
+    /// ```compile_fail,E0271
+    /// # async fn work(mut jobs: quorate::Group) -> quorate::Result<()> {
+    /// async fn start(_job: quorate::Record) -> std::io::Result<tokio::task::JoinHandle<()>> {
+    ///     Ok(tokio::spawn(async {}))
+    /// }
+    /// jobs.run(8, std::future::pending(), start).await
+    /// # }
+    /// ```
     ///
     /// Unless the group is a work queue, the records of a partition are handled sequentially.
     ///
@@ -53,6 +71,44 @@ impl Group {
         self.for_each(parallel, stop, handler).await
     }
 
+    /// Like [`Self::run`], but `handler` gets a [`HandlerRecord`], which has the ids for its
+    /// results, and the stored reason of a failure has all sources of the error.
+    ///
+    /// If this future is dropped, running handlers are cancelled. Their records are delivered
+    /// again, and no attempt is counted.
+    ///
+    /// ```no_run
+    /// # async fn bill(client: quorate::Client, mut orders: quorate::Group) -> quorate::Result<()> {
+    /// let bill = |order: quorate::HandlerRecord| {
+    ///     let invoice = quorate::Message::new("3.20").id(order.result_id(0));
+    ///     let publish = client.publish("invoices", invoice);
+    ///     async move { publish.await.map(drop) }
+    /// };
+    /// orders.process(8, std::future::pending(), bill).await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The member cannot continue: another process has taken its name, or the group was deleted.
+    pub async fn process<H, F, E>(
+        &mut self,
+        parallel: usize,
+        stop: impl Future<Output = ()>,
+        handler: H,
+    ) -> Result<()>
+    where
+        H: Fn(HandlerRecord) -> F,
+        F: Future<Output = std::result::Result<(), E>> + Send + 'static,
+        E: Into<Box<dyn Error + Send + Sync>> + 'static,
+    {
+        let handler = |record: GroupRecord| {
+            let start = || handler(HandlerRecord::of(&record)).map_err(full_reason);
+            let started = catch_unwind(AssertUnwindSafe(start));
+            handle(record, started.map_err(|panic| panic_reason(&*panic)))
+        };
+        self.for_each(parallel, stop, handler).await
+    }
+
     /// Like [`Self::run`], but `handler` answers each record itself.
     ///
     /// If this future is dropped, running handlers are cancelled, and the records that they drop
@@ -74,16 +130,16 @@ impl Group {
         let mut handlers = RunningHandlers::default();
         tokio::pin!(stop);
         let ended = loop {
-            let has_capacity = handlers.tasks.len() < parallel.max(1);
+            let has_capacity = handlers.len() < parallel.max(1);
             tokio::select! {
                 () = &mut stop => break Ok(()),
-                Some(_) = handlers.tasks.join_next(), if !handlers.tasks.is_empty() => {}
+                () = handlers.join_next(), if handlers.len() > 0 => {}
                 next = self.next_independent(), if has_capacity => match next {
                     Some(Ok(mut record)) => {
                         record.is_cancelled = Some(Arc::clone(&handlers.is_cancelled));
                         // A panic drops the record, which counts as a failed attempt.
                         if let Ok(handled) = catch_unwind(AssertUnwindSafe(|| handler(record))) {
-                            handlers.tasks.spawn_on(handled.in_current_span(), &core.executor);
+                            handlers.start(handled.in_current_span(), core.opener.as_ref());
                         }
                     }
                     // Missing records count as done.
@@ -96,7 +152,9 @@ impl Group {
             }
         };
         // A handler that panics drops its record, which counts as a failed attempt.
-        while handlers.tasks.join_next().await.is_some() {}
+        while handlers.len() > 0 {
+            handlers.join_next().await;
+        }
         ended
     }
 }
@@ -105,13 +163,49 @@ impl Group {
 #[derive(Default)]
 struct RunningHandlers {
     tasks: JoinSet<()>,
+    /// The handlers of a caller without a tokio runtime.
+    inline: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Tells their records why they are dropped.
     is_cancelled: Arc<AtomicBool>,
 }
 
+impl RunningHandlers {
+    fn len(&self) -> usize {
+        self.tasks.len() + self.inline.len()
+    }
+
+    /// A handler never runs on a client thread, where it could block heartbeats. Outside a runtime,
+    /// it can use the timers and sockets of the one that opened the client.
+    fn start(
+        &mut self,
+        handler: impl Future<Output = ()> + Send + 'static,
+        opener: Option<&Handle>,
+    ) {
+        if let Ok(runtime) = Handle::try_current() {
+            self.tasks.spawn_on(handler, &runtime);
+            return;
+        }
+
+        let opener = opener.cloned();
+        let mut handler = Box::pin(async move { in_context_of(opener.as_ref(), handler).await });
+        // A panic drops the record, which counts as a failed attempt.
+        let caught = poll_fn(move |cx| {
+            catch_unwind(AssertUnwindSafe(|| handler.poll_unpin(cx))).unwrap_or(Poll::Ready(()))
+        });
+        self.inline.push(Box::pin(caught));
+    }
+
+    /// Waits until a handler has ended. Cancel-safe.
+    async fn join_next(&mut self) {
+        if self.inline.next().await.is_none() {
+            self.tasks.join_next().await;
+        }
+    }
+}
+
 impl Drop for RunningHandlers {
     fn drop(&mut self) {
-        let is_cancelled = !self.tasks.is_empty();
+        let is_cancelled = self.len() > 0;
         self.is_cancelled.store(is_cancelled, Ordering::Release);
     }
 }
@@ -140,12 +234,20 @@ async fn handle<E: Display + 'static>(
 
 /// `Display` gives no access to sources, so only those of known types are added.
 fn error_reason<E: Display + 'static>(error: &E) -> String {
-    let mut reason = format!("{error:#}");
     let any: &dyn Any = error;
-    let mut source = match any.downcast_ref::<Box<dyn Error + Send + Sync>>() {
+    let source = match any.downcast_ref::<Box<dyn Error + Send + Sync>>() {
         Some(boxed) => boxed.source(),
         None => any.downcast_ref::<std::io::Error>().and_then(Error::source),
     };
+    with_sources(format!("{error:#}"), source)
+}
+
+fn full_reason(error: impl Into<Box<dyn Error + Send + Sync>>) -> String {
+    let error = error.into();
+    with_sources(error.to_string(), error.source())
+}
+
+fn with_sources(mut reason: String, mut source: Option<&(dyn Error + 'static)>) -> String {
     while let Some(cause) = source {
         let text = cause.to_string();
         if !reason.contains(&text) {

@@ -252,7 +252,6 @@ impl Pool {
         }
         let identity = Arc::new(self.dialer.identity().await?);
         let mut destinations = destinations.into_iter();
-        // Not a `JoinSet`, whose results would wait for a blocked runtime.
         let mut dials = FuturesUnordered::new();
         let mut failures = DialFailures::default();
         let mut more = true;
@@ -261,7 +260,7 @@ impl Pool {
                 let pool = Arc::clone(self);
                 let identity = Arc::clone(&identity);
                 let (mut report, result) = oneshot::channel();
-                self.dialer.spawner.spawn(async move {
+                self.executor.spawn(async move {
                     let dialled = tokio::select! {
                         biased;
                         () = report.closed() => return,

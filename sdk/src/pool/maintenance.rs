@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use quorate_protocol::internal::Backoff;
 use quorate_protocol::{Bounded, MetadataRequest, Text, rpc};
+use tokio::time::sleep;
 
 use crate::connection::Link;
 use crate::pool::refusals::REFUSAL_KEPT;
 use crate::pool::{BROKERS_KEPT, Pool};
-use crate::runtime::clock::sleep;
 use crate::runtime::random::random;
 use crate::topology::Topology;
 

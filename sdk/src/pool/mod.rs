@@ -19,7 +19,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_protocol::internal::Backoff;
 use quorate_protocol::{BrokerId, BrokerInfo, ClusterId, ErrorCode, Outcome, StreamOpen};
-use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -29,6 +28,7 @@ use crate::connection::{CertificateFile, Dialer, Link, Rejected, Stream};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
 use crate::pool::refusals::{Refusals, is_refusal};
+use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::clock::Clock;
 use crate::runtime::timers::Timers;
 use crate::stats::LinkStats;
@@ -64,7 +64,7 @@ pub(crate) struct Pool {
     clock: Clock,
     events: EventBus,
     tracker: TaskTracker,
-    executor: Handle,
+    executor: ClientRuntime,
     cancel: CancellationToken,
     state: watch::Sender<State>,
     links: Mutex<PoolState>,
@@ -158,12 +158,12 @@ impl Pool {
     ) -> Self {
         let backoff = Backoff::new(options.reconnect_min, options.reconnect_max);
         Self {
+            executor: dialer.executor.clone(),
             dialer,
             options,
             clock,
             events,
             tracker,
-            executor: Handle::current(),
             cancel,
             state: watch::Sender::new(State::Reconnecting),
             links: Mutex::default(),
@@ -203,11 +203,11 @@ impl Pool {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.dialer.spawner.spawn(self.tracker.track_future(task));
+        self.executor.spawn(self.tracker.track_future(task));
     }
 
     /// The runtime of the client.
-    pub(crate) const fn executor(&self) -> &Handle {
+    pub(crate) const fn executor(&self) -> &ClientRuntime {
         &self.executor
     }
 

@@ -33,6 +33,10 @@ impl Producer {
     /// those of duplicates. If it knows only some, nothing is stored, and the deliveries fail with
     /// [`PartialDuplicate`](crate::ErrorKind::PartialDuplicate).
     ///
+    /// Each partition has its own ids, so give a batch with ids a key or a partition. Otherwise its
+    /// first id chooses the partition, the same ids in another order are stored again, and the
+    /// producer logs a warning once.
+    ///
     /// Cancel-safe: if this future is dropped before it is ready, no message is sent.
     ///
     /// # Errors
@@ -158,6 +162,10 @@ impl AtomicBatch {
             return Err(error.with_help("use another ack level"));
         }
         shared.check_condition(first, required.is_some())?;
+        if required.is_none() && ids.len() > 1 {
+            shared.warnings.note_unplaced_ids(&shared.topic);
+        }
+
         Ok(Self {
             builder,
             partition: required.unwrap_or(chosen),

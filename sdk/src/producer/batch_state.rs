@@ -193,6 +193,10 @@ impl BatchState {
         progress.callers = callers;
     }
 
+    pub(super) fn has_tags(&self) -> bool {
+        !self.progress.lock().tags.is_empty()
+    }
+
     pub(super) fn take_callers(&self) -> BatchCallers {
         std::mem::take(&mut self.progress.lock().callers)
     }
@@ -208,23 +212,19 @@ impl BatchState {
             Settled::Failed(error) => Settled::Failed(error.in_topic(&self.destination.topic)),
             settled => settled,
         };
-        let (wakers, messages, tags) = {
+        let (wakers, tags) = {
             let mut progress = self.progress.lock();
             if progress.settled.is_some() {
                 return;
             }
             progress.settled = Some(settled);
+            // Under the lock, so that a message whose result was read is not in flight.
+            let rest = u64::from(progress.messages).saturating_sub(progress.known.len() as u64);
+            self.destination.answered.fetch_add(rest, Ordering::Relaxed);
             let wakers = std::mem::take(&mut progress.wakers);
-            (
-                wakers,
-                progress.messages,
-                std::mem::take(&mut progress.tags),
-            )
+            (wakers, std::mem::take(&mut progress.tags))
         };
         let destination = &self.destination;
-        destination
-            .answered
-            .fetch_add(u64::from(messages), Ordering::Relaxed);
         wakers.into_iter().flatten().for_each(Waker::wake);
         if !tags.is_empty()
             && let Some(sink) = destination.sink.as_ref().and_then(Weak::upgrade)
@@ -243,6 +243,11 @@ impl BatchState {
             .iter()
             .map(|(index, offset)| (first_index(&progress.known, *index), *offset))
             .collect();
+        if progress.settled.is_none() {
+            self.destination
+                .answered
+                .fetch_add(known.len() as u64, Ordering::Relaxed);
+        }
         progress.known.extend(known);
         progress.known.sort_unstable();
         // The slots stay: each delivery that continues waiting uses its own again.

@@ -17,12 +17,13 @@ use quorate_protocol::{
     RecordDraft,
 };
 
+use crate::caller::CallerId;
 use crate::config::ProducerOptions;
 use crate::core::budget::ProducerBudget;
 use crate::error::Error;
 use crate::message::{Condition, MessageRef};
 use crate::producer::batch_state::{BatchState, Destination};
-use crate::producer::failures::{BatchCallers, CallerId};
+use crate::producer::failures::BatchCallers;
 
 /// A batch takes no more messages after this time, because all its messages share one deadline.
 const OPEN_US_MAX: u64 = 100_000;

@@ -23,6 +23,7 @@ use crate::producer::message_limit::MessageLimit;
 use crate::producer::partitioner::PartitionChooser;
 use crate::producer::registry::ProducerOwner;
 use crate::producer::shared::Shared;
+use crate::producer::warnings::MessageWarnings;
 use crate::record::level::AckLevel;
 use crate::runtime::random::random;
 
@@ -206,6 +207,7 @@ impl ProducerBuilder {
                 .compacted(compacted),
             timeout: self.options.delivery_timeout,
             message_limit,
+            warnings: MessageWarnings::new(),
             bytes_since_yield: AtomicUsize::new(0),
             overdraft: AtomicUsize::new(0),
             closed: AtomicBool::new(false),

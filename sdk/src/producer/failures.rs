@@ -4,42 +4,17 @@
 //! reasons: a message of its caller has failed, which only a flush of that caller clears; or any
 //! message has failed that its handle has not cleared, which covers messages sent by other tasks.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::caller::{CallerId, CallerMap};
 use crate::error::{Error, Result};
 
-/// At least this many callers with a failure are remembered, and at most twice as many. A task can
-/// end without a flush, and nothing reports that.
-pub(crate) const CALLERS_MAX: usize = 16_384;
 /// The time between two warnings of one producer.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The task that calls a producer or a member, or outside a task the thread.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum CallerId {
-    Task(tokio::task::Id),
-    Thread(u64),
-}
-
-impl CallerId {
-    #[inline]
-    pub(crate) fn current() -> Self {
-        static THREADS: AtomicU64 = AtomicU64::new(0);
-        thread_local! {
-            // Without a destructor, so that a thread can still use it while it exits.
-            static THREAD: u64 = THREADS.fetch_add(1, Ordering::Relaxed);
-        }
-        match tokio::task::try_id() {
-            Some(task) => Self::Task(task),
-            None => Self::Thread(THREAD.with(|thread| *thread)),
-        }
-    }
-}
 
 /// The callers whose messages are in one batch. A single one needs no allocation.
 #[derive(Debug, Default)]
@@ -115,9 +90,7 @@ struct FailureState {
     read: u64,
     /// The first error since a flush returned one; if there is none, the one that it returned.
     first: Option<Error>,
-    callers: HashMap<CallerId, OwnFailure>,
-    /// Takes the entries of `callers` when that is full.
-    older_callers: HashMap<CallerId, OwnFailure>,
+    callers: CallerMap<OwnFailure>,
     next_warning: Duration,
     /// The messages for the next warning, and the last error among them.
     unlogged: Option<(u64, Error)>,
@@ -128,27 +101,6 @@ struct FailureState {
 struct OwnFailure {
     number: u64,
     error: Error,
-}
-
-impl FailureState {
-    fn own(&self, caller: CallerId) -> Option<&OwnFailure> {
-        let recent = self.callers.get(&caller);
-        recent.or_else(|| self.older_callers.get(&caller))
-    }
-
-    fn remember(&mut self, caller: CallerId, failure: OwnFailure) {
-        let first = self.older_callers.remove(&caller).unwrap_or(failure);
-        self.callers.entry(caller).or_insert(first);
-        if self.callers.len() >= CALLERS_MAX {
-            self.older_callers = std::mem::take(&mut self.callers);
-        }
-    }
-
-    fn take_own(&mut self, caller: CallerId) -> Option<Error> {
-        let recent = self.callers.remove(&caller);
-        let own = recent.or_else(|| self.older_callers.remove(&caller));
-        own.map(|own| own.error)
-    }
 }
 
 impl FailureLog {
@@ -182,7 +134,7 @@ impl FailureLog {
         if self.remembers_callers {
             for caller in callers.earlier.into_iter().chain(callers.last) {
                 let error = error.clone();
-                state.remember(caller, OwnFailure { number, error });
+                state.callers.remember(caller, OwnFailure { number, error });
             }
         }
         BatchFailure {
@@ -203,7 +155,12 @@ impl FailureLog {
     }
 
     pub(super) fn begin_flush(&self, caller: CallerId, mark: &FlushMark) -> FlushStart {
-        let own = self.state.lock().own(caller).map(|own| own.error.clone());
+        let own = self
+            .state
+            .lock()
+            .callers
+            .get(caller)
+            .map(|own| own.error.clone());
         FlushStart {
             caller,
             cleared: mark.returned,
@@ -214,7 +171,7 @@ impl FailureLog {
     /// The result of a flush, which must return it without another await.
     pub(super) fn end_flush(&self, start: FlushStart, mark: &mut FlushMark) -> Result<()> {
         let mut state = self.state.lock();
-        let own = state.take_own(start.caller);
+        let own = state.callers.remove(start.caller).map(|own| own.error);
         let any = state.first.clone().filter(|_| state.failed > start.cleared);
         let Some(error) = start.own.or(own).or(any) else {
             return Ok(());
@@ -232,7 +189,7 @@ impl FailureLog {
     /// does not add to them.
     pub(super) fn known_to(&self, caller: CallerId, mark: &FlushMark) -> u64 {
         let state = self.state.lock();
-        let own = state.own(caller);
+        let own = state.callers.get(caller);
         let told = own.map_or(mark.returned, |own| own.number.min(mark.returned));
         if told < state.returned {
             told
@@ -270,24 +227,28 @@ impl BatchFailure {
         if self.is_read.len() <= index {
             self.is_read.resize(index + 1, false);
         }
-        if std::mem::replace(&mut self.is_read[index], true) {
-            return;
-        }
-        self.unread -= 1;
-        let mut state = self.log.state.lock();
-        if self.number >= state.returned {
-            state.read += 1;
-            self.log.totals.read.fetch_add(1, Ordering::SeqCst);
+        if !std::mem::replace(&mut self.is_read[index], true) {
+            self.count_as_read(1);
         }
     }
-}
 
-impl Drop for BatchFailure {
-    fn drop(&mut self) {
+    pub(super) fn count_as_read(&mut self, messages: u64) {
+        self.unread -= messages;
+        let mut state = self.log.state.lock();
+        if self.number >= state.returned {
+            state.read += messages;
+            self.log.totals.read.fetch_add(messages, Ordering::SeqCst);
+        }
+    }
+
+    /// Logs the messages whose error the application has not got, once.
+    pub(super) fn log_unread(&mut self) {
         let mut state = self.log.state.lock();
         if self.is_logged || self.unread == 0 || self.number < state.returned {
             return;
         }
+        self.is_logged = true;
+
         let earlier = state.unlogged.take().map_or(0, |(messages, _)| messages);
         let messages = earlier + self.unread;
         if self.time < state.next_warning {
@@ -301,6 +262,12 @@ impl Drop for BatchFailure {
     }
 }
 
+impl Drop for BatchFailure {
+    fn drop(&mut self) {
+        self.log_unread();
+    }
+}
+
 fn warn(messages: u64, error: &Error) {
     let topic = error.topic();
     tracing::warn!(topic, messages, %error, "accepted messages were not delivered");
@@ -309,6 +276,7 @@ fn warn(messages: u64, error: &Error) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::caller::CALLERS_MAX;
 
     fn fail(log: &Arc<FailureLog>, thread: u64, now: Duration) {
         let callers = BatchCallers::of(CallerId::Thread(thread));

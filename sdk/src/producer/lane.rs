@@ -41,6 +41,7 @@ use crate::producer::compressor::Compressor;
 use crate::producer::failures::FailureLog;
 use crate::producer::window::{SentBatch, SettledBatch, Window};
 use crate::record::level::AckLevel;
+use crate::runtime::exit_warning::{ExitLosses, UnconfirmedWork};
 use crate::timeouts::silence::TRANSFERS_MAX;
 use crate::timeouts::throttling::ThrottledTime;
 use crate::topology::PartitionRef;
@@ -506,6 +507,9 @@ impl Lane {
             let partition = self.destination.partition.get();
             tracing::warn!(topic, partition, messages, %error, "accepted messages were not delivered");
             failure.is_logged = true;
+        } else if state.has_tags() {
+            // Nothing shows whether the program looks at the status in a report.
+            failure.log_unread();
         }
         state.set_failure(failure);
         state.settle(Settled::Failed(error.clone()));
@@ -567,19 +571,30 @@ pub(super) fn maybe_stored(error: Error) -> Error {
     )
 }
 
+impl UnconfirmedWork for Lane {
+    fn add_to(&self, losses: &mut ExitLosses) {
+        losses.messages += self.in_flight();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_protocol::{PartitionId, ProducerEpoch, ProducerId};
 
     use super::*;
+    use crate::caller::CallerId;
     use crate::config::Options;
     use crate::connection::Environment;
     use crate::message::Message;
     use crate::producer::delivery::Delivery;
-    use crate::producer::failures::CallerId;
+    use crate::runtime::client_runtime::ClientRuntime;
 
     fn lane(level: AckLevel) -> Lane {
-        let core = Core::new(Options::default(), Environment::default());
+        let core = Core::new(
+            Options::default(),
+            Environment::default(),
+            ClientRuntime::current().unwrap(),
+        );
         let context = LaneContext {
             budget: ProducerBudget::new(1 << 20, &core.budget),
             cancel: core.cancel.child_token(),

@@ -8,7 +8,7 @@ mod batcher;
 mod builder;
 mod compressor;
 mod delivery;
-pub(crate) mod failures;
+mod failures;
 mod kept;
 mod lane;
 mod message_limit;
@@ -24,7 +24,7 @@ mod shared;
 mod stream;
 mod unaccepted;
 mod unanswered;
-mod weak_list;
+mod warnings;
 mod window;
 
 pub(crate) use compressor::Compressor;
@@ -44,12 +44,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::PartitionId;
+use quorate_protocol::{ErrorCode, Outcome, PartitionId};
 
+use crate::caller::{CallerId, UnreportedResult};
 use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef};
 use crate::producer::batcher::{PushError, PushOptions, Pushed};
-use crate::producer::failures::{CallerId, FlushMark};
+use crate::producer::failures::FlushMark;
 use crate::producer::shared::{Shared, push_error};
 use crate::runtime::timers::Timers;
 use crate::stats::CloseReport;
@@ -285,9 +286,9 @@ impl Producer {
     /// Sends unfinished batches now, and waits until every message accepted before this call has a
     /// result.
     ///
-    /// A failure is returned to the task or thread that sent the message, whoever flushes first,
-    /// and by each clone that exists when it happens. Futures within one task should therefore have
-    /// a clone each. Repeating the call does not return the same failure again.
+    /// A failure is returned by the next `flush` of each clone, and also by the next one of each
+    /// task or thread whose message it may concern. Futures within one task should therefore have
+    /// a clone each.
     ///
     /// Cancel-safe: if this future is dropped, the messages are still sent, and the next `flush`
     /// returns their failures.
@@ -296,11 +297,32 @@ impl Producer {
     /// A message of this producer has failed. The error is that of the caller's first failed
     /// message, or else that of another caller's.
     pub async fn flush(&self) -> Result<()> {
-        let shared = &*self.shared;
-        let failures = &shared.context.failures;
-        let start = failures.begin_flush(self.caller(), &self.mark.lock());
-        shared.wait_for_results().await;
-        failures.end_flush(start, &mut self.mark.lock())
+        self.flush_unreported().await.report()
+    }
+
+    /// Like [`Self::flush`], for a binding whose program can still cancel a complete call. If this
+    /// future is dropped, the messages are still sent.
+    #[doc(hidden)]
+    pub async fn flush_unreported(&self) -> UnreportedResult {
+        let failures = Arc::clone(&self.shared.context.failures);
+        let mark = Arc::clone(&self.mark);
+        let start = failures.begin_flush(self.caller(), &mark.lock());
+
+        self.shared.wait_for_results().await;
+        UnreportedResult::new(move || failures.end_flush(start, &mut mark.lock()))
+    }
+
+    /// Counts and logs messages of the caller that a binding has accepted and could not pass on.
+    #[doc(hidden)]
+    pub fn add_failure(&self, messages: NonZeroU64, code: ErrorCode, text: &str) {
+        let error = Error::new(code, text).with_outcome(Outcome::NotApplied);
+        let mut failure = self
+            .shared
+            .record_refusal(self.caller(), messages.get(), &error);
+
+        // As with a report, the binding passes the error on, and its program may ignore it.
+        failure.log_unread();
+        failure.count_as_read(messages.get());
     }
 
     /// Closes the producer like [`Self::close`], but waits at most `limit`. Messages without a

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use quorate_protocol::PartitionId;
 
+use crate::caller::CallerId;
 use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef};
 use crate::producer::batch_state::Destination;
 use crate::producer::batcher::PushOptions;
-use crate::producer::failures::CallerId;
 use crate::producer::shared::{Shared, push_error};
 use crate::producer::{Delivery, Producer};
 
@@ -69,7 +69,7 @@ impl Permit {
             let partition = PartitionId::new(message.partition.unwrap_or_default());
             let destination = Destination::new(Arc::clone(&shared.topic), partition, None);
             // The delivery may be detached, so a flush has to report this too.
-            let failure = shared.record_refusal(CallerId::current(), &error);
+            let failure = shared.record_refusal(CallerId::current(), 1, &error);
             Delivery::failed(&destination, error, failure)
         })
     }

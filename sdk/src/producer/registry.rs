@@ -9,8 +9,8 @@ use crate::core::Core;
 use crate::producer::kept::KeptProducers;
 use crate::producer::shared::{LaneRegistry, Shared};
 use crate::producer::unaccepted::Unaccepted;
-use crate::producer::weak_list::WeakList;
 use crate::record::level::AckLevel;
+use crate::runtime::weak_list::WeakList;
 
 /// The client that a producer belongs to.
 pub(crate) trait ProducerOwner: Debug + Send + Sync {

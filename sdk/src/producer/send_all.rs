@@ -57,7 +57,7 @@ impl Drop for TakenMessage<'_> {
                 let cost = message.with_ref(|message| message.cost());
                 shared.overdraft.fetch_max(cost, Ordering::Relaxed);
             }
-            Err(refused) => drop(shared.record_refusal(options.caller, &push_error(refused))),
+            Err(refused) => drop(shared.record_refusal(options.caller, 1, &push_error(refused))),
         }
     }
 }

@@ -6,28 +6,33 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{
-    COMPACTED_KEY_BYTES_MAX, ErrorCode, PartitionId, ProducerGranted, TopicInfo,
+    COMPACTED_KEY_BYTES_MAX, DELIVER_AT_HEADER, ErrorCode, PartitionId, ProducerGranted, TopicInfo,
 };
 use tokio_util::sync::DropGuard;
 
+use crate::caller::CallerId;
 use crate::error::{Error, Result};
 use crate::message::{Condition, Message, MessageRef};
 use crate::producer::batch_state::Destination;
 use crate::producer::batcher::{PushError, PushOptions, Pushed};
-use crate::producer::failures::{BatchCallers, BatchFailure, CallerId, FailureTotals};
+use crate::producer::failures::{BatchCallers, BatchFailure, FailureTotals};
 use crate::producer::lane::{Lane, LaneContext};
 use crate::producer::message_limit::MessageLimit;
 use crate::producer::partitioner::PartitionChooser;
 use crate::producer::registry::ProducerOwner;
 use crate::producer::sender;
 use crate::producer::sender::SenderGuard;
-use crate::producer::weak_list::WeakList;
+use crate::producer::warnings::{MessageWarnings, header_time};
+use crate::runtime::weak_list::WeakList;
 use crate::topology::Topology;
 
 /// The maximum number of partitions of a topic.
 const PARTITIONS_MAX: usize = 1_024;
 /// After this many bytes `send` yields, so that the tasks that send batches can run.
 const YIELD_AFTER_BYTES: usize = 64 << 10;
+/// How long before the end of its retention a message must be due. Without it, a delay equal to the
+/// retention time would pass, because a moment of it is over when it is checked.
+const DELIVERY_MARGIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -45,6 +50,7 @@ pub(crate) struct Shared {
     pub(super) chooser: PartitionChooser,
     pub(super) timeout: Option<Duration>,
     pub(super) message_limit: MessageLimit,
+    pub(super) warnings: MessageWarnings,
     pub(super) bytes_since_yield: AtomicUsize,
     /// The cost of the message that a dropped `send_all` has left, until the buffers have had space
     /// for it.
@@ -63,10 +69,37 @@ impl Shared {
         let cost = message.cost();
         self.check_cost(cost)?;
         message.check_times()?;
+        if let Some(due_us) = header_time(message, DELIVER_AT_HEADER) {
+            self.check_delay(due_us)?;
+            let now_us = self.context.core.clock.wall_micros_coarse();
+            self.warnings
+                .inspect_delay(&self.topic, message, due_us, now_us);
+        }
+        self.warnings.inspect_id(&self.topic, message);
         if self.context.compacted {
             self.check_key(message.key)?;
         }
         Ok((self.chooser.choose(message)?, cost))
+    }
+
+    /// Refuses a message that retention would remove before a work queue delivers it.
+    fn check_delay(&self, due_us: u64) -> Result<()> {
+        // The retention time of a compacted topic applies only to tombstones.
+        let Some(topic) = self.known_topic().filter(|_| !self.context.compacted) else {
+            return Ok(());
+        };
+        let retention = Duration::from_millis(topic.settings.retention_time_ms);
+        let now_us = self.context.core.clock.wall_micros_coarse();
+        let delay = Duration::from_micros(due_us.saturating_sub(now_us));
+        if is_kept_until_due(delay, retention) {
+            return Ok(());
+        }
+
+        Err(Error::invalid(format!(
+            "{}: the message is due in {delay:.0?}, but the topic's retention time of \
+             {retention:?} would remove it first: shorten the delay, or raise retention_time_ms",
+            self.topic
+        )))
     }
 
     /// Refuses a message whose key a compacted topic does not accept.
@@ -177,7 +210,7 @@ impl Shared {
 
     pub(super) async fn yield_now(&self) {
         self.bytes_since_yield.store(0, Ordering::Relaxed);
-        tokio::task::yield_now().await;
+        self.context.core.executor.yield_now().await;
     }
 
     /// Puts a message into the batch of its partition.
@@ -252,6 +285,9 @@ impl Shared {
         let lane = Lane::new(self.context.clone(), destination, self.identity);
         let lane = Arc::new(lane);
         self.all_lanes.add(&lane);
+        if let Some(warning) = &self.context.core.exit_warning {
+            warning.add(&lane);
+        }
         if self.is_closed() {
             lane.close(Error::closed("producer"));
         }
@@ -282,12 +318,22 @@ impl Shared {
         self.is_closed() || self.lanes().any(|lane| lane.is_closed())
     }
 
-    /// Counts a refused message as failed, because no call returns its error.
-    pub(super) fn record_refusal(&self, caller: CallerId, error: &Error) -> BatchFailure {
+    /// Counts refused messages as failed, because no call returns their error.
+    pub(super) fn record_refusal(
+        &self,
+        caller: CallerId,
+        messages: u64,
+        error: &Error,
+    ) -> BatchFailure {
         let LaneContext { core, failures, .. } = &self.context;
-        core.counters.messages_failed.add(1);
+        core.counters.messages_failed.add(messages);
         let error = error.clone().in_topic(&self.topic);
-        failures.record(BatchCallers::of(caller), 1, error, core.clock.monotonic())
+        failures.record(
+            BatchCallers::of(caller),
+            messages,
+            error,
+            core.clock.monotonic(),
+        )
     }
 
     pub(super) fn acked(&self) -> u64 {
@@ -347,5 +393,24 @@ pub(super) fn push_error(refused: PushError) -> Error {
         PushError::Closed(error) | PushError::Invalid(error) => error,
         PushError::Batch(error) => Error::new(ErrorCode::BATCH_TOO_LARGE, error.to_string()),
         PushError::Full => Error::new(ErrorCode::WOULD_BLOCK, "the producer's buffers are full"),
+    }
+}
+
+/// A retention time of zero means no limit.
+fn is_kept_until_due(delay: Duration, retention: Duration) -> bool {
+    retention.is_zero() || delay.is_zero() || delay + DELIVERY_MARGIN <= retention
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delay_must_end_a_second_before_the_retention() {
+        let ms = Duration::from_millis;
+        assert!(is_kept_until_due(ms(4_000), ms(5_000)));
+        assert!(!is_kept_until_due(ms(4_001), ms(5_000)));
+        assert!(is_kept_until_due(ms(4_001), Duration::ZERO));
+        assert!(is_kept_until_due(Duration::ZERO, ms(1)));
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{Acks, BrokerId, ErrorCode, Kind, Nack, PublishHeader, Term};
+use tokio::time::timeout;
 
 use crate::connection::{BusyMeter, FrameReceiver, FrameSender, Rejected, Stream};
 use crate::core::ANSWER_WAIT;
@@ -15,7 +16,6 @@ use crate::error::{Error, Result};
 use crate::producer::lane::{Lane, NextStep};
 use crate::producer::window::NackEffect;
 use crate::record::level::AckLevel;
-use crate::runtime::timers::timeout;
 use crate::timeouts::congested_time::StarvationMeter;
 
 /// How long to wait for answers of a leader that was replaced.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 
 use crate::producer::failures::FailureTotals;
 use crate::producer::lane::Lane;
 use crate::producer::registry::ProducerRegistry;
 use crate::producer::unaccepted::Unaccepted;
+use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::timers::Timers;
 use crate::stats::CloseReport;
 
@@ -80,7 +80,7 @@ impl Unanswered {
     }
 
     /// Waits until each message is answered or its delivery timeout has passed. Cancel-safe.
-    pub(crate) async fn wait(&self, executor: &Handle) {
+    pub(crate) async fn wait(&self, executor: &ClientRuntime) {
         for (lane, _) in &self.lanes {
             lane.wait_below(lane.stop_lingering()).await;
         }

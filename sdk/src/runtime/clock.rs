@@ -1,12 +1,9 @@
 //! The clocks of a client. No other file of this crate reads a clock.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use pin_project_lite::pin_project;
-use quorate_net::standby::is_standby_thread;
 use quorate_protocol::internal::micros_of;
+use tokio::time::sleep;
 
 /// The longest sleep before the wall clock is read again.
 const WALL_CHECK: Duration = Duration::from_secs(60);
@@ -15,6 +12,8 @@ const WALL_CHECK: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     start: tokio::time::Instant,
+    /// Whether it ignores the time of the calling runtime, which a test may pause.
+    is_real: bool,
     /// Replaces the wall clock: returns microseconds since the Unix epoch.
     wall: Option<fn() -> u64>,
 }
@@ -24,6 +23,16 @@ impl Clock {
     pub(crate) fn start(wall: Option<fn() -> u64>) -> Self {
         Self {
             start: tokio::time::Instant::now(),
+            is_real: false,
+            wall,
+        }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "this is the clock")]
+    pub(super) fn start_real(wall: Option<fn() -> u64>) -> Self {
+        Self {
+            start: std::time::Instant::now().into(),
+            is_real: true,
             wall,
         }
     }
@@ -31,7 +40,12 @@ impl Clock {
     /// Time since the start of the client. Never decreases.
     #[expect(clippy::disallowed_methods, reason = "this is the clock")]
     pub(crate) fn monotonic(&self) -> Duration {
-        tokio::time::Instant::now().saturating_duration_since(self.start)
+        let now = if self.is_real {
+            std::time::Instant::now().into()
+        } else {
+            tokio::time::Instant::now()
+        };
+        now.saturating_duration_since(self.start)
     }
 
     /// Microseconds since the Unix epoch by the wall clock.
@@ -75,8 +89,7 @@ impl Clock {
 
     /// Sleeps until `moment`, which is a time of [`Self::monotonic`].
     pub(crate) async fn sleep_until(&self, moment: Duration) {
-        let timer = tokio::time::sleep_until(self.start + moment);
-        TaskSleep { timer }.await;
+        tokio::time::sleep_until(self.start + moment).await;
     }
 }
 
@@ -86,39 +99,6 @@ pub(crate) fn is_real_time() -> bool {
     let before = std::time::Instant::now();
     let of_runtime = tokio::time::Instant::now().into_std();
     (before..=std::time::Instant::now()).contains(&of_runtime)
-}
-
-/// Sleeps in a task of the client.
-pub(crate) fn sleep(time: Duration) -> TaskSleep {
-    let timer = tokio::time::sleep(time);
-    TaskSleep { timer }
-}
-
-pin_project! {
-    /// A timer of the current runtime that also fires on the standby thread.
-    #[derive(Debug)]
-    pub(crate) struct TaskSleep {
-        #[pin]
-        timer: tokio::time::Sleep,
-    }
-}
-
-impl TaskSleep {
-    pub(crate) fn deadline(&self) -> tokio::time::Instant {
-        self.timer.deadline()
-    }
-}
-
-impl Future for TaskSleep {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        // Late by tokio's resolution, so that a loop that sleeps for no time still yields.
-        if is_standby_thread() && self.deadline().elapsed() >= Duration::from_millis(1) {
-            return Poll::Ready(());
-        }
-        self.project().timer.poll(cx)
-    }
 }
 
 /// The time `micros` microseconds after the Unix epoch.

@@ -1,7 +1,10 @@
 //! What the client takes from its process: clocks, timers, tasks, random numbers and files.
 
+pub(crate) mod client_runtime;
 pub(crate) mod clock;
+pub(crate) mod exit_warning;
 pub(crate) mod platform;
 pub(crate) mod random;
-pub(crate) mod standby;
+mod threads;
 pub(crate) mod timers;
+pub(crate) mod weak_list;

@@ -10,19 +10,13 @@ use tokio::runtime::Handle;
 use tokio::task::coop;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::runtime::clock::{TaskSleep, sleep};
-
-/// Limits the time of `work` in a task of the client.
-pub(crate) fn timeout<F: Future>(limit: Duration, work: F) -> Timeout<F, TaskSleep> {
-    let timer = sleep(limit);
-    Timeout { work, timer }
-}
+use crate::runtime::client_runtime::ClientRuntime;
 
 /// The functions of `tokio::time`, for threads outside the runtime too.
 pub(crate) trait Timers {
     fn sleep(&self, time: Duration) -> Sleep;
 
-    fn timeout<F: IntoFuture>(&self, limit: Duration, future: F) -> Timeout<F::IntoFuture, Sleep> {
+    fn timeout<F: IntoFuture>(&self, limit: Duration, future: F) -> Timeout<F::IntoFuture> {
         Timeout {
             work: future.into_future(),
             timer: self.sleep(limit),
@@ -30,11 +24,11 @@ pub(crate) trait Timers {
     }
 }
 
-impl Timers for Handle {
+impl Timers for ClientRuntime {
     fn sleep(&self, time: Duration) -> Sleep {
-        let _runtime = self.enter();
+        let _runtime = self.handle().enter();
         Sleep {
-            timer: sleep(time),
+            timer: tokio::time::sleep(time),
             runtime: self.clone(),
             remote: RemoteSleep::NotStarted,
         }
@@ -46,14 +40,14 @@ pin_project! {
     #[derive(Debug)]
     pub(crate) struct Sleep {
         #[pin]
-        timer: TaskSleep,
-        runtime: Handle,
+        timer: tokio::time::Sleep,
+        runtime: ClientRuntime,
         remote: RemoteSleep,
     }
 }
 
-/// A task that sleeps for a caller outside the runtime. tokio panics if a timer is polled after its
-/// runtime has ended, and only code inside the runtime can be sure that it has not.
+/// A task that sleeps for a caller outside a runtime of the program. tokio panics if a timer is
+/// polled after its runtime has ended, and only code inside that runtime knows that it has not.
 #[derive(Debug)]
 enum RemoteSleep {
     NotStarted,
@@ -68,11 +62,11 @@ impl Future for Sleep {
         let this = self.project();
         loop {
             match this.remote {
-                RemoteSleep::NotStarted if is_current(this.runtime) => return this.timer.poll(cx),
+                RemoteSleep::NotStarted if is_running(this.runtime) => return this.timer.poll(cx),
                 RemoteSleep::NotStarted => {
                     let deadline = this.timer.deadline();
                     let sleeping = async move { tokio::time::sleep_until(deadline).await };
-                    let task = AbortOnDropHandle::new(this.runtime.spawn(sleeping));
+                    let task = AbortOnDropHandle::new(this.runtime.handle().spawn(sleeping));
                     *this.remote = RemoteSleep::Running(task);
                 }
                 RemoteSleep::Running(task) => {
@@ -91,8 +85,9 @@ impl Future for Sleep {
     }
 }
 
-fn is_current(runtime: &Handle) -> bool {
-    Handle::try_current().is_ok_and(|current| current.id() == runtime.id())
+fn is_running(runtime: &ClientRuntime) -> bool {
+    runtime.is_client_thread()
+        || Handle::try_current().is_ok_and(|current| current.id() == runtime.handle().id())
 }
 
 /// The time of a [`Timeout`] is over.
@@ -101,15 +96,15 @@ pub(crate) struct TimedOut;
 
 pin_project! {
     /// A future with a time limit.
-    pub(crate) struct Timeout<F, T> {
+    pub(crate) struct Timeout<F> {
         #[pin]
         work: F,
         #[pin]
-        timer: T,
+        timer: Sleep,
     }
 }
 
-impl<F: Future, T: Future<Output = ()>> Future for Timeout<F, T> {
+impl<F: Future> Future for Timeout<F> {
     type Output = Result<F::Output, TimedOut>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -143,7 +138,7 @@ mod tests {
     #[test]
     fn timers_are_over_when_their_runtime_has_ended() {
         let (own, other) = (runtime(), runtime());
-        let handle = own.handle().clone();
+        let handle = ClientRuntime::of_program(own.handle().clone());
         let mut waiting = Box::pin(handle.sleep(Duration::MAX));
         let polled = own.block_on(handle.timeout(Duration::ZERO, &mut waiting));
         assert!(polled.is_err());
@@ -161,7 +156,7 @@ mod tests {
             }
         };
         let limit = Duration::from_millis(1);
-        let ended: Result<(), _> = Handle::current().timeout(limit, busy).await;
+        let ended: Result<(), _> = ClientRuntime::current().unwrap().timeout(limit, busy).await;
         assert!(ended.is_err());
     }
 }

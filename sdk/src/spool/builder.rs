@@ -13,6 +13,7 @@ use crate::client_handle::ClientHandle;
 use crate::config::{Flush, Options, WhenFull};
 use crate::connection::Environment;
 use crate::error::{Error, Result, in_topic};
+use crate::spool::closing;
 use crate::spool::directory::{Directory, SpoolDirectory};
 use crate::spool::handle::Spool;
 use crate::spool::store::SpoolStore;
@@ -147,6 +148,9 @@ impl OpenSpool {
             Some(client) => client,
             None => ClientHandle::create(self.options, self.environment.unwrap_or_default())?,
         };
+        if client.core.executor.is_client_thread() {
+            closing::wait_for(&self.directory.path).await;
+        }
         let (directory, topic) = (self.directory.clone(), self.topic.clone());
         let open = move || SpoolStore::open(directory, &topic, options);
         let store = self.directory.run(&client.core.executor, open).await?;

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use quorate_pem::sync_directory;
 use quorate_protocol::ErrorCode;
-use tokio::runtime::Handle;
 
 use crate::config::OpenLockFile;
 use crate::error::{Error, Result};
+use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::platform;
 
 /// The directory of a spool, for simulators. Not part of the stable interface.
@@ -104,7 +104,7 @@ impl Directory {
     /// dropped.
     pub(super) async fn run<T: Send + 'static>(
         &self,
-        executor: &Handle,
+        executor: &ClientRuntime,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
         if !self.files.blocks() {
@@ -112,7 +112,9 @@ impl Directory {
         }
         // A new thread inherits the signal mask of the one that starts it, which must not be the
         // caller's.
-        let started = executor.spawn(async { tokio::task::spawn_blocking(work).await });
+        let started = executor
+            .handle()
+            .spawn(async { tokio::task::spawn_blocking(work).await });
         let done = started.await.and_then(|done| done);
         done.unwrap_or_else(|_| Err(Error::closed("spool's runtime")))
     }

@@ -7,13 +7,13 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_protocol::internal::Backoff;
 use quorate_protocol::{ErrorCode, FindSpool, PartitionId, SpoolFound, TopicId, TopicInfo, rpc};
+use tokio::time::timeout;
 
 use crate::connection::{Link, Rejected};
 use crate::error::{Error, Result};
 use crate::producer::Compressor;
 use crate::routing::leadership::LeaderAttempts;
 use crate::runtime::random::random;
-use crate::runtime::timers::timeout;
 use crate::spool::ledger::{PositionCheck, SpoolLedger, blocks};
 use crate::spool::reconcile::{ForwardPlan, PositionSurvey};
 use crate::spool::round;

@@ -24,8 +24,8 @@ use crate::spool::reader::oldest_waiting;
 use crate::spool::rejected::{RejectedMessage, read_rejected};
 use crate::spool::shared::SpoolShared;
 use crate::spool::store::SpoolStore;
-use crate::spool::writer;
 use crate::spool::writer::{CALLS_MAX, SendCall};
+use crate::spool::{closing, writer};
 
 /// A directory that accepts messages for one topic without a broker, and forwards each exactly
 /// once, in order within its partition.
@@ -110,6 +110,12 @@ impl Spool {
             _client: Arc::clone(&client),
             _guard: cancel.clone().drop_guard(),
         };
+        // A runtime of the program may never run the task that closes the spool.
+        let listed = client
+            .core
+            .executor
+            .is_client_thread()
+            .then(|| closing::register(Arc::clone(&shared.directory.path), cancel.clone()));
         client.core.spawn(async move {
             let background = async {
                 tokio::select! {
@@ -126,6 +132,7 @@ impl Spool {
                 Box::pin(background)
             );
             let closed = shared.close_store().await;
+            drop(listed);
             if let Err(error) = &closed {
                 tracing::warn!(%error, "could not close a spool cleanly");
             }
@@ -194,7 +201,7 @@ impl Spool {
         }
         let (answer, answered) = oneshot::channel();
         let now = {
-            let _runtime = shared.core.executor.enter();
+            let _runtime = shared.core.executor.handle().enter();
             shared.core.clock.monotonic()
         };
         let call = SendCall {

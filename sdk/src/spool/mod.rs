@@ -5,6 +5,7 @@
 //! files and the rules.
 
 mod builder;
+mod closing;
 mod contents;
 mod directory;
 mod forwarder;

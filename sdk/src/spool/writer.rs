@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use quorate_protocol::{ErrorCode, Outcome};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Flush;
 use crate::error::{Error, Result};
-use crate::runtime::clock::sleep;
 use crate::spool::frame::FrameBody;
 use crate::spool::shared::SpoolShared;
 use crate::spool::store::SpoolStore;

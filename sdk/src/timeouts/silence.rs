@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::Throttled;
-use tokio::runtime::Handle;
 
+use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::clock::Clock;
 use crate::runtime::timers::Timers;
 use crate::timeouts::congested_time::{CongestedTime, extended_limit};
@@ -89,7 +89,7 @@ impl SilenceTimer {
     /// Awaits `work`. `None`: the silence has lasted for `limit`.
     pub(crate) async fn within<T>(
         &self,
-        executor: &Handle,
+        executor: &ClientRuntime,
         limit: Duration,
         work: impl Future<Output = T>,
     ) -> Option<T> {
@@ -126,7 +126,12 @@ mod tests {
             std::future::pending::<()>().await;
         };
         let limit = Duration::from_secs(5);
-        assert_eq!(silence.within(&Handle::current(), limit, work).await, None);
+        assert_eq!(
+            silence
+                .within(&ClientRuntime::current().unwrap(), limit, work)
+                .await,
+            None
+        );
         clock.monotonic().as_secs()
     }
 
@@ -169,7 +174,9 @@ mod tests {
             };
             let limit = Duration::from_secs(5);
             assert_eq!(
-                silence.within(&Handle::current(), limit, others).await,
+                silence
+                    .within(&ClientRuntime::current().unwrap(), limit, others)
+                    .await,
                 None
             );
             assert_eq!(clock.monotonic().as_secs(), expected);

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::Throttled;
-use tokio::runtime::Handle;
 
 use crate::event::{Event, EventBus, QuotaLimit};
+use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::timers::Timers;
 
 /// A quota is reported once in this time, however many streams wait for it.
@@ -56,7 +56,7 @@ impl ThrottledTime {
 /// Awaits `work` for `limit`, and longer by the time that is delayed from `now` on. `None`: that
 /// time is over.
 pub(crate) async fn within_unthrottled<T>(
-    executor: &Handle,
+    executor: &ClientRuntime,
     now: Duration,
     limit: Duration,
     throttled: &Mutex<ThrottledTime>,

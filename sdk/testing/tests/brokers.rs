@@ -32,7 +32,7 @@ async fn directory_is_removed_with_the_cluster() {
     let receipt = client.publish("orders", "3 apples").await.unwrap();
     assert_eq!(receipt.offset.unwrap().get(), 0);
     assert!(dir.exists());
-    // The client stays connected, and in this runtime it cannot answer now.
+    // The client stays connected.
     drop(cluster);
     assert!(!dir.exists(), "{} is left", dir.display());
 }
@@ -45,7 +45,7 @@ fn cluster_ends_without_waiting_for_a_silent_client() {
     let runtime = runtime.enable_all().build().unwrap();
     let (cluster, _client, _orders) = runtime.block_on(async {
         let cluster = Cluster::start(1).await.unwrap();
-        let client = cluster.client().await.unwrap();
+        let client = cluster.client_builder().on_current_runtime().await.unwrap();
         client.publish("orders", "3 apples").await.unwrap();
         let orders = client.subscribe("orders").await.unwrap();
         (cluster, client, orders)

@@ -98,7 +98,7 @@ async fn lost_messages_are_reported_when_the_runtime_ends_first() {
 }
 
 async fn check_end_of_runtime(fakes: &FakeCluster, other_tasks: usize) {
-    let connecting = fakes.builder().into_future();
+    let connecting = fakes.builder().on_current_runtime().into_future();
     // This program ends its runtime without closing the client.
     let program = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()

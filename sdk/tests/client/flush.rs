@@ -1,10 +1,11 @@
 //! `flush` and `close` report a failed message to every caller that it concerns.
 
+use std::num::NonZeroU64;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use quorate::{ErrorKind, Message, Producer};
+use quorate::{ErrorCode, ErrorKind, Message, Producer, set_caller};
 use quorate_tests::PATIENCE;
 
 use crate::setup::{BrokerFiles, broker_and_client};
@@ -95,6 +96,33 @@ async fn close_counts_unread_failures() {
     }
     drop(producer);
     assert_eq!(client.close(PATIENCE).await.unwrap().abandoned, 2);
+}
+
+#[quorate_tests::test]
+async fn token_is_told_until_its_result_is_reported() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    let producer = client.producer("orders").await.unwrap();
+    let [sender, refused, first, later] = [1, 2, 3, 4].map(NonZeroU64::new);
+    set_caller(sender);
+    lose_one(&producer).await;
+    set_caller(refused);
+    producer.add_failure(NonZeroU64::MIN, ErrorCode::BATCH_TOO_LARGE, "too large");
+
+    for (token, is_told) in [
+        (first, true),
+        (later, false),
+        (sender, true),
+        (refused, true),
+    ] {
+        set_caller(token);
+        drop(producer.flush_unreported().await);
+        let complete = producer.flush_unreported().await;
+        set_caller(None);
+        assert_eq!(complete.report().is_err(), is_told, "{token:?}");
+
+        set_caller(token);
+        producer.flush().await.unwrap();
+    }
 }
 
 /// Counts the messages that are taken from it.

@@ -74,7 +74,10 @@ async fn lazy_client_needs_servers_and_an_identity() {
 async fn client_is_closed_when_its_runtime_has_ended() {
     let files = BrokerFiles::new();
     let broker = files.start().await;
-    let connecting = files.builder(broker.client_address()).into_future();
+    let connecting = files
+        .builder(broker.client_address())
+        .on_current_runtime()
+        .into_future();
     let ((connected, client), (stop, stopped)) = (oneshot::channel(), oneshot::channel());
     let first_test = std::thread::spawn(move || {
         let mut runtime = tokio::runtime::Builder::new_current_thread();

@@ -89,6 +89,9 @@ fn futures_of_clients_are_send() {
         is_send(Group::leave(any()));
         is_send(Group::next(any()));
         is_send(Group::next_independent(any()));
+        is_send(Group::process(any(), 1, async {}, |_| async {
+            std::io::Result::Ok(())
+        }));
         is_send(Group::run(any(), 1, async {}, |_| async {
             Ok::<(), String>(())
         }));

@@ -3,12 +3,17 @@
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::Thread;
 use std::time::Duration;
 
 use quorate::Client;
 use quorate_broker::Broker;
 use quorate_certs::{Initialised, Issued, Role};
 use quorate_tests::SingleBroker;
+use tokio::runtime::{Builder, Runtime};
 
 /// Certificates, settings and a data directory, which several brokers can use one after the other.
 #[derive(Clone)]
@@ -77,4 +82,29 @@ pub(crate) async fn broker_and_client(files: BrokerFiles) -> (TestBroker, Client
 pub(crate) struct TestBroker {
     pub(crate) broker: Broker,
     _files: BrokerFiles,
+}
+
+pub(crate) fn new_runtime() -> Runtime {
+    Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+struct ParkedThread(Thread);
+
+impl Wake for ParkedThread {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// An executor without timers and sockets.
+pub(crate) fn block_on<F: IntoFuture>(call: F) -> F::Output {
+    let waker = Waker::from(Arc::new(ParkedThread(std::thread::current())));
+    let mut context = Context::from_waker(&waker);
+    let mut call = pin!(call.into_future());
+    loop {
+        if let Poll::Ready(result) = call.as_mut().poll(&mut context) {
+            return result;
+        }
+        std::thread::park();
+    }
 }

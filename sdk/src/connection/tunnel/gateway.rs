@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use futures_util::future::select_ok;
 use parking_lot::Mutex;
-use quorate_net::standby::StandbyTcpStream;
 use quorate_net::tunnel::{ALPN, TunnelAnswer, TunnelRequest, limit_delay};
 use quorate_net::{Congestion, DialFailure, NameDialer, SourcePort};
 use quorate_protocol::{BrokerId, ErrorCode};
@@ -18,6 +17,7 @@ use rustls::AlertDescription;
 use rustls_pki_types::ServerName;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
+use tokio::time::sleep;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -31,7 +31,6 @@ use crate::connection::identity::Identity;
 use crate::connection::tunnel::proxy::ProxyClient;
 use crate::connection::verifier::NameCheck;
 use crate::error::{Error, Result};
-use crate::runtime::clock::sleep;
 
 /// Encrypted bytes that may wait for the kernel. A small message waits behind them.
 const TLS_BUFFER_BYTES: usize = 32 << 10;
@@ -66,7 +65,7 @@ pub(super) struct TunnelGateway {
 
 /// A stream whose frames the relay passes to a broker.
 pub(in crate::connection) struct OpenTunnel {
-    pub(super) stream: TlsStream<StandbyTcpStream>,
+    pub(super) stream: TlsStream<TcpStream>,
     pub(super) tls: TlsConnector,
     /// The other end of the TCP connection.
     pub(in crate::connection) peer: SocketAddr,
@@ -231,7 +230,6 @@ impl TunnelGateway {
         limit_delay(&stream, self.congestion)?;
         let peer = stream.peer_addr()?;
         let name = ServerName::try_from(host_of(&self.address).to_owned());
-        let stream = StandbyTcpStream(stream);
         let mut stream = tls.connect(name.map_err(io::Error::other)?, stream).await?;
         let session = stream.get_mut().1;
         if session.alpn_protocol() != Some(ALPN) {

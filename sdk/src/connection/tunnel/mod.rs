@@ -10,10 +10,9 @@ mod socket;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quinn::{Endpoint, EndpointConfig};
+use quinn::{Endpoint, EndpointConfig, TokioRuntime};
 use quorate_net::tunnel::TunnelRequest;
 use quorate_protocol::{BrokerId, ErrorCode};
-use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
 use crate::config::ClientOptions;
@@ -22,7 +21,7 @@ use crate::connection::environment::Environment;
 use crate::connection::identity::Identity;
 use crate::connection::tunnel::gateway::TunnelGateway;
 use crate::error::{Error, Result};
-use crate::runtime::standby::TaskSpawner;
+use crate::runtime::client_runtime::ClientRuntime;
 use crate::runtime::timers::Timers;
 
 pub(super) use gateway::OpenTunnel;
@@ -34,7 +33,7 @@ pub(super) use socket::TunnelSocket;
 pub(super) struct Tunnels {
     gateway: Arc<TunnelGateway>,
     environment: Environment,
-    spawner: TaskSpawner,
+    executor: ClientRuntime,
     tasks: TaskTracker,
 }
 
@@ -43,12 +42,12 @@ impl Tunnels {
     pub(super) fn new(
         options: &ClientOptions,
         environment: &Environment,
-        spawner: &TaskSpawner,
+        executor: &ClientRuntime,
     ) -> Option<Self> {
         Some(Self {
             gateway: Arc::new(TunnelGateway::new(options)?),
             environment: environment.clone(),
-            spawner: spawner.clone(),
+            executor: executor.clone(),
             tasks: TaskTracker::new(),
         })
     }
@@ -93,19 +92,20 @@ impl Tunnels {
         let limit = quorate_net::PathLimit::ETHERNET.at_most(options.datagram_bytes_max);
         let config = client_config(identity, &self.environment, limit, options.congestion)?;
         let socket = Arc::new(TunnelSocket::new(Arc::clone(&self.gateway), tunnel.peer));
-        let (defaults, runtime) = (EndpointConfig::default(), Arc::new(self.spawner.clone()));
+        let defaults = EndpointConfig::default();
+        let runtime = Arc::new(TokioRuntime);
         let endpoint = Endpoint::new_with_abstract_socket(defaults, None, socket.clone(), runtime)
             .map_err(|error| failed(&error))?;
         let connecting = endpoint
             .connect_with(config, tunnel.peer, host_of(&tunnel.advertised))
             .map_err(|error| failed(&error))?;
         let relaying = Arc::clone(&socket).run(endpoint, tunnel);
-        self.spawner.spawn(self.tasks.track_future(relaying));
+        self.executor.spawn(self.tasks.track_future(relaying));
         Ok((connecting, socket))
     }
 
     /// Waits at most `LINGER` until the brokers know that their connections were closed.
-    pub(super) async fn close(&self, executor: &Handle) {
+    pub(super) async fn close(&self, executor: &ClientRuntime) {
         self.tasks.close();
         let _ = executor.timeout(LINGER, self.tasks.wait()).await;
     }

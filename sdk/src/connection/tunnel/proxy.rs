@@ -7,11 +7,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_protocol::ErrorCode;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
 
 use crate::config::HttpProxy;
 use crate::error::{Error, Result};
 use crate::runtime::clock::Clock;
-use crate::runtime::timers::timeout;
 
 /// The longest status lines and headers of a proxy's answer, including interim answers.
 const HEAD_BYTES_MAX: usize = 16 << 10;

@@ -4,9 +4,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use quorate_protocol::{ErrorClass, ErrorCode};
+use tokio::time::timeout;
 
 use crate::error::{Error, Result};
-use crate::runtime::timers::timeout;
 
 /// How long UDP is tried alone.
 const HEAD_START: Duration = Duration::from_millis(300);

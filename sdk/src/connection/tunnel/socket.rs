@@ -23,11 +23,11 @@ use quorate_protocol::internal::Backoff;
 use quorate_protocol::{ErrorClass, ErrorCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use crate::connection::failure::BUSY_LINK_HELP;
 use crate::connection::tunnel::gateway::{OpenTunnel, TunnelGateway};
 use crate::error::Error;
-use crate::runtime::clock::sleep;
 use crate::runtime::random::random;
 
 /// QUIC waits once 32 KiB are queued: the rest is room for the largest frame.

@@ -9,6 +9,7 @@ use crate::config::Options;
 use crate::connection::Environment;
 use crate::consumer::prefetch::Prefetch;
 use crate::consumer::queue::SubscriptionSignals;
+use crate::runtime::client_runtime::ClientRuntime;
 
 const SHARE: usize = 1 << 16;
 
@@ -21,7 +22,11 @@ fn feed() -> Feed {
     let queue = PartitionQueue::new(PartitionId::new(0), &signals, &Prefetch::new(SHARE));
     queue.share.open(BrokerId::new(1), SHARE, false);
     Feed {
-        core: Core::new(Options::default(), Environment::default()),
+        core: Core::new(
+            Options::default(),
+            Environment::default(),
+            ClientRuntime::current().unwrap(),
+        ),
         topic: Arc::from("t"),
         topic_id: TopicId::new(1),
         queue: Arc::new(queue),

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use quorate_protocol::{ErrorCode, RangeSet};
 use tokio::sync::oneshot;
 
+use crate::caller::{CallerId, UnreportedResult};
 use crate::config::Commit;
 use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
 use crate::group::owned::{Delivered, late, lost};
 use crate::group::progress::Answer;
 use crate::group::state::{AssignedState, Ending};
-use crate::producer::failures::CallerId;
 use crate::record::Record;
+use crate::runtime::exit_warning::{ExitLosses, UnconfirmedWork};
 
 impl Assigned {
     /// Whether an answer for a record would count.
@@ -63,9 +64,10 @@ impl Assigned {
         let offset = delivered.record.offset;
         let rules = state.rules;
         let was_open = state.breaker.is_open();
+        state.breaker.answered();
         if by_application {
             state.lost.note_caller(CallerId::current());
-            state.note_outcome(delivered, &answer, now, &self.name);
+            state.note_outcome(delivered, &answer, now);
         }
         let counts = matches!(answer, Answer::Retry { .. } | Answer::Reject { .. });
         let Some(owned) = state.holding(delivered) else {
@@ -193,7 +195,7 @@ impl Assigned {
     pub(in crate::group) fn commit(
         self: &Arc<Self>,
         staged: bool,
-    ) -> impl Future<Output = Result<()>> + Send + use<> {
+    ) -> impl Future<Output = UnreportedResult> + Send + use<> {
         let mut state = self.state.lock();
         let mut waiting = Vec::new();
         let mut brokers = Vec::new();
@@ -226,16 +228,28 @@ impl Assigned {
                     .unwrap_or_else(|_| Err(Error::closed("group")));
                 stored = stored.and(outcome);
             }
-            let mut state = assigned.state.lock();
             let number = if stored.is_ok() {
                 number
             } else {
-                state.lost.last()
+                assigned.state.lock().lost.last()
             };
-            if staged {
-                state.lost.mark_reported(caller, number);
-            }
-            earlier.and(stored)
+
+            UnreportedResult::new(move || {
+                if staged {
+                    assigned.state.lock().lost.mark_reported(caller, number);
+                }
+                earlier.and(stored)
+            })
+        }
+    }
+}
+
+impl UnconfirmedWork for Assigned {
+    fn add_to(&self, losses: &mut ExitLosses) {
+        let state = self.state.lock();
+        let mut partitions = state.partitions.values();
+        if partitions.any(|owned| owned.progress.has_unstored_answers()) {
+            losses.groups.push(self.name.clone());
         }
     }
 }

@@ -3,16 +3,16 @@
 use std::sync::{Arc, Weak};
 
 #[derive(Debug)]
-pub(super) struct WeakList<T>(Vec<Weak<T>>);
+pub(crate) struct WeakList<T: ?Sized>(Vec<Weak<T>>);
 
-impl<T> Default for WeakList<T> {
+impl<T: ?Sized> Default for WeakList<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T> WeakList<T> {
-    pub(super) fn add(&mut self, value: &Arc<T>) {
+impl<T: ?Sized> WeakList<T> {
+    pub(crate) fn add(&mut self, value: &Arc<T>) {
         // Each sweep leaves as many free places as values, so adding takes constant time on
         // average.
         if self.0.len() == self.0.capacity() {
@@ -22,7 +22,7 @@ impl<T> WeakList<T> {
         self.0.push(Arc::downgrade(value));
     }
 
-    pub(super) fn live(&self) -> Vec<Arc<T>> {
+    pub(crate) fn live(&self) -> Vec<Arc<T>> {
         self.0.iter().filter_map(Weak::upgrade).collect()
     }
 }

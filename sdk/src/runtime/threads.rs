@@ -1,0 +1,131 @@
+//! The threads that the clients of a process share. Each runs a single-threaded tokio runtime.
+
+use std::num::NonZero;
+use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Weak};
+use std::{io, process, thread};
+
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+static THREADS: Mutex<ThreadList> = Mutex::new(ThreadList::new(0, 1));
+
+/// Each client has one reference. The thread ends after the last one, and nothing waits for that.
+#[derive(Debug)]
+pub(super) struct ClientThread {
+    pub(super) handle: Handle,
+    _stop: DropGuard,
+}
+
+impl ClientThread {
+    /// The thread for a new client.
+    pub(super) fn assign() -> io::Result<Arc<Self>> {
+        THREADS.lock().assign(process::id())
+    }
+
+    fn start() -> io::Result<Self> {
+        let stop = CancellationToken::new();
+        let stopped = stop.clone();
+        let (report, started) = sync_channel(1);
+
+        // The thread builds the runtime: if it could not start, the caller would have to drop one,
+        // at which tokio panics in async code.
+        let serve = move || {
+            let mut builder = Builder::new_current_thread();
+            match builder.enable_all().thread_name("quorate-io").build() {
+                Ok(runtime) => report
+                    .send(Ok(runtime.handle().clone()))
+                    .map(|()| runtime.block_on(stopped.cancelled())),
+                Err(error) => report.send(Err(error)),
+            }
+        };
+        thread::Builder::new()
+            .name("quorate-client".to_owned())
+            .spawn(serve)?;
+
+        Ok(Self {
+            handle: started.recv().map_err(io::Error::other)??,
+            _stop: stop.drop_guard(),
+        })
+    }
+}
+
+struct ThreadList {
+    /// A forked child inherits the list, but none of the threads.
+    process: u32,
+    threads_max: usize,
+    threads: Vec<Weak<ClientThread>>,
+}
+
+impl ThreadList {
+    const fn new(process: u32, threads_max: usize) -> Self {
+        Self {
+            process,
+            threads_max,
+            threads: Vec::new(),
+        }
+    }
+
+    /// A new thread until there is one for each core, and then the one with the fewest clients.
+    fn assign(&mut self, process: u32) -> io::Result<Arc<ClientThread>> {
+        if self.process != process {
+            let cores = thread::available_parallelism().map_or(1, NonZero::get);
+            *self = Self::new(process, cores);
+        }
+        self.threads.retain(|thread| thread.strong_count() > 0);
+
+        let running = self.threads.iter().filter_map(Weak::upgrade);
+        let least_used = match running.min_by_key(Arc::strong_count) {
+            Some(thread) if self.threads.len() >= self.threads_max => return Ok(thread),
+            least_used => least_used,
+        };
+
+        match ClientThread::start().map(Arc::new) {
+            Ok(thread) => {
+                self.threads.push(Arc::downgrade(&thread));
+                Ok(thread)
+            }
+            // A container may allow fewer threads than it has cores.
+            Err(error) => least_used.ok_or(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_share_threads_only_beyond_the_limit() {
+        let mut list = ThreadList::new(1, 2);
+
+        let mut clients = Vec::from([1; 3].map(|process| list.assign(process).unwrap()));
+        assert!(clients.iter().map(Arc::strong_count).eq([2, 1, 2]));
+
+        clients.push(list.assign(1).unwrap());
+        assert!(clients.iter().map(Arc::strong_count).eq([2; 4]));
+    }
+
+    #[test]
+    fn forked_child_starts_its_own_thread() {
+        let mut list = ThreadList::new(1, 1);
+
+        let [parent, child] = [1, 2].map(|process| list.assign(process).unwrap());
+
+        assert!(!Arc::ptr_eq(&parent, &child));
+    }
+
+    #[tokio::test]
+    async fn thread_ends_after_its_last_client() {
+        let mut list = ThreadList::new(1, 1);
+        let thread = list.assign(1).unwrap();
+        let task = thread.handle.spawn(std::future::pending::<()>());
+
+        drop(thread);
+
+        assert!(task.await.unwrap_err().is_cancelled());
+        let next = list.assign(1).unwrap();
+        next.handle.spawn(async {}).await.unwrap();
+    }
+}
