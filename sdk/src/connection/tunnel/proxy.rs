@@ -177,8 +177,9 @@ async fn read_head(
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::sleep;
+
     use super::*;
-    use crate::runtime::clock::sleep;
 
     const INTERIM: &str = "HTTP/1.1 100 Continue\r\n\r\n";
 
