@@ -1,9 +1,10 @@
 //! The threads that the clients of a process share. Each runs a single-threaded tokio runtime.
 
 use std::num::NonZero;
+use std::path::PathBuf;
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Weak};
-use std::{io, process, thread};
+use std::{fs, io, process, thread};
 
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
@@ -15,6 +16,7 @@ static THREADS: Mutex<ThreadList> = Mutex::new(ThreadList::new(0, 1));
 #[derive(Debug)]
 pub(super) struct ClientThread {
     pub(super) handle: Handle,
+    namespace: Option<PathBuf>,
     _stop: DropGuard,
 }
 
@@ -46,9 +48,16 @@ impl ClientThread {
 
         Ok(Self {
             handle: started.recv().map_err(io::Error::other)??,
+            namespace: network_namespace(),
             _stop: stop.drop_guard(),
         })
     }
+}
+
+/// The network namespace of the calling thread, which a new thread inherits. `None` on systems
+/// that show none.
+fn network_namespace() -> Option<PathBuf> {
+    fs::read_link("/proc/thread-self/ns/net").ok()
 }
 
 struct ThreadList {
@@ -75,9 +84,15 @@ impl ThreadList {
         }
         self.threads.retain(|thread| thread.strong_count() > 0);
 
+        // A client opens its sockets on its thread, and must reach the network of its caller.
+        let namespace = network_namespace();
         let running = self.threads.iter().filter_map(Weak::upgrade);
-        let least_used = match running.min_by_key(Arc::strong_count) {
-            Some(thread) if self.threads.len() >= self.threads_max => return Ok(thread),
+        let usable: Vec<_> = running
+            .filter(|thread| thread.namespace == namespace)
+            .collect();
+        let has_enough = usable.len() >= self.threads_max;
+        let least_used = match usable.into_iter().min_by_key(Arc::strong_count) {
+            Some(thread) if has_enough => return Ok(thread),
             least_used => least_used,
         };
 
@@ -105,6 +120,18 @@ mod tests {
 
         clients.push(list.assign(1).unwrap());
         assert!(clients.iter().map(Arc::strong_count).eq([2; 4]));
+    }
+
+    #[test]
+    fn thread_of_another_network_namespace_is_not_shared() {
+        let foreign = Arc::new(ClientThread {
+            namespace: Some("net:[1]".into()),
+            ..ClientThread::start().unwrap()
+        });
+        let mut list = ThreadList::new(1, 1);
+        list.threads.push(Arc::downgrade(&foreign));
+
+        assert!(!Arc::ptr_eq(&list.assign(1).unwrap(), &foreign));
     }
 
     #[test]
