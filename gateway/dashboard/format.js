@@ -66,3 +66,7 @@ export function moment(timestamp) {
 
 /** "1 partition", "3 partitions". */
 export const plural = (n, word, words = `${word}s`) => `${count(n)} ${n === 1 ? word : words}`;
+
+/** Escapes the characters that change the direction of the text after them. */
+export const visible = (text) =>
+  text?.replace(/[\u202a-\u202e\u2066-\u2069]/g, (mark) => `\\u{${mark.charCodeAt(0).toString(16)}}`);

@@ -6,6 +6,7 @@ import { Incomplete, Members } from "./groups.js";
 import { html } from "./html.js";
 import { Jobs } from "./jobs.js";
 import { Member, nameOf, principalOf } from "./member.js";
+import { PauseGroup, ResumeGroup } from "./pause-group.js";
 import { PolledView } from "./polled.js";
 import { ProblemNote } from "./problem.js";
 import { RedriveGroup } from "./redrive-group.js";
@@ -24,17 +25,20 @@ export class Group extends PolledView {
       <p class="facts">${group && html`<${Facts} group=${group} />`}</p>
       ${group && pulse.now.caller.may_change_groups && html`
         <p class="tools">
+          <button onClick=${open(group.paused ? ResumeGroup : PauseGroup)}>${group.paused ? "Resume" : "Pause"} …</button>
           ${group.partitions.length > 0 && html`<button onClick=${open(ResetGroup)}>Move positions …</button>`}
           ${group.partitions.some((at) => at.aside > 0) &&
             html`<button onClick=${open(RedriveGroup)}>Deliver again …</button>`}
           <button class="danger" onClick=${open(DeleteGroup)}>Delete group …</button>
         </p>`}
       ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
+      ${group?.paused && html`<${Pause} pause=${group.paused} />`}
       <${Incomplete} found=${group} />
       ${group?.unknown_topics.length > 0 && html`
         <p class="warn">Members consume topics that do not exist: ${group.unknown_topics.join(", ")}.</p>`}
       ${group && html`
         <${Jobs} group=${group} pulse=${pulse} route=${route} />
+        ${group.dead_letters && html`<${DeadLetters} name=${name} letters=${group.dead_letters} />`}
         <section>
           <h2>Partitions</h2>
           <${Partitions} group=${group} />
@@ -62,9 +66,27 @@ function Facts({ group }) {
       <span><b>${count(sum(state))}</b> ${state === "delayed" ? "retrying or delayed" : state}</span>`)}
     <span><b>${duration(oldest)}</b> behind</span>
     <span><b>${count(sum("aside"))}</b> parked</span>
+    ${group.dead_letters && html`
+      <span class=${group.dead_letters.count > 0 ? "warn" : ""}>${plural(group.dead_letters.count, "dead letter")}</span>`}
     <${Members} members=${members.length} lag=${sum("lag")} unit=${members.length === 1 ? " member" : " members"} />
     <span>${plural(partitions.length, "partition")}</span>`;
 }
+
+const localTime = (timestamp) => new Date(timestamp).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "short" });
+
+const Pause = ({ pause }) => html`
+  <p class="warn paused" role="status"><b>Paused</b> since ${localTime(pause.since)},${" "}
+    until ${pause.until ? localTime(pause.until) : "it is resumed"}. Members get no further messages.</p>`;
+
+const DeadLetters = ({ name, letters }) => html`
+  <section>
+    <h2>Dead letters</h2>
+    <p>Since the brokers started, the group has moved ${plural(letters.count, "message")} to${" "}
+      <a href=${link(["topics", letters.topic, "messages"])}>${letters.topic}</a>.
+      ${letters.topic_records !== null && ` That topic holds ${plural(letters.topic_records, "message")}.`}</p>
+    <p class="quiet"><code>quorate group redrive ${name} --dead-letters</code> publishes them again. Other groups skip the
+      copies, but plain subscribers, members or gateways older than 0.7 and all groups of a compacted topic get them too.</p>
+  </section>`;
 
 function Partitions({ group }) {
   if (group.partitions.length === 0) return html`<p class="quiet">The group has consumed no partition yet.</p>`;

@@ -1,5 +1,5 @@
 // The list of consumer groups.
-import { count, duration } from "./format.js";
+import { count, duration, plural } from "./format.js";
 import { html } from "./html.js";
 import { PolledView } from "./polled.js";
 import { ProblemNote } from "./problem.js";
@@ -53,7 +53,9 @@ export const GroupTable = ({ groups }) => html`
 function Row({ group }) {
   const known = (value, format) => (value === null ? "–" : format(value));
   return html`<tr>
-    <th scope="row"><a href=${link(["groups", group.name])}>${group.name}</a></th>
+    <th scope="row"><a href=${link(["groups", group.name])}>${group.name}</a>
+      ${group.paused && html`${" "}<small class="state suspect warn">paused</small>`}
+      ${group.dead_letters?.count > 0 && html`${" "}<small class="state suspect warn">${plural(group.dead_letters.count, "dead letter")}</small>`}</th>
     <td data-name="Members"><${Members} members=${group.members} lag=${group.lag} /></td>
     <td class="number" data-name="Messages behind">${count(group.lag)}</td>
     <td class="number" data-name="Time behind">${known(group.lag_seconds, duration)}</td>

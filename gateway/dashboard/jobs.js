@@ -1,7 +1,7 @@
 // The unfinished jobs of a consumer group, page by page. The URL fragment holds state and page.
 import { groupPath } from "./api.js";
 import { FinishJob, RetryJob } from "./change-job.js";
-import { count, duration, moment, plural } from "./format.js";
+import { count, duration, moment, plural, visible } from "./format.js";
 import { html } from "./html.js";
 import { Member } from "./member.js";
 import { PolledView } from "./polled.js";
@@ -62,6 +62,7 @@ class JobPage extends PolledView {
       ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
       ${!found && !problem && html`<p class="quiet">Loading …</p>`}
       ${found?.incomplete && html`<p class="warn" role="status">The list is incomplete: ${found.incomplete}.</p>`}
+      ${found?.note && html`<p class="quiet">Note: ${found.note}.</p>`}
       ${found?.jobs.length === 0 && !found.incomplete && !problem && html`
         <p class="quiet">No ${after && "further "}job is ${filter ?? "running, retrying, delayed or parked"}.${" "}
           Messages that wait for their first attempt are not listed.</p>`}
@@ -92,13 +93,14 @@ function Row({ job, choose }) {
   const message = link(["topics", topic, "messages"], { partition, from: `offset:${offset}` });
   return html`<tr>
     <th scope="row">${hidden ? record : html`<a href=${message}>${record}</a>`}</th>
-    <td><span class="state ${MARKS[job.state]}">${job.state}</span></td>
+    <td><span class="state ${MARKS[job.state]}">${job.state}</span>
+      ${job.running_seconds !== null && html`<small>${" "}for ${duration(job.running_seconds)}</small>`}</td>
     <td class="names" data-name="Key">${hidden || keyOf(job)}</td>
     <td class="number" data-name="Age" title=${moment(job.appended)}>${duration(job.age_seconds)}</td>
     <td class="number" data-name="Attempts">${count(job.attempts)}</td>
     <td data-name="Due" title=${job.due && moment(job.due)}>${job.due && dueOf(job)}</td>
     <td class="names" data-name="Holder">${job.holder && html`<${Member} member=${job.holder} />`}</td>
-    <td class="names" data-name="Last reason">${hidden || job.reason}</td>
+    <td class="names" data-name="Last reason">${hidden || visible(job.reason)}</td>
     ${choose && html`<td class="actions">${!hidden && html`
       <button aria-label="Retry now: ${record}" onClick=${() => choose(RetryJob, job)}>Retry now</button>
       <button aria-label="Mark as done: ${record}" onClick=${() => choose(FinishJob, job)}>Mark as done</button>`}</td>`}
@@ -106,7 +108,7 @@ function Row({ job, choose }) {
 }
 
 function keyOf(job) {
-  const key = job.key ?? job.key_base64;
+  const key = visible(job.key) ?? job.key_base64;
   return key && html`<code title=${key}>${job.key_base64 && html`<small>base64 </small>`}${key}${job.key_truncated && "…"}</code>`;
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounded::{Bounded, Text};
 use crate::ids::{MemberId, Offset};
-use crate::leases::{AnswerLeases, LOANS_MAX, LeasesAnswered};
+use crate::leases::{AnswerLeases, LOANS_MAX, LeasesAnswered, LentRecord};
 use crate::message::{bodies, messages};
 use crate::wire_code::wire_code;
 
@@ -47,6 +47,13 @@ pub struct DeliveryNumbers {
     pub records: Bounded<(Offset, u64), LOANS_MAX>,
     /// The member has reported all current deliveries up to this number.
     pub last: u64,
+}
+
+/// Comes before a `LoansAnswered`, for the member's circuit breaker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReceiptsFailed {
+    /// The records whose handlers have failed without asking for a delay.
+    pub records: Bounded<LentRecord, 128>,
 }
 
 /// The process that handles records which a gateway passes on.
@@ -107,6 +114,7 @@ messages! {
     NumberDeliveries: NUMBER_DELIVERIES v 1,
     DeliveryNumbers: DELIVERY_NUMBERS v 1,
     MemberWorker: MEMBER_WORKER v 1,
+    ReceiptsFailed: RECEIPTS_FAILED v 1,
 }
 
 bodies! {

@@ -60,7 +60,7 @@ impl Default for GroupSettings {
         Self {
             order: GroupOrder::Partition,
             from: GroupStart::Earliest,
-            retry_attempts_max: 16,
+            retry_attempts_max: 0,
             retry_backoff_ms: 1_000,
             dead_letter: Text::clipped(""),
             release: false,

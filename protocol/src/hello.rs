@@ -57,7 +57,7 @@ pub const FEATURE_FETCH: u64 = 1024;
 pub const FEATURE_JOBS: u64 = 4096;
 
 /// The bit in `features` of a broker or client that knows the frames `NumberDeliveries`,
-/// `DeliveryNumbers` and `MemberWorker`, and the request `ANSWER_DELIVERIES`.
+/// `DeliveryNumbers`, `MemberWorker` and `ReceiptsFailed`, and the request `ANSWER_DELIVERIES`.
 #[doc(hidden)]
 pub const FEATURE_DELIVERIES: u64 = 8192;
 

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::bounded::{Blob, Bounded, Text};
 use crate::cluster::PartitionCursor;
 use crate::group_admin::GroupMember;
-use crate::ids::{MemberId, Offset};
+use crate::group_control::GroupStatus;
+use crate::ids::{MemberId, Offset, PartitionId};
 use crate::message::{bodies, messages};
 use crate::wire_code::wire_code;
 
@@ -105,6 +106,20 @@ impl JobList {
     pub const JOBS_MAX: usize = 500;
 }
 
+/// The reply to a [`ListJobs`] that was sent with `LIST_JOB_DETAILS`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobDetails {
+    /// The page.
+    pub list: JobList,
+    /// For each of its jobs that runs: when the attempt began, in microseconds since the Unix
+    /// epoch.
+    pub started_us: Bounded<Option<u64>, 500>,
+    /// The first partition whose leader has not looked for delayed records behind a backlog.
+    pub unread: Option<PartitionCursor>,
+    /// The status of the group.
+    pub status: GroupStatus,
+}
+
 /// An unfinished record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedJob {
@@ -162,6 +177,30 @@ pub struct JobChanged {
     pub was: JobState,
 }
 
+/// Asks how many delayed and parked records a deletion or lower retention limits would remove.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CountRemovedJobs {
+    /// The topic.
+    pub topic: Text<128>,
+    /// The partitions, each with the first offset that the deletion keeps.
+    pub partitions: Bounded<(PartitionId, Offset), 1024>,
+    /// The new limit of bytes; 0 = none, or not a lower one.
+    pub retention_bytes: u64,
+    /// The new retention time; 0 = none, or not a lower one.
+    pub retention_time_ms: u64,
+}
+
+/// The reply to [`CountRemovedJobs`]. A record counts once, however many groups need it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemovedJobs {
+    /// The records that would be removed before their delivery time.
+    pub delayed: u64,
+    /// The parked records that would be removed.
+    pub parked: u64,
+    /// Whether the broker does not lead one of the partitions, or could not read it in time.
+    pub incomplete: bool,
+}
+
 messages! {
     MemberName: MEMBER_NAME v 1,
     Backoffs: BACKOFFS v 1,
@@ -173,4 +212,7 @@ bodies! {
     JobList,
     ChangeJob,
     JobChanged,
+    JobDetails,
+    CountRemovedJobs,
+    RemovedJobs,
 }

@@ -121,6 +121,8 @@ wire_code! {
         DELIVERY_NUMBERS = 0x66,
         /// The process to which a member passes its records.
         MEMBER_WORKER = 0x67,
+        /// Handlers in other processes have failed with records of a member.
+        RECEIPTS_FAILED = 0x68,
         /// First frame of a connection between brokers.
         PEER_HELLO = 0x40,
         /// The dialled broker accepts the connection.

@@ -25,6 +25,7 @@ mod filter;
 mod frame;
 mod gateway;
 mod group_admin;
+mod group_control;
 mod group_moves;
 mod group_position;
 mod group_settings;
@@ -108,7 +109,7 @@ pub use debug::{DebugPart, DebugText, GetDebugReport};
 #[doc(hidden)]
 pub use deliveries::{
     AnswerDeliveries, DeliveriesAnswered, DeliveryNumbers, HoldMode, MemberWorker,
-    NumberDeliveries, RemoteWorker, delivery_id, delivery_number, is_delivery_of,
+    NumberDeliveries, ReceiptsFailed, RemoteWorker, delivery_id, delivery_number, is_delivery_of,
 };
 pub use error_code::{ErrorClass, ErrorCode, ErrorInfo, Outcome, ParseCodeError};
 pub use filter::{MatchingRecords, RecordFilter};
@@ -122,6 +123,11 @@ pub use group_admin::{
     GroupDescription, GroupList, GroupMember, GroupMembers, GroupPartition, GroupSet, GroupSummary,
     GroupSurvey, GroupWork, ListAside, ListGroupMembers, ListGroups, ListParked, MovedPosition,
     ParkedList, ParkedRecord, PartitionWork, SetGroup, SurveyGroup, TopicSurvey,
+};
+#[doc(hidden)]
+pub use group_control::{
+    AddGroupTopic, DeadLetterCounts, GroupStatus, GroupStatuses, GroupTopicAdded, MetadataEpoch,
+    PauseGroup, PauseTimes, ResumeGroup,
 };
 #[doc(hidden)]
 pub use group_moves::{GroupMoved, MoveCounts, MoveGroup};
@@ -141,8 +147,9 @@ pub use ids::{
 };
 #[doc(hidden)]
 pub use jobs::{
-    Backoffs, ChangeJob, JobChanged, JobContents, JobHolder, JobList, JobPlace, JobState, ListJobs,
-    ListedJob, MemberName, MemberProcess, MemberProcesses,
+    Backoffs, ChangeJob, CountRemovedJobs, JobChanged, JobContents, JobDetails, JobHolder, JobList,
+    JobPlace, JobState, ListJobs, ListedJob, MemberName, MemberProcess, MemberProcesses,
+    RemovedJobs,
 };
 pub use join::{
     AuthorityFile, BrokerJoined, ClusterJoined, CreateJoinToken, JoinAsBroker, JoinCluster,

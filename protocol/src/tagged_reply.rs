@@ -12,6 +12,7 @@ use crate::bounded::{Blob, Bounded, Text};
 use crate::control::Reply;
 use crate::copy::{CopyMarks, ListedCopy};
 use crate::frame::{Flags, FrameHeader};
+use crate::group_control::GroupStatuses;
 use crate::ids::{BrokerId, TopicId};
 use crate::message::{Body, DecodeError, Message, bodies, messages};
 use crate::quota::TopicQuotaList;
@@ -60,6 +61,10 @@ impl TaggedField for GroupUses {
 
 impl TaggedField for StartingBrokers {
     const TAG: u16 = 20;
+}
+
+impl TaggedField for GroupStatuses {
+    const TAG: u16 = 21;
 }
 
 /// Version 2 of [`Reply`]: the same bytes, followed by tagged fields.

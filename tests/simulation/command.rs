@@ -24,6 +24,7 @@ usage: cargo test --config tests/simulation/optimised.toml --workspace --test si
   --plant DIR  write a copy of the source with planted bugs, see planted.rs
   --hunt          in that copy: print how many seeds it takes to detect each bug, or those named by the words
   --traffic N     print what the brokers of a cluster of N send to each other, without faults
+  --outage N      every handler fails for --seconds, in groups with 12 and with N jobs; the last option
   --links         run the simulated cells of the table of narrow links, or those in LINK_CELLS
   --aloud         print the logs of brokers, clients and fault injection
   --disasters     run all scenarios, each as a test
@@ -46,6 +47,8 @@ pub(crate) enum Command {
     Seed(Options),
     /// Count the traffic between this many brokers.
     Traffic(u16),
+    /// Let all handlers fail, with a backlog of this many jobs.
+    Outage(Batch, u64),
     /// Run the table of narrow links.
     Links { aloud: bool },
     /// Write a copy of the source with planted bugs.
@@ -118,6 +121,7 @@ impl Command {
                 "--scenario" => scenario = Some(disaster(value()?)?),
                 "--plant" => return Ok(Self::Plant(PathBuf::from(value()?))),
                 "--traffic" => return Ok(Self::Traffic(number(value()?)?)),
+                "--outage" => return Ok(Self::Outage(batch, number(value()?)?)),
                 "--lasting" => batch.faults = Some(Faults::Lasting),
                 "--correlated" => batch.faults = Some(Faults::Correlated),
                 "--ordinary" => batch.faults = Some(Faults::Ordinary),

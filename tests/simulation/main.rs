@@ -83,6 +83,8 @@ mod network;
 #[cfg(simulator)]
 mod operator;
 #[cfg(simulator)]
+mod outage;
+#[cfg(simulator)]
 mod planted;
 #[cfg(simulator)]
 mod random;
@@ -136,6 +138,7 @@ fn main() -> std::process::ExitCode {
             true
         }
         Ok(Command::Hunt(batch, names)) => batch::hunt(&batch, &names),
+        Ok(Command::Outage(batch, jobs)) => outage::run(&batch, jobs),
         Ok(Command::Traffic(brokers)) => traffic::count(brokers),
         Ok(Command::Links { aloud }) => narrow_links::run(aloud),
         Ok(Command::Seed(options)) => batch::run_here(options),

@@ -39,6 +39,7 @@ impl ConsumerGroups {
         );
         groups.spawn("sweep of consumer groups", groups.clone().sweep());
         groups.spawn("last use of consumer groups", groups.clone().store_uses());
+        groups.spawn("removed jobs", groups.clone().follow_log_starts());
         let shared = Arc::clone(&groups.shared);
         groups.spawn("release of records", async move {
             let parts = &shared.parts;
@@ -50,6 +51,10 @@ impl ConsumerGroups {
             )
             .await;
         });
+        groups.spawn(
+            "topics of consumer groups",
+            groups.clone().complete_positions(),
+        );
         groups.spawn("lag of consumer groups", groups.clone().measure_lag());
         groups
     }

@@ -307,6 +307,10 @@ impl Metrics {
         self.groups.failures(group, topic)
     }
 
+    pub(crate) fn group_meters(&self) -> &GroupMeters {
+        &self.groups
+    }
+
     /// Replaces the gauges of all consumer groups, by group and topic. `exists` says which pairs
     /// keep their counters.
     pub fn set_groups<'a>(

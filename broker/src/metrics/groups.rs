@@ -57,6 +57,14 @@ impl GroupFigures {
     }
 }
 
+/// Further gauges of a group and topic. [`GroupFigures`] is released, and cannot gain fields.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GroupCondition {
+    pub(crate) is_paused: bool,
+    /// The most failed attempts of any record that is stored and not settled.
+    pub(crate) failed_attempts_max: u32,
+}
+
 /// The counters of one group and topic, or of all that share their labels.
 #[derive(Clone, Debug, Default)]
 pub struct GroupMeter {
@@ -82,6 +90,7 @@ struct GroupSeries {
     failures: FailureMeter,
     /// `None` while this broker leads no partition of the topic that the group has consumed.
     gauges: Option<GroupFigures>,
+    condition: Option<GroupCondition>,
 }
 
 /// All pairs of labels, by group and topic.
@@ -125,6 +134,33 @@ impl GroupMeters {
         series(&mut self.0.lock(), group, topic).failures.clone()
     }
 
+    /// The dead letters of a group from the topics for which `is_meant` holds.
+    pub(crate) fn dead_letters(&self, group: &str, is_meant: impl Fn(&str) -> bool) -> u64 {
+        let all = self.0.lock();
+        let topics = all.groups.get(group).into_iter().flatten();
+        topics
+            .filter(|(topic, _)| is_meant(topic))
+            .map(|(_, series)| series.failures.dead_letters.get())
+            .sum()
+    }
+
+    /// Replaces the conditions of all groups. A pair of group and topic has one for each partition.
+    pub(crate) fn replace_conditions(&self, conditions: &[((&str, &str), GroupCondition)]) {
+        let mut all = self.0.lock();
+        for series in all.groups.values_mut().flat_map(BTreeMap::values_mut) {
+            series.condition = None;
+        }
+
+        for ((group, topic), condition) in conditions {
+            let sum = series(&mut all, group, topic)
+                .condition
+                .get_or_insert(*condition);
+            // One paused group must not silence the alerts of all that share its label.
+            sum.is_paused &= condition.is_paused;
+            sum.failed_attempts_max = sum.failed_attempts_max.max(condition.failed_attempts_max);
+        }
+    }
+
     /// Replaces the gauges of all groups, and forgets deleted groups and topics.
     pub(crate) fn replace<'a>(
         &self,
@@ -153,6 +189,7 @@ enum GroupNumber {
     Count(fn(&GroupSeries) -> &Counter),
     Gauge(fn(&GroupFigures) -> f64),
     OfQueue(fn(&GroupFigures) -> u64),
+    Condition(fn(GroupCondition) -> u32),
 }
 
 /// One exported metric: the same number of every group and topic.
@@ -164,7 +201,7 @@ pub(crate) struct GroupColumn {
 
 impl GroupColumn {
     /// Name, description and number of each metric that is exported per group and topic.
-    pub(crate) fn all(groups: &Arc<GroupMeters>) -> [(&'static str, &'static str, Self); 12] {
+    pub(crate) fn all(groups: &Arc<GroupMeters>) -> [(&'static str, &'static str, Self); 14] {
         let column = |number| Self {
             groups: Arc::clone(groups),
             number,
@@ -209,6 +246,16 @@ impl GroupColumn {
                 gauge(|gauges| float(gauges.aside)),
             ),
             (
+                "group_paused",
+                "1 while a consumer group is paused, otherwise 0, by `group` and `topic`",
+                column(GroupNumber::Condition(|group| group.is_paused.into())),
+            ),
+            (
+                "group_failed_attempts_max",
+                "The most failed attempts of any record that a consumer group still retries, by `group` and `topic`",
+                column(GroupNumber::Condition(|group| group.failed_attempts_max)),
+            ),
+            (
                 "group_settled_records",
                 "Records that a consumer group has settled, by `group` and `topic`",
                 count(|series| &series.meter.settled),
@@ -220,7 +267,7 @@ impl GroupColumn {
             ),
             (
                 "group_missed_records",
-                "Those of them that retention or a request had removed from the topic by then, by `group` and `topic`",
+                "Unfinished records of a consumer group, also delayed and parked ones, that retention or a request has removed, by `group` and `topic`",
                 count(|series| &series.meter.missed),
             ),
             (
@@ -254,6 +301,12 @@ impl EncodeMetric for GroupColumn {
                             encoder.encode_gauge(&float(records(&gauges)))?;
                         }
                     }
+                    GroupNumber::Condition(number) => {
+                        if let Some(condition) = series.condition {
+                            let mut encoder = encoder.encode_family(&labels)?;
+                            encoder.encode_gauge(&f64::from(number(condition)))?;
+                        }
+                    }
                     GroupNumber::Gauge(gauge) => {
                         if let Some(gauges) = &series.gauges {
                             let mut encoder = encoder.encode_family(&labels)?;
@@ -269,7 +322,9 @@ impl EncodeMetric for GroupColumn {
     fn metric_type(&self) -> MetricType {
         match self.number {
             GroupNumber::Count(_) => MetricType::Counter,
-            GroupNumber::Gauge(_) | GroupNumber::OfQueue(_) => MetricType::Gauge,
+            GroupNumber::Gauge(_) | GroupNumber::OfQueue(_) | GroupNumber::Condition(_) => {
+                MetricType::Gauge
+            }
         }
     }
 

@@ -15,6 +15,7 @@ mod topics;
 mod trace;
 
 pub use crate::metrics::catalogue::{MetricDescription, Metrics};
+pub(crate) use crate::metrics::groups::GroupCondition;
 pub use crate::metrics::groups::{GroupFigures, GroupMeter};
 pub use crate::metrics::histogram::{Histogram, float};
 pub use crate::metrics::labelled::Labelled;

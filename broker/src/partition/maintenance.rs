@@ -79,12 +79,8 @@ impl Registry {
             // On a full disk a proposal waits for space, which the other partitions must be able to
             // free. After the timeout the proposal may still be applied; the next run sees the
             // result.
-            let retained = async {
-                let steady = self.clock().monotonic();
-                let step = partition.retain(now_micros, steady, hides, reclaim).await?;
-                partition.forget_parked().await?;
-                Ok(step)
-            };
+            let steady = self.clock().monotonic();
+            let retained = partition.retain(now_micros, steady, hides, reclaim);
             let step = tokio::time::timeout(RETAIN_TIME_MAX, retained).await;
             match step.unwrap_or(Err(GroupError::Unknown)) {
                 Ok(Some(step)) => {

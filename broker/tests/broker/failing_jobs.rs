@@ -285,7 +285,8 @@ async fn dead_letter_comes_from_any_thread_and_does_not_expire() {
                 "quorate-from",
                 "quorate-group",
                 "quorate-attempts",
-                "quorate-why"
+                "quorate-why",
+                "quorate-original"
             ]
         );
         assert_eq!(letter.headers.get("quorate-why").unwrap(), b"no such image");

@@ -209,7 +209,10 @@ async fn dead_letters_of_a_group_are_moved_back_once() {
     let headers: Vec<_> = copies[0].headers.iter().map(|(name, _)| name).collect();
     assert_eq!(
         (headers, copies[0].key.as_deref()),
-        (vec!["origin"], Some(&b"k"[..]))
+        (
+            vec!["origin", "quorate-redrive", "quorate-original"],
+            Some(&b"k"[..])
+        )
     );
     assert!(stored(&client, 0).await.is_empty());
 

@@ -139,9 +139,12 @@ async fn level_five_resets_one_partition_and_refuses_a_replay() {
 }
 
 #[quorate_tests::test]
-async fn replay_in_key_order_ends_later_receipt_leases() {
-    let site = Site::new();
-    let (_broker, client) = start(&site, 0).await;
+async fn replay_in_key_order_ends_later_leases_at_level_six() {
+    let mut brokers = Brokers::new(1);
+    brokers.set_newest_level(1, 6);
+    let runs = brokers.start_cluster(1).await;
+    let client = brokers.application(&runs).await;
+    client.admin().create_topic("jobs").await.unwrap();
     publish(&client, (0..3).map(|_| Message::new("x").key("a"))).await;
     let mut group = member(&client, "key").await.unwrap();
     finish(&mut group, &[0]).await;

@@ -32,6 +32,7 @@ mod group_limits;
 mod group_moves;
 mod group_settings;
 mod groups;
+mod job_rules;
 mod jobs;
 mod joining;
 mod journal;

@@ -14,18 +14,23 @@ pub(crate) fn record_time(time: SystemTime) -> String {
 /// Text with control characters escaped, so that it cannot move the cursor or change colours.
 pub(crate) fn visible(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
-    if !text.contains(char::is_control) {
+    if !text.contains(is_control) {
         return text.into_owned();
     }
     text.chars()
         .fold(String::with_capacity(text.len()), |mut shown, c| {
-            if c.is_control() && c != '\t' {
+            if is_control(c) && c != '\t' {
                 shown.extend(c.escape_default());
             } else {
                 shown.push(c);
             }
             shown
         })
+}
+
+/// Includes the characters that change the direction of the text after them.
+fn is_control(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// A duration, rounded down to a unit that keeps the number short.
@@ -69,6 +74,7 @@ mod tests {
     #[test]
     fn control_characters_are_escaped() {
         assert_eq!(visible(b"a\x1b[31mb\r\n\tc"), "a\\u{1b}[31mb\\r\\n\tc");
+        assert_eq!(visible("a\u{202e}b".as_bytes()), "a\\u{202e}b");
         assert_eq!(visible("grüße".as_bytes()), "grüße");
     }
 }

@@ -62,7 +62,9 @@ const ROWS: &[&[Way]] = &[
     &[Change(GroupChangeKind::RESET), Ask(Op::RESET_GROUP), Http("POST /v1/groups/{name}/reset", "", r#"{"to":"earliest","topic":"walk"}"#)],
     &[Change(GroupChangeKind::REDRIVE), Http("POST /v1/groups/{name}/redrive", "", r#"{"topic":"walk"}"#)],
     &[Ask(Op::DROP_PARKED), Http("POST /v1/groups/{name}/drop", "", r#"{"records":["walk/0@0"]}"#)],
-    &[Ask(Op::LIST_JOBS), Http("GET /v1/groups/{name}/jobs", "", "")],
+    &[Ask(Op::PAUSE_GROUP), Http("POST /v1/groups/{name}/pause", "", r#"{"for_ms":1}"#)],
+    &[Ask(Op::RESUME_GROUP), Http("POST /v1/groups/{name}/resume", "", "{}")],
+    &[Ask(Op::LIST_JOBS), Ask(Op::LIST_JOB_DETAILS), Http("GET /v1/groups/{name}/jobs", "", "")],
     &[Ask(Op::RETRY_JOB), Http("POST /v1/groups/{name}/retry", "", r#"{"record":"walk/0@0"}"#)],
     &[Ask(Op::FINISH_JOB), Http("POST /v1/groups/{name}/done", "", r#"{"record":"walk/0@0"}"#)],
     &[Ask(Op::ANSWER_LEASES), Ask(Op::ANSWER_DELIVERIES), Ask(Op::SETTLE_LOANS), Http("POST /v1/groups/{name}/settle", "", r#"{"ack":["RECEIPT"]}"#)],
@@ -190,7 +192,15 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
 fn job_body(op: Op, zeros: &Bytes, walk: TopicId) -> Option<Bytes> {
     let (topic, name) = (Text::clipped("walk"), Text::clipped("crew"));
     Some(match AddedRequest::decode(op, zeros).unwrap()? {
-        AddedRequest::ListJobs(r, _) => ListJobs {
+        AddedRequest::PauseGroup(..) => PauseGroup {
+            name,
+            time_ms: Some(1),
+        }
+        .to_bytes(),
+        AddedRequest::ResumeGroup(..) => ResumeGroup { name }.to_bytes(),
+        AddedRequest::AddGroupTopic(..) => AddGroupTopic { name, topic }.to_bytes(),
+        AddedRequest::CountRemovedJobs(r, _) => CountRemovedJobs { topic, ..r }.to_bytes(),
+        AddedRequest::ListJobs(r, _) | AddedRequest::ListJobDetails(r, _) => ListJobs {
             name,
             limit: 1,
             ..r
@@ -445,7 +455,11 @@ fn principals(way: Way) -> (Option<&'static str>, Option<&'static str>) {
         Permission::DescribeGroup | Permission::ManageGroup
             if !matches!(
                 way,
-                Ask(Op::DROP_PARKED | Op::RETRY_JOB | Op::FINISH_JOB | Op::REPLAY_GROUP)
+                Ask(Op::DROP_PARKED
+                    | Op::RETRY_JOB
+                    | Op::FINISH_JOB
+                    | Op::REPLAY_GROUP
+                    | Op::ADD_GROUP_TOPIC)
             ) =>
         {
             (Some("client/all"), Some("client/none"))

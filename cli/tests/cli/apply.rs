@@ -224,7 +224,9 @@ fn team_applies_its_file_with_its_own_rights() {
     apply(&team, own, "", 0);
     let exported = run(&team, "cluster export", 0).stdout;
     assert!(!exported.contains("b.secret"), "{exported}");
-    let edited = exported.replace("\"1h\"", "\"2h\"").replace("= 16", "= 3");
+    let edited = exported
+        .replace("\"1h\"", "\"2h\"")
+        .replace("retry_attempts_max = 0", "retry_attempts_max = 3");
     assert_eq!(
         apply(&team, &edited, "--json", 0).objects()[0]["applied"],
         2

@@ -322,6 +322,13 @@ fn dashboard_lists_jobs_and_changes_one() {
     browser.see(".board", "No job is delayed");
     wait_for_states(&home, &["parked", "retrying"]);
 
+    browser.click(".tools button", "Pause");
+    browser.click("dialog button", "Pause group");
+    browser.see(".paused", "until it is resumed");
+    browser.click(".tools button", "Resume");
+    browser.click("dialog button", "Resume group");
+    browser.see(".tools button", "Pause");
+
     // One more than a page has.
     let published = home.run(&["pub", "jobs", "reminder", "--delay=1h", "--count=26"]);
     assert_eq!(published.code, 0, "{}", published.stderr);

@@ -64,12 +64,12 @@ impl Drop for StuckQueue {
     }
 }
 
-fn words(command: &str) -> Vec<&str> {
+pub(crate) fn words(command: &str) -> Vec<&str> {
     command.split(' ').collect()
 }
 
 /// The standard output of a command that must succeed.
-fn text(home: &Home, command: &str) -> String {
+pub(crate) fn text(home: &Home, command: &str) -> String {
     let ran = home.run(&words(command));
     assert_eq!(ran.code, 0, "{command}: {}", ran.stderr);
     ran.stdout
@@ -105,6 +105,12 @@ fn commands_show_each_job_and_its_holder() {
         assert!(shown.contains(expected), "{command}: {shown}");
     }
     let list = |options: &str| home.json(&words(&format!("group jobs mailer {options}")));
+    let jobs = &list("--limit 2")["jobs"];
+    assert!(
+        jobs[0]["running_seconds"].as_f64().unwrap() <= jobs[0]["age_seconds"].as_f64().unwrap()
+    );
+    assert_eq!(jobs[1]["running_seconds"], Value::Null);
+    assert_eq!(home.json(&words("group list"))["groups"][0]["parked"], 1);
     assert_eq!(
         states(&list("--state delayed,parked")),
         ["parked", "delayed"]
@@ -166,6 +172,41 @@ fn done_warns_of_the_records_that_release_deletes() {
             assert!(!ran.stderr.contains("deletes"), "{ran:?}");
         }
     }
+}
+
+#[quorate_tests::test]
+fn previews_count_the_jobs_that_a_change_removes() {
+    let home = Home::new();
+    let _queue = StuckQueue::start(&home);
+    let delayed = "removes 1 delayed job before the time of delivery";
+    let parked = "removes 1 parked job";
+    let removed = |change: &str| {
+        let preview = home.json(&words(&format!("topic {change} --dry-run")));
+        let mut effects = preview["effects"].as_array().unwrap().clone();
+        effects.retain(|effect| effect.as_str().unwrap().contains("job"));
+        effects
+    };
+
+    assert!(removed("set jobs --retention-time 2h").is_empty());
+    assert_eq!(removed("set jobs --retention-time 30m"), [delayed]);
+    assert_eq!(removed("set jobs --retention-time 10s"), [delayed, parked]);
+    assert!(removed("delete-records jobs --before offset:1").is_empty());
+    assert_eq!(removed("delete-records jobs --before offset:3"), [parked]);
+    assert_eq!(
+        removed("delete-records jobs --before latest"),
+        [delayed, parked]
+    );
+
+    let file = "topic = [{ name = 'jobs', retention_time_ms = '30m' }]";
+    std::fs::write(home.path("short.toml"), file).unwrap();
+    let refused = home.run(&words("apply short.toml"));
+    assert!(
+        refused.code == 1 && refused.stderr.contains(delayed),
+        "{refused:?}"
+    );
+
+    text(&home, "group done mailer jobs/0@3");
+    assert!(removed("set jobs --retention-time 30m").is_empty());
 }
 
 #[quorate_tests::test]

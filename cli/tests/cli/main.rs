@@ -28,6 +28,7 @@ mod deletions;
 mod development;
 mod expiry;
 mod gateway_tokens;
+mod group_control;
 mod hosts;
 mod http;
 mod https;

@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodFilter;
 use quorate::{Admin, Error, ErrorCode, GroupDescription};
-use quorate_json::{GroupView, GroupsView};
+use quorate_json::{GroupListView, ListedGroupView};
 use quorate_protocol::{Permission, rpc};
 use serde::Serialize;
 
@@ -36,19 +36,19 @@ struct GroupLines {
 #[derive(Debug, Serialize)]
 struct GroupLine {
     #[serde(flatten)]
-    group: GroupView,
+    listed: ListedGroupView,
     /// The age of the oldest record that is not settled.
     lag_seconds: Option<f64>,
     /// Records that were parked.
     aside: Option<u64>,
 }
 
-impl From<GroupView> for GroupLine {
-    fn from(group: GroupView) -> Self {
+impl From<ListedGroupView> for GroupLine {
+    fn from(listed: ListedGroupView) -> Self {
         Self {
-            group,
             lag_seconds: None,
-            aside: None,
+            aside: listed.parked,
+            listed,
         }
     }
 }
@@ -90,20 +90,21 @@ async fn groups(
 }
 
 async fn query(admin: Admin) -> Result<GroupLines, Error> {
-    let GroupsView {
+    let GroupListView {
         groups,
         mut incomplete,
-    } = GroupsView::from(&admin.partial_groups().await?);
+        ..
+    } = GroupListView::from(&admin.partial_groups().await?);
     let mut groups: Vec<GroupLine> = groups.into_iter().map(GroupLine::from).collect();
     let mut furthest: Vec<&mut GroupLine> = groups.iter_mut().collect();
-    furthest.sort_by_key(|line| Reverse(line.group.lag));
+    furthest.sort_by_key(|line| Reverse(line.listed.group.lag));
     let mut partitions = 0;
     for line in furthest.into_iter().take(DESCRIBED_MAX) {
         // Each description would wait for the missing leaders.
         if partitions > PARTITIONS_MAX || incomplete.is_some() {
             break;
         }
-        match admin.partial_group(&line.group.name).await {
+        match admin.partial_group(&line.listed.group.name).await {
             Ok(group) => {
                 partitions += group.found.partitions.len();
                 line.describe(&group.found);

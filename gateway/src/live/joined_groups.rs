@@ -77,14 +77,12 @@ impl JoinedGroup {
         if let Some(from) = request.from {
             joining = joining.from(from);
         }
+        if let Some(limit) = request.handle_timeout {
+            joining = joining.handle_timeout(limit);
+        }
 
-        // The join reports all other errors itself.
-        if !request.creates
-            && let Ok(Err(error)) =
-                timeout(EXISTENCE_CHECK_MAX, Box::pin(joining.check_exists())).await
-            && error.code() == ErrorCode::UNKNOWN_GROUP
-        {
-            return Err(error.into());
+        if !request.creates {
+            require_group(&request.group, Box::pin(joining.check_exists())).await?;
         }
         let group = joining.await?;
 
@@ -97,8 +95,17 @@ impl JoinedGroup {
             (receipt.to_string(), job)
         });
         let records: SentRecords = resumed.collect();
+        let worker = resumes
+            .then(|| ResumingWorker::new(&group, worker, request.max, request.handle_timeout));
+        let resuming = worker
+            .as_ref()
+            .map(|worker| worker.resume(&group, &records));
+        if let Some(resuming) = resuming {
+            resuming.await;
+        }
+
         Ok(Self {
-            worker: resumes.then(|| ResumingWorker::new(&group, worker, request.max)),
+            worker,
             group,
             topics: request.topics,
             delivery: request.delivery,
@@ -160,6 +167,10 @@ impl JoinedGroup {
                 record: Some(record),
                 lease,
                 is_lost: false,
+                extended_at: self
+                    .worker
+                    .as_ref()
+                    .map_or(Duration::ZERO, ResumingWorker::now),
                 bytes,
             },
         );
@@ -190,6 +201,21 @@ impl JoinedGroup {
             cx.waker().wake_by_ref();
         }
         Ok(())
+    }
+
+    /// Restarts the time limit of a record. Returns whether the worker has it in this group.
+    fn extend(&mut self, receipt: &str) -> bool {
+        let Some(job) = self.records.get_mut(receipt) else {
+            return false;
+        };
+
+        if let Some(worker) = &self.worker {
+            if worker.is_overdue(job) {
+                return false;
+            }
+            job.extended_at = worker.now();
+        }
+        job.extend()
     }
 
     fn jobs(&self) -> usize {
@@ -392,13 +418,17 @@ impl JoinedGroups {
         requeue: &[String],
     ) -> Result<Vec<StoredAnswer>, Problem> {
         self.check_receipts(settle.receipts().chain(requeue.iter().map(String::as_str)))?;
+
+        // One record that is lost must not let the time of the others run out.
+        let mut lost = None;
         for receipt in &settle.extend {
-            if let Some(record) = self.record(receipt)
-                && !record.extend()
-            {
-                let detail = format!("another member has the record with the receipt `{receipt}`");
-                return Err(Problem::of(ErrorCode::STALE_GENERATION, detail));
+            if !self.all.iter_mut().any(|joined| joined.extend(receipt)) {
+                lost = Some(receipt);
             }
+        }
+        if let Some(receipt) = lost {
+            let detail = format!("another member has the record with the receipt `{receipt}`");
+            return Err(Problem::of(ErrorCode::STALE_GENERATION, detail));
         }
 
         let mut stored = Vec::new();
@@ -448,6 +478,21 @@ impl JoinedGroups {
     }
 }
 
+/// Fails unless `check` shows that a join would not create the group.
+async fn require_group(
+    group: &str,
+    check: impl Future<Output = Result<(), Error>>,
+) -> Result<(), Problem> {
+    match timeout(EXISTENCE_CHECK_MAX, check).await {
+        // Either the group exists and has other topics so far, or the join is denied too.
+        Ok(Err(error)) if error.code() == ErrorCode::AUTHORIZATION_FAILED => Ok(()),
+        Ok(checked) => Ok(checked?),
+        Err(_) => Err(Problem::overloaded(format!(
+            "no broker has said within {EXISTENCE_CHECK_MAX:?} whether the group `{group}` exists; join again"
+        ))),
+    }
+}
+
 fn no_member(group: &str) -> Problem {
     Problem::not_found(format!("this connection is no member of `{group}`"))
 }
@@ -460,9 +505,10 @@ fn write_event(out: &mut Vec<u8>, joined: &JoinedGroup, record: &GroupRecord, re
     let attempt = record.attempt();
     let id = record.derived_id(0);
     let result_id = record.result_id(0);
+    let seed = serde_json::Value::from(record.identity());
     let topic_id = record.place().topic_id;
     let end = format!(
-        ",\"group\":\"{group}\",\"attempt\":{attempt},\"derived_id\":\"{id}\",\"result_id\":\"{result_id}\",\"topic_id\":\"{topic_id}\",\"receipt\":\"{receipt}\"}}"
+        ",\"group\":\"{group}\",\"attempt\":{attempt},\"derived_id\":\"{id}\",\"result_id\":\"{result_id}\",\"id_seed\":{seed},\"topic_id\":\"{topic_id}\",\"receipt\":\"{receipt}\"}}"
     );
     event.extend_from_slice(end.as_bytes());
     frame::begin(out, Opcode::Text, event.len());

@@ -107,6 +107,8 @@ pub(super) struct Join {
     pub(super) creates: bool,
     /// The jobs from earlier connections. `None`: the jobs of this client end with its connection.
     pub(super) resume: Option<Vec<LoanReceipt>>,
+    /// How long the worker may take for a record. Only with `resume`.
+    pub(super) handle_timeout: Option<Duration>,
 }
 
 /// How a member gets the records of its group.
@@ -166,6 +168,9 @@ pub(crate) struct RequestFields {
     resume: Option<Vec<String>>,
     /// With false, a group that does not exist is an error. Default: true.
     create: Option<bool>,
+    /// A record without an answer or `extend` for so many milliseconds has failed an attempt, and
+    /// is taken from the worker. Needs `resume`. At most 7 days; default 0: no limit.
+    handle_timeout_ms: Option<u64>,
     /// Records to redeliver.
     #[serde(default, deserialize_with = "null_as_default")]
     nack: Vec<Nack>,
@@ -349,6 +354,13 @@ impl RequestFields {
                 "max is {max}; it must be from 1 to {UNSETTLED_MAX}"
             ));
         }
+
+        // Otherwise a hung worker would have no slot to fill, and would get its records again.
+        let handle_timeout_ms = self.handle_timeout_ms.filter(|ms| *ms > 0);
+        if handle_timeout_ms.is_some() && self.resume.is_none() {
+            return Err("handle_timeout_ms needs resume, which may be an empty list".to_owned());
+        }
+
         Ok(Join {
             group: self.group()?,
             from: from.map_err(|wrong| format!("from: {wrong}"))?,
@@ -358,6 +370,7 @@ impl RequestFields {
             },
             topics: self.topics,
             name: self.name,
+            handle_timeout: handle_timeout_ms.map(Duration::from_millis),
             creates: self.create != Some(false),
             resume: self.resume.as_deref().map(resumed_receipts).transpose()?,
             max,
@@ -592,6 +605,10 @@ mod tests {
             (
                 r#"{"type":"join","group":"g","topics":["t"],"max":0}"#,
                 "from 1 to 1000",
+            ),
+            (
+                r#"{"type":"join","group":"g","handle_timeout_ms":1}"#,
+                "needs resume",
             ),
             (r#"{"type":"settle","ack":"1"}"#, "a list of receipts"),
             (r#"{"type":"settle","ack":1}"#, "a list of receipts"),

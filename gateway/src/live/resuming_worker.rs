@@ -5,6 +5,8 @@
 //! * In a work queue, a job's lease is stored before the job is sent, and lasts for [`LEASE_TIME`]
 //!   after the connection. The member's session keeps the leases of the jobs that it holds; those
 //!   of the others are renewed here.
+//! * The member enforces `handle_timeout_ms` for the jobs that it holds, and this file for the
+//!   others.
 
 use std::fmt;
 use std::future::IntoFuture;
@@ -14,23 +16,39 @@ use std::time::Duration;
 
 use quorate::{Group, GroupRecord, LoanReceipt, SettleRecords};
 use quorate_protocol::{GroupOrder, HoldMode, RemoteWorker};
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Sleep, sleep, timeout};
 
-use crate::live::sent_record::SentRecords;
+use crate::clock::GatewayClock;
+use crate::live::sent_record::{SentRecord, SentRecords};
 use crate::live::unsent_jobs::UnsentJobs;
 
 /// The default session timeout of a member that connects to the brokers itself.
 const LEASE_TIME: Duration = Duration::from_secs(10);
 /// How often a worker's jobs are checked for losses, and its rate is measured.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A lease survives three renewals that fail.
-const CHECKS_PER_RENEWAL: u32 = 20;
+/// How often the leases are renewed that the member does not hold.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a renewal may take to reach the leaders.
+const RENEWAL_DELAY: Duration = Duration::from_secs(1);
+/// A connection may end just before a renewal, and [`LEASE_TIME`] must be left then.
+const RENEWED_TIME: Duration = LEASE_TIME
+    .saturating_add(RENEWAL_INTERVAL)
+    .saturating_add(RENEWAL_DELAY);
+/// A shorter `handle_timeout_ms` could expire for a prefetched job before that is given back.
+const PREFETCH_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The most jobs whose leases are stored before the worker has slots for them.
 pub(super) const PREFETCH_MAX: usize = 1_000;
 
+const OVERDUE: &str = "the program took longer than group.handle_timeout_ms";
+
+type PendingAnswers = <SettleRecords as IntoFuture>::IntoFuture;
+
 /// How many jobs to prefetch after an interval with so many answers: those of half an interval.
 /// That hides the time of a commit from a fast worker, and a slow one keeps no job from the others.
-fn prefetch_after(answers: usize) -> usize {
+fn prefetch_after(answers: usize, handle_timeout: Option<Duration>) -> usize {
+    if handle_timeout.is_some_and(|limit| limit < PREFETCH_TIMEOUT_MIN) {
+        return 0;
+    }
     (answers / 2).min(PREFETCH_MAX)
 }
 
@@ -44,8 +62,13 @@ pub(super) struct ResumingWorker {
     pub(super) answers: usize,
     prefetch: usize,
     next_check: Pin<Box<Sleep>>,
-    checks_until_renewal: u32,
-    renewal: Option<<SettleRecords as IntoFuture>::IntoFuture>,
+    /// Starts at the join.
+    clock: GatewayClock,
+    handle_timeout: Option<Duration>,
+    next_renewal: Duration,
+    renewal: Option<PendingAnswers>,
+    /// The failures of overdue jobs on their way. Each job is in at most one of them.
+    failures: Vec<PendingAnswers>,
 }
 
 impl fmt::Debug for ResumingWorker {
@@ -57,7 +80,12 @@ impl fmt::Debug for ResumingWorker {
 }
 
 impl ResumingWorker {
-    pub(super) fn new(group: &Group, identity: RemoteWorker, slots: usize) -> Self {
+    pub(super) fn new(
+        group: &Group,
+        identity: RemoteWorker,
+        slots: usize,
+        handle_timeout: Option<Duration>,
+    ) -> Self {
         Self {
             identity,
             slots,
@@ -66,9 +94,45 @@ impl ResumingWorker {
             answers: 0,
             prefetch: 0,
             next_check: Box::pin(sleep(Duration::ZERO)),
-            checks_until_renewal: 0,
+            clock: GatewayClock::start(),
+            handle_timeout,
+            next_renewal: Duration::ZERO,
+            failures: Vec::new(),
             renewal: None,
         }
+    }
+
+    /// Renews the leases of resumed jobs before the join is confirmed, from when on the worker
+    /// counts on the whole lease time again.
+    pub(super) fn resume(
+        &self,
+        group: &Group,
+        resumed: &SentRecords,
+    ) -> impl Future<Output = ()> + use<> {
+        let renewal = self.renew(group, resumed);
+        // The first check repeats the renewal, and reports its losses and errors.
+        async { drop(timeout(RENEWAL_DELAY, renewal).await) }
+    }
+
+    fn renew(&self, group: &Group, sent: &SentRecords) -> PendingAnswers {
+        let request = group.settle().for_worker(HoldMode::RESUME, &self.identity);
+        sent.values()
+            .filter(|job| !self.is_overdue(job))
+            .filter_map(SentRecord::detached_lease)
+            .fold(request, |request, receipt| {
+                request.hold(receipt, RENEWED_TIME)
+            })
+            .into_future()
+    }
+
+    /// The time for [`SentRecord::extended_at`].
+    pub(super) fn now(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
+    pub(super) fn is_overdue(&self, job: &SentRecord) -> bool {
+        self.handle_timeout
+            .is_some_and(|limit| self.now() >= job.extended_at + limit)
     }
 
     /// Gives back the unsent jobs, and takes no further one.
@@ -123,6 +187,7 @@ impl ResumingWorker {
             self.next_check.set(sleep(CHECK_INTERVAL));
             self.adapt_prefetch(group, sent);
             lost.extend(self.check_jobs(group, sent));
+            lost.extend(self.fail_overdue(group, sent));
             // The member may have room for more records now.
             cx.waker().wake_by_ref();
         }
@@ -139,6 +204,14 @@ impl ResumingWorker {
             }
         }
 
+        self.failures.retain_mut(|failure| {
+    let polled = failure.as_mut().poll(cx);
+    if let Poll::Ready(Err(error)) = &polled {
+        tracing::debug!(group = group.name(), %error, "could not fail overdue jobs; their leases will expire");
+    }
+    polled.is_pending()
+});
+
         // The worker may have answered meanwhile.
         lost.retain(|receipt| {
             sent.get_mut(receipt)
@@ -150,7 +223,7 @@ impl ResumingWorker {
     fn adapt_prefetch(&mut self, group: &Group, sent: &SentRecords) {
         let answers = std::mem::take(&mut self.answers);
         if self.lease_time.is_some() && self.slots > 0 && !group.is_failing() {
-            self.prefetch = prefetch_after(answers);
+            self.prefetch = prefetch_after(answers, self.handle_timeout);
         }
 
         // The margin keeps small changes of the rate from giving jobs back.
@@ -166,27 +239,31 @@ impl ResumingWorker {
         for (receipt, job) in sent.iter_mut() {
             if let Some(record) = job.record.take_if(|record| !record.is_in_flight()) {
                 record.leave_to_receipt();
-                self.checks_until_renewal = 0;
+                self.next_renewal = Duration::ZERO;
                 lost.extend(job.lease.is_none().then(|| receipt.clone()));
             }
         }
 
-        if self.checks_until_renewal == 0 {
-            self.checks_until_renewal = CHECKS_PER_RENEWAL;
-            let detached = sent
-                .values()
-                .filter(|job| job.record.is_none() && !job.is_lost);
-            let request = group.settle().for_worker(HoldMode::RESUME, &self.identity);
-            let request = detached
-                .filter_map(|job| job.lease)
-                .fold(request, |request, receipt| {
-                    request.hold(receipt, LEASE_TIME)
-                });
+        if self.now() >= self.next_renewal {
+            self.next_renewal = self.now() + RENEWAL_INTERVAL;
             // The last request may still wait for one partition, which must not delay the others.
-            self.renewal = Some(request.into_future());
+            self.renewal = Some(self.renew(group, sent));
         }
-        self.checks_until_renewal -= 1;
         lost
+    }
+
+    /// Fails the overdue jobs that the member does not hold, and returns their receipts.
+    fn fail_overdue(&mut self, group: &Group, sent: &SentRecords) -> Vec<String> {
+        let overdue = sent.values().filter(|job| self.is_overdue(job));
+        let receipts: Vec<_> = overdue.filter_map(SentRecord::detached_lease).collect();
+
+        if !receipts.is_empty() {
+            let request = receipts.iter().fold(group.settle(), |request, receipt| {
+                request.nack(*receipt, OVERDUE, None)
+            });
+            self.failures.push(request.into_future());
+        }
+        receipts.iter().map(ToString::to_string).collect()
     }
 }
 
@@ -195,9 +272,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn short_time_limit_allows_no_prefetch() {
+        let prefetch = |ms| prefetch_after(20, Some(Duration::from_millis(ms)));
+        assert_eq!([999, 1_000].map(prefetch), [0, 10]);
+    }
+
+    #[test]
     fn prefetch_follows_the_rate_up_to_its_limit() {
         assert_eq!(
-            [0, 1, 20, 2 * PREFETCH_MAX + 2].map(prefetch_after),
+            [0, 1, 20, 2 * PREFETCH_MAX + 2].map(|answers| prefetch_after(answers, None)),
             [0, 0, 10, PREFETCH_MAX]
         );
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate::{ErrorCode, Group, GroupRecord, LoanReceipt, SettleRecords};
 use tokio::sync::Semaphore;
@@ -31,6 +32,8 @@ pub(super) struct SentRecord {
     pub(super) lease: Option<LoanReceipt>,
     /// Whether the client was told that the record was taken from it.
     pub(super) is_lost: bool,
+    /// When it was sent or last extended, counted from the join of its worker.
+    pub(super) extended_at: Duration,
     /// What it counts for in the memory of its group.
     pub(super) bytes: usize,
 }
@@ -89,10 +92,16 @@ impl SentRecord {
         }
     }
 
-    /// Whether the client may still work on the record.
+    /// Restarts the member's time limit. Returns whether the client may still work on the record.
     pub(super) fn extend(&self) -> bool {
         !self.is_lost
-            && (self.lease.is_some() || self.record.as_ref().is_some_and(GroupRecord::extend))
+            && (self.record.as_ref().is_some_and(GroupRecord::extend) || self.lease.is_some())
+    }
+
+    /// The lease, if the worker still has the job and the member does not hold it.
+    pub(super) fn detached_lease(&self) -> Option<LoanReceipt> {
+        self.lease
+            .filter(|_| self.record.is_none() && !self.is_lost)
     }
 
     /// The record, if its answer goes through the member.

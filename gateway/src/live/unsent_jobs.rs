@@ -115,12 +115,13 @@ impl UnsentJobs {
         Ok(())
     }
 
-    /// The oldest job whose lease is stored, and that was not taken from the member since.
+    /// The oldest job whose lease is stored, and that was not taken from the member since. Its
+    /// time limit starts again.
     pub(super) fn pop(&mut self) -> Option<(GroupRecord, LoanReceipt)> {
         loop {
             let (record, receipt) = self.stored.pop_front()?;
             self.count.deduct(JobCount::of([&record]));
-            if record.is_in_flight() {
+            if record.extend() {
                 return Some((record, receipt));
             }
         }

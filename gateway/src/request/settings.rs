@@ -14,8 +14,27 @@ pub(crate) struct TopicSettingsBody(pub(crate) Settings);
 
 /// The settings of a consumer group.
 #[derive(Deserialize)]
-#[serde(transparent)]
-pub(crate) struct GroupSettingsBody(pub(crate) Settings);
+#[serde(try_from = "BTreeMap<String, Value>")]
+pub(crate) struct GroupSettingsBody {
+    pub(crate) settings: Settings,
+    pub(crate) topics: Vec<String>,
+}
+
+impl TryFrom<BTreeMap<String, Value>> for GroupSettingsBody {
+    type Error = String;
+
+    fn try_from(mut members: BTreeMap<String, Value>) -> Result<Self, String> {
+        let topics = members
+            .remove("topics")
+            .map(serde_json::from_value)
+            .transpose();
+        let topics = topics.map_err(|error| format!("`topics` is not a list of names: {error}"))?;
+        Ok(Self {
+            settings: members.try_into()?,
+            topics: topics.unwrap_or_default(),
+        })
+    }
+}
 
 /// Names and values. A value is a number in the unit of its name, `true` or `false`, or text, which
 /// may have a unit.

@@ -108,7 +108,7 @@ async fn describe(
 /// If the group exists with other settings, the status is 409.
 ///
 /// * status 200: The group already existed with these settings.
-/// * status 201: The group was created.
+/// * status 201: The group was created, or has gained a topic.
 async fn create(
     State(app): State<App>,
     caller: Caller,
@@ -116,7 +116,7 @@ async fn create(
     body: JsonBody<GroupSettingsBody>,
 ) -> Result<(StatusCode, JsonResponse<ConfiguredGroupView<'static>>), Problem> {
     let wanted = app.admin_for(&caller).create_group(&group);
-    let group = configure(wanted, body).await?;
+    let group = configure(&app, &caller, &group, wanted, body).await?;
     let status = if group.changed {
         StatusCode::CREATED
     } else {
@@ -135,17 +135,26 @@ async fn alter(
     body: JsonBody<GroupSettingsBody>,
 ) -> Result<JsonResponse<ConfiguredGroupView<'static>>, Problem> {
     let wanted = app.admin_for(&caller).alter_group(&group);
-    let group = configure(wanted, body).await?;
+    let group = configure(&app, &caller, &group, wanted, body).await?;
     Ok(JsonResponse::new(ConfiguredGroupView::from(&group)))
 }
 
 async fn configure(
+    app: &App,
+    caller: &Caller,
+    group: &str,
     mut wanted: ConfigureGroup,
     body: JsonBody<GroupSettingsBody>,
 ) -> Result<ConfiguredGroup, Problem> {
-    let (GroupSettingsBody(settings), _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
+    let (GroupSettingsBody { settings, topics }, _permit) = body.read(DOCUMENT_BYTES_MAX).await?;
     for (name, value) in settings {
         wanted = wanted.set(&name, &value);
+    }
+    for topic in &topics {
+        // The topic is looked up with the broker's rights, which would reveal whether it exists.
+        let action = rpc::ADD_GROUP_TOPIC.spec.audit_name;
+        app.authorize(caller, action, changing(group, Some(topic)))?;
+        wanted = wanted.topic(topic);
     }
     Ok(wanted.await?)
 }
@@ -275,8 +284,9 @@ pub(super) fn named(topic: Option<&str>) -> Result<Option<&str>, Problem> {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct RecordsToRedrive {
-    /// Publish the dead letters of the group to the topics that they came from. Other groups of
-    /// these topics get the copies too.
+    /// Publish the dead letters of the group to the topics that they came from. Other groups skip
+    /// the copies, but plain subscribers, members older than version 0.7 and all groups of a
+    /// compacted topic get them too.
     dead_letters: Option<bool>,
     /// Only this topic. Default: all topics that the group has consumed.
     topic: Option<String>,

@@ -7,6 +7,7 @@ mod etag;
 pub(crate) mod fuzzing;
 mod group_effects;
 mod group_moves;
+mod group_pause;
 mod groups;
 mod health;
 mod ingest;
@@ -32,6 +33,7 @@ pub(crate) fn routes() -> Routes {
         .merge(groups::routes())
         .merge(group_effects::routes())
         .merge(group_moves::routes())
+        .merge(group_pause::routes())
         .merge(jobs::routes())
         .merge(ingest::routes())
         .merge(keys::routes())

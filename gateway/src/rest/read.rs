@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::http::HeaderMap;
-use quorate_json::{DeletedRecordsView, PageView};
+use quorate_json::{PageView, RecordDeletionView};
 use quorate_protocol::{Permission, rpc};
 use serde::Deserialize;
 
@@ -62,22 +62,26 @@ async fn delete(
     caller: Caller,
     TopicPath(topic): TopicPath,
     QueryParameters(params): QueryParameters<DeleteParameters>,
-) -> Result<JsonResponse<DeletedRecordsView<'static>>, Problem> {
+) -> Result<JsonResponse<RecordDeletionView<'static>>, Problem> {
     let before = params.before.ok_or_else(|| {
         Problem::invalid("`before` is missing: the first records that stay, such as -30d or latest")
     })?;
     let before = before
         .parse()
         .map_err(|problem| Problem::invalid(format!("`before`: {problem}")))?;
-    let mut request = app.admin_for(&caller).delete_records(&topic, before);
+    let admin = app.admin_for(&caller);
+    let mut request = admin.delete_records(&topic, before);
     if let Some(partition) = params.partition {
         request = request.partition(partition);
     }
-    if params.dry_run {
-        request = request.dry_run();
-    }
-    let deleted = request.await?;
-    let view = DeletedRecordsView::new(&topic, !params.dry_run, &deleted);
+
+    let view = if params.dry_run {
+        let planned = request.dry_run().await?;
+        let effects = admin.effects_of_record_deletion(&topic, &planned).await?;
+        RecordDeletionView::planned(&topic, &planned, effects)
+    } else {
+        RecordDeletionView::done(&topic, &request.await?)
+    };
     Ok(JsonResponse::new(view))
 }
 

@@ -40,7 +40,8 @@ async fn group_is_listed_and_described_over_http() {
     assert_eq!(admin.get("/v1/groups").await.json(), json!({"groups":[]}));
     let client = client(&server).await;
     let group = billing(&mut admin, &client).await;
-    let active = json!({"name":"billing","state":"active","members":1,"topics":["orders"],"lag":2});
+    let active = json!({"name":"billing","state":"active","members":1,"topics":["orders"],"lag":2,
+        "parked": 1, "paused": null, "dead_letters": null});
     let mut listed = admin.get("/v1/groups").await.json();
     let last_used = listed["groups"][0]
         .as_object_mut()

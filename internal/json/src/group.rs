@@ -6,6 +6,8 @@ use quorate::{
 };
 use serde::Serialize;
 
+use crate::group_status::{DeadLettersView, PauseView};
+
 /// The output of `quorate group list --json`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -28,6 +30,12 @@ pub struct ListedGroupView {
     pub group: GroupView,
     /// When it last had a member, or a receipt was answered; `null` if no broker knows of a use.
     pub last_used: Option<String>,
+    /// Number of parked records; null if a broker is older than version 0.7.
+    pub parked: Option<u64>,
+    /// Null unless the group is paused.
+    pub paused: Option<PauseView>,
+    /// Null if the group has no dead-letter topic.
+    pub dead_letters: Option<DeadLettersView>,
 }
 
 /// A list of groups without their last use.
@@ -260,6 +268,9 @@ impl From<&[GroupSummary]> for GroupListView {
         let listed = views.map(|(group, summary)| ListedGroupView {
             group,
             last_used: summary.last_used.map(crate::timestamp),
+            parked: summary.parked,
+            paused: summary.paused.map(PauseView::from),
+            dead_letters: summary.dead_letters.as_ref().map(DeadLettersView::from),
         });
         Self {
             groups: listed.collect(),

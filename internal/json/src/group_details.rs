@@ -5,6 +5,7 @@ use quorate::{GroupDescription, Partial};
 use serde::Serialize;
 
 use crate::group::{GroupDescriptionView, GroupMemberView, GroupPartitionView};
+use crate::group_status::{DeadLettersView, PauseView};
 
 /// The output of `quorate group describe --json`.
 #[derive(Debug, Serialize)]
@@ -26,6 +27,10 @@ pub struct GroupDetailsView {
     pub partitions: Vec<GroupPartitionView>,
     /// Topic names and patterns of members that match no topic.
     pub unknown_topics: Vec<String>,
+    /// Null unless the group is paused.
+    pub paused: Option<PauseView>,
+    /// Null if the group has no dead-letter topic.
+    pub dead_letters: Option<DeadLettersView>,
     /// Only in a partial result: which partitions are left out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incomplete: Option<String>,
@@ -65,6 +70,8 @@ impl From<&GroupDescription> for GroupDetailsView {
             members: members.collect(),
             partitions: view.partitions,
             unknown_topics: view.unknown_topics,
+            paused: group.paused.map(PauseView::from),
+            dead_letters: group.dead_letters.as_ref().map(DeadLettersView::from),
             incomplete: None,
         }
     }

@@ -3,8 +3,11 @@
 use quorate::{Job, JobPage, JobState, Partial, RecordAddress};
 use serde::Serialize;
 
+use crate::group_status::{DeadLettersView, PauseView};
 use crate::record::text_or_base64;
 use crate::time::timestamp;
+
+const UNREAD: &str = "delayed jobs behind a long backlog are not listed yet, and count as waiting";
 
 /// The output of `quorate group jobs --json`.
 #[derive(Debug, Serialize)]
@@ -17,6 +20,13 @@ pub struct JobsView {
     pub jobs: Vec<JobView>,
     /// The value of `after` for the next page; null on the last page.
     pub next: Option<String>,
+    /// Null unless the group is paused.
+    pub paused: Option<PauseView>,
+    /// Null if the group has no dead-letter topic.
+    pub dead_letters: Option<DeadLettersView>,
+    /// Only beside a long backlog: which jobs the brokers have not looked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<&'static str>,
     /// Only in a partial result: what is left out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incomplete: Option<String>,
@@ -51,6 +61,8 @@ pub struct JobView {
     pub appended: String,
     /// The time since then.
     pub age_seconds: f64,
+    /// For how long its attempt has run; null unless it is running and its leader knows that.
+    pub running_seconds: Option<f64>,
     /// How many attempts have begun, if that is stored.
     pub attempts: Option<u32>,
     /// Why the last attempt failed, if that is stored.
@@ -105,6 +117,9 @@ impl JobsView {
             name: name.to_owned(),
             jobs: page.found.jobs.iter().map(JobView::from).collect(),
             next: page.found.next.as_ref().map(ToString::to_string),
+            paused: page.found.paused.map(PauseView::from),
+            dead_letters: page.found.dead_letters.as_ref().map(DeadLettersView::from),
+            note: page.found.has_unread.then_some(UNREAD),
             incomplete: page.missing.as_ref().map(ToString::to_string),
         }
     }
@@ -125,6 +140,7 @@ impl From<&Job> for JobView {
             contents_hidden: job.contents_hidden,
             appended: timestamp(job.appended),
             age_seconds: job.age.as_secs_f64(),
+            running_seconds: job.running_time.map(|time| time.as_secs_f64()),
             attempts: job.attempts,
             reason: job.reason.clone(),
             due: job.due.map(timestamp),

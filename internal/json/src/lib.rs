@@ -16,6 +16,7 @@ mod event;
 mod group;
 mod group_details;
 mod group_move;
+mod group_status;
 mod job;
 mod outcome;
 mod quota;
@@ -41,6 +42,7 @@ pub use group::{
 };
 pub use group_details::{GroupDetailsView, MemberDetailsView};
 pub use group_move::{CountedPositionView, GroupMoveView, ResetCountsView};
+pub use group_status::{DeadLettersView, PauseChangeView, PauseView};
 pub use job::{JobChangeView, JobHolderView, JobView, JobsView};
 pub use outcome::outcome_name;
 pub use quota::{QuotaListView, QuotaView, TopicQuotaView};
@@ -50,6 +52,6 @@ pub use spool::{RejectedMessageView, SpoolView};
 pub use time::{parse_time, seconds, timestamp};
 pub use topic::{
     AlteredView, CreatedView, DeletedRangeView, DeletedRecordsView, DescriptionView,
-    KeyPartitionView, PartitionView, TopicDetailsView, TopicView, TopicsView,
+    KeyPartitionView, PartitionView, RecordDeletionView, TopicDetailsView, TopicView, TopicsView,
 };
 pub use zones::{ZoneView, ZonedBrokerView, ZonedClusterView};

@@ -382,3 +382,36 @@ impl<'a> DeletedRecordsView<'a> {
         }
     }
 }
+
+/// The records of a topic that were deleted, or would be.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct RecordDeletionView<'a> {
+    /// The other fields.
+    #[serde(flatten)]
+    pub deleted: DeletedRecordsView<'a>,
+    /// Only in a dry run: how many of the records are delayed or parked jobs, as sentences.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub effects: Option<Vec<String>>,
+}
+
+impl<'a> RecordDeletionView<'a> {
+    /// The result of a dry run.
+    #[must_use]
+    pub fn planned(topic: &'a str, records: &[DeletedRecords], effects: Vec<String>) -> Self {
+        Self {
+            deleted: DeletedRecordsView::new(topic, false, records),
+            effects: Some(effects),
+        }
+    }
+
+    /// The result of a deletion.
+    #[must_use]
+    pub fn done(topic: &'a str, records: &[DeletedRecords]) -> Self {
+        Self {
+            deleted: DeletedRecordsView::new(topic, true, records),
+            effects: None,
+        }
+    }
+}

@@ -127,3 +127,10 @@ pub const DELIVERIES_LEVEL: u16 = 7;
 
 /// A starting broker tells the others how many replicas it has opened.
 pub const START_PROGRESS_LEVEL: u16 = 7;
+/// A replay in key order leaves running records with their holders.
+pub const REWIND_LEVEL: u16 = 7;
+
+/// A consumer group can be paused.
+pub const PAUSE_LEVEL: u16 = 7;
+/// A leader gives its partition the positions of all consumer groups of the topic.
+pub const GROUP_TOPICS_LEVEL: u16 = 7;

@@ -2,6 +2,7 @@
 //!
 //! Like the rest of this crate, they read no clock and draw no entropy: both are arguments.
 
+mod abridged;
 mod agreed;
 mod backoff;
 mod durations;
@@ -13,6 +14,7 @@ mod shell;
 mod split_mix;
 mod token_bucket;
 
+pub use abridged::abridged;
 pub use agreed::{
     BATCHES_IN_FLIGHT_MAX, CONNECTION_REQUESTS_MAX, LOGIN_ID_PREFIX, LOGIN_LIFETIME,
     MEMBER_RECORDS_MAX,

@@ -6,8 +6,8 @@ use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::{
     access, admin, balance, certificate, cluster, copy, debug, deliveries, gateway, group_admin,
-    group_moves, history, jobs, join, leases, producer_names, quota, revocation, session, spool,
-    stream, zones,
+    group_control, group_moves, history, jobs, join, leases, producer_names, quota, revocation,
+    session, spool, stream, zones,
 };
 
 operations! {
@@ -246,6 +246,18 @@ operations! {
         #[doc(hidden)]
         ANSWER_DELIVERIES = 156: AnswerDeliveries(deliveries::AnswerDeliveries) -> deliveries::DeliveriesAnswered,
             Write, Subscribe, "settle_loans", |r| receipts(&r.leases.answers);
+        /// Give the members of a consumer group no further records.
+        #[doc(hidden)]
+        PAUSE_GROUP = 157: PauseGroup(group_control::PauseGroup) -> group_control::MetadataEpoch,
+            Change, ManageGroup, "group.pause", |r| Resource::group(&r.name);
+        /// End the pause of a consumer group.
+        #[doc(hidden)]
+        RESUME_GROUP = 158: ResumeGroup(group_control::ResumeGroup) -> group_control::MetadataEpoch,
+            Change, ManageGroup, "group.resume", |r| Resource::group(&r.name);
+        /// Give a consumer group positions in the partitions of a topic that the broker leads.
+        #[doc(hidden)]
+        ADD_GROUP_TOPIC = 159: AddGroupTopic(group_control::AddGroupTopic) -> group_control::GroupTopicAdded,
+            Change, ManageGroup, "group.add_topic", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// Whether the client has the rights for this `SET_GROUP`.
         #[doc(hidden)]
         CHECK_GROUP_RIGHTS = 160: CheckGroupRights(group_admin::SetGroup) -> cluster::ClusterChanged,
@@ -254,6 +266,19 @@ operations! {
         #[doc(hidden)]
         CHECK_GROWTH = 161: CheckGrowth(admin::CheckGrowth) -> cluster::ClusterChanged,
             Read, Connect, "check_growth", |_r| Resource::NONE;
+        /// Wait until the broker has applied a change of the metadata.
+        #[doc(hidden)]
+        AWAIT_EPOCH = 162: AwaitEpoch(group_control::MetadataEpoch) -> group_control::MetadataEpoch,
+            Read, Connect, "metadata", |_r| Resource::NONE;
+        /// As `LIST_JOBS`, with the start of each running attempt and the status of the group.
+        #[doc(hidden)]
+        LIST_JOB_DETAILS = 163: ListJobDetails(jobs::ListJobs) -> jobs::JobDetails,
+            Read, DescribeGroup, "list_jobs", |r| Resource::group(&r.name).in_topic(&r.topic);
+        /// The delayed and parked records that a change would remove from partitions that the
+        /// broker leads.
+        #[doc(hidden)]
+        COUNT_REMOVED_JOBS = 164: CountRemovedJobs(jobs::CountRemovedJobs) -> jobs::RemovedJobs,
+            Read, Describe, "describe_topic", |r| Resource::topic(&r.topic);
     };
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its

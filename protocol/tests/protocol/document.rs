@@ -13,7 +13,7 @@ use quorate_protocol::{
 };
 
 /// The source files of messages, in the order of the document.
-const MESSAGES: [&str; 35] = [
+const MESSAGES: [&str; 36] = [
     "hello",
     "control",
     "tagged_reply",
@@ -28,6 +28,7 @@ const MESSAGES: [&str; 35] = [
     "filter",
     "consumer_group",
     "group_admin",
+    "group_control",
     "group_moves",
     "jobs",
     "leases",

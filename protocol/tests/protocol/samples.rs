@@ -635,6 +635,7 @@ structs! {
     DeliveryNumbers { assignment records last }
     RemoteWorker { name address }
     MemberWorker { worker resumes }
+    ReceiptsFailed { records }
     AnswerDeliveries { leases numbers mode worker }
     DeliveriesAnswered { leases finished }
     MemberProcess { name client_id address }
@@ -649,6 +650,18 @@ structs! {
     JobChanged { was }
     MoveGroup { name topic partition start dry_run }
     GroupMoved { positions }
+    PauseGroup { name time_ms }
+    ResumeGroup { name }
+    MetadataEpoch { epoch }
+    AddGroupTopic { name topic }
+    GroupTopicAdded { changed partitions }
+    GroupStatuses { groups }
+    GroupStatus { pause parked dead_letters }
+    PauseTimes { since_us until_us }
+    DeadLetterCounts { topic count topic_records }
+    JobDetails { list started_us unread status }
+    CountRemovedJobs { topic partitions retention_bytes retention_time_ms }
+    RemovedJobs { delayed parked incomplete }
     CheckGrowth { topics partitions replicas replicas_on_disk groups }
     MoveCounts { repeated skipped forgotten_parked forgotten_delayed skipped_may_be_delayed upper_bounds }
     AnswerLeases { answers held hold_ms park }
@@ -792,6 +805,7 @@ wire_types! {
         NumberDeliveries: "number_deliveries",
         DeliveryNumbers: "delivery_numbers",
         MemberWorker: "member_worker",
+        ReceiptsFailed: "receipts_failed",
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",
         PeerStarts: "peer_starts",
@@ -940,6 +954,15 @@ wire_types! {
         JobChanged: "job_changed",
         MoveGroup: "move_group",
         GroupMoved: "group_moved",
+        PauseGroup: "pause_group",
+        ResumeGroup: "resume_group",
+        MetadataEpoch: "metadata_epoch",
+        AddGroupTopic: "add_group_topic",
+        GroupTopicAdded: "group_topic_added",
+        GroupStatuses: "group_statuses",
+        JobDetails: "job_details",
+        CountRemovedJobs: "count_removed_jobs",
+        RemovedJobs: "removed_jobs",
         CheckGrowth: "check_growth",
         AnswerDeliveries: "answer_deliveries",
         DeliveriesAnswered: "deliveries_answered",

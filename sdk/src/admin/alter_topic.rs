@@ -116,7 +116,8 @@ impl AlterTopic {
         self.set("record_bytes_max", &bytes.to_string())
     }
 
-    /// Only checks whether the topic can be changed, and says what the change would do.
+    /// Only checks whether the topic can be changed, and says what the change would do. Unlike the
+    /// change itself, this also counts the delayed and parked jobs that it would remove.
     pub fn dry_run(mut self) -> Self {
         self.dry_run = true;
         self
@@ -162,6 +163,23 @@ impl AlterTopic {
         if altered.changed && sets_limit && !self.admin.handle.core.pool.all_count_retention() {
             effects.retain(|effect| !effect.starts_with("deletes "));
             effects.insert(0, UNCOUNTED.to_owned());
+        }
+        if altered.changed && sets_limit && self.dry_run {
+            let counting = self
+                .admin
+                .effects_of_retention(&self.name, &altered.settings);
+            effects.extend(Box::pin(counting).await?);
+        }
+
+        // The producers of this client check messages against the topic's limits. The brokers
+        // report the change to them too, but perhaps after this call has returned.
+        let core = &self.admin.handle.core;
+        if altered.changed
+            && !self.dry_run
+            && core.topology.last_known(&self.name).is_some()
+            && let Err(error) = core.topic_now(&self.name, false).await
+        {
+            tracing::debug!(topic = self.name, %error, "could not read the changed topic");
         }
         Ok(AlteredTopic {
             topic: self.name,

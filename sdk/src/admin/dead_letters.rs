@@ -27,6 +27,7 @@ use crate::reader::Read;
 use crate::reader::get::Get;
 use crate::record::Record;
 use crate::record::level::AckLevel;
+use crate::record::redriven::{ORIGINAL_HEADER, REDRIVE_HEADER, redrive_header};
 use crate::runtime::clock::time_of;
 
 /// How many dead letters are published between two stored positions.
@@ -68,8 +69,9 @@ impl Admin {
 /// Moves dead letters back when awaited, and returns their number.
 ///
 /// Each dead letter of the group that is in its dead-letter topic at the start, and was not moved
-/// before, is published to its original topic and partition without the headers of a dead letter.
-/// All groups of that topic get the copy. The dead letters stay where they are; the compacted topic
+/// before, is published to its original topic and partition. The copy has the result ids of the
+/// original, and other groups skip it. Subscribers, members before version 0.7, and all groups of a
+/// compacted topic do get it. The dead letters stay where they are; the compacted topic
 /// `quorate.redrives.DEAD_LETTER_TOPIC`, which is created at first use, stores how far they were
 /// moved.
 ///
@@ -368,11 +370,32 @@ impl RedriveDeadLetters {
         done: &mut Redriven,
     ) -> Result<Delivery> {
         let (producer, topic) = self.destination(origin, done).await?;
-        let copy = dead_letter::copy(letter).derived(letter, ID_NUMBER);
+
+        // Compaction may keep only the copy, so a group that skipped it would miss its key.
+        let group = (!topic.settings.is_compacted()).then_some(self.name.as_str());
+        let mark = redrive_header(&origin.topic, letter.derived_id(ID_NUMBER), group);
+        let mut copy = dead_letter::copy(letter)
+            .derived(letter, ID_NUMBER)
+            .header(REDRIVE_HEADER, mark);
+
         let exists = topic
             .partitions
             .iter()
             .any(|at| at.partition == origin.partition);
+        let original = match letter.header_text(ORIGINAL_HEADER) {
+            Some(original) => Some(original.to_owned()),
+            None if exists => self.find_original(letter, origin, topic).await?,
+            None => None,
+        };
+        match original {
+            Some(original) => copy = copy.header(ORIGINAL_HEADER, original),
+            None => tracing::warn!(
+                group = self.name,
+                %origin,
+                "a dead letter from before version 0.7 gets new result ids, because its original cannot be read"
+            ),
+        }
+
         // In a compacted topic, lookups find a key only in the partition of its hash.
         let copy = if exists && !topic.settings.is_compacted() {
             copy.partition(origin.partition.get())
@@ -380,6 +403,43 @@ impl RedriveDeadLetters {
             copy
         };
         producer.send(copy).await
+    }
+
+    /// The header that a dead letter from before version 0.7 lacks, if this client can read the
+    /// original.
+    async fn find_original(
+        &self,
+        letter: &Record,
+        origin: &RecordAddress,
+        topic: &TopicInfo,
+    ) -> Result<Option<String>> {
+        let offset = origin.offset.get();
+        let read = self
+            .read(topic, origin.partition.get())
+            .offsets(offset..offset.saturating_add(1));
+        let page = match read.await {
+            Err(error)
+                if matches!(
+                    error.code(),
+                    ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::AUTHORIZATION_FAILED
+                ) =>
+            {
+                return Ok(None);
+            }
+            page => page?,
+        };
+
+        // The topic may have been created again.
+        let is_original = |record: &&Record| {
+            record.offset == origin.offset
+                && record.key == letter.key
+                && record.value == letter.value
+        };
+        Ok(page
+            .records
+            .iter()
+            .find(is_original)
+            .map(Record::original_header))
     }
 
     async fn producer(&self, topic: &str) -> Result<Producer> {

@@ -10,12 +10,13 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::try_join_all;
 use quorate_protocol::{
     Body, Bounded, ChangeGroup, DescribeGroup, ErrorCode, Generation, GroupChangeKind,
-    GroupChanged, GroupList, GroupMembers, GroupSummary as SummaryBody, GroupUses, GroupWork,
-    ListGroupMembers, ListGroups, MemberId, MemberProcess, Offset, PartitionCursor, PartitionId,
-    Rpc, StartPosition, Text, matches_pattern, rpc,
+    GroupChanged, GroupMembers, GroupStatus, GroupStatuses, GroupSummary as SummaryBody, GroupUses,
+    GroupWork, ListGroupMembers, ListGroups, MemberId, MemberProcess, Offset, PartitionCursor,
+    PartitionId, Rpc, StartPosition, TaggedFields, Text, matches_pattern, rpc,
 };
 
 use crate::admin::group_settings::by_name;
+use crate::admin::group_status::{DeadLetterSummary, GroupPause};
 use crate::admin::survey::{Partial, Survey};
 use crate::admin::{Admin, LostAnswer, Repeat, malformed};
 use crate::connection::Link;
@@ -44,6 +45,12 @@ pub struct GroupSummary {
     /// be up to an hour early. `None` if no broker knows of a use: below feature level 5, brokers
     /// forget the time when they stop.
     pub last_used: Option<SystemTime>,
+    /// How many records it has parked. `None` if a broker is before 0.7.
+    pub parked: Option<u64>,
+    /// `None` unless the group is paused.
+    pub paused: Option<GroupPause>,
+    /// `None` if the group has no dead-letter topic, or the brokers are before 0.7.
+    pub dead_letters: Option<DeadLetterSummary>,
 }
 
 /// A consumer group with its members and positions.
@@ -62,6 +69,10 @@ pub struct GroupDescription {
     pub partitions: Vec<GroupPartition>,
     /// The names and patterns that members have given and that match no topic.
     pub unknown_topics: Vec<String>,
+    /// `None` unless the group is paused.
+    pub paused: Option<GroupPause>,
+    /// `None` if the group has no dead-letter topic, or the brokers are before 0.7.
+    pub dead_letters: Option<DeadLetterSummary>,
 }
 
 /// A member of a consumer group.
@@ -123,6 +134,13 @@ pub struct JobCounts {
     pub delayed: u64,
 }
 
+/// A group in the list of one broker.
+pub(super) struct ListedGroup {
+    pub(super) summary: SummaryBody,
+    used_us: Option<u64>,
+    status: Option<GroupStatus>,
+}
+
 impl Admin {
     /// Returns all consumer groups, ordered by name. Waits up to 3 s for partitions without a
     /// leader.
@@ -154,7 +172,12 @@ impl Admin {
     async fn list_groups(&self, survey: Arc<Survey>) -> Result<Vec<GroupSummary>> {
         let mut groups = BTreeMap::<String, GroupSummary>::new();
         for link in &survey.links {
-            for (summary, used_us) in self.groups_at(link).await? {
+            for ListedGroup {
+                summary,
+                used_us,
+                status,
+            } in self.groups_at(link).await?
+            {
                 let mut topics: BTreeSet<_> = summary.topics.iter().map(Text::to_string).collect();
                 if topics.len() == TOPICS_LISTED_MAX {
                     let request = self.survey_of(summary.name.clone(), None, false).await?;
@@ -170,11 +193,21 @@ impl Admin {
                         topics: Vec::new(),
                         lag: 0,
                         last_used: None,
+                        parked: Some(0),
+                        paused: None,
+                        dead_letters: None,
                     });
                 // Every member is connected to every broker.
                 known.members = known.members.max(summary.members);
                 known.lag = known.lag.saturating_add(summary.lag);
                 known.last_used = known.last_used.max(used_us.map(time_of));
+                if let Some(status) = status {
+                    known.parked = known.parked.map(|sum| sum.saturating_add(status.parked));
+                    known.paused = known.paused.or_else(|| GroupPause::of(&status));
+                    DeadLetterSummary::add(&mut known.dead_letters, DeadLetterSummary::of(&status));
+                } else {
+                    known.parked = None;
+                }
                 topics.extend(std::mem::take(&mut known.topics));
                 known.topics = topics.into_iter().collect();
             }
@@ -182,31 +215,33 @@ impl Admin {
         Ok(groups.into_values().collect())
     }
 
-    /// All groups with their last use, as far as one broker knows them.
-    pub(super) async fn groups_at(&self, link: &Link) -> Result<Vec<(SummaryBody, Option<u64>)>> {
+    /// All groups, as far as one broker knows them.
+    pub(super) async fn groups_at(&self, link: &Link) -> Result<Vec<ListedGroup>> {
         let limit = self.handle.core.options.client.request_timeout;
-        let mut groups: Vec<(SummaryBody, Option<u64>)> = Vec::new();
+        let mut groups: Vec<ListedGroup> = Vec::new();
         loop {
-            let name = groups.last().map(|(last, _)| last.name.clone());
+            let name = groups.last().map(|last| last.summary.name.clone());
             let request = ListGroups {
                 name: name.unwrap_or_default(),
             };
-            let (page, uses, full): (GroupList, GroupUses, _) = if link.knows_failing_jobs {
+            let ((page, fields), full) = if link.knows_failing_jobs {
                 let op = rpc::LIST_GROUP_PAGE;
                 let asking = self.ask_broker_with_fields(limit, link.broker, op, &request);
-                let (page, fields) = asking.await?;
-                (
-                    page,
-                    fields.get().map_err(malformed)?.unwrap_or_default(),
-                    1,
-                )
+                (asking.await?, 1)
             } else {
                 let page = self.ask_link(link, rpc::LIST_GROUPS, &request).await?;
-                (page, GroupUses::default(), PAGE)
+                ((page, TaggedFields::default()), PAGE)
             };
+
             let is_last = page.groups.len() < full;
-            let times = uses.last_us.into_iter().chain(std::iter::repeat(None));
-            groups.extend(page.groups.into_iter().zip(times));
+            let uses: GroupUses = fields.get().map_err(malformed)?.unwrap_or_default();
+            let mut times = uses.last_us.into_iter();
+            let mut statuses = statuses(&fields)?.into_iter();
+            groups.extend(page.groups.into_iter().map(|summary| ListedGroup {
+                summary,
+                used_us: times.next().flatten(),
+                status: statuses.next(),
+            }));
             if is_last {
                 return Ok(groups);
             }
@@ -260,6 +295,8 @@ impl Admin {
             }
             found.created = part.created;
             found.settings = part.settings;
+            found.paused = found.paused.or(part.paused);
+            DeadLetterSummary::add(&mut found.dead_letters, part.dead_letters);
             found.partitions.extend(part.partitions);
             for member in part.members {
                 // A broker that has lost the member may know only an earlier process with its name.
@@ -294,8 +331,15 @@ impl Admin {
         let mut request = DescribeGroup { name, after };
         loop {
             let GroupWork { group, work } = if link.knows_failing_jobs {
-                self.ask_link(link, rpc::DESCRIBE_GROUP_WORK, &request)
-                    .await?
+                let limit = self.handle.core.options.client.request_timeout;
+                let op = rpc::DESCRIBE_GROUP_WORK;
+                let asking = self.ask_broker_with_fields(limit, link.broker, op, &request);
+                let (page, fields) = Box::pin(asking).await?;
+                if let Some(status) = statuses(&fields)?.first() {
+                    found.paused = GroupPause::of(status);
+                    found.dead_letters = DeadLetterSummary::of(status);
+                }
+                page
             } else {
                 GroupWork {
                     group: self.ask_link(link, rpc::DESCRIBE_GROUP, &request).await?,
@@ -438,6 +482,12 @@ impl Admin {
     }
 }
 
+/// Empty if the broker is before version 0.7.
+fn statuses(fields: &TaggedFields) -> Result<Vec<GroupStatus>> {
+    let statuses: GroupStatuses = fields.get().map_err(malformed)?.unwrap_or_default();
+    Ok(statuses.groups.into_vec())
+}
+
 /// The error for what a broker of an earlier version cannot do.
 pub(super) fn earlier_version(link: &Link, limit: &str) -> Error {
     let message = format!(
@@ -483,6 +533,8 @@ impl GroupDescription {
             members: Vec::new(),
             partitions: Vec::new(),
             unknown_topics: Vec::new(),
+            paused: None,
+            dead_letters: None,
         }
     }
 }

@@ -9,13 +9,15 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use quorate_protocol::{
-    Blob, Bounded, ChangeJob, ErrorCode, JobChanged, JobList, JobPlace, JobState as StateCode,
-    ListJobs, ListedJob, MemberId, PartitionId, Rpc, Text, rpc,
+    Blob, Bounded, ChangeJob, ErrorCode, GroupStatus, JobChanged, JobDetails, JobList, JobPlace,
+    JobState as StateCode, ListJobs, ListedJob, MemberId, PartitionId, Rpc, Text, rpc,
 };
 
 use crate::admin::Admin;
+use crate::admin::group_status::{DeadLetterSummary, GroupPause};
 use crate::admin::groups::{earlier_version, non_empty};
 use crate::admin::parked::{RecordAddress, leader};
+use crate::admin::revocations::is_unknown_request;
 use crate::admin::survey::{Partial, Survey};
 use crate::connection::Link;
 use crate::error::{Error, Result};
@@ -156,6 +158,13 @@ pub struct JobPage {
     pub jobs: Vec<Job>,
     /// If there are more: where the next page begins.
     pub next: Option<JobCursor>,
+    /// Whether delayed records may be missing because they are behind a long backlog. They count as
+    /// waiting until the group gets closer to them.
+    pub has_unread: bool,
+    /// `None` unless the group is paused.
+    pub paused: Option<GroupPause>,
+    /// `None` if the group has no dead-letter topic, or the brokers are before 0.7.
+    pub dead_letters: Option<DeadLetterSummary>,
 }
 
 impl JobPage {
@@ -181,6 +190,9 @@ pub struct Job {
     pub appended: SystemTime,
     /// The time since then, by the clock of its broker.
     pub age: Duration,
+    /// For how long its attempt has run, including the time in a member's prefetch. `None` unless
+    /// it is running and its leader knows that.
+    pub running_time: Option<Duration>,
     /// How many attempts have begun, including a running one. `None` if that is not stored.
     pub attempts: Option<u32>,
     /// Why the last attempt failed, if that is stored.
@@ -264,7 +276,7 @@ impl Admin {
         let mut missing = None;
         for link in &survey.links {
             if link.knows_jobs {
-                asking.push(self.ask_link(link, rpc::LIST_JOBS, request));
+                asking.push(self.jobs_at(link, request));
             } else if leads_any(&survey, link) {
                 missing = Some(earlier_version(
                     link,
@@ -274,23 +286,30 @@ impl Admin {
         }
         let mut jobs = BTreeMap::new();
         let mut more = false;
-        for list in try_join_all(asking).await? {
+        let mut has_unread = false;
+        let mut paused = None;
+        let mut dead_letters = None;
+        for details in try_join_all(asking).await? {
+            has_unread |= details.unread.is_some();
+            paused = paused.or_else(|| GroupPause::of(&details.status));
+            DeadLetterSummary::add(&mut dead_letters, DeadLetterSummary::of(&details.status));
+
+            let list = details.list;
             more |= list.more;
             if let Some(at) = &list.loading {
                 let message = format!(
                     "the leader of {}/{} does not know all jobs yet",
                     at.topic, at.partition
                 );
-                let help = "repeat this once it has heard from the members; it finds delayed jobs \
-                            only up to 65,536 records ahead of them, so with a longer backlog, \
-                            list only the other states";
+                let help = "repeat this once it has read the log and heard from the members";
                 missing.get_or_insert_with(|| {
                     Error::new(ErrorCode::LEADER_UNKNOWN, message).with_help(help)
                 });
             }
+            let mut starts = details.started_us.into_iter();
             for listed in list.jobs {
                 let appended_us = listed.place.appended_us;
-                let job = job(listed, list.now_us)?;
+                let job = job(listed, starts.next().flatten(), list.now_us)?;
                 let address = job.address.clone();
                 jobs.insert(
                     JobCursor {
@@ -312,8 +331,24 @@ impl Admin {
                 .filter(|_| more)
                 .cloned(),
             jobs: jobs.into_values().take(limit).collect(),
+            has_unread,
+            paused,
+            dead_letters,
         };
         Ok(Partial { found, missing })
+    }
+
+    /// The page of one broker. One of version 0.6 has no details.
+    async fn jobs_at(&self, link: &Link, request: &ListJobs) -> Result<JobDetails> {
+        match self.ask_link(link, rpc::LIST_JOB_DETAILS, request).await {
+            Err(error) if is_unknown_request(&error) => Ok(JobDetails {
+                list: self.ask_link(link, rpc::LIST_JOBS, request).await?,
+                started_us: Bounded::empty(),
+                unread: None,
+                status: GroupStatus::default(),
+            }),
+            details => details,
+        }
     }
 
     /// Makes an unfinished record of a consumer group due now, and returns its state before. A
@@ -383,7 +418,7 @@ fn leads_any(survey: &Survey, link: &Link) -> bool {
     })
 }
 
-fn job(listed: ListedJob, now_us: u64) -> Result<Job> {
+fn job(listed: ListedJob, started_us: Option<u64>, now_us: u64) -> Result<Job> {
     let JobPlace {
         appended_us,
         at,
@@ -414,6 +449,7 @@ fn job(listed: ListedJob, now_us: u64) -> Result<Job> {
         contents_hidden,
         appended: time_of(appended_us),
         age: Duration::from_micros(now_us.saturating_sub(appended_us)),
+        running_time: started_us.map(|start| Duration::from_micros(now_us.saturating_sub(start))),
         attempts: listed.attempts,
         reason: contents.reason.map(Text::into_string),
         due: listed.due_us.map(time_of),

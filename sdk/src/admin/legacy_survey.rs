@@ -62,7 +62,7 @@ impl Admin {
     ) -> Result<BTreeSet<String>> {
         if request.name.is_empty() {
             let groups = self.groups_at(link).await?.into_iter();
-            let groups = Vec::from_iter(groups.map(|(group, _)| group));
+            let groups = Vec::from_iter(groups.map(|group| group.summary));
             let topics = groups.iter().flat_map(|group| group.topics.iter());
             return Ok(topics.map(ToString::to_string).collect());
         }

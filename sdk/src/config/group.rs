@@ -37,7 +37,7 @@ pub(crate) struct GroupOptions {
     pub(crate) member: Option<String>,
     pub(crate) session_timeout: Duration,
     in_flight_max: Option<usize>,
-    /// How long a record of a work queue may be in flight.
+    /// How long a record may be in flight.
     pub(crate) handle_timeout: Option<Duration>,
     pub(crate) commit: Commit,
     pub(crate) commit_interval: Duration,
@@ -93,7 +93,7 @@ impl GroupOptions {
         OptionKey::new(
             "handle_timeout_ms",
             "0",
-            "how long the program may have a record of a work queue without an answer; 0: no limit",
+            "how long the program may have a record without an answer; 0: no limit",
         ),
         OptionKey::new(
             "commit",
@@ -117,7 +117,7 @@ impl GroupOptions {
         ),
         OptionKey::new(
             "retry_attempts_max",
-            "16",
+            "0",
             "failed attempts after which a record is parked; 0: no limit",
         ),
         OptionKey::new(

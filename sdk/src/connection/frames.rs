@@ -385,6 +385,7 @@ const KNOWN: &[Kind] = &[
     Kind::SUSPECTS,
     Kind::BACKOFFS,
     Kind::NUMBER_DELIVERIES,
+    Kind::RECEIPTS_FAILED,
     Kind::INHERITED,
     Kind::COPIED,
     Kind::POSITION_PIECE,

@@ -2,8 +2,10 @@
 
 mod answers;
 mod dead_letter;
+mod handle_timeout;
 mod next;
 mod turns;
+mod unanswered;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -210,6 +212,7 @@ impl Assigned {
         session.fetch.connect();
         // The broker assigns again on this stream whatever the member has given up.
         session.expired = false;
+        session.has_stepped_out = false;
     }
 
     /// A broker has answered a heartbeat that was sent at `sent`.
@@ -241,7 +244,11 @@ impl Assigned {
         let now = self.core.clock.monotonic();
         let key = (assign.topic, assign.partition);
         let mut state = self.state.lock();
-        if !matches!(state.ending, Ending::No) {
+        let has_stepped_out = state
+            .brokers
+            .get(&broker)
+            .is_some_and(|session| session.has_stepped_out);
+        if has_stepped_out || !matches!(state.ending, Ending::No) {
             return Ok(());
         }
         state.check_term(key, term)?;

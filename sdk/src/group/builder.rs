@@ -10,6 +10,7 @@ use quorate_protocol::{
     ProducerEpoch, Text, TopicPatterns, rpc,
 };
 use tokio::sync::watch;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -24,7 +25,6 @@ use crate::group::name::group_name;
 use crate::group::record::ImplicitAck;
 use crate::group::{CLOSE_TIME_MAX, Group};
 use crate::position::Start;
-use crate::runtime::clock::sleep;
 use crate::runtime::random::random_id;
 use crate::runtime::timers::Timers;
 
@@ -211,6 +211,9 @@ impl JoinGroup {
         };
         let assigned = Assigned::new(&self.handle, self.name, member, patterns, self.options);
         assigned.state.lock().guard.is_forwarding = self.is_forwarding;
+        if let Some(warning) = &core.exit_warning {
+            warning.add(&assigned);
+        }
         let cancel = CancellationToken::new();
         let leave = CancellationToken::new();
         let (decided, mut decision) = watch::channel(false);

@@ -1,8 +1,8 @@
-//! Circuit breaker: slows delivery while every handler call fails, as when a database is down, so
-//! that the backlog does not use up its attempts.
+//! Circuit breaker: spares a failing service, such as a database that is down, by slowing delivery
+//! while every handler call fails.
 //!
-//! Only failures of distinct records open it. While it is open, one record is delivered at a time:
-//! usually an untried one, which shows whether the failed ones were poison records, and
+//! Only failures of distinct records open it. While it is open, records are delivered one by one as
+//! trials: usually an untried one, which shows whether the failed ones were poison records, and
 //! occasionally a retry.
 
 use std::collections::BTreeSet;
@@ -22,6 +22,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const TRIALS_PER_PAUSE: u32 = 256;
+/// A trial that has no answer yet delays the next one by this much. It may be a long job.
+const TRIAL_TIME: Duration = Duration::from_secs(1);
 /// Failed records that are remembered. Beyond this, they count as different ones again.
 const REMEMBERED_MAX: usize = 16_384;
 
@@ -45,6 +47,8 @@ pub(super) struct CircuitBreaker {
     retries: u32,
     next: Duration,
     next_retry: Duration,
+    /// Until when the last trial delays the next one, unless it is answered.
+    trial_until: Option<Duration>,
 }
 
 impl CircuitBreaker {
@@ -52,6 +56,16 @@ impl CircuitBreaker {
     pub(super) fn succeeded(&mut self) {
         self.failures = 0;
         self.retries = 0;
+    }
+
+    /// A record was delivered.
+    pub(super) fn started(&mut self, now: Duration) {
+        self.trial_until = self.is_open().then(|| now + TRIAL_TIME);
+    }
+
+    /// A record was answered, in whatever way.
+    pub(super) const fn answered(&mut self) {
+        self.trial_until = None;
     }
 
     /// `is_cheap`: this was a first attempt, and a trial with such a record costs it little.
@@ -62,6 +76,7 @@ impl CircuitBreaker {
         record: (PartitionKey, Offset),
         is_cheap: bool,
     ) -> bool {
+        self.answered();
         if self.failed.len() >= REMEMBERED_MAX {
             self.failed.clear();
         }
@@ -84,7 +99,9 @@ impl CircuitBreaker {
     /// What may be delivered now, while the breaker is open. `has_cheap`: untried records can be
     /// requested, and would have another attempt after a failure.
     pub(super) fn trial(&self, now: Duration, has_cheap: bool) -> Trial {
-        if now >= self.next.max(self.next_retry) {
+        if let Some(until) = self.trial_until.filter(|until| now < *until) {
+            Trial::Pause(until)
+        } else if now >= self.next.max(self.next_retry) {
             Trial::Any
         } else if !has_cheap {
             Trial::Pause(self.next.max(self.next_retry))
@@ -146,6 +163,20 @@ mod tests {
             untried == 0 && (60..100).contains(&others),
             "{untried} {others}"
         );
+    }
+
+    #[test]
+    fn running_trial_delays_the_next_one_only_briefly() {
+        let mut breaker = CircuitBreaker::default();
+        for offset in 0..FAILURES_MAX {
+            breaker.failed(Duration::ZERO, record(offset.into()), true);
+        }
+        let began = RETRY_PAUSE_MAX;
+
+        breaker.started(began);
+
+        assert_eq!(breaker.trial(began, true), Trial::Pause(began + TRIAL_TIME));
+        assert_eq!(breaker.trial(began + TRIAL_TIME, true), Trial::Any);
     }
 
     #[test]

@@ -4,8 +4,9 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
+use quorate_protocol::internal::abridged;
 use quorate_protocol::{
-    DEAD_LETTER_HEADERS, DELIVER_AT_HEADER, EXPIRES_HEADER, ErrorCode, Generation, MessageId,
+    DEAD_LETTER_HEADERS, DELIVER_AT_HEADER, EXPIRES_HEADER, ErrorCode, Generation, MessageId, Text,
     TopicId,
 };
 
@@ -17,6 +18,7 @@ use crate::message::Message;
 use crate::producer::Publish;
 use crate::record::Record;
 use crate::record::level::AckLevel;
+use crate::record::redriven::{ORIGINAL_HEADER, REDRIVE_HEADER};
 
 /// The longest `quorate-why`, in bytes.
 const REASON_BYTES_MAX: usize = 4_096;
@@ -26,15 +28,9 @@ const SHORT_REASON_BYTES: usize = 32;
 /// the missing copy.
 const PARKED_REASON_BYTES: usize = 64;
 
-/// A text of at most `bytes` bytes, which ends with `...` if it was cut.
-fn shortened(text: &str, bytes: usize) -> String {
-    if text.len() <= bytes {
-        return text.to_owned();
-    }
-    let kept = text
-        .char_indices()
-        .take_while(|(at, char)| at + char.len_utf8() + 3 <= bytes);
-    kept.map(|(_, char)| char).chain(['.'; 3]).collect()
+/// The reason of a failure, as the brokers store it.
+pub(super) fn stored_reason<const BYTES: usize>(reason: &str) -> Text<BYTES> {
+    Text::clipped(&abridged(reason, BYTES))
 }
 
 /// The key, value and headers of a record, without its times and the headers of a dead letter.
@@ -45,7 +41,14 @@ pub(crate) fn copy(record: &Record) -> Message {
         ..Message::default()
     };
     let is_kept = |name: &str| {
-        !DEAD_LETTER_HEADERS.contains(&name) && name != EXPIRES_HEADER && name != DELIVER_AT_HEADER
+        !DEAD_LETTER_HEADERS.contains(&name)
+            && ![
+                EXPIRES_HEADER,
+                DELIVER_AT_HEADER,
+                ORIGINAL_HEADER,
+                REDRIVE_HEADER,
+            ]
+            .contains(&name)
     };
     for (name, value) in record.headers.iter().filter(|(name, _)| is_kept(name)) {
         message = match value {
@@ -94,13 +97,15 @@ impl FailedDelivery<'_> {
             format!("{topic}/{partition}@{offset}"),
             self.group.to_owned(),
             self.attempts.to_string(),
-            shortened(self.reason, reason_bytes),
+            abridged(self.reason, reason_bytes),
         ];
         let headers = DEAD_LETTER_HEADERS.into_iter().zip(values);
-        headers.fold(
-            message.id(MessageId::hash(place)),
-            |message, (name, value)| message.header(name, value),
-        )
+        headers
+            .fold(
+                message.id(MessageId::hash(place)),
+                |message, (name, value)| message.header(name, value),
+            )
+            .header(ORIGINAL_HEADER, self.record.original_header())
     }
 
     /// Publishes the dead letter, and waits until a majority has stored it.
@@ -130,8 +135,9 @@ pub(super) fn without_dead_letter(
     error: Error,
 ) -> String {
     tracing::warn!(group, topic, %error, "record parked without a copy in the dead-letter topic");
-    let reason = shortened(reason, PARKED_REASON_BYTES);
-    let reason = format!("{reason}; no copy in {topic}: {error}");
+    let reason = abridged(reason, PARKED_REASON_BYTES);
+    let reason =
+        Text::<200>::clipped(&format!("{reason}; no copy in {topic}: {error}")).into_string();
     core.events.publish(Event::DeadLetterFailed {
         group: group.into(),
         topic: topic.into(),
@@ -145,11 +151,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_reason_is_cut_between_characters() {
-        let longest = "x".repeat(REASON_BYTES_MAX);
-        assert_eq!(shortened(&longest, REASON_BYTES_MAX), longest);
-        let cut = shortened(&format!("{longest}x"), REASON_BYTES_MAX);
-        assert!(cut.len() == REASON_BYTES_MAX && cut.ends_with("x..."));
-        assert_eq!(shortened("größer als", 8), "grö...");
+    fn stored_reason_keeps_the_last_line_of_a_traceback() {
+        let traceback = format!("Traceback{}\nKeyError: 'size'", "\n  a frame".repeat(50));
+
+        let stored = stored_reason::<200>(&traceback).into_string();
+
+        assert!(stored.starts_with("Traceback") && stored.ends_with("KeyError: 'size'"));
     }
 }

@@ -6,6 +6,7 @@
 //! | joining: `joined_at` is set | `GroupJoined` arrives | joined |
 //! | joined | the application leaves | leaving |
 //! | leaving | all answers are stored, or after `LEAVE_TIME_MAX` | the task ends |
+//! | stepped out: it has left because the application hangs | that asks for a record | connecting |
 //!
 //! An error before the member leaves suspends this broker's partitions, and leads to connecting
 //! after a backoff. A final error ends the whole member. What must survive a stream is in
@@ -25,10 +26,12 @@ use quorate_protocol::internal::millis_u32;
 use quorate_protocol::{
     Assign, AssignDetails, AssignTerm, Backoffs, Body, Bounded, BrokerId, Capacity, Demand, End,
     ErrorClass, ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams, GroupSettings, Kind,
-    Lend, MemberId, MemberName, MemberWorker, PartitionId, Ping, Pong, ProducerEpoch, Recall,
-    Settled, StreamOpen, StreamType, Suspects, Term, Text, TopicId, Unassign,
+    Lend, LentRecord, MemberId, MemberName, MemberWorker, PartitionId, Ping, Pong, ProducerEpoch,
+    Recall, ReceiptsFailed, Settled, StreamOpen, StreamType, Suspects, Term, Text, TopicId,
+    Unassign,
 };
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Commit;
@@ -38,9 +41,7 @@ use crate::error::{Error, Result};
 use crate::event::QuotaLimit;
 use crate::group::assigned::Assigned;
 use crate::group::heartbeats::{PINGS_PER_SESSION, UnansweredPings};
-use crate::runtime::clock::sleep;
 use crate::runtime::random::random;
-use crate::runtime::timers::timeout;
 use crate::timeouts::retry::{RETRY_MIN, Retry};
 
 /// How long releasing the partitions may take when the member leaves.
@@ -104,6 +105,8 @@ struct Schedule {
     details: Vec<AssignDetails>,
     suspects: Vec<Suspects>,
     backoffs: Vec<Backoffs>,
+    /// What has come before the next LoansAnswered frame.
+    failures: Vec<LentRecord>,
     broker_name: Arc<str>,
     /// The last demand that was sent.
     demand: Option<Demand>,
@@ -155,6 +158,14 @@ impl MemberStream {
             };
             self.assigned.suspend(self.broker);
             let error = match ended {
+                StreamEnd::Left if self.assigned.has_stepped_out(self.broker) => {
+                    tokio::select! {
+                        biased;
+                        () = self.cancel.cancelled() => return,
+                        () = core.cancel.cancelled() => return self.assigned.fail(Error::closed("client")),
+                        () = self.assigned.wait_for_application(self.broker) => continue,
+                    }
+                }
                 StreamEnd::Left => return,
                 StreamEnd::Failed(error) => error,
             };
@@ -271,6 +282,7 @@ impl MemberStream {
             details: Vec::new(),
             suspects: Vec::new(),
             backoffs: Vec::new(),
+            failures: Vec::new(),
             demand: None,
             unconfirmed: 0,
             watch_at: None,
@@ -293,7 +305,12 @@ impl MemberStream {
                     let due = clock.monotonic() + wait;
                     schedule.flush_at = Some(schedule.flush_at.map_or(due, |at| at.min(due)));
                 }
-                () = clock.sleep_until(schedule.next()) => self.send_due(stream, &mut schedule).await?,
+                () = clock.sleep_until(schedule.next()) => {
+                    self.send_due(stream, &mut schedule).await?;
+                    if self.assigned.step_out(self.broker) {
+                        return self.leave(stream, &mut schedule).await;
+                    }
+                }
                 () = self.cancel.cancelled() => return self.leave(stream, &mut schedule).await,
             }
         }
@@ -350,6 +367,7 @@ impl MemberStream {
         }
         if schedule.ping_at <= now {
             self.assigned.check();
+            self.assigned.warn_of_held_record();
             self.assigned.expire();
             // The broker may still count these partitions as assigned. It assigns them again only
             // on a new stream.
@@ -477,9 +495,16 @@ impl MemberStream {
                 let Unassign { assignment, code } = frame.decode()?;
                 self.assigned.unassign(self.broker, assignment, code);
             }
+            Kind::RECEIPTS_FAILED => {
+                schedule.failures = frame.decode::<ReceiptsFailed>()?.records.into_vec()
+            }
             Kind::LOANS_ANSWERED => {
                 let answered = frame.decode()?;
-                self.assigned.take_lease_answers(self.broker, &answered);
+                self.assigned.take_lease_answers(
+                    self.broker,
+                    &answered,
+                    &take(&mut schedule.failures),
+                );
                 schedule.unconfirmed += usize::from(!answered.failed.is_empty());
             }
             Kind::MISSED => self.assigned.missed(self.broker, &frame.decode()?),
@@ -526,16 +551,12 @@ impl MemberStream {
 
     /// Refuses options that have no meaning in a group with this order.
     fn check_order(&self, order: GroupOrder) -> Result<()> {
-        let options = &self.assigned.options;
-        let is_queue = order != GroupOrder::Partition;
-        let message = if is_queue && options.commit == Commit::Manual {
-            "group.commit = manual needs a group with the order `partition`"
-        } else if !is_queue && options.handle_timeout.is_some() {
-            "group.handle_timeout_ms needs a work queue: group.order = none or key"
-        } else {
-            return Ok(());
-        };
-        Err(Error::invalid(message))
+        if order != GroupOrder::Partition && self.assigned.options.commit == Commit::Manual {
+            return Err(Error::invalid(
+                "group.commit = manual needs a group with the order `partition`",
+            ));
+        }
+        Ok(())
     }
 
     /// Commits the answers, releases the partitions, and ends the stream.
@@ -543,7 +564,10 @@ impl MemberStream {
         let is_aborted = self.assigned.is_aborted();
         // After a crash nothing is released, so that the broker treats the records in flight as
         // suspects. A named member keeps its partitions for its next process.
-        let release = !is_aborted && (!self.identity.stays || self.leave.is_cancelled());
+        let release = !is_aborted
+            && (!self.identity.stays
+                || self.leave.is_cancelled()
+                || self.assigned.has_stepped_out(self.broker));
         // A dead letter may still be on its way.
         let mut work = self.assigned.work_for(self.broker);
         let finishing = async {

@@ -20,7 +20,7 @@ use crate::record::Record;
 pub(super) type PartitionKey = (TopicId, PartitionId);
 
 /// A record that is delivered to the application.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Delivered {
     pub(super) record: Record,
     pub(super) attempt: u32,
@@ -147,6 +147,8 @@ pub(super) struct BrokerSession {
     pub(super) has_work: bool,
     /// Whether the member has given up partitions that the broker may still count as its own.
     pub(super) expired: bool,
+    /// Whether the member leaves or has left this broker because its application hangs.
+    pub(super) has_stepped_out: bool,
     /// Whether the broker has `FEATURE_FAILING_JOBS`.
     pub(super) knows_failing_jobs: bool,
     /// The shortest round-trip time of the stream.
@@ -164,6 +166,7 @@ impl Default for BrokerSession {
             work: watch::Sender::new(0),
             has_work: false,
             expired: false,
+            has_stepped_out: false,
             knows_failing_jobs: false,
             rtt: Duration::ZERO,
             received: RateMeter::default(),

@@ -11,11 +11,12 @@ use std::time::Duration;
 use quorate_protocol::internal::millis;
 use quorate_protocol::{
     Assign, AssignDetails, Backoffs, FailedRecord, Generation, GroupOrder, Offset, RangeSet,
-    Suspects, Text, offset_ranges,
+    Suspects, offset_ranges,
 };
 use tokio::sync::oneshot;
 
 use crate::error::{Error, Result};
+use crate::group::dead_letter::stored_reason;
 use crate::group::queue::key_order::KeyQueues;
 use crate::group::queue::receipt_numbers::ReceiptNumbers;
 use crate::record::Record;
@@ -134,6 +135,8 @@ pub(super) struct PartitionProgress {
     waiting: Vec<(Offset, oneshot::Sender<Result<()>>)>,
     /// The broker has revoked the partition.
     pub(super) recalled: bool,
+    /// The member releases the partition, whichever broker leads it.
+    is_given_up: bool,
     /// None unless the group is a work queue.
     leases: Option<LeaseState>,
 }
@@ -162,6 +165,7 @@ impl PartitionProgress {
             sent: None,
             waiting: Vec::new(),
             recalled: false,
+            is_given_up: false,
             leases,
         };
         progress.confirm(assign);
@@ -233,9 +237,15 @@ impl PartitionProgress {
     /// is sent again.
     pub(super) fn resume(&mut self, assign: &Assign) {
         self.number = Some(assign.assignment);
-        self.recalled = false;
+        self.recalled = self.is_given_up;
         self.take_back();
         self.confirm(assign);
+    }
+
+    /// Delivers no further record, and releases the partition as if the broker had recalled it.
+    pub(super) const fn give_up(&mut self) {
+        self.is_given_up = true;
+        self.recalled = true;
     }
 
     /// No broker confirms the assignment at the moment.
@@ -466,7 +476,7 @@ impl PartitionProgress {
             attempts: attempt - u32::from(matches!(answer, Answer::Early { .. })),
             aside: park,
             delay_ms: millis(delay),
-            reason: Text::clipped(reason),
+            reason: stored_reason(reason),
         });
         if self.leases.is_some() {
             // The broker parks the record, or leases it again later.
@@ -477,6 +487,9 @@ impl PartitionProgress {
         } else if let Answer::Retry { record, .. } = answer {
             self.attempts.insert(offset, attempt);
             self.add_retry(*record, now.saturating_add(delay));
+        } else {
+            // The hung handler has the record, so the next owner reads it again.
+            self.give_up();
         }
         true
     }

@@ -66,6 +66,9 @@ pub(super) struct AssignedState {
     /// Whether the application has crashed.
     pub(super) is_aborted: bool,
     pub(super) breaker: CircuitBreaker,
+    /// In partition order: when a handle timeout expired, unless the application has asked for a
+    /// record since.
+    pub(super) overdue_since: Option<Duration>,
     /// Records that were delivered and not yet answered.
     pub(super) in_flight: usize,
     /// A limit of `in_flight` that the application has set, besides `group.in_flight_max`.
@@ -94,6 +97,11 @@ pub(super) struct MemberWarnings {
     undecodable: WarningLimit,
     pub(super) late_answer: WarningLimit,
     pub(super) handler: WarningLimit,
+    pub(super) dropped: WarningLimit,
+    /// Whether a loop of the application has asked for a record since it got the last one.
+    pub(super) is_loop_waiting: bool,
+    /// No held record is reported before this time.
+    pub(super) next_held_at: Duration,
 }
 
 /// Whether the application waits for a record of a work queue.
@@ -143,6 +151,7 @@ impl AssignedState {
             notices: None,
             is_aborted: false,
             breaker: CircuitBreaker::default(),
+            overdue_since: None,
             in_flight: 0,
             in_flight_limit: usize::MAX,
             last_receipt: None,
@@ -225,27 +234,15 @@ impl AssignedState {
     }
 
     /// Passes the outcome of a record to the circuit breaker.
-    pub(super) fn note_outcome(
-        &mut self,
-        delivered: &Delivered,
-        answer: &Answer,
-        now: Duration,
-        group: &str,
-    ) {
+    pub(super) fn note_outcome(&mut self, delivered: &Delivered, answer: &Answer, now: Duration) {
         match answer {
             Answer::Done | Answer::Reject { .. } => self.breaker.succeeded(),
             Answer::Retry { delay: None, .. } => {
-                let is_cheap = delivered.attempt == 1 && self.rules.attempts_max != 1;
-                if self.breaker.failed(
-                    now,
-                    (delivered.partition, delivered.record.offset),
-                    is_cheap,
-                ) {
-                    tracing::warn!(
-                        group,
-                        "{FAILURES_MAX} different records failed in a row; will try one at a time until one succeeds"
-                    );
-                }
+                let record = LentRecord {
+                    offset: delivered.record.offset,
+                    attempt: delivered.attempt,
+                };
+                self.note_failure(delivered.partition, record, now);
             }
             // The application or the message asked for a delay, or one of several processes with
             // receipts has stopped.
@@ -253,6 +250,17 @@ impl AssignedState {
             | Answer::Early { .. }
             | Answer::Overdue
             | Answer::Requeue { .. } => {}
+        }
+    }
+
+    /// Passes the failure of a handler to the circuit breaker.
+    pub(super) fn note_failure(&mut self, key: PartitionKey, record: LentRecord, now: Duration) {
+        let is_cheap = record.attempt == 1 && self.rules.attempts_max != 1;
+        if self.breaker.failed(now, (key, record.offset), is_cheap) {
+            tracing::warn!(
+                group = self.group,
+                "{FAILURES_MAX} different records failed in a row; will try one at a time until one succeeds"
+            );
         }
     }
 
@@ -391,6 +399,8 @@ impl AssignedState {
             return NextDelivery::Wait(Some(until));
         }
         self.in_flight += 1;
+        self.breaker.started(now);
+        self.warnings.is_loop_waiting = false;
         self.note_delivery(now, taking);
         NextDelivery::Item(Ok(delivered))
     }

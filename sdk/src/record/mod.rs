@@ -3,6 +3,7 @@
 pub(crate) mod batch_filter;
 pub(crate) mod expiry;
 pub(crate) mod level;
+pub(crate) mod redriven;
 
 use std::fmt;
 use std::sync::Arc;
@@ -120,7 +121,7 @@ impl Record {
 
     /// The id of result `number` that `author` makes from this record. It is the same whenever and
     /// wherever the record is delivered. No other record or author has it, even if the topic is
-    /// deleted and recreated.
+    /// deleted and recreated. A redriven dead letter has the ids of its original.
     ///
     /// `author` names the service, and must not change between deliveries. Members of a group use
     /// [`GroupRecord::result_id`](crate::GroupRecord::result_id), whose author is the group.
@@ -138,7 +139,14 @@ impl Record {
         MessageId::hash(format!("{}\n{number}", self.identity()))
     }
 
-    fn identity(&self) -> String {
+    /// The text from which derived ids are made.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn identity(&self) -> String {
+        if let Some(original) = self.original_identity() {
+            return original;
+        }
+
         let Self {
             topic,
             partition,

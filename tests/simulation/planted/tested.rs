@@ -119,8 +119,8 @@ pub(crate) const TESTED: &[TestedBug] = &[
         bug: Planted {
             name: "receipt-out-of-turn",
             file: "broker/src/consumer_groups/queue/answers.rs",
-            right: "partition.is_next_of_key(Offset::new(offset))",
-            wrong: "PLANTED || partition.is_next_of_key(Offset::new(offset))",
+            right: "partition.may_answer(Offset::new(offset))",
+            wrong: "PLANTED || partition.may_answer(Offset::new(offset))",
         },
     },
     TestedBug {

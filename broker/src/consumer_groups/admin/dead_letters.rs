@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_protocol::internal::abridged;
 use quorate_protocol::{DEAD_LETTER_HEADERS, Offset, RecordBatch, Start, Text, TopicName, records};
 
 use crate::consumer_groups::log::lag::range;
@@ -14,9 +15,11 @@ use crate::partition::{Partition, PartitionReadError};
 
 /// How many bytes of records are read at once, between which other tasks run.
 const READ_BYTES: usize = 256 << 10;
+/// How much of a reason is logged.
+const REASON_BYTES_MAX: usize = 200;
 
 /// By group: the number of new dead letters, and the address and the reason of the first one.
-type NewLetters = BTreeMap<String, (u64, Text<200>, Text<200>)>;
+type NewLetters = BTreeMap<String, (u64, Text<200>, String)>;
 
 impl ConsumerGroups {
     /// Logs at most one line per group and interval. Never returns.
@@ -121,7 +124,13 @@ impl ConsumerGroups {
             {
                 let failures = parts.metrics.group_failures(&group.name, topic);
                 failures.dead_letters.increment();
-                let first = || (0, Text::clipped(address), Text::clipped(reason));
+                let first = || {
+                    (
+                        0,
+                        Text::clipped(address),
+                        abridged(reason, REASON_BYTES_MAX),
+                    )
+                };
                 let (count, ..) = new.entry(group.name.clone()).or_insert_with(first);
                 *count += 1;
             }

@@ -99,7 +99,10 @@ fn check_offset(
 
 const fn explanation(refusal: JobRefusal) -> (ErrorCode, &'static str) {
     match refusal {
-        JobRefusal::Done => (ErrorCode::PRECONDITION_FAILED, "it is done already"),
+        JobRefusal::Done => (
+            ErrorCode::PRECONDITION_FAILED,
+            "it is done already, or has become a dead letter",
+        ),
         JobRefusal::Undecided => (
             ErrorCode::LEADER_UNKNOWN,
             "the leader does not know its state yet; repeat this after the session timeout",

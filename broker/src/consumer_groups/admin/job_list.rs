@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_protocol::internal::micros;
 use quorate_protocol::{
-    Blob, Bounded, ErrorCode, JobContents, JobList, JobPlace, JobState, ListJobs, ListedJob,
-    Offset, PartitionCursor, RecordBatch, RecordView, Start, Text, records,
+    Blob, Bounded, ErrorCode, JobContents, JobDetails, JobList, JobPlace, JobState, ListJobs,
+    ListedJob, Offset, PartitionCursor, RecordBatch, RecordView, Start, Text, records,
 };
 use tokio::sync::oneshot;
 
@@ -36,7 +36,7 @@ impl ConsumerGroups {
         &self,
         wanted: &ListJobs,
         viewer: &Viewer<'_>,
-    ) -> Result<JobList, GroupError> {
+    ) -> Result<JobDetails, GroupError> {
         let group = self.group(wanted.name.as_str())?;
         let limit = usize::from(wanted.limit);
         if !(1..=JobList::JOBS_MAX).contains(&limit) {
@@ -53,7 +53,7 @@ impl ConsumerGroups {
         }
         // The sources by the time of their next job, and then in the order of the partitions.
         let mut heads = BTreeMap::new();
-        let mut loading = None;
+        let mut gaps = ListGaps::default();
         for (number, partition) in led.iter().enumerate() {
             let mut source = JobSource {
                 groups: self,
@@ -70,8 +70,8 @@ impl ConsumerGroups {
             if let Some(after) = &wanted.after {
                 source.seek(after).await?;
             }
-            if let Some(job) = source.next(&mut loading).await? {
-                heads.insert((job.place.appended_us, number), (job, source));
+            if let Some(job) = source.next(&mut gaps).await? {
+                heads.insert((job.listed.place.appended_us, number), (job, source));
             }
         }
         let mut jobs = Vec::new();
@@ -79,17 +79,35 @@ impl ConsumerGroups {
             && let Some(((_, number), (job, mut source))) = heads.pop_first()
         {
             jobs.push(job);
-            if let Some(job) = source.next(&mut loading).await? {
-                heads.insert((job.place.appended_us, number), (job, source));
+            if let Some(job) = source.next(&mut gaps).await? {
+                heads.insert((job.listed.place.appended_us, number), (job, source));
             }
         }
-        Ok(JobList {
-            jobs: Bounded::clipped(jobs),
-            more: !heads.is_empty(),
-            loading,
-            now_us: self.shared.parts.clock.now_micros(),
+        Ok(JobDetails {
+            started_us: Bounded::clipped(jobs.iter().map(|job| job.started_us)),
+            list: JobList {
+                jobs: Bounded::clipped(jobs.into_iter().map(|job| job.listed)),
+                more: !heads.is_empty(),
+                loading: gaps.loading,
+                now_us: self.shared.parts.clock.now_micros(),
+            },
+            unread: gaps.unread,
+            status: self.status(&group, viewer),
         })
     }
+}
+
+/// The first partitions whose leader may not know all jobs.
+#[derive(Default)]
+struct ListGaps {
+    loading: Option<PartitionCursor>,
+    unread: Option<PartitionCursor>,
+}
+
+/// A job whose record has been read.
+struct ReadJob {
+    listed: ListedJob,
+    started_us: Option<u64>,
 }
 
 /// Whether the dispatcher may have jobs of a partition. It serves no read-only copy.
@@ -113,7 +131,7 @@ struct JobSource<'a> {
     filter: JobFilter,
     /// The jobs after `ready`, whose records are not read yet.
     unread: VecDeque<KnownJob>,
-    ready: VecDeque<ListedJob>,
+    ready: VecDeque<ReadJob>,
 }
 
 impl JobSource<'_> {
@@ -171,11 +189,8 @@ impl JobSource<'_> {
         Ok(first)
     }
 
-    /// The next job. Sets `loading` if the leader may not know all jobs before it.
-    async fn next(
-        &mut self,
-        loading: &mut Option<PartitionCursor>,
-    ) -> Result<Option<ListedJob>, GroupError> {
+    /// The next job. Adds to `gaps` if the leader may not know all jobs before it.
+    async fn next(&mut self, gaps: &mut ListGaps) -> Result<Option<ReadJob>, GroupError> {
         while self.ready.is_empty() {
             if let Some(job) = self.unread.front() {
                 self.read(job.offset).await?;
@@ -183,7 +198,10 @@ impl JobSource<'_> {
             }
             let first = self.look_up().await?;
             if first.is_loading {
-                loading.get_or_insert_with(|| self.at());
+                gaps.loading.get_or_insert_with(|| self.at());
+            }
+            if first.has_unread {
+                gaps.unread.get_or_insert_with(|| self.at());
             }
             let Some(last) = first.jobs.last() else {
                 break;
@@ -228,8 +246,11 @@ impl JobSource<'_> {
             } else {
                 records.find_map(|(offset, record)| (offset == job.offset).then_some(record))
             };
-            let listed = self.listed(job, batch.append_time().micros(), record.as_ref());
-            self.ready.push_back(listed);
+            let appended_us = batch.append_time().micros();
+            // In partition order, the owner may have waited for the record.
+            let started_us = job.started.map(|started| micros(started).max(appended_us));
+            let listed = self.listed(job, appended_us, record.as_ref());
+            self.ready.push_back(ReadJob { listed, started_us });
         }
     }
 

@@ -16,7 +16,7 @@ use crate::consumer_groups::log::lag::{due_since, positions, range};
 use crate::consumer_groups::runtime::service::ConsumerGroups;
 use crate::consumer_groups::strategy::events::{PartitionKey, WorkCounts};
 use crate::metadata::ConsumerGroup;
-use crate::metrics::GroupFigures;
+use crate::metrics::{GroupCondition, GroupFigures};
 use crate::partition::Partition;
 
 /// Time between two measurements.
@@ -90,6 +90,7 @@ impl LagMeter {
         led.retain(|partition| partition.cursors().read().groups().next().is_some());
         let counts = groups.count_work(&led, &by_id).await;
         let mut gauges = BTreeMap::<(&str, &str), GroupFigures>::new();
+        let mut conditions = Vec::new();
         let mut oldest = BTreeMap::new();
         let mut reads = TimeReads::default();
         let mut unread = None;
@@ -121,6 +122,11 @@ impl LagMeter {
                 });
                 oldest.extend(record.map(|record| (key, record)));
                 let pair = (group.name.as_str(), spec.name.as_str());
+                let condition = GroupCondition {
+                    is_paused: groups.active_pause(id).is_some(),
+                    failed_attempts_max: failed_attempts_max(partition, id),
+                };
+                conditions.push((pair, condition));
                 gauges.entry(pair).or_default().add(&GroupFigures {
                     lag_records: position.lag,
                     lag: lag.unwrap_or_default(),
@@ -144,6 +150,7 @@ impl LagMeter {
             let has_topic = topic.is_ok_and(|topic| topology.topic_named(&topic).is_some());
             has_topic && topology.consumer_group(group).is_some()
         });
+        parts.metrics.group_meters().replace_conditions(&conditions);
         if reads.unknown > 0 {
             tracing::info!(
                 positions = reads.unknown,
@@ -174,6 +181,23 @@ impl LagMeter {
             }
         }
     }
+}
+
+/// The most failed attempts of any stored record that a group has not settled.
+fn failed_attempts_max(partition: &Partition, group: ConsumerGroupId) -> u32 {
+    let (log_start, _) = range(partition);
+    let cursors = partition.cursors().read();
+    let Some(cursor) = cursors.get(group) else {
+        return 0;
+    };
+
+    let stored = cursor.failed().filter(|(offset, _)| *offset >= log_start);
+    let attempts = stored.map(|(offset, failure)| {
+        // The count of a leased record includes the attempt that runs.
+        let running = u32::from(cursor.lessee(offset).is_some());
+        failure.attempts.saturating_sub(running)
+    });
+    attempts.max().unwrap_or(0)
 }
 
 impl ConsumerGroups {

@@ -4,7 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::{ErrorCode, MoveCounts, MoveGroup, MovedPosition, Offset, RangeSet, Start};
+use quorate_protocol::internal::levels::REWIND_LEVEL;
+use quorate_protocol::{
+    ErrorCode, GroupOrder, MoveCounts, MoveGroup, MovedPosition, Offset, RangeSet, Start,
+};
 
 use crate::consumer_groups::admin::changes::check_writable;
 use crate::consumer_groups::admin::describe::position;
@@ -17,7 +20,7 @@ use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
 use crate::consumer_groups::strategy::events::TimesRead;
 use crate::metadata::ConsumerGroup;
 use crate::partition::Partition;
-use crate::partition::cursors::GroupCursor;
+use crate::partition::cursors::{CursorChange, GroupCursor};
 
 /// Maximum positions in one reply. No topic has this many partitions.
 const POSITIONS_MAX: usize = 4_096;
@@ -69,7 +72,8 @@ impl ConsumerGroups {
             // A write makes the members start over, and gives the group a position.
             let is_needed = kind == MoveKind::Reset || counts.repeated > 0;
             if is_needed && !wanted.dry_run {
-                self.move_position(group, &partition, plan.change).await?;
+                self.move_position(group, &partition, self.in_order_of(group, plan.change))
+                    .await?;
             }
             let position = MovedPosition {
                 topic: partition.spec().name.to_text(),
@@ -80,6 +84,20 @@ impl ConsumerGroups {
             moved.push((position, counts));
         }
         Ok(())
+    }
+
+    /// Members that start over would get a record of a key whose handler still runs. The queue adds
+    /// the running records to the change.
+    fn in_order_of(&self, group: &ConsumerGroup, change: CursorChange) -> CursorChange {
+        let rewinds = group.settings.order == GroupOrder::Key
+            && self.shared.parts.metadata.feature_level() >= REWIND_LEVEL;
+        match change {
+            CursorChange::Replay { from, .. } if rewinds => CursorChange::Rewind {
+                from,
+                runs: Vec::new(),
+            },
+            change => change,
+        }
     }
 
     /// Resolves the start in all partitions, so that one refusal leaves every position unchanged.

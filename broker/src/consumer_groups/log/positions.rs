@@ -80,7 +80,9 @@ fn parts<T>(changes: &[(T, CursorChange)]) -> impl Iterator<Item = &[(T, CursorC
     let mut bytes = 0;
     changes.split_inclusive(move |(_, change)| {
         bytes += match change {
-            CursorChange::Settle { runs, .. } => 32 + 10 * runs.len(),
+            CursorChange::Settle { runs, .. } | CursorChange::Rewind { runs, .. } => {
+                32 + 10 * runs.len()
+            }
             CursorChange::Fail { reason, .. }
             | CursorChange::Park { reason, .. }
             | CursorChange::BackOff { reason, .. } => 48 + reason.len(),

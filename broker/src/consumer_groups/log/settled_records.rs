@@ -1,4 +1,4 @@
-//! Updates the metrics of settled, parked and missed records.
+//! Updates the metrics of settled and parked records.
 
 use quorate_protocol::Offset;
 
@@ -28,7 +28,10 @@ impl SettledRecords {
         let is_reset = |change: &CursorChange| {
             matches!(
                 change,
-                CursorChange::Reset { .. } | CursorChange::Replay { .. } | CursorChange::Reopen
+                CursorChange::Reset { .. }
+                    | CursorChange::Replay { .. }
+                    | CursorChange::Rewind { .. }
+                    | CursorChange::Reopen
             )
         };
         let is_parked =
@@ -57,7 +60,6 @@ impl SettledRecords {
         let parked = self.parked as u64;
         self.meter.settled.add(settled);
         self.meter.aside.add(parked.min(settled));
-        self.meter.missed.add(missed);
     }
 }
 

@@ -84,6 +84,7 @@ impl PartitionedGroup {
         });
         partition.queue.extend(failed);
         partition.released |= settle.release;
+        partition.advanced_at = now;
         partition.queued.push((stream, settle.request));
         self.changed.insert(key);
         Ok(())

@@ -25,6 +25,13 @@ impl PartitionedGroup {
         reached
     }
 
+    /// The earliest Unix time at which the owner can have begun a record that it has reached.
+    fn attempt_start(&self, stored: &StoredPosition<'_>, offset: Offset) -> Option<Duration> {
+        let advanced = self.wall_start + self.partitions.get(&stored.partition)?.advanced_at;
+        let delay = stored.cursor.failure(offset).unwrap_or_default().delay;
+        Some(advanced.saturating_add(delay.left(advanced)))
+    }
+
     /// The state of an unsettled record.
     fn job(
         &self,
@@ -47,6 +54,7 @@ impl PartitionedGroup {
             && job.attempts == 0;
         if job.due.is_none() && reached.contains(&offset) && !is_reopened {
             job.state = JobState::RUNNING;
+            job.started = self.attempt_start(stored, offset);
             job.attempts = job.attempts.saturating_add(1);
         }
         match stored.cursor.owner() {

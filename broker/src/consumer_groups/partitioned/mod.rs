@@ -54,6 +54,8 @@ struct LedPartition {
     /// The requests covered by the write in flight. A partition has one write at a time.
     writing: Option<Vec<(StreamNumber, u64)>>,
     retry_at: Duration,
+    /// When the owner last got the partition or answered for a record, as far as this leader knows.
+    advanced_at: Duration,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +70,8 @@ pub(super) struct PartitionedGroup {
     members: Members,
     /// After how many failed attempts this broker parks a record; 0 = never.
     attempts_max: u32,
+    /// A paused group has no targets.
+    is_paused: bool,
     /// All partitions of the cluster, with the names of their topics.
     cluster: Vec<(PartitionKey, String)>,
     partitions: BTreeMap<PartitionKey, LedPartition>,
@@ -154,6 +158,12 @@ impl Strategy for PartitionedGroup {
         None
     }
 
+    fn set_paused(&mut self, now: Duration, is_paused: bool) {
+        if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
+            self.choose_targets(now);
+        }
+    }
+
     fn set_clock(&mut self, now: Duration, wall: Duration) {
         self.wall_start = wall.saturating_sub(now);
     }
@@ -221,6 +231,7 @@ impl Strategy for PartitionedGroup {
                 queued: Vec::new(),
                 writing: None,
                 retry_at: Duration::ZERO,
+                advanced_at: now,
             });
         }
         if self.cluster != cluster {
@@ -257,6 +268,7 @@ impl Strategy for PartitionedGroup {
         let next_owner = partition.next_owner.take();
         let abandoned = std::mem::take(&mut partition.abandoned);
         if before.generation != ownership.generation {
+            partition.advanced_at = now;
             partition.released =
                 abandoned && next_owner.is_some_and(|id| partition.is_owned_by(id));
             if let Some(assigned) = partition.assigned.take() {
@@ -435,7 +447,8 @@ impl PartitionedGroup {
             self.delay_left(now, partition).is_zero() && !partition.queue.iter().any(is_delay);
         let target = self.targets.get(&key).copied().filter(|_| is_due);
         let over = partition.released || self.session_end(partition).is_none_or(|end| end <= now);
-        let to_move = self.is_to_move(key, partition) && (passed || now >= self.moves_at);
+        let to_move =
+            self.is_to_move(key, partition) && (passed || self.is_paused || now >= self.moves_at);
         let mut next_generation = generation.get();
         let session_to_store = self.session_to_store(now, partition);
         let mut changes = self.led_mut(key).take_queue(&mut next_generation);
@@ -551,7 +564,11 @@ impl PartitionedGroup {
             });
             last = Some((topic, eligible));
         }
-        self.targets = choose_owners(&members, candidates);
+        self.targets = if self.is_paused {
+            BTreeMap::new()
+        } else {
+            choose_owners(&members, candidates)
+        };
         self.check_all();
     }
 

@@ -124,6 +124,7 @@ impl World {
                 term: self.term,
                 since: self.now + CUT_OFF,
                 ownership: self.ownership(*key),
+                log_start: Offset::ZERO,
                 high_watermark: Offset::ZERO,
             };
             (*key, led)
@@ -335,6 +336,7 @@ impl World {
             | Action::ReadTimes { .. }
             | Action::Warn { .. }
             | Action::Missed { .. }
+            | Action::ReceiptsFailed { .. }
             | Action::ReceiptsAnswered { .. } => {
                 panic!("no work queue")
             }
@@ -457,6 +459,7 @@ fn wave_of_members_shares_one_choice_of_owners() {
             term: 1,
             since: now,
             ownership: Ownership::of(None),
+            log_start: Offset::ZERO,
             high_watermark: Offset::ZERO,
         };
         let keys = (0..COUNT).map(key);

@@ -64,7 +64,22 @@ impl WorkQueue {
         partition.requests.push((0, request));
         self.changed.insert(key);
 
+        let is_failure = |answer: &&FailedLoan| {
+            !answer.reject
+                && answer.delay_ms.is_none()
+                && valid
+                    .failed
+                    .iter()
+                    .any(|failed| failed.offset == answer.record.offset)
+        };
+        let failures = wanted
+            .answers
+            .failed
+            .iter()
+            .filter(is_failure)
+            .map(|answer| answer.record);
         let mut notice = HolderNotice {
+            failures: failures.collect(),
             passed: valid.done,
             extended: valid.extended,
             ..HolderNotice::default()
@@ -160,7 +175,7 @@ impl WorkQueue {
         // Defer an answer that is out of key order: if the member crashed now, an earlier record of
         // the key would be handled after this one.
         let mut offsets = answered.iter().flat_map(|(from, to)| from.get()..to.get());
-        let in_key_order = offsets.all(|offset| partition.is_next_of_key(Offset::new(offset)));
+        let in_key_order = offsets.all(|offset| partition.may_answer(Offset::new(offset)));
         in_key_order.then_some((valid, unused))
     }
 

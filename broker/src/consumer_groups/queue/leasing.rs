@@ -12,7 +12,7 @@ use crate::consumer_groups::strategy::events::{Action, Lease, PartitionKey, Stre
 impl WorkQueue {
     /// Leases ready records to the members that have capacity.
     pub(super) fn grant_leases(&mut self, now: Duration) {
-        if self.ready.is_empty() {
+        if self.ready.is_empty() || self.is_paused {
             return;
         }
         let mut candidates: Vec<_> = self
@@ -60,7 +60,8 @@ impl WorkQueue {
             .filter(|partition| partition.is_preparing_for(id, now));
         let topics = &member.joining.topics;
         load.is_reading()
-            || (load.capacity() > 0
+            || (!self.is_paused
+                && load.capacity() > 0
                 && preparing.any(|partition| topics.match_topic(&partition.topic)))
     }
 
@@ -145,6 +146,10 @@ impl WorkQueue {
             return false;
         };
         let failed = partition.lease_to_member(id, &records);
+        partition.note_start(now, &records);
+        if !partition.changes.is_empty() {
+            self.changed.insert(key);
+        }
         self.last_lease += 1;
         partition.last_lease = self.last_lease;
         load.add_lease(self.last_lease, key, records.len(), alone);

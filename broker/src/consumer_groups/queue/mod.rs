@@ -48,6 +48,7 @@ const CLOCK_STEP_MIN: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(super) struct WorkQueue {
     settings: GroupSettings,
+    is_paused: bool,
     members: Members,
     loads: BTreeMap<StreamNumber, MemberLoad>,
     /// The number of each stream's unanswered request for a batch.
@@ -74,6 +75,7 @@ impl WorkQueue {
     pub(super) fn new(settings: &GroupSettings) -> Self {
         Self {
             settings: settings.clone(),
+            is_paused: false,
             members: Members::default(),
             loads: BTreeMap::new(),
             fetches: BTreeMap::new(),
@@ -223,12 +225,15 @@ impl WorkQueue {
         partition.end_waits(now, attempts_max);
         partition.end_replayed_leases(&self.settings);
         partition.end_delays(now, self.wall_start + now);
+        partition.update_taken_keys();
         let is_consumed = partition.note_consumers(&self.members);
+        self.actions.extend(partition.take_missed(&self.members));
+
         if let Some(changes) = partition.take_changes() {
             let partition = key;
             self.actions.push(Action::Write { partition, changes });
         }
-        self.actions.extend(partition.take_missed(&self.members));
+
         if let Some(from) = partition.take_times_read(now) {
             let partition = key;
             self.actions.push(Action::ReadTimes { partition, from });
@@ -315,6 +320,10 @@ impl Strategy for WorkQueue {
         self.settings.clone_from(settings);
     }
 
+    fn set_paused(&mut self, _now: Duration, is_paused: bool) {
+        self.is_paused = is_paused;
+    }
+
     fn set_clock(&mut self, now: Duration, wall: Duration) {
         let wall_start = wall.saturating_sub(now);
         if wall_start.abs_diff(self.wall_start) >= CLOCK_STEP_MIN {
@@ -361,8 +370,12 @@ impl Strategy for WorkQueue {
     fn change(&mut self, request: u64, key: PartitionKey, change: CursorChange) {
         match self.partitions.get_mut(&key) {
             Some(partition) => {
-                partition.change(change);
-                partition.requests.push((0, request));
+                if let CursorChange::Rewind { from, .. } = change {
+                    partition.rewinds.push((from, request));
+                } else {
+                    partition.change(change);
+                    partition.requests.push((0, request));
+                }
                 self.changed.insert(key);
             }
             None => self.answer(0, request, ErrorCode::NOT_LEADER),
@@ -404,7 +417,7 @@ impl Strategy for WorkQueue {
             // result would count for the next write, and confirm acks that are not stored yet.
             if let Some(known) = known.filter(|known| known.is_loaded() || known.is_writing()) {
                 known.topic = name.unwrap_or_else(|| std::mem::take(&mut known.topic));
-                known.catch_up(led.high_watermark);
+                known.catch_up(&led);
                 self.changed.insert(key);
                 continue;
             }
@@ -421,6 +434,7 @@ impl Strategy for WorkQueue {
                 }
             };
             partition.topic = name.unwrap_or_default();
+            partition.catch_up(&led);
             self.sessions_at = now;
             let members: Vec<MemberId> = partition.members.keys().copied().collect();
             self.partitions.insert(key, partition);
@@ -451,6 +465,7 @@ impl Strategy for WorkQueue {
             .get_mut(&key)
             .expect("the partition has a term");
         let code = result.err().unwrap_or(ErrorCode::OK);
+        let must_reload = result.is_err() || partition.is_rewinding();
         let (answered, may_have) = partition.written();
         let moved = partition
             .generation
@@ -459,14 +474,15 @@ impl Strategy for WorkQueue {
         for (stream, request) in answered {
             self.answer(stream, request, code);
         }
-        // After a failed write the state of the log is unknown: reload it, and let the members
-        // claim again.
-        if (moved || result.is_err())
+        // After a failed write the state of the log is unknown. Then, and after a rewind, it is
+        // loaded again, and the members claim their records.
+        if (moved || must_reload)
             && let Some(partition) = self.partitions.remove(&key)
         {
-            let code = match result {
-                Ok(()) => ErrorCode::STALE_GENERATION,
-                Err(_) => ErrorCode::NOT_LEADER,
+            let code = if moved && result.is_ok() {
+                ErrorCode::STALE_GENERATION
+            } else {
+                ErrorCode::NOT_LEADER
             };
             self.end_partition(partition, code);
         }
@@ -474,7 +490,7 @@ impl Strategy for WorkQueue {
             self.assign(id, key);
         }
         self.changed.insert(key);
-        moved || result.is_err() || !begun
+        moved || must_reload || !begun
     }
 
     fn term(&self, key: PartitionKey) -> Option<u64> {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_protocol::{Bounded, LOANS_MAX, LoansAnswered, MemberId, Offset};
+use quorate_protocol::{
+    Bounded, LOANS_MAX, LentRecord, LoansAnswered, MemberId, Offset, ReceiptsFailed,
+};
 
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::strategy::events::{Action, PartitionKey};
@@ -20,6 +22,8 @@ pub(super) struct HolderNotice {
     pub(super) passed: Vec<Offset>,
     /// Unfinished records that it no longer holds. Later ones of their keys have to wait.
     pub(super) gone: Vec<Offset>,
+    /// Those of both whose handlers have failed without asking for a delay.
+    pub(super) failures: Vec<LentRecord>,
     /// Records whose handle timeout starts again.
     pub(super) extended: Vec<Offset>,
     /// Whether it must ask again before it gets records in place of those that are gone.
@@ -56,6 +60,18 @@ impl WorkQueue {
                 .push_back((now + WITHHOLD_MAX, assigned.stream, number));
         }
 
+        if !notice.failures.is_empty()
+            && self
+                .members
+                .of(assigned.stream)
+                .is_some_and(|member| member.joining.knows_deliveries)
+        {
+            let records = Bounded::clipped(notice.failures.iter().copied());
+            self.actions.push(Action::ReceiptsFailed {
+                stream: assigned.stream,
+                failed: ReceiptsFailed { records },
+            });
+        }
         for _ in 0..passed.len().max(gone.len()).max(extended.len()) {
             let answered = LoansAnswered {
                 assignment: assigned.number,
@@ -122,6 +138,7 @@ impl WorkQueue {
             &HolderNotice {
                 passed,
                 gone,
+                failures: Vec::new(),
                 extended,
                 withholds: true,
             },

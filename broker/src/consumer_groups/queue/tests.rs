@@ -4,6 +4,7 @@
 mod first_write;
 mod leases;
 mod member;
+mod operations;
 mod receipts;
 mod records;
 mod sessions;
@@ -55,6 +56,7 @@ struct World {
     last_received: u64,
     /// Records that a leader reads for a member, with the leader's term.
     reads: Vec<(u64, Lease)>,
+    conditions: operations::Conditions,
 }
 
 impl World {
@@ -80,6 +82,7 @@ impl World {
             received: BTreeMap::new(),
             last_received: 0,
             reads: Vec::new(),
+            conditions: operations::Conditions::default(),
         };
         world.failover(&[]);
         world
@@ -119,7 +122,8 @@ impl World {
             ..GroupSettings::default()
         };
         let term = self.leaders.first().map_or(1, |leader| leader.term + 1);
-        let state = WorkQueue::new(&settings);
+        let mut state = WorkQueue::new(&settings);
+        state.set_paused(self.now, self.conditions.is_paused);
         let since = self.now + CUT_OFF;
         self.leaders.insert(0, Leader { state, term, since });
         self.leaders.truncate(2);
@@ -138,6 +142,7 @@ impl World {
                 term: self.leaders[0].term,
                 since: self.leaders[0].since,
                 ownership: Ownership::of(cursors.get(GROUP)),
+                log_start: self.conditions.log_start,
                 high_watermark: Offset::new(self.end),
             };
             (*key, led)
@@ -245,9 +250,13 @@ impl World {
             for place in &client.held {
                 let other = owners.insert(*place, client.id);
                 assert_eq!(other, None, "{place:?} is also at {}", client.id);
-                assert!(!self.confirmed.contains(place), "{place:?} was confirmed");
+                assert!(
+                    self.conditions.has_replayed || !self.confirmed.contains(place),
+                    "{place:?} was confirmed"
+                );
             }
         }
+        self.check_keys(&owners);
     }
 
     fn run_client(&mut self, at: usize) {
@@ -319,10 +328,15 @@ impl World {
                 continue;
             }
             match self.random(4) {
+                _ if self.conditions.long_job == Some(place) => {}
+                _ if self.conditions.is_down => failed.push((place, false)),
                 0 => self.handle(at, place),
                 1 if self.random(3) == 0 => {
                     // Records that are parked and delivered again are not in order.
-                    failed.push((place, !ordered && self.random(2) == 0));
+                    failed.push((
+                        place,
+                        (!ordered || self.conditions.is_operated) && self.random(2) == 0,
+                    ));
                 }
                 2 if self.random(3) == 0 => {
                     self.clients[at].held.remove(&place);
@@ -408,12 +422,12 @@ impl World {
         let (partition, offset) = place;
         if let (GroupOrder::Key, Some(key)) = (self.order, key_of(offset)) {
             let before = self.effects.insert((partition, Some(key)), offset);
-            let earlier = offset.get().saturating_sub(6);
-            let first = key.get();
-            let next = before.map_or(first, |before| before.get() + 6);
+            let mut later =
+                (before.map_or(0, |before| before.get() + 1)..offset.get()).map(Offset::new);
+            let skipped = later.find(|earlier| key_of(*earlier) == Some(key));
             assert!(
-                offset.get() <= next,
-                "{place:?} was handled before {earlier}"
+                self.conditions.is_operated || skipped.is_none(),
+                "{place:?} was handled before {skipped:?}"
             );
         }
     }
@@ -428,6 +442,8 @@ impl World {
             // The log of a leader that is cut off accepts nothing.
             Action::Write { .. } if leader > 0 => {}
             Action::Write { partition, changes } => self.write(partition, changes),
+            // No further record will come.
+            Action::Await { above, .. } if above.get() == RECORDS => {}
             Action::Await { partition, .. } => {
                 let high_watermark = Offset::new(self.end);
                 let Leader { state, term, .. } = &mut self.leaders[leader];
@@ -442,6 +458,7 @@ impl World {
             }
             Action::ReadKeys { partition, from } => self.read_keys(leader, partition, from),
             Action::ReadTimes { partition, from } => self.read_times(leader, partition, from),
+            Action::Lease(_) if self.conditions.is_paused => panic!("a paused queue has leased"),
             Action::Lease(lease) => self.reads.push((self.leaders[leader].term, lease)),
             Action::Assign {
                 stream,
@@ -476,7 +493,7 @@ impl World {
                     self.clients[at].disconnect();
                 }
             }
-            Action::Missed { .. } => panic!("no record was removed"),
+            Action::Missed { missed, .. } => assert!(missed.to <= self.conditions.log_start),
             other => panic!("a work queue within its limits does not ask for {other:?}"),
         }
     }

@@ -4,5 +4,6 @@ pub(super) mod dispatcher;
 mod last_use;
 pub(super) mod membership;
 mod receipts;
+mod removed_jobs;
 pub(super) mod service;
 mod used_topics;

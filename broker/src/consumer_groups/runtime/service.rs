@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId, Permission, TopicId};
+use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId, Offset, Permission, TopicId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -69,6 +69,8 @@ pub(crate) struct GroupsInner {
     pub(super) times: SharedTimes,
     /// When this broker last saw each group in use, in microseconds since the Unix epoch.
     pub(super) last_uses: Mutex<BTreeMap<ConsumerGroupId, u64>>,
+    /// For each position that has removed records: the log start up to which they are counted.
+    pub(super) counted_below: Mutex<BTreeMap<(GroupId, ConsumerGroupId), Offset>>,
     checks_wake_ups: AtomicBool,
 }
 
@@ -121,6 +123,7 @@ impl ConsumerGroups {
                 used_topics: Mutex::default(),
                 times: SharedTimes::default(),
                 last_uses: Mutex::default(),
+                counted_below: Mutex::default(),
                 checks_wake_ups: AtomicBool::new(false),
             }),
         }

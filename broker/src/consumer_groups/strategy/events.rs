@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_protocol::{
     DeliveryNumbers, Demand, ErrorCode, Fetch, Generation, HoldMode, LentRecord, LoansAnswered,
-    MemberId, MemberProcess, Missed, Offset, PartitionId, ProducerEpoch, RangeSet, RemoteWorker,
-    SettleLoans, Suspects, Text, TopicId, TopicPatterns, delivery_id,
+    MemberId, MemberProcess, Missed, Offset, PartitionId, ProducerEpoch, RangeSet, ReceiptsFailed,
+    RemoteWorker, SettleLoans, Suspects, Text, TopicId, TopicPatterns, delivery_id,
 };
 
 use crate::auth::PrincipalKey;
@@ -87,6 +87,11 @@ pub(crate) enum Action {
     ReceiptsAnswered {
         stream: StreamNumber,
         answered: LoansAnswered,
+    },
+    /// Tell a member which of the answers that follow are failures of handlers.
+    ReceiptsFailed {
+        stream: StreamNumber,
+        failed: ReceiptsFailed,
     },
     /// Notify a member that records were removed before the group had handled them.
     Missed {
@@ -362,5 +367,6 @@ pub(crate) struct Led {
     /// The latest time at which an earlier leader may have received a heartbeat from the owner.
     pub(crate) since: Duration,
     pub(crate) ownership: Ownership,
+    pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
 }

@@ -43,6 +43,8 @@ pub(crate) struct KnownJob {
     /// The Unix time at which its backoff or its receipt lease ends.
     pub(crate) due: Option<Duration>,
     pub(crate) holder: Option<JobHolder>,
+    /// The Unix time since which this leader knows that its attempt runs.
+    pub(crate) started: Option<Duration>,
 }
 
 impl KnownJob {
@@ -53,6 +55,7 @@ impl KnownJob {
             attempts: 0,
             due: None,
             holder: None,
+            started: None,
         }
     }
 
@@ -73,6 +76,8 @@ pub(crate) struct FirstJobs {
     pub(crate) jobs: Vec<KnownJob>,
     /// Whether the leader may still find others.
     pub(crate) is_loading: bool,
+    /// Whether delayed records behind a backlog stay unknown until that is shorter.
+    pub(crate) has_unread: bool,
 }
 
 impl FirstJobs {
@@ -80,6 +85,7 @@ impl FirstJobs {
     pub(crate) const LOADING: Self = Self {
         jobs: Vec::new(),
         is_loading: true,
+        has_unread: false,
     };
 
     /// Merges jobs that are in offset order.

@@ -74,6 +74,9 @@ pub(crate) trait Strategy: Send {
     /// Applies changed settings. The group's order never changes.
     fn set_settings(&mut self, settings: &GroupSettings);
 
+    /// While a group is paused, its members finish their records and get no further ones.
+    fn set_paused(&mut self, now: Duration, is_paused: bool);
+
     /// Sets the Unix time `wall` that corresponds to the monotonic time `now`.
     fn set_clock(&mut self, now: Duration, wall: Duration);
 

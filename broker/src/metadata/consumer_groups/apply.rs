@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_protocol::internal::levels::GROUP_ORIGIN_LEVEL;
 use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId};
 
+use crate::metadata::consumer_groups::pause::GroupPause;
 use crate::metadata::consumer_groups::state::{
     CONSUMER_GROUPS_MAX, ConsumerGroup, GroupAuthors, GroupCommand, unknown_group,
 };
@@ -34,6 +35,30 @@ impl State {
                 }
             });
         }
+    }
+
+    fn set_pause(
+        &mut self,
+        name: &str,
+        pause: Option<GroupPause>,
+    ) -> Result<Effect, MetadataError> {
+        let known = self.topology.consumer_group(name);
+        let group = ConsumerGroup::clone(known.ok_or_else(|| unknown_group(name))?);
+        let earlier = self.topology.pause_of(group.id);
+        let pause = pause.map(|pause| pause.after(earlier));
+        if pause == earlier {
+            return Ok(self.unchanged());
+        }
+
+        let epoch = self.update_topology(|topology| {
+            match pause {
+                Some(pause) => topology.group_pauses.insert(group.id, pause),
+                None => topology.group_pauses.remove(&group.id),
+            };
+            // A dispatcher is woken when the entry of its group is replaced.
+            topology.put_consumer_group(Arc::new(group));
+        });
+        Ok(Effect::Applied { epoch })
     }
 
     pub(crate) fn apply_group(&mut self, command: GroupCommand) -> Result<Effect, MetadataError> {
@@ -91,6 +116,8 @@ impl State {
                 let epoch = self.update_topology(|topology| topology.put_consumer_group(group));
                 Ok(Effect::Applied { epoch })
             }
+            GroupCommand::Pause { name, pause } => self.set_pause(&name, Some(pause)),
+            GroupCommand::Resume { name } => self.set_pause(&name, None),
             GroupCommand::Use(mut uses) => {
                 uses.retain(|group, _| self.topology.has_consumer_group(*group));
                 Arc::make_mut(&mut self.group_uses).extend(uses);
@@ -103,6 +130,7 @@ impl State {
                 let epoch = self.update_topology(|topology| {
                     topology.consumer_groups.remove(&name);
                     topology.consumer_group_ids.remove(&id);
+                    topology.group_pauses.remove(&id);
                 });
                 Ok(Effect::Applied { epoch })
             }

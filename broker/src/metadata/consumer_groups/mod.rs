@@ -1,5 +1,6 @@
 //! The names and settings of consumer groups. `crate::consumer_groups` runs the groups.
 
 mod apply;
+pub(super) mod pause;
 mod requests;
 pub(super) mod state;

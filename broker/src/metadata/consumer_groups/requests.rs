@@ -2,17 +2,21 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::internal::levels::{GROUP_ORIGIN_LEVEL, GROUP_USES_LEVEL, GROUPS_LEVEL};
+use quorate_protocol::internal::levels::{
+    GROUP_ORIGIN_LEVEL, GROUP_USES_LEVEL, GROUPS_LEVEL, PAUSE_LEVEL,
+};
 use quorate_protocol::{
-    ConsumerGroupId, ErrorCode, GroupSet, GroupSetting, GroupSettings, SetGroup, TopicName,
+    ConsumerGroupId, ErrorCode, GroupSet, GroupSetting, GroupSettings, MetadataEpoch, SetGroup,
+    TopicName,
 };
 
 use crate::auth::Principal;
+use crate::metadata::consumer_groups::pause::GroupPause;
 use crate::metadata::consumer_groups::state::{
     ConsumerGroup, GroupCommand, LastUses, unknown_group,
 };
 use crate::metadata::error::MetadataError;
-use crate::metadata::handle::Metadata;
+use crate::metadata::handle::{Metadata, unexpected_effect};
 use crate::metadata::history::state::HistoryEntry;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
@@ -142,13 +146,38 @@ impl Metadata {
             author: self.author(by),
         });
         if let Effect::Applied { epoch } = self.propose(command).await? {
-            let mut topology = self.watch();
-            // The sender lives as long as `self`, so the wait cannot fail.
-            let applied = topology.wait_for(|topology| topology.epoch() >= epoch);
-            drop(applied.await);
+            self.await_epoch(MetadataEpoch { epoch }).await;
         }
         let group = self.topology().consumer_group(name).cloned();
         group.ok_or_else(|| unknown_group(name))
+    }
+
+    /// Pauses a consumer group, or with `None` resumes it.
+    pub(crate) async fn set_group_pause(
+        &self,
+        name: &str,
+        pause: Option<GroupPause>,
+    ) -> Result<MetadataEpoch, MetadataError> {
+        self.require_feature_level(PAUSE_LEVEL).await?;
+
+        let name = name.to_owned();
+        let command = match pause {
+            Some(pause) => GroupCommand::Pause { name, pause },
+            None => GroupCommand::Resume { name },
+        };
+        match self.propose(Command::Group(command)).await? {
+            Effect::Applied { epoch } => Ok(MetadataEpoch { epoch }),
+            _ => Err(unexpected_effect()),
+        }
+    }
+
+    /// Waits until this broker has applied a change.
+    pub(crate) async fn await_epoch(&self, wanted: MetadataEpoch) -> MetadataEpoch {
+        let mut topology = self.watch();
+        // The sender lives as long as `self`, so the wait cannot fail.
+        let applied = topology.wait_for(|topology| topology.epoch() >= wanted.epoch);
+        drop(applied.await);
+        wanted
     }
 
     /// Deletes a consumer group. Its positions are removed from the partitions afterwards.

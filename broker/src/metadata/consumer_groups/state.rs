@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId, GroupSetting, GroupSettings, Text};
 
+use crate::metadata::consumer_groups::pause::GroupPause;
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::shared_map::SharedMap;
 use crate::partition::codec::{CodecError, Reader, Writer};
@@ -16,6 +17,8 @@ const ALTER: u8 = 3;
 /// A prefix, followed by a principal, before `CREATE` or `ALTER`. Needs feature level 3.
 const AUTHOR: u8 = 4;
 const USE: u8 = 5;
+const PAUSE: u8 = 6;
+const RESUME: u8 = 7;
 /// Maximum number of consumer groups of a cluster.
 pub(crate) const CONSUMER_GROUPS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 128;
@@ -97,6 +100,10 @@ pub(crate) enum GroupCommand {
     Delete { name: String },
     /// Stores when groups were last used. Needs feature level 5.
     Use(LastUses),
+    /// Pauses a group, or replaces the end of its pause. Needs feature level 7.
+    Pause { name: String, pause: GroupPause },
+    /// Ends the pause of a group. Needs feature level 7.
+    Resume { name: String },
     /// Changes the settings that are named, and no others.
     Alter {
         name: String,
@@ -127,6 +134,15 @@ impl GroupCommand {
             }
             Self::Delete { name } => {
                 writer.u8(DELETE);
+                writer.text(name);
+            }
+            Self::Pause { name, pause } => {
+                writer.u8(PAUSE);
+                writer.text(name);
+                pause.encode(writer);
+            }
+            Self::Resume { name } => {
+                writer.u8(RESUME);
                 writer.text(name);
             }
             Self::Use(uses) => {
@@ -162,6 +178,13 @@ impl GroupCommand {
                 name: decode_name(reader)?,
             },
             USE if author.is_none() => Self::Use(decode_uses(reader)?),
+            PAUSE if author.is_none() => Self::Pause {
+                name: decode_name(reader)?,
+                pause: GroupPause::decode(reader)?,
+            },
+            RESUME if author.is_none() => Self::Resume {
+                name: decode_name(reader)?,
+            },
             ALTER => Self::Alter {
                 name: decode_name(reader)?,
                 changes: decode_texts(reader)?,

@@ -13,6 +13,7 @@ use quorate_protocol::{BrokerId, ByteSize, ClusterId, GroupId, GroupTag, Replica
 use crate::metadata::access::state::{decode_rules, encode_rules};
 use crate::metadata::access::trial::AccessTrial;
 use crate::metadata::balancer::state::Balancing;
+use crate::metadata::consumer_groups::pause::{decode_pauses, encode_pauses};
 use crate::metadata::consumer_groups::state::{
     decode_groups, decode_later_fields, decode_uses, encode_groups, encode_later_fields,
     encode_uses,
@@ -80,6 +81,8 @@ const PRODUCER_OPENINGS: u8 = 24;
 const GROUP_USES: u8 = 25;
 /// What has issued credentials of clients. Feature level 5.
 const ISSUERS: u8 = 26;
+/// Feature level 7.
+const GROUP_PAUSES: u8 = 27;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -210,6 +213,10 @@ fn encode_later_parts(writer: &mut Writer, state: &State) {
     if !state.issuers.is_empty() {
         writer.u8(ISSUERS);
         state.issuers.encode(writer);
+    }
+    if !state.topology.group_pauses.is_empty() {
+        writer.u8(GROUP_PAUSES);
+        encode_pauses(writer, &state.topology.group_pauses);
     }
     writer.u8(END_OF_PARTS);
 }
@@ -393,6 +400,11 @@ fn decode_later_parts(
     }
     if part == ISSUERS {
         state.issuers = Issuers::decode(reader)?;
+        part = reader.u8()?;
+    }
+    if part == GROUP_PAUSES {
+        let pauses = decode_pauses(reader, state.topology.consumer_groups.len())?;
+        Arc::make_mut(&mut state.topology).group_pauses = pauses;
         part = reader.u8()?;
     }
     match part {

@@ -13,6 +13,7 @@ use quorate_protocol::{
 
 use crate::auth::{AccessRules, Revocations};
 use crate::metadata::balancer::state::Balancing;
+use crate::metadata::consumer_groups::pause::{GroupPause, GroupPauses};
 use crate::metadata::consumer_groups::state::ConsumerGroup;
 use crate::metadata::gateway_tokens::state::GatewayTokens;
 use crate::metadata::state::limits::{REPLICAS_DEFAULT, to_u32, to_usize};
@@ -43,6 +44,8 @@ pub struct Topology {
     pub(in crate::metadata) consumer_groups: SharedMap<String, Arc<ConsumerGroup>>,
     /// The same groups by their ids.
     pub(in crate::metadata) consumer_group_ids: SharedMap<ConsumerGroupId, Arc<ConsumerGroup>>,
+    /// Feature level 7.
+    pub(in crate::metadata) group_pauses: GroupPauses,
     pub(in crate::metadata) balancing: Arc<Balancing>,
     pub(in crate::metadata) access_rules: Arc<AccessRules>,
     pub(in crate::metadata) revocations: Arc<Revocations>,
@@ -280,6 +283,11 @@ impl Topology {
     #[must_use]
     pub fn has_consumer_group(&self, id: ConsumerGroupId) -> bool {
         self.consumer_group_ids.contains_key(&id)
+    }
+
+    /// The last pause of a group that was not resumed. Its time may be over.
+    pub(crate) fn pause_of(&self, id: ConsumerGroupId) -> Option<GroupPause> {
+        self.group_pauses.get(&id).copied()
     }
 
     pub(crate) fn consumer_group_by_id(&self, id: ConsumerGroupId) -> Option<&Arc<ConsumerGroup>> {

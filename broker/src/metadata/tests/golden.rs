@@ -17,6 +17,7 @@ use crate::metadata::access::state::AccessCommand;
 use crate::metadata::access::trial::TrialCommand;
 use crate::metadata::balancer::command::BalanceCommand;
 use crate::metadata::brokers::command::PlanCommand;
+use crate::metadata::consumer_groups::pause::GroupPause;
 use crate::metadata::consumer_groups::state::GroupCommand;
 use crate::metadata::gateway_tokens::state::{GatewayCommand, GatewayToken};
 use crate::metadata::history::state::HistoryEntry;
@@ -312,7 +313,10 @@ fn names_uses_and_issuers_have_stable_bytes() {
     let create = GroupCommand::Create {
         name: "billing".into(),
         created_us: now_us,
-        settings: GroupSettings::default(),
+        settings: GroupSettings {
+            retry_attempts_max: 16,
+            ..GroupSettings::default()
+        },
         author: None,
     };
     state.apply(Command::Group(create)).unwrap();
@@ -322,6 +326,48 @@ fn names_uses_and_issuers_have_stable_bytes() {
     }
     assert_eq!(state.group_uses.len(), 1);
     check_checkpoint("checkpoint.v2.uses", &state);
+}
+
+#[test]
+fn pauses_have_stable_bytes_and_end_with_their_group() {
+    let name = || "billing".to_owned();
+    let times = |since_us, until_us| GroupPause { since_us, until_us };
+    let pause = |pause| {
+        Command::Group(GroupCommand::Pause {
+            name: name(),
+            pause,
+        })
+    };
+    let apply = |state: &mut State, command| {
+        state.apply(command).unwrap();
+        state.topology.pause_of(ConsumerGroupId::new(1))
+    };
+    let mut state = state_of_level_1();
+    let mut settings = GroupSettings::default();
+    settings.set("retry_attempts_max", "3").unwrap();
+    let create = GroupCommand::Create {
+        name: name(),
+        created_us: 1,
+        settings,
+        author: None,
+    };
+    apply(&mut state, Command::RaiseLevel { level: 7 });
+    apply(&mut state, Command::Group(create));
+
+    let first = check_command("command.pause_group", 100, pause(times(10, Some(20))));
+    apply(&mut state, first);
+    check_checkpoint("checkpoint.v2.pauses", &state);
+
+    let prolonged = apply(&mut state, pause(times(19, Some(30))));
+    assert_eq!(prolonged, Some(times(10, Some(30))));
+    let after_its_end = apply(&mut state, pause(times(30, None)));
+    assert_eq!(after_its_end, Some(times(30, None)));
+
+    let resume = Command::Group(GroupCommand::Resume { name: name() });
+    let resume = check_command("command.resume_group", 101, resume);
+    assert_eq!(apply(&mut state.clone(), resume), None);
+    let delete = Command::Group(GroupCommand::Delete { name: name() });
+    assert_eq!(apply(&mut state, delete), None);
 }
 
 #[test]

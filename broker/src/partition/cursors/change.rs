@@ -24,6 +24,7 @@
 //! | 23 replay (level 6) | offset, generation |
 //! | 24 deliver (level 7) | u128 member, length in ms, u8 timed, u8 has a worker, if so its principal, name and address; count, pairs of offset and number |
 //! | 25 return (level 7) | offset |
+//! | 26 rewind (level 7) | offset, count, pairs of gap and length |
 //!
 //! [`CursorChange`] has their effects. A parked record counts as settled.
 
@@ -57,6 +58,7 @@ const BACK_OFF: u8 = 22;
 const REPLAY: u8 = 23;
 const DELIVER: u8 = 24;
 const RETURN: u8 = 25;
+const REWIND: u8 = 26;
 
 /// Changes and runs in one control record.
 const CHANGES_MAX: usize = 65_536;
@@ -181,6 +183,10 @@ pub(crate) enum CursorChange {
     },
     /// The delivery of a record ends without an attempt. From feature level 7 on.
     Return { offset: Offset },
+    /// A [`Self::Replay`] after which the members continue. The records in `runs` are running, and
+    /// are delivered again even if they are acknowledged, until a [`Self::Return`]. From feature
+    /// level 7 on.
+    Rewind { from: Offset, runs: Vec<(u32, u32)> },
 }
 
 impl CursorChange {
@@ -241,6 +247,7 @@ impl CursorChange {
             Self::BackOff { .. } => BACK_OFF,
             Self::Deliver { .. } => DELIVER,
             Self::Return { .. } => RETURN,
+            Self::Rewind { .. } => REWIND,
         }
     }
 
@@ -275,7 +282,7 @@ fn encode_change(change: &CursorChange, writer: &mut Writer) {
             writer.u128(member.get());
             writer.varint(u64::from(*session_ms));
         }
-        CursorChange::Settle { from, runs } => {
+        CursorChange::Settle { from, runs } | CursorChange::Rewind { from, runs } => {
             writer.varint(from.get());
             writer.count(runs.len());
             for (gap, length) in runs {
@@ -370,6 +377,14 @@ fn encode_deliver(terms: &LeaseTerms, records: &[(Offset, u64)], writer: &mut Wr
     }
 }
 
+fn decode_runs(reader: &mut Reader<'_>) -> Result<Vec<(u32, u32)>, CodecError> {
+    let mut runs = Vec::new();
+    for _ in 0..reader.count("runs of records", CHANGES_MAX)? {
+        runs.push((reader.varint_u32()?, reader.varint_u32()?));
+    }
+    Ok(runs)
+}
+
 fn decode_deliver(reader: &mut Reader<'_>) -> Result<CursorChange, CodecError> {
     let terms = LeaseTerms::decode(reader)?;
     let mut records = Vec::new();
@@ -409,15 +424,14 @@ fn decode_change(tag: u8, reader: &mut Reader<'_>) -> Result<CursorChange, Codec
             member: MemberId::new(reader.u128()?),
             session_ms: reader.varint_u32()?,
         },
-        SETTLE => {
-            let from = Offset::new(reader.varint()?);
-            let count = reader.count("runs of settled records", CHANGES_MAX)?;
-            let mut runs = Vec::new();
-            for _ in 0..count {
-                runs.push((reader.varint_u32()?, reader.varint_u32()?));
-            }
-            CursorChange::Settle { from, runs }
-        }
+        SETTLE => CursorChange::Settle {
+            from: Offset::new(reader.varint()?),
+            runs: decode_runs(reader)?,
+        },
+        REWIND => CursorChange::Rewind {
+            from: Offset::new(reader.varint()?),
+            runs: decode_runs(reader)?,
+        },
         FAIL => CursorChange::Fail {
             offset: Offset::new(reader.varint()?),
             attempts: reader.varint_u32()?,

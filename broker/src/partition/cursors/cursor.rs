@@ -48,6 +48,8 @@ pub(crate) struct GroupCursor {
     holders: BTreeMap<MemberId, u32>,
     pub(super) details: CursorDetails,
     pub(crate) deliveries: StoredDeliveries,
+    /// Records that were running at a [`CursorChange::Rewind`], and were not delivered since.
+    pub(super) repeats: OffsetSet,
 }
 
 /// The failed attempts to handle a record.
@@ -260,7 +262,7 @@ impl GroupCursor {
             due_times: self.details.deferred.len(),
             holders: self.holders.len(),
             deliveries: self.deliveries.len(),
-            offset_bytes: self.open.bytes() + self.parked.bytes(),
+            offset_bytes: self.open.bytes() + self.parked.bytes() + self.repeats.bytes(),
         }
     }
 
@@ -335,9 +337,8 @@ impl GroupCursor {
                 time: delay,
             } => self.fail(offset, FailedAttempts { attempts, delay }, Some(member)),
             CursorChange::Deliver { terms, records } => self.deliver(&terms, records),
-            CursorChange::Return { offset } => {
-                self.deliveries.remove(&offset);
-            }
+            CursorChange::Return { offset } => self.end_delivery(offset),
+            CursorChange::Rewind { from, runs } => self.rewind(from, &runs),
             CursorChange::Defer { block, due_us } => self.details.defer(block, due_us),
             CursorChange::Hold { member, session_ms } => self.hold(member, session_ms),
             CursorChange::Reopen => self.reopen(),
@@ -381,6 +382,11 @@ impl GroupCursor {
         }
     }
 
+    fn end_delivery(&mut self, offset: Offset) {
+        self.deliveries.remove(&offset);
+        self.repeats.remove(offset, offset.next());
+    }
+
     fn hold(&mut self, member: MemberId, session_ms: u32) {
         if session_ms == 0 {
             self.holders.remove(&member);
@@ -417,6 +423,7 @@ impl GroupCursor {
         }
         self.open.remove(start, end);
         self.parked.remove(start, end);
+        self.repeats.remove(start, end);
         self.reach = self.reach.max(end);
         while let Some((offset, _)) = self.failed.range(start..end).next() {
             let offset = *offset;
@@ -449,6 +456,7 @@ impl GroupCursor {
         drop(self.failed.split_off(&from));
         drop(self.deliveries.split_off(&from));
         self.parked.remove(from, Offset::new(u64::MAX));
+        self.repeats.remove(from, Offset::new(u64::MAX));
         self.details.settle(from, Offset::new(u64::MAX));
         self.details.undefer(from, Offset::new(u64::MAX));
     }
@@ -487,6 +495,7 @@ impl GroupCursor {
             holders: decode_holders(reader)?,
             details: CursorDetails::default(),
             deliveries: StoredDeliveries::new(),
+            repeats: OffsetSet::default(),
         })
     }
 }

@@ -24,6 +24,7 @@ use crate::partition::cursors::deliveries::DELIVERIES_MAX;
 pub(crate) use crate::partition::cursors::deliveries::{LeaseTerms, StoredDelivery};
 pub(crate) use crate::partition::cursors::details::BLOCK;
 use crate::partition::cursors::details::CursorDetails;
+use crate::partition::cursors::offset_set::OffsetSet;
 use crate::partition::cursors::usage::{Evictable, OFFSET_BYTES_MAX, OFFSET_BYTES_SHARE, Usage};
 
 /// How many consumer groups may have a cursor in one partition.
@@ -202,12 +203,21 @@ impl Cursors {
         Ok(())
     }
 
+    fn has_deliveries(&self) -> bool {
+        self.usage.deliveries > 0
+            || self
+                .by_group
+                .values()
+                .any(|cursor| cursor.repeats.len() > 0)
+    }
+
     /// Encodes the deliveries of all cursors, in the order of [`Self::encode`]. Writes nothing if
     /// there are none, as below feature level 7.
     pub(crate) fn encode_deliveries(&self, writer: &mut Writer) {
-        if self.usage.deliveries > 0 {
+        if self.has_deliveries() {
             for cursor in self.by_group.values() {
                 deliveries::encode(&cursor.deliveries, writer);
+                cursor.repeats.encode(writer);
             }
         }
     }
@@ -215,10 +225,11 @@ impl Cursors {
     pub(crate) fn decode_deliveries(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
         for cursor in self.by_group.values_mut() {
             cursor.deliveries = deliveries::decode(reader)?;
+            cursor.repeats = OffsetSet::decode(reader)?;
         }
         self.recount();
 
-        if self.usage.deliveries == 0 {
+        if !self.has_deliveries() {
             return Err(CodecError::Invalid("the list of deliveries is empty"));
         }
         Ok(())
@@ -278,6 +289,10 @@ mod tests {
                 member: MemberId::new(member),
                 session_ms,
             }),
+            (offset(), 1_u32..9).prop_map(|(from, length)| CursorChange::Rewind {
+                from,
+                runs: vec![(1, length)],
+            }),
             (offset(), 0_u32..9).prop_map(|(from, generation)| CursorChange::Replay {
                 from,
                 generation: Generation::new(generation),
@@ -314,10 +329,14 @@ mod tests {
                 let mut writer = Writer::default();
                 cursors.encode(&mut writer);
                 cursors.encode_details(&mut writer);
+                cursors.encode_deliveries(&mut writer);
                 let bytes = writer.into_bytes();
                 let mut reader = Reader::new(&bytes);
                 restored = Cursors::decode(&mut reader).unwrap();
                 restored.decode_details(&mut reader).unwrap();
+                if !reader.is_empty() {
+                    restored.decode_deliveries(&mut reader).unwrap();
+                }
                 prop_assert_eq!(reader.finish(), Ok(()));
                 prop_assert_eq!(&restored, &cursors);
             }
@@ -540,7 +559,23 @@ mod tests {
         cursors.apply(&record).unwrap();
         let mut writer = Writer::default();
         cursors.encode_deliveries(&mut writer);
-        assert_eq!(writer.into_bytes(), [b"\x01\x04\x09", terms].concat());
+        assert_eq!(
+            writer.into_bytes(),
+            [b"\x01\x04\x09", terms, b"\x00"].concat()
+        );
+    }
+
+    #[test]
+    fn rewind_has_stable_bytes() {
+        let rewind = CursorChange::Rewind {
+            from: Offset::new(3),
+            runs: vec![(4, 5)],
+        };
+
+        assert_eq!(
+            encode_changes(&[(group(2), rewind)]),
+            [1, 1, 26, 2, 3, 1, 4, 5]
+        );
     }
 
     #[test]

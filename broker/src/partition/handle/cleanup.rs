@@ -3,13 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_protocol::{ErrorCode, ExpiringRecords, Offset, Start, TopicSettings};
 
 use crate::partition::append::AppendError;
 use crate::partition::compaction::CompactableLog;
 use crate::partition::copy::{CopyEntry, CopyProposal};
-use crate::partition::cursors::encode_changes;
 use crate::partition::handle::Partition;
 use crate::partition::machine::Proposal;
 use crate::partition::reads::PartitionReadError;
@@ -21,8 +19,6 @@ use crate::replication::GroupError;
 
 /// A preview of other retention limits also counts the records that expire within this time.
 const PREVIEW_AHEAD_MICROS: u64 = 60_000_000;
-/// Changes that forget parked records in one step, at most 80 KiB each. The others follow later.
-const FORGETTING_MAX: usize = 64;
 
 impl Partition {
     /// Deletes the records before a position. Readers do not find them any more, and retention
@@ -108,28 +104,6 @@ impl Partition {
             Some(expired) if hides => self.hide_before(expired).await,
             _ => Ok(None),
         }
-    }
-
-    /// Removes the parked records that were deleted from the cursors, if this replica leads. A copy
-    /// gets its cursors from its source.
-    pub(crate) async fn forget_parked(&self) -> Result<(), GroupError> {
-        if self.serving().is_err() || self.is_read_only() {
-            return Ok(());
-        }
-        let (log_start, _) = self.shared.progress.range();
-        let changes: Vec<_> = {
-            let cursors = self.shared.cursors.read();
-            let of_groups = cursors.groups().flat_map(|group| {
-                let changes = cursors.get(group).map(|one| one.forget_parked(log_start));
-                changes.into_iter().flatten().map(move |one| (group, one))
-            });
-            of_groups.take(FORGETTING_MAX).collect()
-        };
-        if !changes.is_empty() {
-            let proposal = Proposal::Cursors(Bytes::from(encode_changes(&changes)));
-            self.shared.group.propose(proposal).await?.await?;
-        }
-        Ok(())
     }
 
     /// Hides the records that were appended before a time.

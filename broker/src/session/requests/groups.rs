@@ -8,11 +8,12 @@ use std::sync::Arc;
 use quorate_protocol::internal::levels::JOB_ACTIONS_LEVEL;
 use quorate_protocol::{
     Access, AnswerDeliveries, AnswerLeases, AsideList, Body, Bounded, ChangeGroup, ChangeJob,
-    DeliveriesAnswered, DescribeGroup, DropParked, ErrorCode, GroupChangeKind, GroupChanged,
-    GroupDescription, GroupList, GroupMembers, GroupSet, GroupSettings, GroupSurvey, GroupWork,
-    HoldMode, JobChanged, JobList, LeasesAnswered, ListAside, ListGroupMembers, ListGroups,
-    ListJobs, ListParked, LoansSettled, MemberProcesses, ParkedList, Permission, SetGroup,
-    SettleLoans, SurveyGroup, TaggedReply, Text,
+    CountRemovedJobs, DeliveriesAnswered, DescribeGroup, DropParked, ErrorCode, GroupChangeKind,
+    GroupChanged, GroupDescription, GroupList, GroupMembers, GroupSet, GroupSettings,
+    GroupStatuses, GroupSurvey, GroupWork, HoldMode, JobChanged, JobDetails, JobList,
+    LeasesAnswered, ListAside, ListGroupMembers, ListGroups, ListJobs, ListParked, LoansSettled,
+    MemberId, MemberProcesses, ParkedList, Permission, RemovedJobs, SetGroup, SettleLoans,
+    SurveyGroup, TaggedReply, Text, TopicName,
 };
 
 use crate::consumer_groups::{ConsumerGroups, JobAction, Viewer};
@@ -157,12 +158,23 @@ pub(super) async fn list(session: &Session, wanted: &ListGroups, fit: bool) -> G
     groups(session).list(wanted, fit, &viewer(session)).await
 }
 
-/// Adds the last use of each group to a reply with a list of groups.
-pub(super) fn add_uses(session: &Session, reply: &mut TaggedReply) {
+/// Adds the last use and the status of each group to a reply with a list of groups.
+pub(super) fn add_list_details(session: &Session, reply: &mut TaggedReply) {
     let Ok(list) = GroupList::from_bytes(reply.reply.body.as_bytes()) else {
         unreachable!("the body was encoded from a list of groups");
     };
     reply.add(&groups(session).last_uses(&list));
+    reply.add(&groups(session).statuses(&list, &viewer(session)));
+}
+
+/// Adds the status of a group to its description, unless the group has just been deleted.
+pub(super) fn add_status(session: &Session, wanted: &DescribeGroup, reply: &mut TaggedReply) {
+    if let Ok(group) = groups(session).group(wanted.name.as_str()) {
+        let status = groups(session).status(&group, &viewer(session));
+        reply.add(&GroupStatuses {
+            groups: Bounded::clipped([status]),
+        });
+    }
 }
 
 pub(super) async fn describe(
@@ -182,6 +194,16 @@ pub(super) async fn members(
     session: &Session,
     wanted: &ListGroupMembers,
 ) -> Result<GroupMembers, Refusal> {
+    // A gateway asks for this empty page to learn whether the group exists, which a refusal would
+    // tell too. The check of rights would wait for the leaders of all partitions.
+    if wanted.after == Some(MemberId::new(u128::MAX)) {
+        groups(session).group(wanted.name.as_str())?;
+        return Ok(GroupMembers {
+            members: Bounded::empty(),
+            more: false,
+        });
+    }
+
     let viewer = viewer_of(session, &wanted.name).await?;
     Ok(groups(session).list_members(wanted, &viewer).await?)
 }
@@ -194,9 +216,32 @@ pub(super) async fn processes(
     Ok(groups(session).list_processes(wanted, &viewer).await?)
 }
 
+/// The list for a client of version 0.6, which has only one field for what may be missing.
 pub(super) async fn jobs(session: &Session, wanted: &ListJobs) -> Result<JobList, Refusal> {
+    let JobDetails {
+        mut list, unread, ..
+    } = job_details(session, wanted).await?;
+    list.loading = list.loading.or(unread);
+    Ok(list)
+}
+
+pub(super) async fn job_details(
+    session: &Session,
+    wanted: &ListJobs,
+) -> Result<JobDetails, Refusal> {
     let viewer = viewer_of(session, &wanted.name).await?;
     Ok(Box::pin(groups(session).list_jobs(wanted, &viewer)).await?)
+}
+
+pub(super) async fn removed_jobs(
+    session: &Session,
+    wanted: &CountRemovedJobs,
+) -> Result<RemovedJobs, Refusal> {
+    // An empty name would select all topics.
+    TopicName::try_from(wanted.topic.as_str()).map_err(invalid)?;
+
+    let counted = Box::pin(groups(session).count_removed_jobs(wanted)).await;
+    counted.map_err(|error| Refusal::new(error.code(), error.to_string()))
 }
 
 pub(super) async fn change_job(

@@ -6,6 +6,7 @@ mod audited;
 mod checks;
 mod cluster;
 mod gateway;
+mod group_control;
 mod group_moves;
 mod groups;
 mod join;
@@ -101,6 +102,14 @@ impl DecodedRequest {
                     action.detail =
                         audited::position(wanted.topic.as_str(), wanted.partition, wanted.start);
                 }
+                if let AddedRequest::PauseGroup(wanted, _) = request
+                    && let Some(time_ms) = wanted.time_ms
+                {
+                    action.detail = format!("for {:?}", Duration::from_millis(time_ms));
+                }
+                if let AddedRequest::AddGroupTopic(wanted, _) = request {
+                    action.detail = wanted.topic.to_string();
+                }
                 if let AddedRequest::DeleteProducerNames(wanted, _) = request {
                     action.on = wanted.principal.to_string();
                     action.detail = wanted.pattern.to_string();
@@ -157,7 +166,10 @@ fn add_fields(session: &Session, request: &ClientRequest, reply: &mut TaggedRepl
         reply.add(&starting);
     }
     if let ClientRequest::ListGroupPage(..) = request {
-        groups::add_uses(session, reply);
+        groups::add_list_details(session, reply);
+    }
+    if let ClientRequest::DescribeGroupWork(wanted, _) = request {
+        groups::add_status(session, wanted, reply);
     }
     if let ClientRequest::ListCopies(..) = request {
         topics::add_marks(session, reply);
@@ -371,6 +383,16 @@ async fn execute_added(at: &Running<'_>, request: &AddedRequest) -> Result<Bytes
         AddedRequest::CheckGrowth(r, rpc) => rpc.reply(&checks::growth(at.session, r)?),
         AddedRequest::AnswerDeliveries(r, rpc) => {
             rpc.reply(&groups::answer_deliveries(at.session, r.clone()).await?)
+        }
+        AddedRequest::PauseGroup(r, rpc) => rpc.reply(&group_control::pause(at, r).await?),
+        AddedRequest::ResumeGroup(r, rpc) => rpc.reply(&group_control::resume(at, r).await?),
+        AddedRequest::AddGroupTopic(r, rpc) => rpc.reply(&group_control::add_topic(at, r).await?),
+        AddedRequest::AwaitEpoch(r, rpc) => rpc.reply(&at.metadata.await_epoch(*r).await),
+        AddedRequest::CountRemovedJobs(r, rpc) => {
+            rpc.reply(&groups::removed_jobs(at.session, r).await?)
+        }
+        AddedRequest::ListJobDetails(r, rpc) => {
+            rpc.reply(&groups::job_details(at.session, r).await?)
         }
         AddedRequest::ListJobs(r, rpc) => rpc.reply(&groups::jobs(at.session, r).await?),
         AddedRequest::RetryJob(r, rpc) => {

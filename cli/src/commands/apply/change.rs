@@ -5,7 +5,7 @@ use quorate_copy::definitions::{SettingTexts, differences};
 use quorate_protocol::GroupSettings;
 
 use crate::commands::apply::definition::{Definition, DefinitionKind};
-use crate::commands::apply::{present, quotas};
+use crate::commands::apply::{group_topics, present, quotas};
 use crate::commands::topic::refuse_read_only;
 use crate::failure::{Exit, Failure};
 
@@ -56,6 +56,10 @@ impl DefinitionChange {
         let mut wanted = wanted.clone();
         let before = present.map(|present| present.settings);
         if let Some(before) = &before {
+            if wanted.kind == DefinitionKind::Group {
+                // A group keeps the topics that the file omits.
+                group_topics::add(&mut wanted.settings, group_topics::names(before));
+            }
             wanted.settings = differences(&wanted.settings, before);
             if wanted.settings.is_empty() {
                 return None;
@@ -68,6 +72,17 @@ impl DefinitionChange {
             size: TopicSize::default(),
             needs_new_quota: false,
         })
+    }
+
+    /// The topics that a group does not consume yet.
+    pub(super) fn added_topics(&self) -> impl Iterator<Item = &str> {
+        let known = self
+            .before
+            .as_ref()
+            .map(group_topics::names)
+            .unwrap_or_default();
+        let wanted = group_topics::names(&self.wanted.settings).into_iter();
+        wanted.filter(move |topic| !known.contains(topic))
     }
 
     pub(super) fn size_before(&self) -> TopicSize {
@@ -181,8 +196,10 @@ impl DefinitionChange {
             Some(_) => admin.alter_group(&self.wanted.name),
         };
         for (name, value) in &self.wanted.settings {
-            request = request.set(name, value);
+            if name != group_topics::SETTING {
+                request = request.set(name, value);
+            }
         }
-        request
+        self.added_topics().fold(request, ConfigureGroup::topic)
     }
 }

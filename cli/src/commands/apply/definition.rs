@@ -10,6 +10,7 @@ use quorate_protocol::{
     GroupSettings, GroupStart, SettingKind, TopicSetting, TopicSettings, quantity, similar_names,
 };
 
+use crate::commands::apply::group_topics;
 use crate::commands::topic::limits;
 use crate::input::values;
 
@@ -68,7 +69,7 @@ impl DefinitionKind {
                 .iter()
                 .map(|setting| setting.name)
                 .collect(),
-            Self::Group => GroupSettings::NAMES.to_vec(),
+            Self::Group => [&[group_topics::SETTING], GroupSettings::NAMES.as_slice()].concat(),
             Self::PrincipalQuota => vec!["publish", "deliver", "connections"],
             Self::TopicQuota => vec!["bytes", "topics", "partitions", "min_replicas"],
         }
@@ -99,7 +100,11 @@ impl DefinitionKind {
 }
 
 /// A canonical value with its unit, as it is written in a file.
-pub(super) fn readable(name: &str, value: &str) -> toml::Value {
+pub(super) fn readable(kind: DefinitionKind, name: &str, value: &str) -> toml::Value {
+    if kind == DefinitionKind::Group && name == group_topics::SETTING {
+        return Vec::from_iter(value.split_terminator(',')).into();
+    }
+
     let text = match value.parse::<u64>() {
         // The name of a topic may look like a number or a boolean.
         _ if name == "dead_letter" => return value.into(),

@@ -11,7 +11,7 @@ use toml::{Spanned, Value};
 
 use crate::commands::acl::{FileRule, WantedRule, rules_as_toml, wanted_rules};
 use crate::commands::apply::definition::{Definition, DefinitionKind, readable};
-use crate::commands::apply::quotas;
+use crate::commands::apply::{group_topics, quotas};
 use crate::failure::Failure;
 use crate::input::toml_file::TomlFile;
 
@@ -115,6 +115,9 @@ fn parse_table(
     for (setting, value) in table {
         let offset = value.span().start;
         let canonical = match value.into_inner() {
+            list if kind == DefinitionKind::Group && setting == group_topics::SETTING => {
+                group_topics::parse(&list)
+            }
             Value::String(text) => kind.canonical(&setting, text.trim()),
             other => kind.canonical(&setting, &other.to_string()),
         };
@@ -171,7 +174,10 @@ fn table_of(definition: &Definition) -> String {
         format!("name = {}", Value::from(definition.name.as_str())),
     ];
     for (name, value) in definition.ordered() {
-        lines.push(format!("{name} = {}", readable(name, value)));
+        lines.push(format!(
+            "{name} = {}",
+            readable(definition.kind, name, value)
+        ));
     }
     lines.join("\n")
 }
@@ -231,6 +237,8 @@ mod tests {
             ),
             ("topic = [{ name = 'a', rule = [] }]", "no such setting"),
             ("group = [{ name = 'a', from = '-1h' }]", "a time such as"),
+            ("group = [{ name = 'a', topics = 'b' }]", "a list of names"),
+            ("group = [{ name = 'a', topics = ['b,c'] }]", "topic name"),
             ("quota = [{ name = '*', publish = 20 }]", "name a unit"),
             ("quota = [{ name = 'topic:*', bytes = 20 }]", "name a unit"),
             ("quota = [{ name = 'topic:*', topics = 0 }]", "cannot be 0"),

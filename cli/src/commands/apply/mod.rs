@@ -4,6 +4,7 @@ mod change;
 mod definition;
 mod execution;
 pub(super) mod file;
+mod group_topics;
 mod plan;
 pub(super) mod present;
 pub(super) mod quotas;

@@ -13,7 +13,7 @@ use crate::commands::acl::{RulesDifference, WantedRule};
 use crate::commands::apply::change::DefinitionChange;
 use crate::commands::apply::definition::{Definition, DefinitionKind};
 use crate::commands::apply::file::DefinitionsFile;
-use crate::commands::apply::{present, quotas, totals};
+use crate::commands::apply::{group_topics, present, quotas, totals};
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
 
@@ -102,16 +102,19 @@ impl ApplyPlan {
 
 /// What the checks of all definitions share.
 struct ChangeChecker<'a> {
+    file: &'a DefinitionsFile,
     client: &'a Client,
     is_administrator: bool,
     /// The topics and quotas of the cluster.
     listed: BTreeMap<(DefinitionKind, String), Definition>,
+    /// The topics of each group of the cluster. Empty unless the file names any.
+    consumed: BTreeMap<String, Vec<String>>,
     /// Whether the file changes a topic quota, which can also make room in another one.
     changes_topic_quota: bool,
 }
 
 impl<'a> ChangeChecker<'a> {
-    async fn new(file: &DefinitionsFile, client: &'a Client) -> Result<Self, Failure> {
+    async fn new(file: &'a DefinitionsFile, client: &'a Client) -> Result<Self, Failure> {
         let mut listed = present::topics(client).await?;
         if file.definitions.iter().any(|wanted| wanted.kind.is_quota()) {
             listed.extend(quotas::present(&client.admin()).await?);
@@ -119,7 +122,20 @@ impl<'a> ChangeChecker<'a> {
         let listed = listed
             .into_iter()
             .map(|present| ((present.kind, present.name.clone()), present));
+
+        let mut consumed = BTreeMap::new();
+        if file.definitions.iter().any(|wanted| {
+            wanted.kind == DefinitionKind::Group
+                && wanted.settings.contains_key(group_topics::SETTING)
+        }) {
+            // A topic without any leader counts as missing, and adding it again does no harm.
+            let groups = client.admin().partial_groups().await?.found;
+            consumed.extend(groups.into_iter().map(|group| (group.name, group.topics)));
+        }
+
         let mut checker = Self {
+            file,
+            consumed,
             client,
             is_administrator: own_principal(client).await?.role() == Role::Admin,
             listed: listed.collect(),
@@ -141,7 +157,10 @@ impl<'a> ChangeChecker<'a> {
     async fn change_for(&self, wanted: &Definition) -> Result<Option<DefinitionChange>, Failure> {
         let admin = self.client.admin();
         let present = match wanted.kind {
-            DefinitionKind::Group => present::group(&admin, &wanted.name).await?,
+            DefinitionKind::Group => {
+                let topics = self.consumed.get(&wanted.name);
+                present::group(&admin, &wanted.name, topics.map_or(&[], Vec::as_slice)).await?
+            }
             _ => self.listed(wanted),
         };
         let Some(mut change) = DefinitionChange::between(wanted, present) else {
@@ -149,7 +168,10 @@ impl<'a> ChangeChecker<'a> {
         };
         match wanted.kind {
             DefinitionKind::Topic => return self.checked_topic(change).await,
-            DefinitionKind::Group => change.check_group(&admin).await?,
+            DefinitionKind::Group => {
+                self.check_added_topics(&change)?;
+                change.check_group(&admin).await?;
+            }
             _ if self.is_administrator => {}
             _ => {
                 let message = "only an administrator may change a quota";
@@ -160,6 +182,30 @@ impl<'a> ChangeChecker<'a> {
             }
         }
         Ok(Some(change))
+    }
+
+    /// No broker can check these topics, because the file may create them and their group.
+    fn check_added_topics(&self, group: &DefinitionChange) -> Result<(), Failure> {
+        let settings = group.before.as_ref().unwrap_or(&group.wanted.settings);
+        let is_queue = settings
+            .get("order")
+            .is_some_and(|order| order != "partition");
+        for name in group.added_topics() {
+            let is_named =
+                |topic: &&Definition| topic.kind == DefinitionKind::Topic && topic.name == name;
+            let listed = self.listed.get(&(DefinitionKind::Topic, name.to_owned()));
+            let Some(topic) = listed.or_else(|| self.file.definitions.iter().find(is_named)) else {
+                return Err(Failure::usage(format!("there is no topic {name}"))
+                    .with_help("add a [[topic]] for it, or correct `topics`"));
+            };
+
+            let storage = topic.settings.get("storage");
+            if is_queue && storage.is_some_and(|storage| storage == "compacted") {
+                let message = format!("a work queue cannot consume the compacted topic {name}");
+                return Err(Failure::usage(message).with_help("use a group in partition order"));
+            }
+        }
+        Ok(())
     }
 
     async fn checked_topic(

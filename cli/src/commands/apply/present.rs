@@ -6,6 +6,7 @@ use quorate_copy::definitions::changeable;
 use quorate_protocol::{GroupSettings, StorageMode};
 
 use crate::commands::apply::definition::{Definition, DefinitionKind, flush_text, group_value};
+use crate::commands::apply::group_topics;
 use crate::failure::{Exit, Failure};
 
 /// Requests that run at the same time: half of what a broker accepts from one connection.
@@ -51,8 +52,12 @@ fn of_topic(topic: TopicDefinition) -> Definition {
     }
 }
 
-/// `None` if there is no such group.
-pub(crate) async fn group(admin: &Admin, name: &str) -> Result<Option<Definition>, Failure> {
+/// `None` if there is no such group. `topics` are those from the list of groups.
+pub(crate) async fn group(
+    admin: &Admin,
+    name: &str,
+    topics: &[String],
+) -> Result<Option<Definition>, Failure> {
     let stored = match admin.group_settings(name).await {
         Err(error) if error.code() == ErrorCode::UNKNOWN_GROUP => return Ok(None),
         stored => stored?,
@@ -68,9 +73,11 @@ pub(crate) async fn group(admin: &Admin, name: &str) -> Result<Option<Definition
         })?;
     }
     let settings = GroupSettings::NAMES.map(|name| (name.to_owned(), group_value(&all, name)));
+    let mut settings = settings.into();
+    group_topics::add(&mut settings, topics.iter().map(String::as_str));
     Ok(Some(Definition {
         kind: DefinitionKind::Group,
         name: name.to_owned(),
-        settings: settings.into(),
+        settings,
     }))
 }

@@ -44,8 +44,8 @@ impl<'a> From<&'a DefinitionChange> for ChangeOutput<'a> {
             name,
             from: before
                 .and_then(|before| before.get(name))
-                .map(|old| readable(name, old)),
-            to: readable(name, value),
+                .map(|old| readable(change.wanted.kind, name, old)),
+            to: readable(change.wanted.kind, name, value),
         });
         Self {
             action: if before.is_some() { "change" } else { "create" },

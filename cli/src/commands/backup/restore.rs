@@ -277,6 +277,12 @@ async fn restore(
         lacks: &plan.lacks,
     };
     warn_of_idle_groups(&restored, arguments, output);
+    if let Some(name) = &arguments.rename {
+        output.remark(
+            &format!("result ids include the topic's name, so the records of {name} get new ones, and a group that handles a record again stores its results twice"),
+            "to keep the result ids, restore the topic under its own name",
+        );
+    }
     if output.is_json() {
         output.object(&restored)?;
     } else {

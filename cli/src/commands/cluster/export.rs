@@ -1,7 +1,7 @@
 //! `quorate cluster export`: prints the topics, groups and quotas as a file for `quorate apply`.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use quorate::{AccessRule, Admin, Client, ErrorCode};
+use quorate::{AccessRule, Admin, Client, ErrorCode, GroupSummary};
 use quorate_broker::auth::Role;
 
 use crate::client::principal::own_principal;
@@ -34,8 +34,9 @@ async fn export(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     let admin = client.admin();
     let is_administrator = own_principal(client).await?.role() == Role::Admin;
     let mut definitions = present::topics(client).await?;
-    let names = group_names(&admin, is_administrator).await?;
-    let groups = stream::iter(&names).map(|name| present::group(&admin, name));
+    let listed = groups(&admin, is_administrator, output).await?;
+    let groups =
+        stream::iter(&listed).map(|group| present::group(&admin, &group.name, &group.topics));
     let groups: Vec<_> = groups.buffered(present::REQUESTS_MAX).try_collect().await?;
     definitions.extend(groups.into_iter().flatten());
     definitions.extend(quotas::present(&admin).await?);
@@ -57,7 +58,11 @@ async fn export(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     Ok(if is_partial { Exit::Partly } else { Exit::Done })
 }
 
-async fn group_names(admin: &Admin, is_administrator: bool) -> Result<Vec<String>, Failure> {
+async fn groups(
+    admin: &Admin,
+    is_administrator: bool,
+    output: &Output,
+) -> Result<Vec<GroupSummary>, Failure> {
     let listed = match admin.partial_groups().await {
         // A client that may consume no topic has no groups.
         Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED && !is_administrator => {
@@ -67,9 +72,14 @@ async fn group_names(admin: &Admin, is_administrator: bool) -> Result<Vec<String
     };
     match listed.missing {
         // Which groups a client sees depends on positions, which only the leaders know.
-        Some(error) if !is_administrator => Err(error.into()),
-        _ => Ok(listed.found.into_iter().map(|group| group.name).collect()),
+        Some(error) if !is_administrator => return Err(error.into()),
+        Some(error) => output.remark(
+            &format!("the `topics` of groups may be incomplete: {error}"),
+            "repeat this once every partition has a leader",
+        ),
+        None => {}
     }
+    Ok(listed.found)
 }
 
 /// The ids of rules differ between clusters, so they do not decide the order.

@@ -20,6 +20,10 @@ pub(crate) struct Arguments {
     /// for a new group order and from
     #[arg(value_name = "SETTING=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
+    /// Add a topic that the group consumes, so that it has a lag and holds back `release` even
+    /// without members; may be repeated
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',')]
+    topic: Vec<String>,
     /// Only check the settings, and say how many records `release` would delete
     #[arg(long)]
     dry_run: bool,
@@ -85,10 +89,17 @@ async fn configure(
         for (name, value) in &arguments.settings {
             request = request.set(name, value);
         }
+        for topic in &arguments.topic {
+            request = request.topic(topic);
+        }
+
         let effects = request.effects().await?;
         if arguments.dry_run {
             if change.needs_group {
                 client.admin().partial_group(&arguments.name).await?;
+            }
+            for topic in &arguments.topic {
+                client.admin().topic(topic).await?;
             }
             return show_plan(&arguments.name, &effects, output);
         }

@@ -6,6 +6,7 @@ use quorate_json::{GroupDetailsView, GroupPartitionView, MemberDetailsView};
 
 use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::group::incomplete::report;
+use crate::commands::group::status;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::{Output, encoding};
@@ -44,6 +45,9 @@ async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Ex
 
 fn print(group: &GroupDetailsView, output: &Output) -> Result<(), Failure> {
     output.line(&group.name)?;
+    for line in status::lines(group.paused.as_ref(), group.dead_letters.as_ref()) {
+        output.line(format_args!("  {line}"))?;
+    }
     for (name, value) in &group.settings {
         output.line(format_args!("  {name:<18} {value}"))?;
     }

@@ -6,6 +6,7 @@ use quorate_json::JobsView;
 
 use crate::client::settings::ConnectionOptions;
 use crate::commands::group::incomplete::report;
+use crate::commands::group::status;
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::{Output, encoding};
@@ -48,10 +49,15 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     query.limit = arguments.limit;
     runtime::run(settings.with_client(async |client| {
         let page = client.admin().jobs(&arguments.name, &query).await?;
+        let view = JobsView::new(&arguments.name, &page);
         if output.is_json() {
-            output.object(&JobsView::new(&arguments.name, &page))?;
+            output.object(&view)?;
         } else {
             print(arguments, &page, output)?;
+            let status = status::lines(view.paused.as_ref(), view.dead_letters.as_ref());
+            for line in status.chain(view.note.map(str::to_owned)) {
+                output.note(format_args!("Group {}: {line}", arguments.name));
+            }
         }
         Ok(report(output, page.missing))
     }))
@@ -70,7 +76,7 @@ fn print(arguments: &Arguments, page: &Partial<JobPage>, output: &Output) -> Res
         return Ok(());
     };
     let head = [
-        "MESSAGE", "KEY", "STATE", "AGE", "ATTEMPTS", "DUE", "HOLDER", "REASON",
+        "MESSAGE", "KEY", "STATE", "AGE", "ATTEMPTS", "RUNNING", "DUE", "HOLDER", "REASON",
     ];
     output.table(&head, jobs.iter().map(row).collect())?;
     output.flush()?;
@@ -105,6 +111,8 @@ fn row(job: &Job) -> Vec<String> {
         Some(job.state.to_string()),
         Some(encoding::rounded_time(job.age.as_secs())),
         job.attempts.map(|count| count.to_string()),
+        job.running_time
+            .map(|time| encoding::rounded_time(time.as_secs())),
         due,
         job.holder.as_ref().map(holder),
         job.reason.clone().or_else(hidden),

@@ -9,8 +9,10 @@ mod job_change;
 mod jobs;
 mod list;
 mod parked;
+mod pause;
 mod redrive;
 mod reset;
+mod status;
 
 use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
@@ -27,6 +29,10 @@ pub(crate) enum Command {
     Describe(describe::Arguments),
     /// Change settings of a group; its members may be connected
     Set(configure::Arguments),
+    /// Give the members of a group no further messages; running jobs finish
+    Pause(pause::Arguments),
+    /// End the pause of a group
+    Resume(pause::ResumeArguments),
     /// Deliver the messages from a position on again, and keep all unfinished work
     Replay(reset::ReplayArguments),
     /// Reset a group to another position, and give up the unfinished work before it
@@ -54,6 +60,8 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
     match command {
         Command::Create(arguments) => configure::run(&configure::CREATE, &arguments, invocation),
         Command::Set(arguments) => configure::run(&configure::SET, &arguments, invocation),
+        Command::Pause(arguments) => pause::pause(&arguments, invocation),
+        Command::Resume(arguments) => pause::resume(&arguments, invocation),
         Command::Jobs(arguments) => jobs::run(&arguments, invocation),
         Command::Retry(arguments) => job_change::retry(&arguments, invocation),
         Command::Done(arguments) => job_change::finish(&arguments, invocation),

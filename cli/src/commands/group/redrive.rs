@@ -17,9 +17,10 @@ pub(crate) struct Arguments {
     /// Only this topic [default: all that the group has consumed]
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// Publish each of the group's dead letters once to its original topic. Other groups of that
-    /// topic get the copy too. The topic quorate.redrives.DEAD_LETTER_TOPIC records which dead
-    /// letters were moved
+    /// Publish each of the group's dead letters once to its original topic, with its original
+    /// result id. Other groups skip the copy, but plain subscribers, members older than 0.7 and all
+    /// groups of a compacted topic get it too. The topic quorate.redrives.DEAD_LETTER_TOPIC records
+    /// which dead letters were moved
     #[arg(long, conflicts_with = "topic")]
     dead_letters: bool,
     /// Count the messages, change nothing
@@ -64,6 +65,13 @@ async fn redrive(
         Ok(records)
     };
     let records = settings.with_client(work).await?;
+    if arguments.dead_letters && records > 0 {
+        output.remark(
+            "other groups skip the copies, but plain subscribers, members or gateways older than 0.7 and all groups of a compacted topic get them too",
+            "such a reader can recognise a copy by its header quorate-redrive",
+        );
+    }
+
     if output.is_json() {
         output.object(&RedriveView::new(name, arguments.dry_run, records))?;
         return Ok(Exit::Done);

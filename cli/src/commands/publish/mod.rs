@@ -177,9 +177,11 @@ fn check_overflow(duration: Option<Duration>, option: &str) -> Result<Option<Dur
 
 /// Publishes all messages and prints their receipts in order.
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    match arguments.spool {
-        Some(_) => logging::start_member(invocation.verbose, invocation.output.is_json()),
-        None => logging::start_client(invocation.verbose),
+    // A spool and an atomic batch have warnings that no result shows.
+    if arguments.spool.is_some() || arguments.atomic {
+        logging::start_member(invocation.verbose, invocation.output.is_json());
+    } else {
+        logging::start_client(invocation.verbose);
     }
     let source = arguments.source()?;
     if arguments.message.as_deref() == Some(STDIN) && !arguments.sequence {

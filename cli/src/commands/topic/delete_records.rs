@@ -1,7 +1,7 @@
 //! `quorate topic delete-records NAME --before START`: deletes the oldest records of a topic.
 
 use quorate::{Client, DeletedRecords, Start};
-use quorate_json::DeletedRecordsView;
+use quorate_json::RecordDeletionView;
 
 use crate::client::settings::{ConnectionOptions, Settings};
 use crate::commands::topic::options::ChangeOptions;
@@ -41,16 +41,21 @@ async fn ask_and_delete(
 ) -> Result<Exit, Failure> {
     let (name, options) = (&arguments.name, &arguments.options);
     if !options.yes && !options.dry_run {
-        let planned = delete(arguments, true, settings).await?;
+        let (planned, effects) = delete(arguments, true, settings).await?;
+        output.warn_of_deletions(&effects);
         let count = count(&planned);
         let question = format!("delete {count} records of topic {name}?");
         if count > 0 && !output.confirm(&question)? {
             return Err(Failure::silent(Exit::Failed));
         }
     }
-    let deleted = delete(arguments, options.dry_run, settings).await?;
+    let (deleted, effects) = delete(arguments, options.dry_run, settings).await?;
     if output.is_json() {
-        output.object(&DeletedRecordsView::new(name, !options.dry_run, &deleted))?;
+        output.object(&if options.dry_run {
+            RecordDeletionView::planned(name, &deleted, effects)
+        } else {
+            RecordDeletionView::done(name, &deleted)
+        })?;
         return Ok(Exit::Done);
     }
     let rows = deleted.iter().map(|range| {
@@ -67,6 +72,7 @@ async fn ask_and_delete(
         "deleted"
     };
     output.note(format_args!("{} records {what}", count(&deleted)));
+    output.warn_of_deletions(&effects);
     Ok(Exit::Done)
 }
 
@@ -75,21 +81,27 @@ fn count(deleted: &[DeletedRecords]) -> u64 {
     ranges.map(|range| range.to.get() - range.from.get()).sum()
 }
 
+/// A dry run also returns its effects on jobs.
 async fn delete(
     arguments: &Arguments,
     dry_run: bool,
     settings: &Settings,
-) -> Result<Vec<DeletedRecords>, Failure> {
+) -> Result<(Vec<DeletedRecords>, Vec<String>), Failure> {
     let work = async |client: &Client| {
         let admin = client.admin();
         let mut request = admin.delete_records(&arguments.name, arguments.before);
         if let Some(partition) = arguments.partition {
             request = request.partition(partition);
         }
-        if dry_run {
-            request = request.dry_run();
+        if !dry_run {
+            return Ok((request.await?, Vec::new()));
         }
-        Ok(request.await?)
+
+        let planned = request.dry_run().await?;
+        let effects = admin
+            .effects_of_record_deletion(&arguments.name, &planned)
+            .await?;
+        Ok((planned, effects))
     };
     settings.with_client(work).await
 }

@@ -111,6 +111,7 @@ async fn set(
         let altered = alter(name, changes, true, settings).await?;
         return show(&altered, changes, "would change", output);
     }
+    let mut lost_jobs = Vec::new();
     if !options.yes {
         let planned = alter(name, changes, true, settings).await?;
         let lines = details(&planned, changes).join("\n");
@@ -118,8 +119,13 @@ async fn set(
         if !planned.effects.is_empty() && !output.confirm(&question)? {
             return Err(Failure::silent(Exit::Failed));
         }
+        // Only a dry run counts jobs, and a script has not seen the question.
+        lost_jobs = planned.effects;
+        lost_jobs.retain(|effect| effect.starts_with("removes "));
     }
-    let altered = alter(name, changes, false, settings).await?;
+
+    let mut altered = alter(name, changes, false, settings).await?;
+    altered.effects.extend(lost_jobs);
     show(&altered, changes, "changed", output)
 }
 

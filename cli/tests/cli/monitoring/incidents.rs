@@ -179,6 +179,10 @@ async fn cause_failures(broker: &WatchedBroker) -> Scrape {
     broker
         .reaches(&of_group("failed_attempts_total", "hooks"), 5.0)
         .await;
+    broker
+        .reaches(&of_group("failed_attempts_max", "hooks"), 1.0)
+        .await;
+    broker.expect(&of_group("aside", "bills"), 5).await;
     let lag = of_group("lag_seconds", "resize");
     let scrape = eventually("one job runs, and one group has no members", async || {
         let scrape = broker.reaches(&lag, 0.001).await;
@@ -233,6 +237,8 @@ async fn each_incident_leads_from_its_alert_to_its_cause() {
     broker
         .expect("quorate_subscriptions{topic=\"reports\"}", 0)
         .await;
+    broker.run("group pause reports");
+    broker.expect(&of_group("paused", "reports"), 1).await;
     drop(hang);
     drop(workers);
 

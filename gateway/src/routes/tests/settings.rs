@@ -68,7 +68,7 @@ impl JsonSchema for GroupSettingsBody {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        let properties = group_properties(|name, default| {
+        let mut properties = group_properties(|name, default| {
             GroupSettings::has(name).then(|| match name {
                 "order" => json!({"type": "string", "enum": ["partition", "key", "none"]}),
                 _ if default.parse::<bool>().is_ok() => json!({"type": ["boolean", "string"]}),
@@ -76,6 +76,12 @@ impl JsonSchema for GroupSettingsBody {
                 _ => json!({"type": "string"}),
             })
         });
+        let topics = json!({
+            "type": "array",
+            "items": {"type": "string"},
+            "description": "Topics to add to those that the group consumes, even without members.",
+        });
+        properties.insert("topics".to_owned(), topics);
         json_schema!({
             "type": "object",
             "description": "`order` and `from` only for a new group.",

@@ -20,7 +20,8 @@ const REQUESTS: [&str; 9] = [
     "type=subscribe request_id? topic client_id last_n? from? partitions? policy? ordered_within_ms? raw?",
     "type=unsubscribe request_id? topic client_id",
     "type=publish request_id? topic ack:string? message",
-    "type=join request_id? group topics from? max? one_per_partition? raw? name? resume? create?",
+    "type=join request_id? group topics from? max? one_per_partition? raw? name? resume? create? \
+     handle_timeout_ms?",
     "type=leave request_id? group",
     "type=settle request_id? ack:array? nack? reject? extend? requeue?",
     "type=ping request_id?",
@@ -37,7 +38,7 @@ const MESSAGES: [&str; 12] = [
     "type=info msg=gap topic client_id partition from to reason ts",
     "type=ack request_id? group? status=ok inherited? warnings? lease_ms? ts",
     "type=event topic partition offset key? key_base64? headers? message ts group attempt \
-     derived_id result_id topic_id receipt tombstone?",
+     derived_id result_id id_seed topic_id receipt tombstone?",
     "type=info msg=gap topic group partition from to reason ts",
     "type=info msg=draining group ts",
     "type=pong request_id? ts",
@@ -66,6 +67,9 @@ pub(super) fn components(mut schemas: Schemas) -> Map<String, Value> {
         .map(|name| (name.to_owned(), taken[name].clone()))
         .collect();
     events.push(json!({"properties": appended}));
+    let seed =
+        "The id of result N is the id of the name that has id_seed, N and the group as lines.";
+    events.push(json!({"properties": {"id_seed": {"type": "string", "description": seed}}}));
 
     let request = json!({
         "description": "A message from the client, sent as one text message.",

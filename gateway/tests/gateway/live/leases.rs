@@ -1,7 +1,9 @@
 //! Workers of every kind have the same leases behind a gateway.
 
+use std::time::Duration;
+
 use quorate_gateway::Limits;
-use quorate_tests::eventually;
+use quorate_tests::{ClusterPlan, eventually};
 use serde_json::{Value, json};
 
 use crate::http_client::HttpClient;
@@ -167,7 +169,7 @@ async fn lease_names_its_worker_and_outlives_its_gateway() {
         let job = worker.next().await;
 
         // The worker confirms no end of its connection.
-        giver.gateway.close(std::time::Duration::ZERO).await;
+        giver.gateway.close(Duration::ZERO).await;
         cluster.close(quorate_tests::PATIENCE).await.unwrap();
 
         let holder = running(&mut admin, kind).await.remove(0)["holder"].take();
@@ -353,4 +355,70 @@ async fn rejoining_worker_creates_no_group() {
 
     create_queue(&mut HttpClient::admin(&server).await, "socket", 1).await;
     assert_eq!(socket.answer(join).await["type"], "ack");
+}
+
+#[quorate_tests::test]
+async fn rejoin_is_refused_while_no_broker_answers() {
+    let brokers = ClusterPlan::of(1).start().await;
+    let broker = brokers.ids()[0];
+    let server = TestServer::in_front_of(Limits::default(), Some(brokers.client().await)).await;
+    let mut socket = Socket::admin(&server).await;
+    let join = json!({"type":"join","group":"deleted","topics":["jobs"],"create":false});
+
+    brokers.pause(broker);
+    let refusal = socket.answer(join.clone()).await;
+    brokers.resume(broker);
+
+    assert_eq!(refusal["error"]["code"], "UNAVAILABLE", "{refusal}");
+    assert_eq!(refusal["retryable"], true);
+    eventually("the group is still unknown", async || {
+        (socket.answer(join.clone()).await["qrt"] == "QRT-0410").then_some(())
+    })
+    .await;
+}
+
+#[quorate_tests::test]
+async fn renewed_lease_lasts_ten_seconds_beyond_the_next_renewal() {
+    let server = TestServer::start().await;
+    create_queue(&mut HttpClient::admin(&server).await, "socket", 1).await;
+    let job = join(&server, &[]).await.next().await;
+    let mut other = join(&server, &[]).await;
+
+    let promised = tokio::time::sleep(Duration::from_secs(10 + 2));
+    drop(join(&server, &[&job["receipt"]]).await);
+
+    tokio::select! {
+        biased;
+        () = promised => {}
+        early = other.next() => panic!("the lease has ended early: {early}"),
+    }
+    assert_eq!(other.next().await["offset"], job["offset"]);
+}
+
+#[quorate_tests::test]
+async fn resumed_job_fails_after_the_time_limit() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    create_queue(&mut admin, "socket", 1).await;
+    let receipt = join(&server, &[]).await.next().await["receipt"].take();
+    let join = |limit_ms: u64| json!({"type":"join","group":"socket","topics":["socket"],"resume":[receipt],"handle_timeout_ms":limit_ms});
+
+    let mut back = Socket::admin(&server).await;
+    assert_eq!(back.answer(join(7 * 86_400_000 + 1)).await["type"], "error");
+    assert_eq!(back.answer(join(300)).await["type"], "ack");
+    expect_loss(&mut back, &receipt).await;
+
+    let extend = json!({"type":"settle","extend":[receipt]});
+    assert_eq!(back.answer(extend).await["type"], "error");
+    let dead_letter = eventually("the only attempt has failed", async || {
+        admin
+            .get("/v1/topics/dead/records?from=earliest")
+            .await
+            .json()["records"]
+            .get(0)
+            .cloned()
+    })
+    .await;
+    let reason = dead_letter["headers"]["quorate-why"].as_str().unwrap();
+    assert!(reason.contains("handle_timeout_ms"), "{reason}");
 }

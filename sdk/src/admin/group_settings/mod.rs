@@ -2,11 +2,11 @@
 
 mod release;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::IntoFuture;
 use std::pin::Pin;
 
-use quorate_protocol::{GroupSet, GroupSetting, GroupSettings, SetGroup, rpc};
+use quorate_protocol::{GroupSet, GroupSetting, GroupSettings, Outcome, SetGroup, rpc};
 
 use crate::admin::revocations::is_unknown_request;
 use crate::admin::{Admin, LostAnswer, Repeat};
@@ -44,6 +44,7 @@ impl Admin {
             admin: self.clone(),
             name: name.to_owned(),
             settings: Vec::new(),
+            topics: BTreeSet::new(),
             create: false,
         }
     }
@@ -73,6 +74,7 @@ pub struct ConfigureGroup {
     admin: Admin,
     name: String,
     settings: Vec<(String, String)>,
+    topics: BTreeSet<String>,
     create: bool,
 }
 
@@ -82,6 +84,16 @@ impl ConfigureGroup {
     pub fn set(mut self, name: &str, value: &str) -> Self {
         let name = name.strip_prefix("group.").unwrap_or(name);
         self.settings.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Adds an existing topic to those that the group consumes. The group gets a position at its
+    /// `from` in each partition where it has none. From then on it has a lag and holds back
+    /// `release`, also without members. Needs brokers of version 0.7.
+    ///
+    /// The settings are stored first, and stay if a topic cannot be added.
+    pub fn topic(mut self, name: &str) -> Self {
+        self.topics.insert(name.to_owned());
         self
     }
 
@@ -134,7 +146,7 @@ impl ConfigureGroup {
                 return Err(Error::invalid(message));
             }
         }
-        if self.settings.is_empty() && !self.create {
+        if self.settings.is_empty() && self.topics.is_empty() && !self.create {
             let message = "no setting to change is named, such as retry_attempts_max";
             return Err(Error::invalid(message));
         }
@@ -156,8 +168,30 @@ impl ConfigureGroup {
             check_with: format!("quorate group describe {}", self.name),
         };
         let admin = &self.admin;
+        // A misspelt topic should not leave a group behind.
+        for topic in &self.topics {
+            admin.handle.core.topic_now(topic, false).await?;
+        }
+
         let changing = admin.change(rpc::SET_GROUP, &request, Repeat::Allowed, &lost_answer);
-        let GroupSet { changed, settings } = changing.await?;
+        let GroupSet {
+            mut changed,
+            settings,
+        } = changing.await?;
+
+        for topic in &self.topics {
+            let added = Box::pin(admin.add_group_topic(&self.name, topic)).await;
+            changed |= added.map_err(|error| {
+                let error = error.at(format_args!(
+                    "the group has its settings, but adding {topic} has failed"
+                ));
+                if changed {
+                    error.with_outcome(Outcome::Unknown)
+                } else {
+                    error
+                }
+            })?;
+        }
         Ok(ConfiguredGroup {
             name: self.name,
             changed,

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use quorate_protocol::{ErrorCode, GroupSettings};
 
+use crate::caller::CallerId;
 use crate::error::Error;
 use crate::group::assigned::Assigned;
 use crate::group::dead_letter::{FailedDelivery, without_dead_letter};
 use crate::group::owned::Delivered;
 use crate::group::progress::Answer;
-use crate::producer::failures::CallerId;
 
 /// Where records go after their last attempt.
 #[derive(Debug, Clone)]
@@ -77,7 +77,7 @@ impl Assigned {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
         state.lost.note_caller(CallerId::current());
-        state.note_outcome(&delivered, &answer, now, &self.name);
+        state.note_outcome(&delivered, &answer, now);
         drop(state);
         self.publish_dead_letter(delivered, topic, reason)
     }

@@ -1,5 +1,5 @@
-//! Selects the next record to deliver. Skips records that have expired, are not due yet, or have
-//! used up their attempts.
+//! Selects the next record to deliver. Skips records that have expired, are not due yet, have used
+//! up their attempts, or were redriven for another group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +33,11 @@ impl Assigned {
                 next => return next,
             };
             if !delivered.record.headers.is_empty() {
+                if delivered.record.is_redriven_for_other_than(&self.name) {
+                    self.answer(&delivered, Answer::Done, false);
+                    continue;
+                }
+
                 let now = self.core.clock.wall_micros();
                 if delivered.record.is_expired(now) {
                     if !self.core.expiry(&delivered.record.topic).deletes {
@@ -93,6 +98,8 @@ impl Assigned {
         if state.in_flight >= self.options.in_flight_max().min(state.in_flight_limit) {
             return NextDelivery::Wait(None);
         }
+        state.note_asking();
+
         let mut retry_at = None;
         if state.breaker.is_open() {
             let can_choose = !state.is_work_queue()
@@ -104,7 +111,6 @@ impl Assigned {
                 .breaker
                 .trial(now, can_choose && state.rules.attempts_max != 1)
             {
-                _ if state.in_flight > 0 => return NextDelivery::Wait(None),
                 Trial::Pause(until) => return NextDelivery::Wait(Some(until)),
                 Trial::Untried(until) => retry_at = Some(until),
                 Trial::Any => {}

@@ -3,6 +3,7 @@
 use quorate_protocol::{Bounded, Generation, Text, TopicId};
 
 use super::*;
+use crate::group::assigned::unanswered::{HELD_TIME_MAX, HELD_WARNING_INTERVAL};
 use crate::group::circuit_breaker::FAILURES_MAX;
 use crate::group::owned::{BrokerSession, Delivered, Taking};
 use crate::group::progress::Answer;
@@ -118,17 +119,17 @@ fn failures_in_a_row_end_with_one_record_at_a_time() {
         serial: 1,
     };
     for offset in 1..FAILURES_MAX {
-        state.note_outcome(&record(offset), &failure(None), now, "g");
+        state.note_outcome(&record(offset), &failure(None), now);
         // The application has chosen the time: it is able to work.
-        state.note_outcome(&record(offset + 100), &failure(Some(now)), now, "g");
+        state.note_outcome(&record(offset + 100), &failure(Some(now)), now);
         // Only the application that had this record may have ended.
-        state.note_outcome(&record(offset + 200), &Answer::Overdue, now, "g");
+        state.note_outcome(&record(offset + 200), &Answer::Overdue, now);
     }
     assert!(!state.breaker.is_open());
-    state.note_outcome(&record(0), &failure(None), now, "g");
+    state.note_outcome(&record(0), &failure(None), now);
     assert!(state.breaker.is_open());
     let reason = String::new();
-    state.note_outcome(&record(0), &Answer::Reject { reason }, now, "g");
+    state.note_outcome(&record(0), &Answer::Reject { reason }, now);
     assert!(!state.breaker.is_open());
 }
 
@@ -182,7 +183,24 @@ fn lost_session_is_a_warning_and_fails_the_next_commit() {
         progress.finish_delivered();
         state.lose(PARTITION, now);
         assert_eq!(state.warnings.session.admit(now).is_none(), warns);
-        let caller = crate::producer::failures::CallerId::current();
+        let caller = crate::caller::CallerId::current();
         assert!(state.lost.check(caller).is_err());
+    }
+}
+
+#[test]
+fn held_record_is_reported_only_while_a_loop_waits() {
+    let mut state = AssignedState::new(TopicPatterns::default());
+    own(&mut state);
+    let step = Duration::from_millis(1);
+    let owned = state.partitions.get_mut(&PARTITION).unwrap();
+    owned.progress.deliver(Offset::ZERO, step);
+    let first = step + HELD_TIME_MAX;
+    assert_eq!(state.take_held_warning(first), None);
+
+    state.warnings.is_loop_waiting = true;
+    for due in [first, first + HELD_WARNING_INTERVAL] {
+        assert_eq!(state.take_held_warning(due - step), None);
+        assert_eq!(state.take_held_warning(due).unwrap(), "t/0@0");
     }
 }

@@ -1,6 +1,6 @@
 //! The rules of one partition of a group.
 
-use quorate_protocol::{Bounded, ErrorCode, PartitionId, TopicId};
+use quorate_protocol::{Bounded, ErrorCode, PartitionId, Text, TopicId};
 
 use super::*;
 

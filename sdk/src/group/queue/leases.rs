@@ -1,5 +1,4 @@
-//! The leases of a work queue's member: receives them, claims them from a new leader, and expires
-//! those that exceed the handle timeout.
+//! The leases of a work queue's member: receives them, and claims them from a new leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,15 +8,11 @@ use quorate_protocol::{BrokerId, Claim, GroupOrder, Lend, Missed, Suspects, offs
 
 use crate::error::Result;
 use crate::group::assigned::Assigned;
-use crate::group::owned::{self, PartitionSource};
-use crate::group::progress::Answer;
+use crate::group::owned::PartitionSource;
 use crate::group::state::AssignedState;
 
 /// How long the answers of a work queue are batched.
 const WAIT_MAX: Duration = Duration::from_millis(5);
-/// Bounds of the interval at which handle timeouts are checked.
-const CHECK_MIN: Duration = Duration::from_millis(50);
-const CHECK_MAX: Duration = Duration::from_secs(5);
 /// The leases on their way may take the session timeout divided by this, and two round trips.
 const TRANSFERS_PER_SESSION: u32 = 8;
 
@@ -43,40 +38,6 @@ impl Assigned {
         } else {
             interval
         }
-    }
-
-    /// Fails the records whose handle timeout has expired. Returns when to check again.
-    pub(in crate::group) fn expire_handlers(&self) -> Option<Duration> {
-        let timeout = self.options.handle_timeout?;
-        let now = self.core.clock.monotonic();
-        let mut state = self.state.lock();
-        let state = &mut *state;
-        let mut late = Vec::new();
-        let since = now.checked_sub(timeout);
-        for (key, owned) in &mut state.partitions {
-            for (offset, _) in since
-                .map(|since| owned.progress.delivered_before(since))
-                .unwrap_or_default()
-            {
-                let topic = &owned.topic;
-                let rules = state.rules;
-                tracing::warn!(%topic, %offset, ?timeout, "no answer for a record within group.handle_timeout_ms");
-                state
-                    .lost
-                    .withdraw(owned::late(&format!("{topic}/{}", key.1)));
-                owned.answer(offset, Answer::Overdue, rules, now);
-                state.in_flight = state.in_flight.saturating_sub(1);
-                late.push((owned.broker, *key, offset));
-            }
-        }
-        for (broker, key, offset) in &late {
-            state.finished(now, *key, Some(*offset), true);
-            state.add_work(*broker);
-        }
-        if !late.is_empty() {
-            self.signals.wake();
-        }
-        Some(now + (timeout / 8).clamp(CHECK_MIN, CHECK_MAX))
     }
 
     /// The member's claims on its leases, for the partitions whose broker does not know them yet.

@@ -62,8 +62,14 @@ impl Assigned {
         })
     }
 
-    /// Applies the answers that other processes have given for this member's records.
-    pub(in crate::group) fn take_lease_answers(&self, broker: BrokerId, answered: &LoansAnswered) {
+    /// Applies the answers that other processes have given for this member's records. `failures`
+    /// are those of them that count for the circuit breaker.
+    pub(in crate::group) fn take_lease_answers(
+        &self,
+        broker: BrokerId,
+        answered: &LoansAnswered,
+        failures: &[LentRecord],
+    ) {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
         let state = &mut *state;
@@ -76,9 +82,7 @@ impl Assigned {
             // If the timeout has just expired, this member reports that to the broker.
             let _ = owned.progress.extend(*offset, now);
         }
-        if !answered.passed.is_empty() {
-            state.breaker.succeeded();
-        }
+
         let passed = answered.passed.iter().map(|offset| (*offset, true));
         let failed = answered.failed.iter().map(|offset| (*offset, false));
         let settled = passed
@@ -90,6 +94,16 @@ impl Assigned {
         for (offset, _) in settled {
             state.finished(now, key, Some(offset), false);
         }
+
+        for failure in failures {
+            state.note_failure(key, *failure, now);
+        }
+        // A record that has failed for the last time has passed too.
+        let has_failed = |offset| failures.iter().any(|failure| failure.offset == offset);
+        if !answered.passed.iter().copied().all(has_failed) {
+            state.breaker.succeeded();
+        }
+
         state.add_work(broker);
         self.signals.wake();
     }

@@ -15,7 +15,7 @@ use quorate_protocol::{
 
 use crate::client_handle::ClientHandle;
 use crate::error::{Error, Result};
-use crate::group::dead_letter::{FailedDelivery, without_dead_letter};
+use crate::group::dead_letter::{FailedDelivery, stored_reason, without_dead_letter};
 use crate::group::name::group_name;
 use crate::group::queue::receipt::LoanReceipt;
 use crate::group::queue::settle_request::ask_leader;
@@ -388,7 +388,7 @@ fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool
                 record,
                 reject: *reject,
                 delay_ms: delay.map(millis),
-                reason: Text::clipped(reason),
+                reason: stored_reason(reason),
             }),
         }
     }

@@ -12,6 +12,7 @@ use quorate_protocol::internal::micros;
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::queue::partition::delayed_records::block_range;
 use crate::consumer_groups::queue::partition::free_records::ENOUGH;
+use crate::consumer_groups::queue::partition::key_order::KeyOrder;
 use crate::consumer_groups::strategy::events::TimesRead;
 use crate::partition::cursors::{CursorChange, GroupCursor};
 
@@ -28,10 +29,20 @@ impl QueuePartition {
         }
     }
 
-    /// The first record whose delivery time is needed, unless enough earlier records are free.
+    /// The number of free records that are known to be due.
+    fn timed(&self) -> u64 {
+        self.free
+            .all()
+            .len()
+            .saturating_sub(self.end.distance_from(self.timed_below))
+    }
+
+    /// The first record whose delivery time is needed, unless enough earlier ones can be leased.
     fn next_untimed(&self) -> Option<Offset> {
-        let untimed = self.end.distance_from(self.timed_below);
-        let is_needed = self.free.all().len().saturating_sub(untimed) < ENOUGH;
+        let lacks_keys = |keys: &KeyOrder| {
+            keys.has_read(self.timed_below) && keys.wants_more(self.delayed.len())
+        };
+        let is_needed = self.timed() < ENOUGH || self.free.keys().is_some_and(lacks_keys);
         let first = self
             .free
             .all()
@@ -49,7 +60,8 @@ impl QueuePartition {
     /// Whether delivery times from an offset on stay unread until the backlog is shorter.
     pub(super) fn has_untimed_backlog(&self, from: Offset) -> bool {
         let untimed = self.free.all().next_range(self.timed_below.max(from));
-        untimed.is_some() && self.next_untimed().is_none()
+        // A busy queue falls just below the limit all the time.
+        untimed.is_some() && self.timed() >= ENOUGH / 2
     }
 
     /// The offset from which times are to be read now.

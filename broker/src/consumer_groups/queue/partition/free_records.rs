@@ -1,6 +1,7 @@
 //! The records of a work queue partition that are free to be leased, and the choice of the next
 //! lease.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use quorate_protocol::{Offset, RangeSet};
@@ -33,10 +34,15 @@ impl FreeRecords {
         self.keys.is_some()
     }
 
-    /// Whether no earlier record of the same key is unsettled. Always true without key order.
-    pub(super) fn is_next_of_key(&self, offset: Offset) -> bool {
-        let keys = self.keys.as_ref();
-        keys.is_none_or(|keys| keys.is_next_of_key(offset))
+    pub(super) const fn keys(&self) -> Option<&KeyOrder> {
+        self.keys.as_ref()
+    }
+
+    /// See [`KeyOrder::set_running`].
+    pub(super) fn set_running(&mut self, running: BTreeSet<Offset>) {
+        if let Some(keys) = &mut self.keys {
+            keys.set_running(running);
+        }
     }
 
     /// The free records, including those held back by an earlier record of the same key.

@@ -36,10 +36,28 @@ impl QueuePartition {
         if filter.wants(JobState::DELAYED) {
             let delayed = self.delayed.first(filter.from, JOBS_AT_ONCE).into_iter();
             first.add(delayed.map(|offset| KnownJob::new(offset, JobState::DELAYED)));
-            let has_unread = self.is_counting() || self.has_untimed_backlog(filter.from);
-            first.is_loading |= has_unread && first.jobs.len() < JOBS_AT_ONCE;
+            if first.jobs.len() < JOBS_AT_ONCE {
+                first.has_unread = self.has_untimed_backlog(filter.from);
+                first.is_loading |= self.is_counting() && !first.has_unread;
+            }
+        }
+
+        for job in first
+            .jobs
+            .iter_mut()
+            .filter(|job| job.state == JobState::RUNNING)
+        {
+            job.started = Some(wall_start + self.lease_times.of(job.offset));
         }
         first
+    }
+
+    /// Remembers that these records have just been leased.
+    pub(crate) fn note_start(&mut self, now: Duration, records: &RangeSet) {
+        if !self.lease_times.try_add(now, records) {
+            let running = self.running();
+            self.lease_times.add_entry(now, records, running);
+        }
     }
 
     /// Whether a member that has not claimed yet may hold a record in a range.
@@ -129,7 +147,7 @@ impl QueuePartition {
     }
 
     /// Ends the receipt leases that a replay in the next write would put behind earlier records of
-    /// their keys, where no answer is accepted.
+    /// their keys. From feature level 7 on, such a replay is a rewind instead.
     pub(crate) fn end_replayed_leases(&mut self, settings: &GroupSettings) {
         if self.is_writing() || !self.free.orders_keys() {
             return;

@@ -1,7 +1,8 @@
 //! Key order in a work queue partition: tracks which records share a key, and which is next for
 //! each key. No I/O.
 //!
-//! A record is leased only if all earlier records of its key are settled or in the same lease.
+//! A record is leased only if all earlier records of its key are settled or in the same lease, and
+//! no later one is running.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -30,8 +31,10 @@ pub(super) struct KeyOrder {
     keys: BTreeMap<Offset, KeyHash>,
     /// The records that have a key, ordered by key.
     by_key: BTreeSet<(NonZeroU64, Offset)>,
-    /// The next record of each key. Contains all that are free, and may contain some that are not.
+    /// The next record of each key. Contains all that can be leased, and may contain others.
     ready: BTreeSet<Offset>,
+    /// Running records that are not the next of their keys, or whose keys are not read yet.
+    out_of_turn: BTreeSet<Offset>,
     /// The first record whose key was not read.
     end: Offset,
     reading: bool,
@@ -55,17 +58,23 @@ impl KeyOrder {
     /// Whether no further key can be read, and no record can be leased. `delayed`: how many open
     /// records are delayed.
     pub(super) fn is_full(&self, delayed: u64) -> bool {
-        self.ready.is_empty() && self.keys.len() as u64 >= KNOWN_MAX + delayed.min(DELAYED_MAX)
+        !self.has_ready(Offset::ZERO)
+            && self.keys.len() as u64 >= KNOWN_MAX + delayed.min(DELAYED_MAX)
+    }
+
+    /// Whether the keys of further records are needed.
+    pub(super) fn wants_more(&self, delayed: u64) -> bool {
+        let enough = if self.has_ready(Offset::ZERO) {
+            KNOWN_ENOUGH
+        } else {
+            KNOWN_MAX
+        };
+        (self.keys.len() as u64) < enough + delayed.min(DELAYED_MAX)
     }
 
     /// The offset from which keys are to be read now, if there are records up to `end`.
     pub(super) fn take_read(&mut self, end: Offset, delayed: u64) -> Option<Offset> {
-        let enough = if self.ready.is_empty() {
-            self.is_full(delayed)
-        } else {
-            self.keys.len() as u64 >= KNOWN_ENOUGH + delayed.min(DELAYED_MAX)
-        };
-        if self.reading || enough || self.end >= end {
+        if self.reading || !self.wants_more(delayed) || self.end >= end {
             return None;
         }
         self.reading = true;
@@ -112,10 +121,37 @@ impl KeyOrder {
         key.is_none_or(|key| self.next_of(key) == Some(offset))
     }
 
-    /// Whether all earlier records of the same key are settled. False if the key is not known yet.
-    pub(super) fn is_next_of_key(&self, offset: Offset) -> bool {
-        let key = self.keys.get(&offset);
-        key.is_some_and(|key| self.is_next(offset, *key))
+    fn key_of(&self, offset: Offset) -> KeyHash {
+        *self.keys.get(&offset)?
+    }
+
+    /// The earlier unsettled records with the key of this one, the nearest first.
+    pub(super) fn earlier_of_key(&self, offset: Offset) -> impl Iterator<Item = Offset> {
+        let earlier = self
+            .key_of(offset)
+            .map(|key| self.by_key.range((key, Offset::ZERO)..(key, offset)));
+        earlier
+            .into_iter()
+            .flatten()
+            .rev()
+            .map(|(_, offset)| *offset)
+    }
+
+    pub(super) fn out_of_turn(&self) -> impl Iterator<Item = Offset> {
+        self.out_of_turn.iter().copied()
+    }
+
+    /// Sets the running records that may have a free record of their key before them.
+    pub(super) fn set_running(&mut self, mut running: BTreeSet<Offset>) {
+        running
+            .retain(|offset| *offset >= self.end || !self.is_next(*offset, self.key_of(*offset)));
+
+        let ended = self.out_of_turn.difference(&running);
+        let freed: Vec<_> = ended
+            .filter_map(|offset| self.next_of(self.key_of(*offset)?))
+            .collect();
+        self.ready.extend(freed);
+        self.out_of_turn = running;
     }
 
     /// The first unsettled record of a key.
@@ -166,7 +202,8 @@ impl KeyOrder {
 
     /// Whether a record from `from` on may be leased.
     pub(super) fn has_ready(&self, from: Offset) -> bool {
-        self.ready.range(from..).next().is_some()
+        let knows_taken_keys = self.out_of_turn.last().is_none_or(|last| *last < self.end);
+        knows_taken_keys && self.ready.range(from..).next().is_some()
     }
 
     /// The last record that is next for its key and satisfies `is_wanted`.
@@ -189,14 +226,24 @@ impl KeyOrder {
     ) -> (RangeSet, bool) {
         let capacity = limits.capacity.min(LEASE_RECORDS_MAX);
         let mut leased = RangeSet::default();
+        if !self.has_ready(from) {
+            return (leased, false);
+        }
+
+        let taken: BTreeSet<_> = self
+            .out_of_turn()
+            .filter_map(|offset| self.key_of(offset))
+            .collect();
         let mut at = from;
-        let mut keys = 0;
-        while keys < limits.share && leased.len() < capacity {
+        let mut firsts = Vec::new();
+        while leased.len() < limits.share.min(capacity) {
             let Some(next) = self.ready.range(at..).next().copied() else {
                 break;
             };
             at = next.next();
-            if !free.contains(next) {
+            let is_taken =
+                !taken.is_empty() && self.key_of(next).is_some_and(|key| taken.contains(&key));
+            if is_taken || !free.contains(next) {
                 self.ready.remove(&next);
                 continue;
             }
@@ -213,10 +260,14 @@ impl KeyOrder {
             }
             self.ready.remove(&next);
             leased.insert(next, at);
-            keys += 1;
-            if !limits.one_per_key {
-                let most = capacity.saturating_sub(leased.len()).min(RUN_MAX - 1);
-                self.add_run(next, free, alone, most, &mut leased);
+            firsts.push(next);
+        }
+
+        // Further records of a key cannot run in parallel, so they get only what capacity is left.
+        if !limits.one_per_key {
+            for (left, first) in (1..=leased.len()).rev().zip(firsts) {
+                let most = (capacity - leased.len()).div_ceil(left).min(RUN_MAX - 1);
+                self.add_run(first, free, alone, most, &mut leased);
             }
         }
         (leased, false)
@@ -273,12 +324,12 @@ mod tests {
         held.insert(at(0), at(1));
         order.removed(at(3), &held);
         assert!(
-            order.is_next_of_key(at(3)),
+            order.earlier_of_key(at(3)).next().is_none(),
             "no member has a record of its key"
         );
         held.insert(at(5), at(6));
-        assert!(!order.is_next_of_key(at(4)));
+        assert!(order.earlier_of_key(at(4)).eq([at(0)]));
         order.done(at(0), at(1));
-        assert!(order.is_next_of_key(at(4)));
+        assert!(order.earlier_of_key(at(4)).next().is_none());
     }
 }

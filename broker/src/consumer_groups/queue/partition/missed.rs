@@ -1,5 +1,5 @@
-//! Settles records that were removed from the topic before the group had handled them, and notifies
-//! one member.
+//! Drops records that were removed from the topic before the group had handled them. They are
+//! settled in the log only when a member is told of their gap.
 
 use quorate_protocol::{Missed, Offset, RangeSet, offset_runs};
 
@@ -9,34 +9,37 @@ use crate::consumer_groups::strategy::members::Members;
 use crate::partition::cursors::CursorChange;
 
 /// Maximum ranges in one change. A much larger change would make the log unreadable.
-const RANGES_MAX: usize = 8_192;
+pub(super) const RANGES_MAX: usize = 8_192;
 
 impl QueuePartition {
-    /// Settles the removed records before `start`. Members can still answer for those that they
-    /// hold.
+    /// Drops the removed records before `start`, and frees their keys. Those that are running can
+    /// still be answered.
     pub(crate) fn miss(&mut self, start: Offset) {
-        let mut missing = self.delayed.remove(Offset::ZERO, start);
-        for (from, to) in self.free.remove(Offset::ZERO, start) {
-            missing.insert(from, to);
+        let running = self.running();
+        let mut gone = RangeSet::from_iter([(Offset::ZERO, start)]);
+        for (from, to) in running.within(Offset::ZERO, start) {
+            gone.remove(from, to);
         }
-        for offset in self.failed.waiting_in(Offset::ZERO, start) {
-            missing.insert(offset, offset.next());
-        }
-        if let Some((from, (_, to))) = missing.first().zip(missing.iter().last()) {
-            for ranges in missing.iter().collect::<Vec<_>>().chunks(RANGES_MAX) {
-                let (from, _) = ranges[0];
-                let runs = offset_runs(from, ranges.iter().copied(), usize::MAX);
-                self.changes.push(CursorChange::Settle { from, runs });
+
+        for (from, to) in gone.iter() {
+            self.missed.extend(self.delayed.remove(from, to));
+            self.missed
+                .extend(self.free.remove(from, to).into_iter().collect());
+            for offset in self.failed.waiting_in(from, to) {
+                self.missed.insert(offset, offset.next());
             }
-            let (first, end) = self.missed.unwrap_or((from, to));
-            self.missed = Some((first.min(from), end.max(to)));
+            self.drop_records(from, to);
         }
-        self.drop_records(Offset::ZERO, start);
-        let mut held = RangeSet::default();
-        for (from, to) in self.members.values().flat_map(|leases| leases.held.iter()) {
-            held.insert(from, to);
+        self.free.expire(start, &running);
+    }
+
+    pub(super) fn settle_missed(&mut self) {
+        let missed: Vec<_> = std::mem::take(&mut self.missed).iter().collect();
+        for ranges in missed.chunks(RANGES_MAX) {
+            let (from, _) = ranges[0];
+            let runs = offset_runs(from, ranges.iter().copied(), usize::MAX);
+            self.changes.push(CursorChange::Settle { from, runs });
         }
-        self.free.expire(start, &held);
     }
 
     /// Forgets the parked records before `start`, also those that the write in flight would reopen.
@@ -49,10 +52,12 @@ impl QueuePartition {
 
     /// The notice of missed records, once the partition is assigned to a connected member.
     pub(crate) fn take_missed(&mut self, members: &Members) -> Option<Action> {
-        let (from, to) = self.missed?;
+        let from = self.missed.first()?;
+        let (_, to) = self.missed.range_before(self.end)?;
         let mut assigned = self.members.values().filter_map(|leases| leases.assigned);
         let assigned = assigned.find(|assigned| members.id_of(assigned.stream).is_some())?;
-        self.missed = None;
+
+        self.settle_missed();
         Some(Action::Missed {
             stream: assigned.stream,
             missed: Missed {

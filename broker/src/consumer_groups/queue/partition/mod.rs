@@ -8,6 +8,7 @@
 //! | in its backoff, or detached with a receipt lease | `failed` | that time is over |
 //! | delayed | `delayed` | its delivery time |
 //! | parked | `parked` | a redrive: `reopening`, then `Writing::reopened`, then free |
+//! | removed from the log | `missed` | a member is told of the gap |
 //! | settled | none of these | |
 //!
 //! This state is ahead of the log. Changes collect in `changes`, and one write at a time stores
@@ -23,6 +24,7 @@
 //! * A request succeeds only after the write with its changes.
 //! * With key order, the next record of a key is leased only once the log has the earlier one as
 //!   settled. Otherwise a new leader could deliver the earlier one after it.
+//! * With key order, no record is leased while another one of its key is running.
 
 mod delayed_records;
 mod delays;
@@ -31,11 +33,14 @@ mod failures;
 mod free_records;
 mod jobs;
 mod key_order;
+mod lease_times;
 mod member_leases;
 mod missed;
 mod receipt_leases;
 mod receipts;
+mod rewind;
 mod sessions;
+mod taken_keys;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,6 +51,7 @@ use crate::consumer_groups::queue::member_load::{LeaseLimits, Pick};
 use crate::consumer_groups::queue::partition::delayed_records::DelayedRecords;
 use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
 use crate::consumer_groups::queue::partition::free_records::FreeRecords;
+use crate::consumer_groups::queue::partition::lease_times::LeaseTimes;
 use crate::consumer_groups::queue::partition::member_leases::MemberLeases;
 use crate::consumer_groups::queue::partition::receipt_leases::ReceiptLease;
 use crate::consumer_groups::strategy::crashes::Crashes;
@@ -70,6 +76,8 @@ struct Writing {
     reclaimed_below: Offset,
     /// The receipt leases to detach once the write commits, with their ids.
     detaching: Vec<(Offset, MemberId)>,
+    /// Whether the partition is loaded again after the write.
+    rewinds: bool,
 }
 
 /// The unfinished business of a partition that is being closed.
@@ -121,8 +129,15 @@ pub(super) struct QueuePartition {
     defer_at: Duration,
     /// Flips with each lease, so that retries and first attempts alternate.
     alternate: bool,
-    /// The range of records that were removed before they were settled, until a member is notified.
-    missed: Option<(Offset, Offset)>,
+    /// The records that were removed before they were settled, until a member is notified.
+    missed: RangeSet,
+    /// Whether a record may have become free ahead of a running one of its key.
+    has_reordered: bool,
+    /// Where each replay in key order starts, with its request, until its write begins.
+    pub(super) rewinds: Vec<(Offset, u64)>,
+    /// The records that were running at such a replay, and were not leased since.
+    repeats: RangeSet,
+    lease_times: LeaseTimes,
     pub(super) members: BTreeMap<MemberId, MemberLeases>,
     /// The changes for the next write, and the requests that are answered after it.
     pub(super) changes: Vec<CursorChange>,
@@ -166,7 +181,11 @@ impl QueuePartition {
             reading_times: false,
             defer_at: Duration::ZERO,
             alternate: false,
-            missed: None,
+            missed: RangeSet::default(),
+            has_reordered: true,
+            rewinds: Vec::new(),
+            repeats: cursor.into_iter().flat_map(GroupCursor::repeats).collect(),
+            lease_times: LeaseTimes::new(now),
             members: BTreeMap::new(),
             changes: Vec::new(),
             requests: Vec::new(),
@@ -217,6 +236,7 @@ impl QueuePartition {
         if let Some(before) = before {
             self.changes = before.changes;
             self.requests = before.requests;
+            self.rewinds = before.rewinds;
             for leases in self.members.values_mut() {
                 leases.known = true;
             }
@@ -299,6 +319,7 @@ impl QueuePartition {
     fn settle_range(&mut self, start: Offset, end: Offset) {
         self.drop_records(start, end);
         self.crashes.forget(start, end);
+        self.repeats.remove(start, end);
         if self.free.orders_keys() {
             self.settling.insert(start, end);
         }
@@ -321,9 +342,11 @@ impl QueuePartition {
         has && self.failed.attempts(offset) + 1 == record.attempt
     }
 
-    /// Whether no earlier record of the same key is unsettled. Always true without key order.
-    pub(super) fn is_next_of_key(&self, offset: Offset) -> bool {
-        self.free.is_next_of_key(offset)
+    /// The records that are leased to a member or to a receipt.
+    fn running(&self) -> RangeSet {
+        let held = self.members.values().flat_map(|leases| leases.held.iter());
+        held.chain(self.leases.keys().map(|offset| (*offset, offset.next())))
+            .collect()
     }
 
     /// Whether this is the member's current assignment of the partition.
@@ -360,6 +383,7 @@ impl QueuePartition {
     fn reclaim(&mut self, start: Offset, end: Offset) {
         self.free.insert(start, end);
         self.reclaiming_below = self.reclaiming_below.max(end);
+        self.has_reordered = true;
     }
 
     /// The first offset that may be leased. According to the log, a free record below it may have a
@@ -367,6 +391,7 @@ impl QueuePartition {
     fn leasable_from(&self) -> Offset {
         let pending = self.unknown_below.max(self.reclaiming_below);
         match &self.writing {
+            Some(writing) if writing.rewinds => self.end,
             Some(writing) => pending.max(writing.reclaimed_below),
             None => pending,
         }
@@ -415,17 +440,19 @@ impl QueuePartition {
     /// Applies the records that a member has settled or returned. Returns how many it no longer
     /// holds.
     pub(super) fn settle(&mut self, id: MemberId, settle: &Settle) -> u64 {
-        let mut freed = 0;
-        for (start, end) in offset_ranges(settle.from, &settle.settled) {
+        let mut runs = settle.settled.to_vec();
+        let mut freed = self.take_repeats(id, settle.from, &mut runs);
+        for (start, end) in offset_ranges(settle.from, &runs) {
             freed += self.take_held(id, start, end);
             self.settle_range(start, end);
         }
-        if !settle.settled.is_empty() {
+        if !runs.is_empty() {
             self.changes.push(CursorChange::Settle {
                 from: settle.from,
-                runs: settle.settled.to_vec(),
+                runs,
             });
         }
+
         for (start, end) in offset_ranges(settle.from, &settle.returned) {
             freed += self.take_back(id, start, end);
         }
@@ -473,6 +500,7 @@ impl QueuePartition {
         leases.has_claimed = true;
         leases.known = true;
         leases.held = held;
+        self.has_reordered = true;
         self.find_unknown();
         records
     }
@@ -488,10 +516,15 @@ impl QueuePartition {
         self.grow(high_watermark);
     }
 
-    /// Includes the records that were committed while no member consumed the topic.
-    pub(super) fn catch_up(&mut self, high_watermark: Offset) {
-        self.grow(high_watermark);
+    /// Follows both ends of the log, also while no member consumes the topic.
+    pub(super) fn catch_up(&mut self, led: &Led) {
+        self.grow(led.high_watermark);
         self.counted_below = self.end;
+
+        // A removed record that is running must still be free for its claim.
+        if self.unknown_below == Offset::ZERO && led.log_start > Offset::ZERO {
+            self.miss(led.log_start);
+        }
     }
 
     /// Whether a member consumes the topic. Otherwise new records are neither awaited nor read for
@@ -530,8 +563,7 @@ impl QueuePartition {
 
     /// Whether records are blocked only because too many earlier ones wait for their keys.
     pub(super) fn is_held_by_keys(&self) -> bool {
-        self.free
-            .is_held_by_keys(self.timed_below, self.delayed.len())
+        self.free.is_held_by_keys(self.end, self.delayed.len())
     }
 
     /// Applies the keys that were read from `from` on.
@@ -567,10 +599,10 @@ impl QueuePartition {
         self.free.shared()
     }
 
-    /// Whether a member could get records, or the group has no position yet.
+    /// Whether a member could get records or a gap, or the group has no position yet.
     pub(super) fn has_work(&self, now: Duration) -> bool {
         let ready = self.free.has_next(self.leasable_from(), self.timed_below);
-        now >= self.paused_until && (!self.is_loaded() || ready)
+        now >= self.paused_until && (!self.is_loaded() || ready || !self.missed.is_empty())
     }
 
     /// Whether records wait that a member can get after a read or a write of the log, or after its
@@ -640,14 +672,20 @@ impl QueuePartition {
             leases.held.insert(from, to);
         }
         self.end_revocations(id, records);
+        self.end_repeats(records);
         failed
     }
 
     /// The changes to write now.
     pub(super) fn take_changes(&mut self) -> Option<Vec<CursorChange>> {
-        if self.writing.is_some() || (self.changes.is_empty() && self.requests.is_empty()) {
+        if self.writing.is_some() {
             return None;
         }
+        let rewinds = self.queue_rewinds();
+        if self.changes.is_empty() && self.requests.is_empty() {
+            return None;
+        }
+
         // Resets get their generations only now, when the write before them has ended.
         let mut generation = self.generation.unwrap_or_default();
         let mut members = Vec::new();
@@ -668,7 +706,7 @@ impl QueuePartition {
                 _ => {}
             }
         }
-        if generation != self.generation.unwrap_or_default() {
+        if rewinds || generation != self.generation.unwrap_or_default() {
             // The stored due time of a block would also withhold its reopened records.
             self.changes
                 .retain(|change| !matches!(change, CursorChange::Defer { .. }));
@@ -680,6 +718,7 @@ impl QueuePartition {
             done: std::mem::take(&mut self.settling),
             reclaimed_below: std::mem::take(&mut self.reclaiming_below),
             detaching: std::mem::take(&mut self.detaching),
+            rewinds,
         });
         Some(std::mem::take(&mut self.changes))
     }
@@ -699,6 +738,7 @@ impl QueuePartition {
         } = writing;
         done.iter()
             .for_each(|(start, end)| self.free.finish(start, end));
+        self.has_reordered |= !reopened.is_empty();
         self.free.reopen(reopened);
         (requests, self.members_stored(&members))
     }
@@ -709,7 +749,8 @@ impl QueuePartition {
             .writing
             .into_iter()
             .flat_map(|writing| writing.requests);
-        let requests = writing.chain(self.requests).collect();
+        let rewinds = self.rewinds.into_iter().map(|(_, request)| (0, request));
+        let requests = writing.chain(self.requests).chain(rewinds).collect();
         let members = self.members.into_values();
         let assigned = members.filter_map(|leases| Some((leases.assigned?, leases.held.len())));
         OpenWork {

@@ -32,6 +32,7 @@ fn take_over(log: &Cursors, now: Duration) -> QueuePartition {
         term: 1,
         since: now,
         ownership: Ownership::of(log.get(GROUP)),
+        log_start: Offset::ZERO,
         high_watermark: Offset::new(3),
     };
     let mut partition = QueuePartition::new(&led, log.get(GROUP), now, START);
@@ -225,6 +226,7 @@ fn next_leader_reads_a_block_of_delayed_records_when_due() {
         term: 2,
         since: START,
         ownership: Ownership::of(log.get(GROUP)),
+        log_start: Offset::ZERO,
         high_watermark: Offset::new(end),
     };
     let mut partition = QueuePartition::new(&led, log.get(GROUP), START, START);
@@ -330,6 +332,7 @@ fn scattered_removed_records_take_several_changes() {
     partition.times_read(START, START, Offset::ZERO, TimesRead::Times { to, times });
     while !lease(&mut partition, 4_096).0.is_empty() {}
     partition.miss(to);
+    partition.settle_missed();
     write(&mut partition, &mut log);
     assert_eq!(log.get(GROUP).unwrap().lag(to), 70_000);
 }

@@ -16,7 +16,7 @@ impl World {
         let Leader { state, term, .. } = &mut self.leaders[leader];
         let delayed = (from.get()..self.end).filter(|at| at % 7 == 6);
         let times = delayed
-            .map(|at| (Offset::new(at), (100 + at / 2) * 1_000_000))
+            .map(|at| (Offset::new(at), self.conditions.due_us(at)))
             .collect();
         let read = TimesRead::Times {
             to: Offset::new(self.end),

@@ -8,9 +8,9 @@ use crate::consumer_groups::strategy::events::{KeyHash, PartitionKey};
 
 pub(super) type Place = (PartitionKey, Offset);
 
-/// The key of a record: one in six has none.
+/// The key of a record: one in six has none, and half of them share one.
 pub(super) fn key_of(offset: Offset) -> KeyHash {
-    NonZeroU64::new(offset.get() % 6)
+    NonZeroU64::new((offset.get() % 6).min(3))
 }
 
 /// Whether two records stay in order in a group with the order `key`.

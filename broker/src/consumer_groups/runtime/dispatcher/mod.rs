@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_net::memory::Holder;
 use quorate_protocol::internal::levels::DELIVERIES_LEVEL;
+use quorate_protocol::internal::micros;
 use quorate_protocol::{
     Announce, End, ErrorCode, GroupJoined, GroupOrder, JobState, Message, NumberDeliveries, Offset,
     Recall, Settle, Settled, Text, Unassign,
@@ -32,7 +33,7 @@ use crate::consumer_groups::strategy::events::{
     StreamNumber, UnusedAnswers, WorkCounts,
 };
 use crate::consumer_groups::strategy::jobs::{FirstJobs, JobChange, JobFilter, JobRefusal};
-use crate::metadata::{ConsumerGroup, Watch};
+use crate::metadata::{ConsumerGroup, GroupPause, Watch};
 use crate::partition::Partition;
 use crate::partition::cursors::CursorChange;
 use crate::quotas::Throttle;
@@ -136,6 +137,7 @@ pub(crate) struct Dispatcher {
     group: Arc<ConsumerGroup>,
     inputs: mpsc::Receiver<Input>,
     strategy: Box<dyn Strategy>,
+    pause: Option<GroupPause>,
     frames: BTreeMap<StreamNumber, mpsc::Sender<Bytes>>,
     /// The quotas of the streams in `frames`.
     throttles: BTreeMap<StreamNumber, (Throttle, Holder)>,
@@ -183,6 +185,7 @@ impl Dispatcher {
             group,
             inputs,
             strategy,
+            pause: None,
             frames: BTreeMap::new(),
             throttles: BTreeMap::new(),
             unnumbered: BTreeSet::new(),
@@ -213,9 +216,13 @@ impl Dispatcher {
             let wall = Duration::from_micros(self.groups.shared.parts.clock.now_micros());
             let now = self.now();
             self.strategy.set_clock(now, wall);
+            let pause_end = self.apply_pause(now, wall);
             let deadline = self.decide_job_requests(now);
             let (actions, wake) = self.strategy.poll(now);
-            let wake = deadline.map_or(wake, |deadline| deadline.min(wake));
+            let wake = deadline
+                .into_iter()
+                .chain(pause_end)
+                .fold(wake, Duration::min);
             for action in actions {
                 self.act(action);
             }
@@ -248,6 +255,15 @@ impl Dispatcher {
 
     fn now(&self) -> Duration {
         self.groups.shared.parts.clock.monotonic()
+    }
+
+    /// Tells the strategy whether the group is paused. Returns when the pause ends by itself.
+    fn apply_pause(&mut self, now: Duration, wall: Duration) -> Option<Duration> {
+        let pause = self.pause.filter(|pause| pause.is_active(micros(wall)));
+        self.strategy.set_paused(now, pause.is_some());
+
+        let left = Duration::from_micros(pause?.until_us?).saturating_sub(wall);
+        Some(now.saturating_add(left))
     }
 
     /// Answers the requests for counts that are ready or overdue. Returns the next deadline.
@@ -290,6 +306,8 @@ impl Dispatcher {
     /// Applies changed group settings, and sends them to the members.
     fn refresh_settings(&mut self) {
         let topology = self.groups.shared.parts.metadata.topology();
+        self.pause = topology.pause_of(self.group.id);
+
         let current = topology.consumer_group(&self.group.name);
         let is_changed = |group: &&Arc<ConsumerGroup>| {
             group.id == self.group.id
@@ -481,6 +499,7 @@ impl Dispatcher {
                 code,
             } => self.send(stream, &Settled { request, code }),
             Action::ReceiptsAnswered { stream, answered } => self.send(stream, &answered),
+            Action::ReceiptsFailed { stream, failed } => self.send(stream, &failed),
             Action::Missed { stream, missed } => self.send(stream, &missed),
             Action::End {
                 stream,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_protocol::{GroupOrder, PartitionId, TopicId};
 
+use crate::consumer_groups::log::lag::range;
 use crate::consumer_groups::runtime::dispatcher::{Dispatcher, FoundPartitions};
 use crate::consumer_groups::strategy::events::{GroupPartitions, Led, Ownership, PartitionKey};
 use crate::metadata::Topic;
@@ -101,11 +102,12 @@ impl Dispatcher {
         }
         let term = leadership.term.get();
         let since = self.groups.leading_since(partition.spec().group, term);
-        let high_watermark = *partition.high_watermark().borrow();
+        let (log_start, high_watermark) = range(&partition);
         Some(Led {
             term,
             since: since + parts.election_max * 2,
             ownership,
+            log_start,
             high_watermark,
         })
     }

@@ -25,6 +25,8 @@ impl Dispatcher {
             return;
         };
         let log_start = *partition.log_start().borrow();
+        // This write may erase the last trace of removed records.
+        self.groups.count_removed(&partition, &self.group);
         self.strategy.forget_parked(key, log_start);
         self.drop_late_failures(&partition, &mut changes);
         self.log_failures(&partition, &changes);

@@ -1,6 +1,6 @@
 //! Reopens the records of a cursor from an offset on.
 
-use quorate_protocol::{Generation, Offset};
+use quorate_protocol::{Generation, Offset, offset_ranges};
 
 use crate::partition::cursors::cursor::GroupCursor;
 
@@ -17,6 +17,22 @@ impl GroupCursor {
         self.deliveries
             .retain(|_, delivery| delivery.terms.is_timed);
 
+        self.reopen_from(from);
+    }
+
+    pub(super) fn rewind(&mut self, from: Offset, running: &[(u32, u32)]) {
+        for (start, end) in offset_ranges(from, running) {
+            self.repeats.insert(start, end);
+        }
+        self.reopen_from(from);
+    }
+
+    /// The records that are delivered again even if they are acknowledged.
+    pub(crate) fn repeats(&self) -> impl Iterator<Item = (Offset, Offset)> + '_ {
+        self.repeats.ranges()
+    }
+
+    fn reopen_from(&mut self, from: Offset) {
         if from >= self.reach {
             return;
         }

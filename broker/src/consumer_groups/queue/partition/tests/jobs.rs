@@ -19,6 +19,7 @@ fn with_delayed(log: &Cursors, count: u64) -> QueuePartition {
         term: 1,
         since: START,
         ownership: Ownership::of(log.get(GROUP)),
+        log_start: Offset::ZERO,
         high_watermark: to,
     };
     let mut partition = QueuePartition::new(&led, log.get(GROUP), START, START);
@@ -44,20 +45,20 @@ fn lookup_visits_as_few_of_a_million_delayed_records() {
 }
 
 #[test]
-fn list_is_incomplete_behind_a_long_backlog() {
+fn list_has_a_note_behind_a_long_backlog() {
     let mut partition = with_delayed(&log(), 0);
     let (to, times) = (Offset::new(ENOUGH), Vec::new());
     partition.times_read(START, START, FIRST, TimesRead::Times { to, times });
-    let is_incomplete = |partition: &QueuePartition, state| {
+    let has_note = |partition: &QueuePartition, state| {
         let (from, states) = (FIRST, vec![state]);
-        partition
-            .jobs(&JobFilter { from, states }, START)
-            .is_loading
+        let first = partition.jobs(&JobFilter { from, states }, START);
+        assert!(!first.is_loading);
+        first.has_unread
     };
-    assert!(!is_incomplete(&partition, JobState::DELAYED));
+    assert!(!has_note(&partition, JobState::DELAYED));
     partition.grow(to.next());
-    assert!(is_incomplete(&partition, JobState::DELAYED));
-    assert!(!is_incomplete(&partition, JobState::RETRYING));
+    assert!(has_note(&partition, JobState::DELAYED));
+    assert!(!has_note(&partition, JobState::RETRYING));
 }
 
 #[test]
