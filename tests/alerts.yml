@@ -162,3 +162,38 @@ tests:
       - {series: 'quorate_group_aside_records_total{job="quorate",instance="a",group="g",topic="t"}', values: 0x180}
     promql_expr_test:
       - {expr: 'count(count_over_time(ALERTS{alertstate="firing"}[1d])) or vector(0)', eval_time: 3h, exp_samples: [{labels: '{}', value: 0}]}
+  - name: parked records raise an alert for as long as they are parked
+    interval: 1m
+    input_series:
+      - {series: 'quorate_group_aside{job="quorate",instance="a",group="g",topic="t"}', values: 3x60 0x5}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 60m, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 62m, exp_samples: [{labels: '{}', value: 0}]}
+  - name: a record that has failed five times raises an alert after three minutes
+    interval: 1m
+    input_series:
+      - {series: 'quorate_group_failed_attempts_max{job="quorate",instance="a",group="g",topic="t"}', values: 4x9 5x9 0x5}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 12m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 13m, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 21m, exp_samples: [{labels: '{}', value: 0}]}
+  - name: a paused group raises one alert after an hour, and the others after its pause
+    interval: 1m
+    input_series:
+      - {series: 'quorate_group_paused{job="quorate",instance="a",group="g",topic="t"}', values: 1x70 0x20}
+      - {series: 'quorate_group_lag_records{job="quorate",instance="a",group="g",topic="t"}', values: 9x90}
+      - {series: 'quorate_group_lag_seconds{job="quorate",instance="a",group="g",topic="t"}', values: 0+60x90}
+      - {series: 'quorate_group_members{job="quorate",instance="a",group="g",topic="t"}', values: 1x90}
+      - {series: 'quorate_group_failed_attempts_max{job="quorate",instance="a",group="g",topic="t"}', values: 9x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 59m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 61m, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 85m, exp_samples: [{labels: '{}', value: 3}]}
+  - name: a missed record raises an alert at the next evaluation, also in a paused group
+    interval: 1m
+    input_series:
+      - {series: 'quorate_group_paused{job="quorate",instance="a",group="g",topic="t"}', values: 1x30}
+      - {series: 'quorate_group_missed_records_total{job="quorate",instance="a",group="g",topic="t"}', values: 0x19 1x9}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 19m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 20m, exp_samples: [{labels: '{}', value: 1}]}

@@ -212,6 +212,7 @@ groups:
           max by (job, group, topic) (quorate_group_lag_seconds) > 60
           and deriv(sum by (job, group, topic) (quorate_group_lag_records - quorate_group_delayed_records or quorate_group_lag_records)[15m:1m]) * 900 > 10
           and sum by (job, group, topic) (rate(quorate_group_settled_records_total[5m])) > 0
+          unless max by (job, group, topic) (quorate_group_paused) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -222,6 +223,7 @@ groups:
         expr: >-
           sum by (job, group, topic) (quorate_group_lag_records - quorate_group_delayed_records or quorate_group_lag_records) > 0
           and max by (job, group, topic) (quorate_group_members) == 0
+          unless max by (job, group, topic) (quorate_group_paused) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -233,6 +235,7 @@ groups:
           sum by (job, group, topic) (quorate_group_lag_records - quorate_group_delayed_records or quorate_group_lag_records) > 0
           and max by (job, group, topic) (quorate_group_members) > 0
           unless sum by (job, group, topic) (increase(quorate_group_settled_records_total[10m])) > 0
+          unless max by (job, group, topic) (quorate_group_paused) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -250,7 +253,8 @@ groups:
           runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#a-group-falls-behind
       - alert: QuorateRecordsSetAside
         expr: >-
-          sum by (job, group, topic) (increase(quorate_group_aside_records_total[10m]) > 0
+          sum by (job, group, topic) (quorate_group_aside) > 0
+          or sum by (job, group, topic) (increase(quorate_group_aside_records_total[10m]) > 0
           or (quorate_group_aside_records_total unless quorate_group_aside_records_total == last_over_time(quorate_group_aside_records_total[6h] offset 10m))) > 0
         labels: {severity: warning}
         annotations:
@@ -276,10 +280,29 @@ groups:
           summary: "Most attempts of the consumer group {{ $labels.group }} fail in {{ $labels.topic }}"
           description: "quorate group jobs {{ $labels.group }} --state retrying has the reasons."
           runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#jobs-fail
+      - alert: QuorateJobKeepsFailing
+        expr: >-
+          max by (job, group, topic) (quorate_group_failed_attempts_max) >= 5
+          unless max by (job, group, topic) (quorate_group_paused) == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "A record of {{ $labels.topic }} has failed {{ $value }} times in the consumer group {{ $labels.group }}"
+          description: "quorate group jobs {{ $labels.group }} --state retrying names the record and the reason."
+          runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#jobs-fail
+      - alert: QuorateGroupPaused
+        expr: max by (job, group) (quorate_group_paused) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The consumer group {{ $labels.group }} has been paused for more than an hour"
+          description: "Retention continues meanwhile. quorate group resume {{ $labels.group }} ends the pause."
+          runbook_url: file:///usr/share/doc/quorate/manual/reference/runbooks.md#a-group-is-paused
       - alert: QuorateRecordUnfinished
         expr: >-
           max by (job, group, topic) (quorate_group_lag_seconds) > 900
           and max by (job, group, topic) (quorate_group_members) > 0
+          unless max by (job, group, topic) (quorate_group_paused) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
