@@ -1,7 +1,9 @@
 import { type ClientOptions, Gateways } from './gateways.js';
 import { run, type RunOptions } from './group.js';
-import type { Handler } from './job.js';
+import { HandlerStarts } from './handler-starts.js';
+import type { Handler, RunningJob } from './job.js';
 import type { Message } from './message.js';
+import { OpenCalls } from './open-calls.js';
 import type { OrNull } from './options.js';
 import { type AtomicOptions, Publisher, type PublishOptions } from './publish.js';
 import type { Bytes, StoredRecord } from './records.js';
@@ -13,10 +15,13 @@ import { type CallOptions, type CreatedTopic, createTopic, describeTopic, get, k
 export class Client {
   readonly #gateways: Gateways;
   readonly #publisher: Publisher;
+  readonly #calls: OpenCalls;
+  readonly #starts = new HandlerStarts(() => this.#calls.ended());
 
   constructor(options?: OrNull<ClientOptions>) {
     this.#gateways = new Gateways(options);
-    this.#publisher = new Publisher(this.#gateways);
+    this.#calls = new OpenCalls(this.#gateways);
+    this.#publisher = new Publisher(this.#gateways, this.#calls);
   }
 
   /**
@@ -39,7 +44,17 @@ export class Client {
    * @throws {PublishError} No message has a receipt.
    */
   publishAtomic(topic: string, messages: Message[], options?: OrNull<AtomicOptions>): Promise<Receipt[]> {
-    return this.#publisher.publishAtomic(topic, messages, options) as Promise<Receipt[]>;
+    return this.#publisher.publishAtomic(topic, messages, options);
+  }
+
+  /**
+   * Waits until the calls of `publish` and `publishAtomic` so far have ended, as before
+   * `process.exit`. An abort ends only the wait.
+   *
+   * @throws The error of a call that has failed since the last flush ended.
+   */
+  async flush(options?: OrNull<CallOptions>): Promise<void> {
+    return this.#calls.flush(this.#signalOf(options));
   }
 
   /** The partition of a key, until the topic gets more partitions. Asks a gateway each time. */
@@ -62,8 +77,8 @@ export class Client {
    *
    * @throws {QuorateError} With the code `EUNCONFIRMED` if one of these answers is not.
    */
-  run(group: string, topics: string[], handler: Handler, options?: OrNull<RunOptions>): Promise<void> {
-    return run(this.#gateways, { group, topics, handler }, options);
+  run(group: string, topics: string[], handler: Handler<RunningJob>, options?: OrNull<RunOptions>): Promise<void> {
+    return run(this.#gateways, { group, topics, handler, starts: this.#starts }, options);
   }
 
   /** The newest message of a key in a compacted topic. Null if it has none, or is deleted. */

@@ -7,6 +7,7 @@ import { onAbort, untilAbort } from './aborts.js';
 import { type CredentialOptions, Credentials, expiryOf } from './credentials.js';
 import { Failures, fromConnection, QuorateError, Refusal, textOf, UnusableGateway } from './errors.js';
 import { type Request, send } from './http.js';
+import { LoopTimer } from './loop-timer.js';
 import { checkOptions, type OrNull, type Place } from './options.js';
 import { Turns } from './turns.js';
 
@@ -57,7 +58,7 @@ export class Gateways {
   readonly hasDeadline: boolean;
   readonly credentials: Credentials;
   readonly #onWarning: (warning: Error) => unknown;
-  readonly #warnedOptions = new Set<string>();
+  readonly #warned = new Set<string>();
   /** The first one is in use. */
   readonly #urls: [string, ...string[]];
   readonly #requests: Agent;
@@ -91,12 +92,21 @@ export class Gateways {
     );
   }
 
+  /** For a mistake in the program, which each of its calls repeats. */
+  warnOnce(message: string): void {
+    if (!this.#warned.has(message)) this.warn(message);
+    this.#warned.add(message);
+  }
+
+  /** `process.emitWarning` prints in the next tick, which an exiting process does not have. */
+  warnAtExit(message: string): void {
+    if (this.#onWarning === emitWarning) process.stderr.write(`QuorateWarning: ${message}\n`);
+    else this.warn(message);
+  }
+
   /** Checks the options of a call. Warns once about each unknown one. */
   options<Options extends object>(place: Place, given: OrNull<Options> | undefined): Options {
-    return checkOptions<Options>(place, given, (warning) => {
-      if (!this.#warnedOptions.has(warning)) this.warn(warning);
-      this.#warnedOptions.add(warning);
-    });
+    return checkOptions<Options>(place, given, (warning) => this.warnOnce(warning));
   }
 
   /** The JSON response to a request that is safe to repeat. */
@@ -112,6 +122,8 @@ export class Gateways {
   /** Repeats `attempt` until it succeeds, fails for good, or the time is over. */
   async retry<T>(call: Call, attempt: Attempt<T>): Promise<T> {
     const { what, signal, endless, turns, failures = new Failures(what) } = call;
+    // The default time begins when the caller yields, because nothing is sent before that.
+    if (!this.hasDeadline) await Promise.resolve();
     const deadline = endless || call.failures ? Infinity : performance.now() + this.timeoutMs;
     let hasRenewed = false;
     // Any number of calls may share a signal.
@@ -176,11 +188,11 @@ export class Gateways {
     const limit = new AbortController();
     let [token, awaited]: [string | undefined, string] = [undefined, 'token'];
     const end = (): void => limit.abort(Object.assign(new Error(`no ${awaited} within ${ms} ms`), { code: 'ETIMEDOUT' }));
-    let timer = setTimeout(end, ms);
+    let timer = new LoopTimer(end, ms);
     let isOver = false;
     const extend = (): void => {
-      clearTimeout(timer);
-      if (!isOver) timer = setTimeout(end, Math.max(1, Math.min(ms, deadline - performance.now())));
+      timer.clear();
+      if (!isOver) timer = new LoopTimer(end, Math.max(1, Math.min(ms, deadline - performance.now())));
     };
     const unwatch = signal && onAbort(signal, end);
     try {
@@ -202,7 +214,7 @@ export class Gateways {
       return { error: fromConnection(reason, awaited === 'token' ? 'not_applied' : 'unknown'), token };
     } finally {
       isOver = true;
-      clearTimeout(timer);
+      timer.clear();
       unwatch?.();
     }
   }

@@ -1,10 +1,10 @@
 import { hostname } from 'node:os';
 import { text } from 'node:stream/consumers';
-import { types } from 'node:util';
-import { QuorateError } from './errors.js';
+import { QuorateError, UnusableGateway } from './errors.js';
 import type { Call, Gateways, Send } from './gateways.js';
-import { type Confirmation, type Connection, fromRefusal, GENERATOR, Member, type SocketMessage, unconfirmed, type Work } from './member.js';
-import { check, type OrNull, pathOf, STRINGS, withoutNulls } from './options.js';
+import { checkHandler } from './handler.js';
+import { type Confirmation, type Connection, fromRefusal, Member, type SocketMessage, unconfirmed, type Work } from './member.js';
+import { check, type OrNull, pathOf, STRINGS, wholeMs, withoutNulls } from './options.js';
 import { WebSocket } from './websocket.js';
 
 /** The settings that all members of a group share. A duration may have a unit, such as `5s`. */
@@ -21,6 +21,15 @@ export interface GroupSettings {
   priority?: boolean;
 }
 
+/** The settings in which the members of a group may differ. */
+export interface MemberSettings {
+  /**
+   * A job whose handler takes longer without `job.extend()` fails its attempt, and is taken from
+   * this worker. At most 7 days. Default 0: no limit. Needs a gateway of version 0.7.
+   */
+  handle_timeout_ms?: number;
+}
+
 export interface RunOptions {
   /**
    * Handlers at a time, from 1 (the default) to 1,000. In partition order, each partition has at
@@ -30,7 +39,7 @@ export interface RunOptions {
   /** Names this worker in the list of jobs, in at most 128 bytes. Default: `HOST:PID`. */
   name?: string;
   /** A new group gets these. If the group exists with others, `run` fails. */
-  settings?: OrNull<GroupSettings>;
+  settings?: OrNull<GroupSettings & MemberSettings>;
   /** Called each time the group has accepted this member. */
   onConnect?: (gateway: string) => void;
   /** Stops the member. A handler that throws after the abort is charged no attempt. */
@@ -40,30 +49,32 @@ export interface RunOptions {
 /** The gateway's limit of unanswered records. */
 const PARALLEL_MAX = 1_000;
 const UNKNOWN_GROUP = 'QRT-0410';
+const NO_TIME_LIMIT = '`handle_timeout_ms` needs a gateway of version 0.7 or newer; upgrade this broker';
 
 export async function run(gateways: Gateways, work: Work, options?: OrNull<RunOptions>): Promise<void> {
   const { parallel = 1, name = `${hostname()}:${process.pid}`, settings: given, onConnect, signal } = gateways.options<RunOptions>('run', options);
-  const settings = given && withoutNulls(given);
+  const { handle_timeout_ms: limit, ...shared } = given ?? {};
+  const limitMs = wholeMs('handle_timeout_ms', limit ?? 0);
+  const settings = withoutNulls(shared);
   const { group, topics } = work;
   const path = pathOf('group', group);
   check('the topics', topics, STRINGS);
   if (!Number.isInteger(parallel) || parallel < 1 || parallel > PARALLEL_MAX) {
     throw new RangeError(`parallel is ${parallel}; it must be a whole number from 1 to ${PARALLEL_MAX}`);
   }
-  // Otherwise each job would fail an attempt.
-  if (typeof work.handler !== 'function') throw new TypeError('the handler must be a function');
-  if (types.isGeneratorFunction(work.handler)) throw new TypeError(GENERATOR);
+  checkHandler(work.handler);
 
-  const member = new Member(gateways, work, parallel, signal);
+  const member = new Member(gateways, work, { parallel, limitMs }, signal);
   const call: Call = { what: `consuming as group ${group}`, signal: member.finished };
   try {
-    if (settings) {
+    if (Object.keys(settings).length > 0) {
       const request = { method: 'PUT', path, body: JSON.stringify(settings) };
       await gateways.retry(call, async (send) => text(await send(request)));
     }
 
     for (;;) {
-      const connection = await join(gateways, call, { group, topics, max: parallel }, { name, resume: member.receipts });
+      const worker = { name, resume: member.receipts, handle_timeout_ms: limitMs || undefined };
+      const connection = await join(gateways, call, { group, topics, max: parallel }, worker);
       const { reply, gateway } = connection;
       if (reply.lease_ms === undefined && member.receipts.length > 0) {
         // This gateway is too old to continue the jobs.
@@ -100,7 +111,7 @@ function join(
   gateways: Gateways,
   call: Call,
   wanted: { group: string; topics: string[]; max: number },
-  worker: { name: string; resume: string[] },
+  worker: { name: string; resume: string[]; handle_timeout_ms: number | undefined },
 ): Promise<Connection> {
   return gateways.retry(call, async (send, gateway, token) => {
     const socket = await WebSocket.open(send);
@@ -116,6 +127,7 @@ function join(
     const resumes = !(reply?.type === 'error' && reply.error.message.startsWith('unknown field `name`'));
     try {
       if (!resumes) {
+        if (worker.handle_timeout_ms) throw new UnusableGateway(NO_TIME_LIMIT, { code: 'EPROTO' });
         if (call.endless) await checkExists(send, wanted.group);
         reply = await ask({});
       }
@@ -140,7 +152,7 @@ async function leave({ socket, messages }: Connection): Promise<void> {
   await messages.return();
 }
 
-function warningsOf({ warnings = [], inherited = [] }: Confirmation, asked: GroupSettings = {}): string[] {
+function warningsOf({ warnings = [], inherited = [] }: Confirmation, asked: GroupSettings): string[] {
   const settings = inherited.flatMap(({ name, value, ignored_because: why }) => {
     if (why) return `${name} = ${value} has no effect: ${why}`;
     // The settings were a request of their own, so the gateway reports them too.

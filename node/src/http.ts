@@ -3,6 +3,7 @@ import { type Agent, request } from 'node:https';
 import { addAbortSignal, type Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { fromConnection, fromProblem, type Problem, QuorateError, Refusal, UnusableGateway } from './errors.js';
+import { LoopTimer } from './loop-timer.js';
 
 export interface Request {
   method: string;
@@ -94,15 +95,15 @@ export async function send(url: string, given: Request, agent: Agent, signal: Ab
 export async function* chunks<Chunk>(stream: Readable): AsyncGenerator<Chunk, never> {
   const silent = (): unknown =>
     stream.destroy(Object.assign(new Error(`no data for ${SILENCE_MAX_MS} ms`), { code: 'ETIMEDOUT' }));
-  let timer = setTimeout(silent, SILENCE_MAX_MS);
+  let timer = new LoopTimer(silent, SILENCE_MAX_MS);
   try {
     for await (const chunk of stream) {
-      clearTimeout(timer);
+      timer.clear();
       yield chunk as Chunk;
-      timer = setTimeout(silent, SILENCE_MAX_MS);
+      timer = new LoopTimer(silent, SILENCE_MAX_MS);
     }
   } finally {
-    clearTimeout(timer);
+    timer.clear();
   }
   throw Object.assign(new Error('the gateway has ended the connection'), { code: 'ECONNRESET' });
 }

@@ -1,8 +1,8 @@
 export { Client } from './client.js';
 export { QuorateError, type Outcome } from './errors.js';
 export type { ClientOptions } from './gateways.js';
-export type { GroupSettings, RunOptions } from './group.js';
-export { Reject, Retry, type Handler, type Job } from './job.js';
+export type { GroupSettings, MemberSettings, RunOptions } from './group.js';
+export { Reject, Retry, type Handler, type Job, type RunningJob } from './job.js';
 export { messageId, type Message } from './message.js';
 export { PublishError, type AtomicOptions, type PublishOptions } from './publish.js';
 export type { Bytes, RecordHeaders, StoredRecord } from './records.js';

@@ -15,13 +15,25 @@ export interface Job extends StoredRecord {
    */
   readonly derivedId: string;
   /**
-   * Aborted when the job is taken from this worker: by an operator, or after a lost connection. A
-   * job of a work queue survives that if the worker reaches a gateway again within 10 s.
+   * Aborted when the job is taken from this worker: by an operator, after `handle_timeout_ms`, or
+   * after a lost connection. A job of a work queue survives the last if the worker reaches a
+   * gateway again within 10 s.
    */
   readonly signal: AbortSignal;
 }
 
-export type Handler = (job: Job) => unknown;
+/** What `run` passes to its handler. */
+export interface RunningJob extends Job {
+  /**
+   * The id of one of several results, the same as `result_id(number)` in the other clients. Number
+   * 0 is `resultId`. With a gateway before version 0.7, a call ends `run`.
+   */
+  readonly resultIdOf: (number: number) => string;
+  /** Restarts `handle_timeout_ms`. Resolves to false if the job was taken from this worker. */
+  readonly extend: () => Promise<boolean>;
+}
+
+export type Handler<Given = Job> = (job: Given) => unknown;
 
 /** Thrown by a handler: parks the job, or makes it a dead letter, without further attempts. */
 export class Reject extends Error {
@@ -36,8 +48,11 @@ export class Retry extends Error {
   override name = 'Retry';
   readonly delayMs: number | undefined;
 
-  constructor(message?: string, delayMs?: number) {
-    super(message);
-    this.delayMs = delayMs === undefined || (delayMs as unknown) === null ? undefined : wholeMs('delayMs', delayMs);
+  constructor(delayMs: number);
+  constructor(message?: string, delayMs?: number);
+  constructor(first?: string | number, second?: number | null) {
+    super(typeof first === 'number' ? undefined : first);
+    const delayMs = second ?? (typeof first === 'number' ? first : undefined);
+    this.delayMs = delayMs === undefined ? undefined : wholeMs('delayMs', delayMs);
   }
 }

@@ -1,15 +1,20 @@
-import { types } from 'node:util';
 import { onAbort } from './aborts.js';
 import { fromProblem, isError, type Outcome, QuorateError, textOf, UnusableGateway, withCauses } from './errors.js';
+import { onExit } from './exits.js';
 import type { Gateways } from './gateways.js';
-import { type Handler, Reject, Retry } from './job.js';
+import { callHandler } from './handler.js';
+import type { HandlerStarts } from './handler-starts.js';
+import { type Handler, Reject, Retry, type RunningJob } from './job.js';
+import { messageId } from './message.js';
+import { check, LIKELY_DELAY_MAX_MS, UINT32, UNLIKELY_DELAY } from './options.js';
 import { StoredRecord, type WireRecord } from './records.js';
 import type { WebSocket } from './websocket.js';
 
 export interface Work {
   group: string;
   topics: string[];
-  handler: Handler;
+  handler: Handler<RunningJob>;
+  starts: HandlerStarts;
 }
 
 type Delivery = Omit<WireRecord, 'id' | 'timestamp'> & {
@@ -19,6 +24,7 @@ type Delivery = Omit<WireRecord, 'id' | 'timestamp'> & {
   attempt: number;
   derived_id: string;
   result_id?: string;
+  id_seed?: string;
   receipt: string;
 };
 type Refusal = { type: 'error'; error: { code: string; message: string }; qrt: string; retryable: boolean; outcome: Outcome };
@@ -48,8 +54,10 @@ const THROTTLED_PAUSE_MS = 200;
 const TOKEN_CHECK_MS = 500;
 /** How often a member with leases checks that its gateway answers. */
 const SILENCE_CHECK_MS = 1_000;
-const NO_RESULT_ID = '`job.resultId` needs a gateway of version 0.6 or newer; upgrade the brokers';
-export const GENERATOR = 'the handler is a generator, so its body would not run; remove `*` and `yield`';
+/** The gateway ends a connection whose pong takes longer. */
+const BLOCKED_MAX_MS = 30_000;
+/** The jobs that wait for their handlers are extended so often within their time limit. */
+const EXTENSIONS_PER_LIMIT = 20;
 
 /** The handlers and answers of one `run`. Those of jobs with leases outlive a connection. */
 export class Member {
@@ -60,7 +68,13 @@ export class Member {
   /** A gateway before version 0.7 sends more than `parallel` jobs if it has withdrawn some. */
   readonly #waiting: Delivery[] = [];
   /** By their receipts. */
-  readonly #running = new Map<string, { handled: Promise<void>; lost: AbortController }>();
+  readonly #running = new Map<string, { handled: Promise<void>; lost: AbortController; place: string }>();
+  /** Those of them whose handlers have not started. */
+  readonly #unstarted = new Set<string>();
+  #unstartedExtendedAt = -Infinity;
+  /** The callers of `extend`, by the ids of their requests. */
+  readonly #extensions = new Map<string, (isHeld: boolean) => void>();
+  #lastExtension = 0;
   /** Requests without a reply, by their ids. */
   readonly #requests = new Map<string, { type: string }>();
   /** Those that answer a job. Their id is its receipt. */
@@ -73,11 +87,17 @@ export class Member {
   #silentMs = 0;
   readonly #finished = new AbortController();
   readonly #unwatch: (() => void) | undefined;
+  readonly #unwatchExit = onExit(() => {
+    const { size } = this.#unconfirmed;
+    if (size > 0) this.gateways.warnAtExit(`group ${this.work.group}: the process exits, and ${unconfirmed(size)}`);
+  });
+  #loopRanAt = performance.now();
+  readonly #loopCheck = setInterval(() => this.#checkLoop(), SILENCE_CHECK_MS).unref();
 
   constructor(
     private readonly gateways: Gateways,
     private readonly work: Work,
-    private readonly parallel: number,
+    private readonly limits: { parallel: number; limitMs: number },
     private readonly stop: AbortSignal | undefined,
   ) {
     this.#unwatch = stop && onAbort(stop, this.#advance);
@@ -124,7 +144,7 @@ export class Member {
     let { bytesRead } = socket;
     this.#silentMs = 0;
 
-    const check = (): void => {
+    const look = (): void => {
       const isSilent = socket.bytesRead === bytesRead && this.#running.size + this.#requests.size > 0;
       this.#silentMs = isSilent ? this.#silentMs + SILENCE_CHECK_MS : 0;
       ({ bytesRead } = socket);
@@ -132,14 +152,26 @@ export class Member {
       if (this.#silentMs >= leaseMs / 2) socket.abort();
       else if (isSilent) socket.ping();
     };
-    return setInterval(check, SILENCE_CHECK_MS).unref();
+    return setInterval(look, SILENCE_CHECK_MS).unref();
+  }
+
+  #checkLoop(): void {
+    const blockedMs = performance.now() - this.#loopRanAt;
+    this.#loopRanAt += blockedMs;
+    if (blockedMs <= BLOCKED_MAX_MS + SILENCE_CHECK_MS) return;
+
+    const risk = `after ${BLOCKED_MAX_MS / 1000} s the gateway may end the connection, and jobs run again`;
+    this.#warn(`the event loop was blocked for ${Math.floor(blockedMs / 1000)} s; ${risk}; move such work to a worker thread`);
   }
 
   async #disconnect(leaseMs: number | undefined): Promise<void> {
     this.#connection = undefined;
     this.#hasSentStop = false;
     this.#waiting.length = 0;
-    for (const id of ['stop', 'renew']) this.#requests.delete(id);
+    for (const id of ['stop', 'renew', ...this.#extensions.keys()]) this.#requests.delete(id);
+    // The time of a resumed job starts again.
+    for (const resolve of this.#extensions.values()) resolve(leaseMs !== undefined);
+    this.#extensions.clear();
 
     if (leaseMs === undefined) await this.abandonJobs();
     else this.#leaseTimer = setTimeout(() => this.#abortJobs(), leaseMs - this.#silentMs);
@@ -166,6 +198,8 @@ export class Member {
   async close(): Promise<void> {
     await this.abandonJobs();
     this.#unwatch?.();
+    this.#unwatchExit();
+    clearInterval(this.#loopCheck);
     clearTimeout(this.#stopTimer);
   }
 
@@ -185,7 +219,7 @@ export class Member {
     if (message.type === 'event') {
       this.#waiting.push(message);
     } else if (message.type === 'info' && message.msg === 'lost') {
-      this.#running.get(message.receipt)?.lost.abort();
+      this.#lose(message.receipt);
     } else if (message.type === 'info') {
       const { msg, topic, partition, from, to, reason } = message;
       if (msg === 'gap') this.#warn(`${topic}/${partition} lacks the offsets ${from} to ${to - 1}: ${reason}`);
@@ -193,6 +227,10 @@ export class Member {
       if (message.type === 'error') throw fromRefusal(message);
     } else if (message.type === 'error' && message.error.code === 'THROTTLED') {
       setTimeout(() => this.#send(id), THROTTLED_PAUSE_MS).unref();
+    } else if (this.#extensions.has(id)) {
+      this.#extensions.get(id)?.(message.type === 'ack');
+      this.#extensions.delete(id);
+      this.#requests.delete(id);
     } else {
       const type = this.#requests.get(id)?.type ?? 'settle';
       this.#requests.delete(id);
@@ -204,23 +242,36 @@ export class Member {
     }
   }
 
+  #lose(receipt: string): void {
+    const job = this.#running.get(receipt);
+    if (!job) return;
+
+    const limit = this.limits.limitMs > 0 ? 'it had no answer within handle_timeout_ms, ' : '';
+    this.#warn(`${job.place} was taken from this worker: ${limit}an operator has acted on it, or its lease or session has ended`);
+    job.lost.abort();
+  }
+
   get #isStopping(): boolean {
     return Boolean(this.mistake ?? this.stop?.aborted);
   }
 
   /** Starts the jobs that may run, or leaves the group once nothing is left to wait for. */
   readonly #advance = (): void => {
-    while (!this.#isStopping && this.#running.size < this.parallel) {
+    while (!this.#isStopping && this.#running.size < this.limits.parallel) {
       const delivery = this.#waiting.shift();
       if (!delivery) return;
       const lost = new AbortController();
-      // The handler starts once it is counted, because it may abort `stop` at once.
-      const handled = Promise.resolve().then(async () => {
-        await this.#handle(delivery, lost.signal);
+      this.#unstarted.add(delivery.receipt);
+      const handled = this.work.starts.next().then(async () => {
+        this.#extendUnstarted();
+        this.#unstarted.delete(delivery.receipt);
+        if (lost.signal.aborted || this.#isStopping) this.#requeue(delivery.receipt);
+        else await this.#handle(delivery, lost.signal);
+
         this.#running.delete(delivery.receipt);
         this.#advance();
       });
-      this.#running.set(delivery.receipt, { handled, lost });
+      this.#running.set(delivery.receipt, { handled, lost, place: placeOf(delivery) });
     }
     if (!this.#isStopping) return;
 
@@ -243,22 +294,51 @@ export class Member {
     }
   };
 
-  async #handle(delivery: Delivery, signal: AbortSignal): Promise<void> {
-    const { message, ts, receipt, attempt, derived_id: derivedId, result_id: resultId = '' } = delivery;
+  /** The time that a job waits for other handlers must not add up to its own limit. */
+  #extendUnstarted(): void {
+    const { limitMs } = this.limits;
+    if (limitMs === 0 || performance.now() - this.#unstartedExtendedAt < limitMs / EXTENSIONS_PER_LIMIT) return;
+
+    this.#unstartedExtendedAt = performance.now();
+    // The gateway reports each job that is lost by itself.
+    void this.#extend([...this.#unstarted]);
+  }
+
+  async #extend(receipts: string[]): Promise<boolean> {
+    if (!this.#connection) return true;
+
+    const id = `extend-${++this.#lastExtension}`;
+    this.#request(id, { type: 'settle', extend: receipts });
+    return new Promise((resolve) => this.#extensions.set(id, resolve));
+  }
+
+  #jobOf(delivery: Delivery, signal: AbortSignal): RunningJob {
+    const { message, ts, receipt, attempt, derived_id: derivedId, result_id: resultId = '', id_seed: seed } = delivery;
     const wire = { ...delivery, id: message.id, timestamp: ts, value: message.payload, value_base64: message.payload_base64 };
-    const { handler } = this.work;
+    const job = Object.assign(new StoredRecord(wire), { attempt, derivedId, resultId, signal });
+    if (!resultId) Object.defineProperty(job, 'resultId', { enumerable: false, get: () => this.#refuseId('resultId', '0.6') });
+
+    const resultIdOf = (number: number): string => {
+      check('the number of a result', number, UINT32);
+      return messageId(`${seed ?? this.#refuseId('resultIdOf', '0.7')}\n${number}\n${this.work.group}`);
+    };
+    const extend = async (): Promise<boolean> => !signal.aborted && this.#running.has(receipt) && this.#extend([receipt]);
+    // Not enumerable, so that a copy of the job can go to a worker thread.
+    return Object.defineProperties(job, { resultIdOf: { value: resultIdOf }, extend: { value: extend } }) as RunningJob;
+  }
+
+  async #handle(delivery: Delivery, signal: AbortSignal): Promise<void> {
+    const { receipt, attempt } = delivery;
     let answer: object = { ack: [receipt] };
     try {
-      const job = Object.assign(new StoredRecord(wire), { attempt, derivedId, resultId, signal });
-      if (!resultId) Object.defineProperty(job, 'resultId', { enumerable: false, get: () => this.#refuseResultId() });
-      const result = await handler(job);
-      if (types.isGeneratorObject(result)) {
-        this.mistake = new TypeError(GENERATOR);
+      const mistake = await callHandler(this.work.handler, this.#jobOf(delivery, signal));
+      if (mistake) {
+        this.mistake = mistake;
         this.#requeue(receipt);
         return;
       }
     } catch (error) {
-      const place = `${wire.topic}/${wire.partition}@${wire.offset}`;
+      const place = placeOf(delivery);
       // Each library has its own error for a cancellation, and programs wrap them in others.
       if (signal.aborted || (this.#isStopping && !(error instanceof Reject))) {
         if (!isCancellation(error, [signal, this.stop])) this.#warn(`${place} has failed after an abort: ${withCauses(textOf(error), error)}`, error);
@@ -266,9 +346,9 @@ export class Member {
         return;
       }
       const isAnswer = error instanceof Reject || error instanceof Retry;
-      // Buffer also replaces unpaired surrogates, which the gateway would refuse.
-      const why = Buffer.from(withCauses(isAnswer ? error.message : textOf(error), error)).toString('utf8', 0, REASON_BYTES_MAX) || undefined;
+      const why = shortened(withCauses(isAnswer ? error.message : textOf(error), error)) || undefined;
       const delay_ms = error instanceof Retry ? error.delayMs : undefined;
+      if (delay_ms && delay_ms > LIKELY_DELAY_MAX_MS) this.gateways.warnOnce(UNLIKELY_DELAY);
       answer = { [error instanceof Reject ? 'reject' : 'nack']: [{ receipt, why, delay_ms }] };
       if (!isAnswer) this.#warn(`attempt ${attempt} of ${place} has failed: ${why ?? ''}`, error);
     }
@@ -277,8 +357,8 @@ export class Member {
   }
 
   /** With `undefined` as its id, a result would get a random one, and could be stored twice. */
-  #refuseResultId(): never {
-    this.mistake = new QuorateError(NO_RESULT_ID, { code: 'EPROTO' });
+  #refuseId(name: string, version: string): never {
+    this.mistake = new QuorateError(`\`job.${name}\` needs a gateway of version ${version} or newer; upgrade the brokers`, { code: 'EPROTO' });
     throw this.mistake;
   }
 
@@ -302,6 +382,20 @@ export class Member {
   #warn(message: string, cause?: unknown): void {
     this.gateways.warn(`group ${this.work.group}: ${message}`, cause);
   }
+}
+
+/** Cuts a reason in the middle, because its causes are at its end. */
+function shortened(reason: string): string {
+  // Buffer also replaces unpaired surrogates, which the gateway would refuse.
+  const bytes = Buffer.from(reason);
+  if (bytes.length <= REASON_BYTES_MAX) return bytes.toString();
+
+  const half = REASON_BYTES_MAX / 2;
+  return `${bytes.subarray(0, half).toString()}...${bytes.subarray(-half).toString()}`;
+}
+
+function placeOf({ topic, partition, offset }: Delivery): string {
+  return `${topic}/${partition}@${offset}`;
 }
 
 export function unconfirmed(answers: number): string {

@@ -1,6 +1,6 @@
 import { createHash, randomUUID } from 'node:crypto';
 import { types } from 'node:util';
-import { adviceFor, BYTES, check, MESSAGE_FIELDS, OBJECT, PARTITION, STRING, typeOf, wholeMs } from './options.js';
+import { adviceFor, BYTES, check, LIKELY_DELAY_MAX_MS, MESSAGE_FIELDS, OBJECT, STRING, typeOf, UINT32, UNLIKELY_DELAY, wholeMs } from './options.js';
 import type { Bytes, RecordHeaders } from './records.js';
 
 /**
@@ -62,7 +62,12 @@ export function messageId(name: Bytes): string {
   return hash.toString('hex', 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
 }
 
-export function encode(message: Message, expectEnd?: number): Encoded {
+const EMPTY_NAME_ID = messageId('');
+
+/** Gets the mistakes with which a message is accepted, and then probably lost. */
+export type Warn = (mistake: string) => void;
+
+export function encode(message: Message, expectEnd?: number, warn?: Warn): Encoded {
   check('a message', message, OBJECT);
   for (const name of Object.keys(message)) {
     if (MESSAGE_FIELDS.has(name)) continue;
@@ -72,6 +77,7 @@ export function encode(message: Message, expectEnd?: number): Encoded {
   const { key, headers, partition, ttlMs, delayMs } = message;
   const wire: WireMessage = { id: message.id ?? randomUUID() };
   check('`id`', wire.id, STRING);
+  if (wire.id === EMPTY_NAME_ID) warn?.('a message has the id of the empty name, and all such messages are duplicates; leave out `id`');
   const text = message.json === undefined ? undefined : toJson(message.json);
   if ((message.value === undefined) === (text === undefined)) {
     throw new TypeError('a message needs either `value` or `json`; `value: null` is a tombstone');
@@ -86,13 +92,24 @@ export function encode(message: Message, expectEnd?: number): Encoded {
   if (text !== undefined && !Object.keys(wire.headers ?? {}).some((name) => name.toLowerCase() === 'content-type')) {
     (wire.headers ??= {})['content-type'] = ['application/json'];
   }
-  if (delayMs !== undefined && delayMs !== null) {
-    (wire.headers ??= {})['quorate-deliver-at'] = [String((Date.now() + wholeMs('delayMs', delayMs)) * 1000)];
-  }
   if (ttlMs !== undefined && ttlMs !== null) wire.ttl_ms = wholeMs('ttlMs', ttlMs);
-  if (partition !== undefined && partition !== null) check('`partition`', (wire.partition = partition), PARTITION);
+  if (delayMs !== undefined && delayMs !== null) addDelay(wire, wholeMs('delayMs', delayMs), warn);
+  if (partition !== undefined && partition !== null) check('`partition`', (wire.partition = partition), UINT32);
   if (expectEnd !== undefined) wire.expect_end = expectEnd;
   return { id: wire.id, json: JSON.stringify(wire) };
+}
+
+function addDelay(wire: WireMessage, delayMs: number, warn: Warn | undefined): void {
+  const headers = (wire.headers ??= {});
+  const dueMicros = (Date.now() + delayMs) * 1000;
+  headers['quorate-deliver-at'] = [String(dueMicros)];
+  if (delayMs > LIKELY_DELAY_MAX_MS) warn?.(UNLIKELY_DELAY);
+
+  // The headers of a job bring its expiry along, unless `ttlMs` replaces that.
+  const expiresFirst = wire.ttl_ms === undefined ? Number(headers['quorate-expires']?.[0]) < dueMicros : wire.ttl_ms < delayMs;
+  if (expiresFirst) {
+    warn?.('a message expires before it is due; set `ttlMs` above `delayMs`, or remove the header quorate-expires');
+  }
 }
 
 /** The partition that the gateway gives a message, in a topic with so many. */

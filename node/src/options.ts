@@ -30,7 +30,7 @@ export const STRINGS = listOf(STRING, 'strings');
 export const NUMBER = of('number');
 export const OBJECT: Kind = { name: 'a plain object', has: (value) => typeOf(value) === 'Object' };
 export const BYTES = either(STRING, { name: 'a Uint8Array', has: types.isUint8Array });
-export const PARTITION: Kind = {
+export const UINT32: Kind = {
   name: 'a whole number from 0',
   has: (value) => typeof value === 'number' && value >>> 0 === value,
 };
@@ -56,7 +56,7 @@ const OPTIONS = {
   subscribe: {
     from: either(STRING, { name: 'a Date', has: types.isDate }),
     after: STRING,
-    partition: PARTITION,
+    partition: UINT32,
     onGap: FUNCTION,
     onConnect: FUNCTION,
     signal,
@@ -72,7 +72,7 @@ export const MESSAGE_FIELDS = new Set(['value', 'json', 'key', 'headers', 'id', 
 /** Where each name belongs. */
 const PLACES: [string, string[]][] = [
   ['the message', [...MESSAGE_FIELDS]],
-  ['the `settings` of run', ['order', 'from', 'retry_attempts_max', 'retry_backoff_ms', 'dead_letter', 'release', 'priority']],
+  ['the `settings` of run', ['order', 'from', 'retry_attempts_max', 'retry_backoff_ms', 'dead_letter', 'release', 'priority', 'handle_timeout_ms']],
   ...Object.entries(OPTIONS).flatMap(([place, kinds]): [string, string[]][] =>
     place === 'this call' ? [] : [[`the options of ${place}`, Object.keys(kinds)]],
   ),
@@ -87,6 +87,7 @@ const OTHER_NAMES: Record<string, string[]> = {
   value: ['payload', 'body', 'data'],
   delayMs: ['delay', 'deliverAt'],
   ttlMs: ['ttl', 'expiresAt', 'expiration'],
+  handle_timeout_ms: ['handleTimeout', 'lockDuration', 'ackWait'],
   ack: ['acks'],
   signal: ['abortSignal'],
   parallel: ['concurrency', 'inFlightMax', 'prefetch', 'max', 'partitionsConsumedConcurrently'],
@@ -102,7 +103,7 @@ const OTHER_NAMES: Record<string, string[]> = {
 /** Options of other clients. A program that names one relies on something that does not happen. */
 const MISSING = [
   ...['until', 'onlyKey', 'onlyHeader', 'orderedWithinMs', 'expectNewest', 'timestamp', 'context'],
-  ...['group', 'groupId', 'member', 'commit', 'autoCommit', 'handleTimeoutMs', 'sessionTimeoutMs', 'onAssigned', 'onRevoked'],
+  ...['group', 'groupId', 'member', 'commit', 'autoCommit', 'sessionTimeoutMs', 'onAssigned', 'onRevoked'],
 ];
 
 /** What to write instead of a name that is wrong where it stands, if that is known. */
@@ -113,7 +114,8 @@ export function adviceFor(name: string): string | undefined {
   if (MISSING.some(isSame)) return 'the Node package has no such option';
   const right =
     PLACES.flatMap(([, names]) => names).find(isSame) ?? Object.keys(OTHER_NAMES).find((own) => OTHER_NAMES[own]?.some(isSame));
-  if (right === undefined) return undefined;
+  // A condition that is ignored would store what it was meant to prevent.
+  if (right === undefined) return plain(name).startsWith('expect') ? adviceFor('expectEnd') : undefined;
   const places = PLACES.flatMap(([place, names]) => (names.includes(right) ? [place] : []));
   return `use \`${right}\` in ${places.join(', or in ')}`;
 }
@@ -161,6 +163,10 @@ export function wholeMs(name: string, ms: number): number {
   if (ms >= 0 && ms <= DURATION_MAX_MS) return Math.ceil(ms);
   throw new RangeError(`${name} is ${ms}; it must be from 0 to ${DURATION_MAX_MS}`);
 }
+
+/** Ten years. A longer delay was meant as a time. */
+export const LIKELY_DELAY_MAX_MS = DURATION_MAX_MS / 10;
+export const UNLIKELY_DELAY = 'a delay is longer than ten years; if `delayMs` is a Unix time, subtract Date.now()';
 
 /** The path of a topic or group. */
 export function pathOf(kind: 'topic' | 'group', name: string): string {

@@ -1,7 +1,10 @@
 import { onAbort } from './aborts.js';
 import { QuorateError } from './errors.js';
 import type { Gateways } from './gateways.js';
-import { encode, type Message } from './message.js';
+import { IdWarnings } from './id-warnings.js';
+import { LoopTimer } from './loop-timer.js';
+import { encode, type Message, type Warn } from './message.js';
+import type { OpenCalls } from './open-calls.js';
 import { type OrNull, pathOf } from './options.js';
 import { type Entry, type Receipt, type Sender, TopicQueue } from './topic-queue.js';
 import { Turns } from './turns.js';
@@ -39,29 +42,43 @@ export class Publisher {
   /** By the paths of their requests. A queue exists while it has messages. */
   readonly #queues = new Map<string, TopicQueue>();
   readonly #turns = new Turns();
+  readonly #warnings: IdWarnings;
+  readonly #warn: Warn = (mistake) => this.gateways.warnOnce(mistake);
 
-  constructor(private readonly gateways: Gateways) {}
+  constructor(
+    private readonly gateways: Gateways,
+    private readonly calls: OpenCalls,
+  ) {
+    this.#warnings = new IdWarnings(gateways);
+  }
 
   publish(topic: string, given: Message | Message[], options: OrNull<PublishOptions> | undefined): Promise<unknown> {
-    return new Promise((resolve, reject) => {
+    return this.calls.track((resolve, reject) => {
       const { ack, signal }: PublishOptions = options === undefined ? {} : this.gateways.options<PublishOptions>('publish', options);
-      this.#start(new PublishCall(given, resolve, reject), topic, ack, signal);
+      const call = new PublishCall(given, resolve, reject, this.#warn);
+      if (Array.isArray(given) && given.some(({ id }) => id)) this.#warnings.checkDistinct(topic, call.entries);
+      this.#start(call, topic, ack, signal);
     });
   }
 
-  publishAtomic(topic: string, messages: Message[], options: OrNull<AtomicOptions> | undefined): Promise<unknown> {
-    return new Promise((resolve, reject) => {
+  async publishAtomic(topic: string, messages: Message[], options: OrNull<AtomicOptions> | undefined): Promise<Receipt[]> {
+    let isPlacedById = false as boolean;
+    const receipts = (await this.calls.track((resolve, reject) => {
       const { ack, signal, expectEnd } = this.gateways.options<AtomicOptions>('publishAtomic', options);
       if (!Array.isArray(messages) || messages.length === 0) throw new TypeError('an atomic batch must be an array of at least one message');
-      const call = new PublishCall(messages, resolve, reject, expectEnd);
+      const call = new PublishCall(messages, resolve, reject, this.#warn, expectEnd);
       // With random ids for the others, a repetition would not be a duplicate.
       if (new Set(messages.map(({ id }) => typeof id === 'string')).size > 1) {
         throw new TypeError('either all messages of an atomic batch have an `id`, or none');
       }
       const placed = messages.findIndex(({ key, partition }) => (key ?? partition ?? null) !== null);
       call.atomicWith = call.entries[Math.max(placed, 0)];
+      isPlacedById = placed < 0 && typeof messages[1]?.id === 'string';
       this.#start(call, topic, ack, signal);
-    });
+    })) as Receipt[];
+
+    if (isPlacedById) await this.#warnings.checkPartitions(topic, receipts);
+    return receipts;
   }
 
   #start(call: PublishCall, topic: string, ack: string | undefined, signal: AbortSignal | undefined): void {
@@ -76,7 +93,7 @@ export class Publisher {
       queue = new TopicQueue({ gateways: this.gateways, turns: this.#turns, topic, path }, () => this.#queues.delete(path));
       this.#queues.set(path, queue);
     }
-    call.start(queue, this.gateways.timeoutMs, signal);
+    call.start(queue, this.gateways, signal);
   }
 }
 
@@ -87,17 +104,18 @@ class PublishCall implements Sender {
   atomicWith: Entry | undefined;
   readonly #isArray: boolean;
   #missing: number;
-  #timer: NodeJS.Timeout | undefined;
+  #timer: LoopTimer | undefined;
   #unwatch: (() => void) | undefined;
 
   constructor(
     given: Message | Message[],
     readonly resolve: (receipts: unknown) => void,
     private readonly reject: (error: unknown) => void,
+    warn: Warn,
     expectEnd?: number,
   ) {
     const entryOf = (message: Message, at: number): Entry => {
-      const { id, json } = encode(message, at === 0 ? expectEnd : undefined);
+      const { id, json } = encode(message, at === 0 ? expectEnd : undefined, warn);
       return { id, json, sender: this, receipt: undefined, undecided: 0 };
     };
     this.#isArray = Array.isArray(given);
@@ -105,17 +123,21 @@ class PublishCall implements Sender {
     this.#missing = this.entries.length;
   }
 
-  start(queue: TopicQueue, timeoutMs: number, signal: AbortSignal | undefined): void {
+  start(queue: TopicQueue, { timeoutMs, hasDeadline }: Gateways, signal: AbortSignal | undefined): void {
+    // Not the time at which the timer fires, which is later if the event loop was blocked.
+    let dueAt = performance.now() + timeoutMs;
     const expire = (): void => {
-      const extensionMs = queue.extensionMs(this.entries);
+      const extensionMs = hasDeadline ? 0 : Math.min(queue.progressAt(this.entries) + timeoutMs - dueAt, timeoutMs);
       if (extensionMs > 0) {
-        this.#timer = setTimeout(expire, extensionMs);
+        dueAt = performance.now() + extensionMs;
+        this.#timer = new LoopTimer(expire, extensionMs);
         return;
       }
       this.fail(queue.timeoutOf(this.entries));
       queue.dropEnded();
     };
-    this.#timer = setTimeout(expire, timeoutMs);
+    this.#timer = new LoopTimer(expire, timeoutMs, hasDeadline ? 1 : undefined);
+
     this.#unwatch =
       signal &&
       onAbort(signal, () => {
@@ -148,7 +170,7 @@ class PublishCall implements Sender {
 
   #end(): void {
     this.hasEnded = true;
-    clearTimeout(this.#timer);
+    this.#timer?.clear();
     this.#unwatch?.();
   }
 }

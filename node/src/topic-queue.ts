@@ -97,10 +97,9 @@ export class TopicQueue {
     return this.#laneOfCall(entries).failures.timeout(this.to.gateways.timeoutMs);
   }
 
-  /** How much longer these messages of a call may wait, because their lane makes progress. */
-  extensionMs(entries: Entry[]): number {
-    const { hasDeadline, timeoutMs } = this.to.gateways;
-    return hasDeadline ? 0 : this.#laneOfCall(entries).progressAt + timeoutMs - performance.now();
+  /** When the lane of these messages of a call has last made progress. */
+  progressAt(entries: Entry[]): number {
+    return this.#laneOfCall(entries).progressAt;
   }
 
   #laneOfCall(entries: Entry[]): Lane {

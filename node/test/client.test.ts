@@ -16,17 +16,20 @@ import { test } from 'node:test';
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import { inspect, promisify } from 'node:util';
 import { createContext, runInContext } from 'node:vm';
-import { Client, GapError, type Job, type Message, messageId, PublishError, type Receipt, type StoredRecord, Reject, Retry } from 'quorate';
+import { Worker } from 'node:worker_threads';
+import { Client, GapError, type Job, type Message, messageId, PublishError, type Receipt, type StoredRecord, Reject, Retry, type RunningJob } from 'quorate';
 import { ca, call, connect, createTopic, environment, expiringToken, gateways, killBroker, quorate, ready, standIn, token, tokenFile } from './cluster.js';
 
 const packageFile = (path: string): URL => new URL(path, import.meta.resolve('quorate'));
 const { chunks } = (await import(packageFile('http.js').href)) as typeof import('../dist/http.js');
 const { Credentials } = (await import(packageFile('credentials.js').href)) as typeof import('../dist/credentials.js');
 const { encode, partitionOf } = (await import(packageFile('message.js').href)) as typeof import('../dist/message.js');
+const { HandlerStarts } = (await import(packageFile('handler-starts.js').href)) as typeof import('../dist/handler-starts.js');
 const { frames } = (await import(packageFile('websocket.js').href)) as typeof import('../dist/websocket.js');
 
 const client = connect();
 const numbers = (count: number): number[] => [...Array(count).keys()];
+const block = (ms: number): unknown => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 const JOB = { type: 'event', message: { payload: '' }, receipt: '1' };
 const UNKNOWN_NAME = { type: 'error', error: { code: 'BAD_REQUEST', message: 'unknown field `name`, expected one of' } };
 const RECEIPT = { topic: 't', partition: 0, offset: 0, term: 1, timestamp: null, level: 'quorum', duplicate: false };
@@ -38,9 +41,9 @@ async function take<T>(count: number, items: AsyncIterable<T>): Promise<T[]> {
 }
 
 /** Runs a group until `count` handlers have returned. */
-async function consume(topic: string, count: number, handler?: (job: Job) => unknown, options: object = {}): Promise<Job[]> {
+async function consume(topic: string, count: number, handler?: (job: RunningJob) => unknown, options: object = {}): Promise<Job[]> {
   const [done, stop] = [[] as Job[], new AbortController()];
-  const handle = async (job: Job): Promise<void> => {
+  const handle = async (job: RunningJob): Promise<void> => {
     await handler?.(job);
     if (done.push(job) === count) stop.abort();
   };
@@ -465,6 +468,9 @@ test('errors name the cause and never the token', async (t) => {
     [() => client.run('g', ['errors'], () => 0, { concurrency: 2 } as never), /use `parallel`/],
     [() => client.run('g', 'errors' as never, () => 0), /an array of strings/],
     [() => client.run('g', ['errors'], function* () { yield; }), /is a generator/],
+    [() => client.run('g', ['errors'], (_, done?: () => void) => done?.()), /gets no callback/],
+    [() => client.run('g', ['errors'], () => 0, { handleTimeoutMs: 1 } as never), /use `handle_timeout_ms` in the `settings`/],
+    [() => client.publishAtomic('errors', [message], { expectedEnd: 7 } as never), /use `expectEnd`/],
     [() => connect({ servers: gateways } as never), /use `gateways`/],
     [() => connect({ token: [token] } as never), /must be a string or a function, not Array/],
     [() => connect({ token: undefined, tokenFile: token }), /cannot read the file that `tokenFile` names/],
@@ -572,7 +578,7 @@ test('stream fails after 45 s of silence, not of a busy reader', async (t) => {
   t.mock.timers.tick(60_000);
   const next = reading.next();
   await setImmediate();
-  t.mock.timers.tick(44_999);
+  for (let ms = 0; ms < 44_999; ms++) t.mock.timers.tick(1);
   assert(!stream.destroyed);
   t.mock.timers.tick(1);
   await assert.rejects(next, { code: 'ETIMEDOUT' });
@@ -624,12 +630,160 @@ test('abort charges no attempt, and typos get a warning', async () => {
   assert.equal((await consume('stopped', 1))[0]?.attempt, 1);
 });
 
-test('handler that returns a generator ends the run, and its job stays', async () => {
+test('unfinished work ends the run, and its job stays', async () => {
   await createTopic('generated');
   await client.publish('generated', { value: 'job' });
-  const running = client.run('generated', ['generated'], () => (function* () { yield; })(), { settings: { retry_attempts_max: 1 } });
-  await assert.rejects(running, /is a generator/);
+  const handlers: [() => unknown, RegExp][] = [
+    [() => (function* () { yield; })(), /is a generator/],
+    [() => execFile('true'), /a running process/],
+    [() => new Worker('', { eval: true }), /a running thread/],
+    [() => new PassThrough().pipe(new PassThrough()), /an unfinished pipe/],
+    [() => [setTimeout(() => 0)], /a timer/],
+  ];
+
+  for (const [handler, mistake] of handlers) {
+    await assert.rejects(client.run('generated', ['generated'], handler, { settings: { retry_attempts_max: 1 } }), mistake);
+  }
   assert.equal((await consume('generated', 1))[0]?.attempt, 1);
+});
+
+test('returned Retry and Reject count as thrown', async () => {
+  await createTopic('returned');
+  await client.publish('returned', { value: 'job' });
+  const stop = new AbortController();
+  const handler = ({ attempt }: Job): Error => (attempt === 1 ? new Retry(1) : (stop.abort(), new Reject('given up')));
+
+  await client.run('returned', ['returned'], handler, { signal: stop.signal });
+
+  assert.match(await call('GET', '/v1/groups/returned'), /"aside":1/);
+  assert.equal(new Retry(60_000).delayMs, 60_000);
+});
+
+test('message that would be lost gets one warning', async (t) => {
+  const { url } = await standIn(t, (_, response) => response.end(JSON.stringify({ results: [RECEIPT] })));
+  const tenYearsMs = 3_650 * 86_400_000;
+  const cases: [object, RegExp][] = [
+    [{ delayMs: tenYearsMs, ttlMs: tenYearsMs }, /^$/],
+    [{ delayMs: tenYearsMs + 1 }, /^a delay is longer.*$/],
+    [{ delayMs: 2, ttlMs: 1 }, /^a message expires before.*$/],
+    [{ delayMs: 1_000, headers: { 'quorate-expires': `${Date.now()}000` } }, /^a message expires before.*$/],
+    [{ id: messageId('') }, /^a message has the id of the empty name.*$/],
+  ];
+
+  for (const [fields, expected] of cases) {
+    const warnings: string[] = [];
+    const sender = connect({ gateways: [url], onWarning: ({ message }) => warnings.push(message) });
+    for (const json of numbers(2)) await sender.publish('t', { json, ...fields });
+    assert.match(warnings.join('\n'), expected);
+  }
+});
+
+test('flush waits for earlier calls, and throws their failure', async (t) => {
+  const { url } = await standIn(t, ({ url = '' }, response) => url.includes('never') || response.end(JSON.stringify({ results: [RECEIPT] })));
+  const sender = connect({ gateways: [url] });
+  const stop = new AbortController();
+  let receipts = 0;
+
+  for (const topic of ['a', 'b']) void sender.publish(topic, { value: '' }).then(() => receipts++);
+  const flushing = sender.flush();
+  const later = sender.publish('never', { value: '' }, { signal: stop.signal });
+  await flushing;
+  assert.equal(receipts, 2);
+
+  const failing = [later, sender.flush(), sender.flush()];
+  stop.abort(new Error('given up'));
+  await Promise.all(failing.map((each) => assert.rejects(each, /given up/)));
+  await sender.flush();
+
+  await assert.rejects(sender.publish('a', {} as never));
+  await assert.rejects(sender.flush({ signal: stop.signal }), /given up/);
+  await assert.rejects(sender.flush(), /either `value` or `json`/);
+});
+
+test('blocked event loop does not use up the default time', async (t) => {
+  let requests = 0;
+  const { url } = await standIn(t, ({ method }, response) => {
+    if (method === 'POST' && ++requests === 1) t.mock.timers.tick(36_000);
+    response.end(JSON.stringify({ results: [RECEIPT], partitions: 1 }));
+  });
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+
+  const publishing = connect({ gateways: [url], timeoutMs: undefined }).publish('t', { value: '' });
+  t.mock.timers.tick(36_000);
+  await publishing;
+
+  assert.equal(requests, 1);
+});
+
+test('handlers start in order, with a turn after one that blocks', async () => {
+  // Messages that never get their receipts must not stop the handlers.
+  const starts = new HandlerStarts(() => new Promise(() => undefined));
+  const events: unknown[] = [];
+  const handle = async (number: number): Promise<void> => {
+    await starts.next();
+    events.push(number);
+    if (number > 1) return;
+    setTimeout(() => events.push('turn'));
+    block(number === 0 ? 6 : 101);
+  };
+
+  await Promise.all(numbers(67).map(handle));
+
+  assert.deepEqual(events, [0, 'turn', 1, 'turn', ...numbers(67).slice(2)]);
+});
+
+test('wait for other handlers does not count against the limit', async () => {
+  await createTopic('queued', { partitions: 1 });
+  await client.publish('queued', numbers(60).map((json) => ({ json })));
+
+  const jobs = await consume('queued', 60, () => block(80), { parallel: 60, settings: { order: 'none', handle_timeout_ms: 3_000 } });
+
+  assert.deepEqual(jobs.map(({ attempt }) => attempt), Array(60).fill(1));
+});
+
+test('warning names an event loop that was blocked too long', async (t) => {
+  const { url, server } = await standIn(t, () => 0);
+  server.on('upgrade', (_, socket) => serveSocket(socket, [{ type: 'ack' }]));
+  let now = 0;
+  t.mock.method(performance, 'now', () => now);
+  const stop = new AbortController();
+
+  const member = connect({ gateways: [url], onWarning: (warning) => stop.abort(warning) });
+  await member.run('g', ['t'], () => 0, { signal: stop.signal, onConnect: () => (now = 31_001) });
+
+  assert.match(String(stop.signal.reason), /event loop was blocked for 31 s/);
+});
+
+test('results have numbered ids, and a shared id gets a warning', async () => {
+  await createTopic('numbered');
+  await client.publish('numbered', { value: '' });
+  const [job] = (await consume('numbered', 1)) as [RunningJob];
+  const warnings: string[] = [];
+  const sender = connect({ onWarning: ({ message }) => warnings.push(message) });
+
+  const receipts = await sender.publish('numbered', [0, 1, 2, 2].map((json) => ({ json, id: job.resultIdOf(json) })));
+  assert.deepEqual(receipts.map(({ duplicate }) => duplicate), [false, false, false, true]);
+  assert.equal(job.resultIdOf(0), job.resultId);
+  assert.throws(() => job.resultIdOf(2 ** 32), TypeError);
+  assert.equal(warnings.length, 0);
+
+  for (const count of [2, 3]) await sender.publish('numbered', numbers(count).map((json) => ({ json, id: job.resultId })));
+  assert.match(warnings.join('\n'), /^publishing to numbered: different messages .*$/);
+});
+
+test('atomic batch without a key warns with several partitions', async (t) => {
+  const { url } = await standIn(t, ({ method, url = '' }, response) => {
+    if (method === 'GET' && url.includes('silent')) return;
+    response.end(JSON.stringify({ results: [RECEIPT, RECEIPT], partitions: url.includes('single') ? 1 : 2 }));
+  });
+  const warnings: string[] = [];
+  const sender = connect({ gateways: [url], onWarning: ({ message }) => warnings.push(message) });
+
+  for (const topic of ['single', 'silent', 'keyed', 'several']) {
+    await sender.publishAtomic(topic, ['a', 'b'].map((value) => ({ value, id: messageId(value), key: topic === 'keyed' ? 'k' : null })));
+  }
+
+  assert.match(warnings.join('\n'), /^publishing to several: an atomic batch .*$/);
 });
 
 test('old gateway is named, and a throttled answer is repeated', async (t) => {
@@ -688,6 +842,7 @@ test('gateway of 0.5 gives no atomic batch and no result id', async (t) => {
   const old = connect({ gateways: [url] });
   await assert.rejects(old.publishAtomic('t', [{ value: '' }]), { message: /version 0.6/, outcome: 'not_applied' });
   await assert.rejects(old.run('g', ['t'], (job) => job.resultId), /version 0.6/);
+  await assert.rejects(old.run('g', ['t'], (job) => job.resultIdOf(1)), /version 0.7/);
 });
 
 test('result id is the same in each attempt of one group only', async () => {
@@ -722,11 +877,11 @@ test('run fails if its last answer is refused or unconfirmed', async (t) => {
 test('failure of a handler names up to eight causes', async (t) => {
   const { url, server } = await standIn(t, () => 0);
   server.on('upgrade', (_, socket) => serveSocket(socket, [{ type: 'ack' }, JOB], (write) => write({ type: 'ack', request_id: '1' })));
-  const error = numbers(9).reduceRight((cause, at) => new Error(String(at), { cause }), new Error('9'));
+  const error = numbers(9).reduceRight((cause, at) => new Error(at === 3 ? '3'.repeat(1_001) : String(at), { cause }), new Error('9'));
   const stop = new AbortController();
   const member = connect({ gateways: [url], onWarning: (warning) => stop.abort(warning) });
   await member.run('g', ['t'], () => Promise.reject(error), { signal: stop.signal });
-  assert.match((stop.signal.reason as Error).message, /Error: 0: 1: 2: 3: 4: 5: 6: 7: 8$/);
+  assert.match((stop.signal.reason as Error).message, /Error: 0: 1: 2: 3+\.{3}3+: 4: 5: 6: 7: 8$/);
 });
 
 test('member does not recreate a deleted group at a gateway of 0.6', async (t) => {
@@ -824,6 +979,7 @@ test('gateway of 0.6 is joined without a name', async (t) => {
   const stop = new AbortController();
   await connect({ gateways: [url] }).run('g', ['t'], () => 0, { signal: stop.signal, onConnect: (gateway) => stop.abort(gateway) });
   assert.equal(stop.signal.reason, url);
+  await assert.rejects(connect({ gateways: [url] }).run('g', ['t'], () => 0, { settings: { handle_timeout_ms: 1 } }), /version 0.7/);
 });
 
 test('first example of the guide runs and exits', async () => {

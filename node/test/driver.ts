@@ -3,22 +3,21 @@
 
 import { createInterface } from 'node:readline';
 import { setImmediate } from 'node:timers/promises';
-import { Client, type Job, PublishError, QuorateError, Reject, Retry } from 'quorate';
+import { Client, PublishError, QuorateError, Reject, Retry, type RunningJob } from 'quorate';
 
 const [group = '', topics = '', ...pairs] = process.argv.slice(2);
-const { in_flight_max, ...settings } = Object.fromEntries(pairs.map((pair) => pair.split('='))) as Record<string, string>;
+const { in_flight_max, handle_timeout_ms, ...settings } = Object.fromEntries(pairs.map((pair) => pair.split('='))) as Record<string, string>;
 const CANCEL_WAIT_MS = 30_000;
 const stop = new AbortController();
 const untaken: string[] = [];
 const answers = new Map<string, (failure?: Error) => void>();
-const resultIds = new Map<string, string>();
+const jobs = new Map<string, RunningJob>();
 const client = new Client();
 let onArrival: (() => void) | undefined;
-let jobs = 0;
 
-function handle(job: Job): Promise<void> {
-  const id = String(jobs++);
-  resultIds.set(id, job.resultId);
+function handle(job: RunningJob): Promise<void> {
+  const id = String(jobs.size);
+  jobs.set(id, job);
   const headers = Object.entries(job.headers).map(([name, value]) => `${name}=${String(value)}`);
   untaken.push(['record', id, job.topic, job.partition, job.offset, job.attempt, job.key, job.text(), ...headers].join('\t'));
   onArrival?.();
@@ -29,7 +28,8 @@ function handle(job: Job): Promise<void> {
       else resolve();
     };
     answers.set(id, answer);
-    job.signal.onabort = () => answer(job.signal.reason as Error);
+    // With a time limit, the handler is one that hangs.
+    if (!handle_timeout_ms) job.signal.onabort = () => answer(job.signal.reason as Error);
   });
 }
 
@@ -56,7 +56,8 @@ async function publishAtomic(topic: string, [letters = '', end, ids]: string[]):
 
 async function execute([command = '', argument = '', ...rest]: string[]): Promise<string> {
   if (command === 'atomic') return publishAtomic(argument, rest);
-  if (command === 'result_id') return resultIds.get(argument) ?? '';
+  if (command === 'result_id') return jobs.get(argument)?.resultId ?? '';
+  if (command === 'extend') return (await jobs.get(argument)?.extend()) ? 'ok' : 'lost';
   if (command === 'take') return take(Number(argument));
   if (command === 'cancel') {
     const record = await take(CANCEL_WAIT_MS);
@@ -98,7 +99,7 @@ async function cancel(): Promise<void> {
 let obeying: Promise<void> | undefined;
 const running = client.run(group, topics.split(','), handle, {
   parallel: Number(in_flight_max),
-  settings,
+  settings: { ...settings, handle_timeout_ms: Number(handle_timeout_ms ?? 0) },
   signal: stop.signal,
   onConnect() {
     if (!obeying) console.log('ok');
