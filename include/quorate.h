@@ -580,8 +580,8 @@ uint32_t quorate_abi_version(void);
 
 /**
  * Sends the library's log messages up to `level` (`QUORATE_LOG_...`) to `function`, with `ctx`. If
- * `function` is NULL, the library is silent. Without any call, messages go to stderr if
- * `QUORATE_LOG` names a level; otherwise they are dropped.
+ * `function` is NULL, the library is silent. Without any call, warnings and errors go to stderr,
+ * at most 5 of each kind in 10 s. The variable `QUORATE_LOG` names another level, or `off`.
  *
  * `function` is called from any thread, mostly from the library's. It must be quick, must not call
  * `quorate_set_log`, and must not throw or use `longjmp`. Its texts are UTF-8 and valid until it
@@ -600,6 +600,19 @@ quorate_status_t quorate_set_log(void (*function)(int32_t level,
                                                   const char *target,
                                                   const char *text,
                                                   void *ctx), void *ctx, int32_t level);
+
+/**
+ * Writes the warnings that would go to stderr by default to the descriptor `fd`, without the rate
+ * limit. This is for languages in which a log function would have to wait for an interpreter's
+ * lock. Each is one line of at most 4,096 bytes: "WARN target: text" or "ERROR target: text".
+ * While `fd` is full, and if it is -1, they go to stderr. `quorate_set_log` and `QUORATE_LOG` take
+ * precedence. It applies to the whole process.
+ * Does not block. Call it from any thread, even in a forked child.
+ *
+ * Preconditions:
+ * `fd` is -1, or stays open for as long as the process has a client or a spool.
+ */
+void quorate_set_warning_fd(int32_t fd);
 
 /**
  * Creates an empty set of options. Free it with `quorate_config_free`. Returns NULL only if 65,536
@@ -1016,6 +1029,45 @@ quorate_status_t quorate_producer_close(struct quorate_producer_t *producer,
                                         struct quorate_close_report_t *report);
 
 /**
+ * Makes this thread's later sends, answers, flushes, commits and closes count as those of
+ * `caller`, or with 0 as those of the thread again. A program whose tasks share threads gives each
+ * task a number, so that `quorate_producer_flush` and `quorate_consumer_commit` return a failure
+ * to each task that it may concern. A deferred call keeps the caller with which it began.
+ * Does not block. Call it from any thread.
+ */
+void quorate_set_caller(uint64_t caller);
+
+/**
+ * Counts `messages` messages of the caller as failed with `status` and `text`, and not stored. It
+ * is for a binding that has accepted messages which the library then refused. They are logged,
+ * and `quorate_producer_flush` returns the failure. Closing treats it as a report that was taken.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_INVALID_ARGUMENT`: `status` is no error, `text` is NULL, or `messages` needs
+ * more than 32 bits. `QUORATE_E_CLOSED`.
+ *
+ * Preconditions:
+ * `text` is NULL or NUL-terminated.
+ */
+quorate_status_t quorate_producer_add_failure(struct quorate_producer_t *producer,
+                                              uint64_t messages,
+                                              quorate_status_t status,
+                                              const char *text);
+
+/**
+ * Writes the id of a name, such as an order number, to the 16 bytes at `id`, for the `id` of a
+ * message. It is the UUIDv5 of the name in the namespace for object identifiers, as in the other
+ * clients. A name that is a UUID in groups of 8-4-4-4-12 digits gives that UUID.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_INVALID_ARGUMENT`: the name is empty, or `name` or `id` is NULL.
+ *
+ * Preconditions:
+ * `name` is NULL or points to `name_len` bytes. `id` is NULL or points to 16 bytes.
+ */
+quorate_status_t quorate_message_id(const void *name, size_t name_len, uint8_t *id);
+
+/**
  * Stores `n` messages next to each other in one partition, or none of them. Messages without key
  * and partition follow the others. Unless `expect_end` is `QUORATE_ANY_END`, they are stored only
  * if the first one gets that offset. All have an id or none has; if the topic knows all ids, the
@@ -1370,6 +1422,15 @@ quorate_status_t quorate_consumer_fetch(struct quorate_consumer_t *consumer,
                                         struct quorate_batch_t **out);
 
 /**
+ * With "group.commit" = "on_next", acknowledges the earlier batches as `quorate_consumer_next`
+ * would, for a member that stops. Otherwise it does nothing.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
+ */
+quorate_status_t quorate_consumer_ack_earlier(struct quorate_consumer_t *consumer);
+
+/**
  * Returns in `*json` the order of a member's group and the partitions that the member owns, each
  * with the offset of its first record that is not done:
  * `{"inherited":[],"order":"partition","partitions":[{"offset":42,"partition":0,"topic":"orders"}]}`.
@@ -1517,6 +1578,15 @@ const struct quorate_record_t *quorate_batch_at(const struct quorate_batch_t *ba
  * which also returns the member's errors.
  */
 const struct quorate_record_t *quorate_batch_advance(struct quorate_batch_t *batch);
+
+/**
+ * Does for the records of a consumer group what `quorate_batch_free` does, but keeps their
+ * contents until that is called. They cannot be answered any more. Does nothing for another batch.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_CLOSED`: the batch was freed.
+ */
+quorate_status_t quorate_batch_release(struct quorate_batch_t *batch);
 
 /**
  * Frees a batch and everything its records point to. A consumer group delivers the records that
@@ -2048,6 +2118,38 @@ quorate_status_t quorate_group_redrive(struct quorate_client_t *client,
                                        uint64_t *records);
 
 /**
+ * Pauses a consumer group for `time_ms`, or with -1 until `quorate_group_resume`. Running jobs
+ * finish, the brokers give out no further ones, and no attempt is used.
+ * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+ * from any thread, but not from a callback.
+ *
+ * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or
+ * the reason why no broker answered. The call can be repeated.
+ *
+ * Preconditions:
+ * `group` is NULL or NUL-terminated.
+ */
+quorate_status_t quorate_group_pause(struct quorate_client_t *client,
+                                     const char *group,
+                                     int64_t time_ms,
+                                     int32_t timeout_ms);
+
+/**
+ * Ends the pause of a consumer group.
+ * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+ * from any thread, but not from a callback.
+ *
+ * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or
+ * the reason why no broker answered. The call can be repeated.
+ *
+ * Preconditions:
+ * `group` is NULL or NUL-terminated.
+ */
+quorate_status_t quorate_group_resume(struct quorate_client_t *client,
+                                      const char *group,
+                                      int32_t timeout_ms);
+
+/**
  * Deletes a consumer group and its positions. Its members stop with an error.
  * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
  * from any thread, but not from a callback.
@@ -2062,6 +2164,69 @@ quorate_status_t quorate_group_redrive(struct quorate_client_t *client,
 quorate_status_t quorate_group_delete(struct quorate_client_t *client,
                                       const char *group,
                                       int32_t timeout_ms);
+
+/**
+ * Returns a page of the unfinished records of a consumer group in `*json`, oldest first, in the
+ * format of `quorate group jobs --json`. Free it with `quorate_string_free`. `states` selects from
+ * "running,retrying,delayed,parked", and `after` is the field `next` of the previous page. These
+ * two and `topic` may be NULL. A `limit` of 0 selects 100. If the result lacks some partitions,
+ * its field `incomplete` says why.
+ * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
+ * request. Call it from any thread, but not from a callback.
+ *
+ * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
+ * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
+ *
+ * Preconditions:
+ * The texts are NULL or NUL-terminated. `json` is NULL or points to memory for a string.
+ */
+quorate_status_t quorate_group_jobs(struct quorate_client_t *client,
+                                    const char *group,
+                                    const char *topic,
+                                    const char *states,
+                                    const char *after,
+                                    size_t limit,
+                                    int32_t timeout_ms,
+                                    char **json);
+
+/**
+ * Makes an unfinished record of a consumer group, such as "jobs/0@17", due now. A running record
+ * is taken from its member, whose handler is not interrupted. If `json` is not NULL, it receives
+ * an object whose field `was` is the earlier state. Free it with `quorate_string_free`.
+ * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
+ * request. Call it from any thread, but not from a callback.
+ *
+ * Errors, with `*json` NULL: `QUORATE_E_PRECONDITION_FAILED`: the record is done or not stored;
+ * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_LEADER_UNKNOWN`,
+ * `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
+ *
+ * Preconditions:
+ * `group` and `record` are NULL or NUL-terminated. `json` is NULL or points to memory for a
+ * string.
+ */
+quorate_status_t quorate_group_retry_job(struct quorate_client_t *client,
+                                         const char *group,
+                                         const char *record,
+                                         int32_t timeout_ms,
+                                         char **json);
+
+/**
+ * Marks an unfinished record of a consumer group as done, so that it gets no further attempt. The
+ * arguments and the result are those of `quorate_group_retry_job`.
+ * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
+ * request. Call it from any thread, but not from a callback.
+ *
+ * Errors: those of `quorate_group_retry_job`.
+ *
+ * Preconditions:
+ * `group` and `record` are NULL or NUL-terminated. `json` is NULL or points to memory for a
+ * string.
+ */
+quorate_status_t quorate_group_finish_job(struct quorate_client_t *client,
+                                          const char *group,
+                                          const char *record,
+                                          int32_t timeout_ms,
+                                          char **json);
 
 /**
  * Moves a consumer group to another position: "earliest", "latest", "offset:N", "time:T" or
@@ -2183,7 +2348,9 @@ quorate_status_t quorate_group_drop(struct quorate_client_t *client,
 
 /**
  * Publishes the dead letters of a consumer group to the topics that they came from, each once.
- * Other groups of these topics get the copies too. If `dry_run` is not 0, they are only counted.
+ * Other groups skip the copies. Subscribers get them, and so do members with a client of version
+ * 0.6 or older, and groups of a compacted topic.
+ * If `dry_run` is not 0, they are only counted.
  * If `count` is not NULL, it receives their number.
  * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
  * request. Call it from any thread, but not from a callback.

@@ -26,8 +26,8 @@ pub(crate) static BATCHES: Table<quorate_batch_t, Batch> = Table::new(Kind::Batc
 /// The records that one call has returned, or a notice.
 pub(crate) struct Batch {
     contents: Mutex<BatchContents>,
-    /// None if the records are not from a consumer group.
-    pending_records: Option<Arc<PendingRecords>>,
+    /// None if the records are not from a consumer group, or were released.
+    pending_records: Mutex<Option<Arc<PendingRecords>>>,
     /// The name of that group.
     group: Option<Arc<str>>,
     /// Where `quorate_batch_advance` takes the next record from, if it may.
@@ -122,7 +122,7 @@ impl Batch {
         contents.add_views();
         Self {
             contents: Mutex::new(contents),
-            pending_records: None,
+            pending_records: Mutex::new(None),
             group: None,
             source: Weak::new(),
             notice: None,
@@ -139,7 +139,7 @@ impl Batch {
         contents.replace(&pending_records);
         Self {
             contents: Mutex::new(contents),
-            pending_records: Some(pending_records),
+            pending_records: Mutex::new(Some(pending_records)),
             group: Some(Arc::clone(group)),
             source,
             notice: None,
@@ -166,14 +166,14 @@ impl Batch {
     }
 
     pub(crate) fn pending_records(&self) -> Option<Arc<PendingRecords>> {
-        self.pending_records.clone()
+        self.pending_records.lock().clone()
     }
 
     fn advance(&self) -> Result<*const quorate_record_t, Failure> {
-        let pending_records = self.pending_records.as_ref().ok_or_else(not_of_a_group)?;
+        let pending_records = self.pending_records().ok_or_else(not_of_a_group)?;
         let mut contents = self.contents.lock();
         pending_records.advance(|| self.source.upgrade()?.try_record())?;
-        contents.replace(pending_records);
+        contents.replace(&pending_records);
         Ok(contents.at(&contents.views, contents.first)?)
     }
 }
@@ -365,7 +365,7 @@ pub unsafe extern "C" fn quorate_batch_topic_id_at(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let batch = BATCHES.get(batch)?;
-        if batch.pending_records.is_none() {
+        if batch.group.is_none() {
             return Err(not_of_a_group());
         }
         let contents = batch.contents.lock();
@@ -377,7 +377,7 @@ pub unsafe extern "C" fn quorate_batch_topic_id_at(
 
 /// # Safety
 /// `id` is NULL or points to 16 bytes.
-unsafe fn write_id(id: *mut u8, value: u128) -> Result<(), Failure> {
+pub(crate) unsafe fn write_id(id: *mut u8, value: u128) -> Result<(), Failure> {
     if id.is_null() {
         return Err(Failure::invalid("id is NULL; it must point to 16 bytes"));
     }
@@ -450,6 +450,21 @@ pub extern "C" fn quorate_batch_at(
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_batch_advance(batch: *mut quorate_batch_t) -> *const quorate_record_t {
     guard(|| BATCHES.get(batch)?.advance()).unwrap_or(null())
+}
+
+/// Does for the records of a consumer group what `quorate_batch_free` does, but keeps their
+/// contents until that is called. They cannot be answered any more. Does nothing for another batch.
+/// Does not block. Call it from any thread.
+///
+/// Errors: `QUORATE_E_CLOSED`: the batch was freed.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorate_batch_release(batch: *mut quorate_batch_t) -> quorate_status_t {
+    boundary::guard_status(|| {
+        let pending_records = BATCHES.get(batch)?.pending_records.lock().take();
+        // Outside the lock, because a record without an answer calls the program's log function.
+        drop(pending_records);
+        Ok(())
+    })
 }
 
 /// Frees a batch and everything its records point to. A consumer group delivers the records that

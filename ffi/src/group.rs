@@ -167,6 +167,21 @@ pub unsafe extern "C" fn quorate_consumer_fetch(
     taken.unwrap_or_else(|status| status)
 }
 
+/// With "group.commit" = "on_next", acknowledges the earlier batches as `quorate_consumer_next`
+/// would, for a member that stops. Otherwise it does nothing.
+/// Does not block. Call it from any thread.
+///
+/// Errors: `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorate_consumer_ack_earlier(
+    consumer: *mut quorate_consumer_t,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        CONSUMERS.get(consumer)?.member()?.ack_earlier();
+        Ok(())
+    })
+}
+
 /// Returns in `*json` the order of a member's group and the partitions that the member owns, each
 /// with the offset of its first record that is not done:
 /// `{"inherited":[],"order":"partition","partitions":[{"offset":42,"partition":0,"topic":"orders"}]}`.

@@ -4,12 +4,14 @@
 //! `QUORATE_E_LEADER_UNKNOWN`.
 
 use std::ffi::c_char;
+use std::time::Duration;
 
 use quorate::{Admin, ConfigureGroup};
 use quorate_json::{ConfiguredGroupView, GroupDetailsView, GroupListView};
 
 use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};
 use crate::admin_call::{AdminCall, NamedArguments};
+use crate::failure::Failure;
 use crate::group_parked::{quorate_group_aside_page, write_count};
 use crate::strings::write_json;
 use crate::{admin_call, boundary, call, settings};
@@ -203,6 +205,65 @@ pub unsafe extern "C" fn quorate_group_redrive(
                 call.run(request, write_count(out))
             }
         }
+    })
+}
+
+/// Pauses a consumer group for `time_ms`, or with -1 until `quorate_group_resume`. Running jobs
+/// finish, the brokers give out no further ones, and no attempt is used.
+/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+/// from any thread, but not from a callback.
+///
+/// Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or
+/// the reason why no broker answered. The call can be repeated.
+///
+/// # Safety
+/// `group` is NULL or NUL-terminated.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_group_pause(
+    client: *mut quorate_client_t,
+    group: *const c_char,
+    time_ms: i64,
+    timeout_ms: i32,
+) -> quorate_status_t {
+    call::guard(|caller| {
+        let call = AdminCall::new(caller, client, timeout_ms)?;
+        // SAFETY: guaranteed by the caller.
+        let group = unsafe { boundary::text(group, "group") }?.to_owned();
+        if time_ms < -1 {
+            let text = format!("time_ms is {time_ms}; it must be -1 (no limit) or positive");
+            return Err(Failure::invalid(text));
+        }
+        let time = u64::try_from(time_ms).ok().map(Duration::from_millis);
+
+        let admin = call.admin();
+        call.changing("the group may have been paused; repeat the call")
+            .run(async move { admin.pause_group(&group, time).await }, Ok)
+    })
+}
+
+/// Ends the pause of a consumer group.
+/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+/// from any thread, but not from a callback.
+///
+/// Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or
+/// the reason why no broker answered. The call can be repeated.
+///
+/// # Safety
+/// `group` is NULL or NUL-terminated.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_group_resume(
+    client: *mut quorate_client_t,
+    group: *const c_char,
+    timeout_ms: i32,
+) -> quorate_status_t {
+    call::guard(|caller| {
+        let call = AdminCall::new(caller, client, timeout_ms)?;
+        // SAFETY: guaranteed by the caller.
+        let group = unsafe { boundary::text(group, "group") }?.to_owned();
+
+        let admin = call.admin();
+        call.changing("the group may have been resumed; repeat the call")
+            .run(async move { admin.resume_group(&group).await }, Ok)
     })
 }
 

@@ -110,7 +110,9 @@ pub unsafe extern "C" fn quorate_group_drop(
 }
 
 /// Publishes the dead letters of a consumer group to the topics that they came from, each once.
-/// Other groups of these topics get the copies too. If `dry_run` is not 0, they are only counted.
+/// Other groups skip the copies. Subscribers get them, and so do members with a client of version
+/// 0.6 or older, and groups of a compacted topic.
+/// If `dry_run` is not 0, they are only counted.
 /// If `count` is not NULL, it receives their number.
 /// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
 /// request. Call it from any thread, but not from a callback.

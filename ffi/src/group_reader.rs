@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use parking_lot::Mutex;
-use quorate::{BatchWait, Group, GroupRecord, PartitionNotices};
+use quorate::{BatchWait, Group, GroupRecord, PartitionNotices, UnreportedResult};
 use quorate_json::InheritedView;
 use serde_json::json;
 
@@ -211,9 +211,13 @@ impl GroupReader {
     }
 
     fn ack_returned(&self, demand: Demand) {
-        if demand == Demand::Independent {
-            return;
+        if demand != Demand::Independent {
+            self.ack_earlier();
         }
+    }
+
+    /// With `group.commit = on_next`, acknowledges the batches that the program has got.
+    pub(crate) fn ack_earlier(&self) {
         let returned = std::mem::take(&mut self.state.lock().returned);
         for batch in returned {
             // A record of a lost partition is delivered to another member, as after any other
@@ -230,10 +234,15 @@ impl GroupReader {
     }
 
     /// Stores which records were acknowledged.
-    pub(crate) async fn commit(&self) -> Result<(), Failure> {
-        let storing = self.state.lock().group.as_ref().map(Group::commit);
+    pub(crate) async fn commit(&self) -> Result<UnreportedResult, Failure> {
+        let storing = self
+            .state
+            .lock()
+            .group
+            .as_ref()
+            .map(Group::commit_unreported);
         match storing {
-            Some(storing) => Ok(storing.await?),
+            Some(storing) => Ok(storing.await),
             None => Err(Failure::closed("consumer")),
         }
     }

@@ -142,6 +142,15 @@ impl<C, T, const BITS: u32> Table<C, T, BITS> {
         }
     }
 
+    /// The objects of this process, except those that are being stored or removed. Never waits.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn unlocked_objects(&self) -> impl Iterator<Item = Arc<T>> {
+        let slots = self.chunks.iter().filter_map(OnceLock::get).flatten();
+        slots
+            .filter(|slot| slot.fork_depth.load(Ordering::Relaxed) == fork::depth())
+            .filter_map(|slot| slot.state.try_read()?.object.clone())
+    }
+
     /// Removes a handle. Threads that are using the object keep it alive until they are done.
     pub(crate) fn remove(&self, handle: *const C) -> Result<Arc<T>, Failure> {
         let (slot, generation) = self.find(handle)?;

@@ -1,15 +1,19 @@
 //! Passes the library's log messages to a function of the program, to stderr, or drops them.
 //!
-//! Invariant: the library is silent unless the program or `QUORATE_LOG` asks for log messages.
+//! Invariant: unless the program or `QUORATE_LOG` says otherwise, warnings are shown, and writing
+//! one waits for no reader.
 
 use std::cell::Cell;
 use std::ffi::{CString, c_char, c_void};
 use std::fmt;
 use std::io::Write;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Once;
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use parking_lot::RwLock;
 use quorate::ErrorCode;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata, Subscriber, span};
@@ -18,10 +22,10 @@ use crate::abi::{
     QUORATE_LOG_DEBUG, QUORATE_LOG_ERROR, QUORATE_LOG_INFO, QUORATE_LOG_TRACE, QUORATE_LOG_WARN,
     quorate_status_t,
 };
-use crate::boundary;
 use crate::failure::Failure;
+use crate::{boundary, log_limit};
 
-/// The variable that enables log messages on stderr: `error`, `warn`, `info`, `debug` or `trace`.
+/// The variable with the level for stderr: `off`, `error`, `warn`, `info`, `debug` or `trace`.
 const VARIABLE: &str = "QUORATE_LOG";
 
 type Function =
@@ -29,6 +33,8 @@ type Function =
 
 /// Where log messages go.
 enum Sink {
+    /// The default: warnings of this project's crates go to [`WARNING_FD`], or to stderr.
+    Warnings,
     Nowhere,
     Stderr,
     Function(Function, *mut c_void),
@@ -46,9 +52,12 @@ struct Output {
 }
 
 static OUTPUT: RwLock<Output> = RwLock::new(Output {
-    sink: Sink::Nowhere,
-    level: LevelFilter::OFF,
+    sink: Sink::Warnings,
+    level: LevelFilter::WARN,
 });
+
+/// The argument of `quorate_set_warning_fd`. It has no lock, because a forked child replaces it.
+static WARNING_FD: AtomicI32 = AtomicI32::new(-1);
 
 thread_local! {
     /// Whether this thread is writing a log message.
@@ -59,21 +68,32 @@ thread_local! {
 pub(crate) fn start() {
     static CHECKED: Once = Once::new();
     CHECKED.call_once(|| {
-        let wanted = std::env::var(VARIABLE).ok();
+        let wanted = std::env::var(VARIABLE).ok().filter(|text| !text.is_empty());
         let level = wanted.and_then(|level| level.parse::<LevelFilter>().ok());
-        let Some(level) = level.filter(|level| *level != LevelFilter::OFF) else {
-            return;
-        };
+
         let mut output = OUTPUT.write();
-        if matches!(output.sink, Sink::Nowhere) {
+        if let (Sink::Warnings, Some(level)) = (&output.sink, level) {
             *output = Output {
                 sink: Sink::Stderr,
                 level,
             };
-            drop(output);
-            install();
         }
+        drop(output);
+
+        install();
     });
+}
+
+/// Whether warnings go to stderr, which still works when the program's objects are destroyed.
+#[cfg(target_os = "linux")]
+pub(crate) fn goes_to_stderr() -> bool {
+    OUTPUT
+        .try_read_recursive()
+        .is_some_and(|output| match output.sink {
+            Sink::Warnings => WARNING_FD.load(Ordering::Acquire) < 0,
+            Sink::Stderr => true,
+            Sink::Nowhere | Sink::Function(..) => false,
+        })
 }
 
 /// Installs the subscriber, and makes `tracing` read the level again.
@@ -92,7 +112,11 @@ struct LogSubscriber;
 
 impl Subscriber for LogSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() <= OUTPUT.read_recursive().level
+        let output = OUTPUT.read_recursive();
+        // Dependencies also warn of conditions that the client deals with.
+        let is_wanted =
+            !matches!(output.sink, Sink::Warnings) || metadata.target().starts_with("quorate");
+        is_wanted && metadata.is_event() && *metadata.level() <= output.level
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
@@ -142,6 +166,7 @@ fn write(metadata: &Metadata<'_>, line: LogLine) {
     let text = line.message + &line.fields;
     let output = OUTPUT.read_recursive();
     match &output.sink {
+        Sink::Warnings => write_warning(metadata, &text),
         Sink::Nowhere => {}
         Sink::Stderr => {
             let (level, target) = (metadata.level(), metadata.target());
@@ -160,6 +185,39 @@ fn write(metadata: &Metadata<'_>, line: LogLine) {
     }
 }
 
+fn write_warning(metadata: &Metadata<'_>, text: &str) {
+    let text = text.replace(char::is_control, " ");
+    let line = format!("{} {}: {text}", metadata.level(), metadata.target());
+
+    let number = WARNING_FD.load(Ordering::Acquire);
+    // SAFETY: the caller of `quorate_set_warning_fd` keeps it open.
+    let chosen = (number >= 0).then(|| unsafe { BorrowedFd::borrow_raw(number) });
+    if chosen.is_some_and(|descriptor| try_write(descriptor, &line)) {
+        return;
+    }
+
+    if let Some(note) = log_limit::admit(metadata.name()) {
+        // If stderr is closed or full, there is nowhere else to report that.
+        try_write(std::io::stderr().as_fd(), &(line + &note));
+    }
+}
+
+/// A pipe that is writable takes this much at once on Linux.
+const LINE_BYTES_MAX: usize = 4096;
+
+/// Writes a line, unless that would wait for a reader or raise `SIGPIPE`.
+fn try_write(descriptor: BorrowedFd<'_>, line: &str) -> bool {
+    let mut watched = [PollFd::new(&descriptor, PollFlags::OUT)];
+    let polled = poll(&mut watched, Some(&Timespec::default()));
+    let [state] = watched;
+    if polled == Ok(0) || state.revents().intersects(PollFlags::ERR | PollFlags::HUP) {
+        return false;
+    }
+
+    let (start, _) = line.split_at(line.floor_char_boundary(LINE_BYTES_MAX - 1));
+    rustix::io::write(descriptor, format!("{start}\n").as_bytes()).is_ok()
+}
+
 fn number(level: Level) -> i32 {
     match level {
         Level::ERROR => QUORATE_LOG_ERROR,
@@ -171,8 +229,8 @@ fn number(level: Level) -> i32 {
 }
 
 /// Sends the library's log messages up to `level` (`QUORATE_LOG_...`) to `function`, with `ctx`. If
-/// `function` is NULL, the library is silent. Without any call, messages go to stderr if
-/// `QUORATE_LOG` names a level; otherwise they are dropped.
+/// `function` is NULL, the library is silent. Without any call, warnings and errors go to stderr,
+/// at most 5 of each kind in 10 s. The variable `QUORATE_LOG` names another level, or `off`.
 ///
 /// `function` is called from any thread, mostly from the library's. It must be quick, must not call
 /// `quorate_set_log`, and must not throw or use `longjmp`. Its texts are UTF-8 and valid until it
@@ -230,4 +288,36 @@ pub unsafe extern "C" fn quorate_set_log(
         install();
         Ok(())
     })
+}
+
+/// Writes the warnings that would go to stderr by default to the descriptor `fd`, without the rate
+/// limit. This is for languages in which a log function would have to wait for an interpreter's
+/// lock. Each is one line of at most 4,096 bytes: "WARN target: text" or "ERROR target: text".
+/// While `fd` is full, and if it is -1, they go to stderr. `quorate_set_log` and `QUORATE_LOG` take
+/// precedence. It applies to the whole process.
+/// Does not block. Call it from any thread, even in a forked child.
+///
+/// # Safety
+/// `fd` is -1, or stays open for as long as the process has a client or a spool.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_set_warning_fd(fd: i32) {
+    WARNING_FD.store(fd, Ordering::Release);
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::io::{BufRead, BufReader};
+
+    use super::*;
+
+    #[test]
+    fn long_line_is_cut_and_a_full_pipe_blocks_nothing() {
+        let (reader, writer) = std::io::pipe().unwrap();
+        let line = "x".repeat(LINE_BYTES_MAX);
+
+        while try_write(writer.as_fd(), &line) {}
+
+        let first = BufReader::new(reader).lines().next().unwrap().unwrap();
+        assert_eq!(first.len(), LINE_BYTES_MAX - 1);
+    }
 }

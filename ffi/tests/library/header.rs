@@ -7,7 +7,7 @@ use crate::compilers::{C_STANDARDS, CPP_STANDARDS, Language, compilers};
 use crate::support;
 
 /// The source files, in the order of the header.
-const SOURCES: [&str; 26] = [
+const SOURCES: &[&str] = &[
     "abi.rs",
     "status.rs",
     "failure.rs",
@@ -20,6 +20,8 @@ const SOURCES: [&str; 26] = [
     "events.rs",
     "health.rs",
     "producer.rs",
+    "caller.rs",
+    "message_id.rs",
     "atomic_batch.rs",
     "spool.rs",
     "consumer.rs",
@@ -31,6 +33,7 @@ const SOURCES: [&str; 26] = [
     "requester.rs",
     "admin.rs",
     "group_admin.rs",
+    "group_jobs.rs",
     "group_moves.rs",
     "group_parked.rs",
     "strings.rs",

@@ -7,7 +7,7 @@ use library::boundary::{quorate_abi_version, quorate_version};
 use library::failure::{
     quorate_last_error, quorate_last_error_outcome, quorate_last_error_retryable,
 };
-use library::log::quorate_set_log;
+use library::log::{quorate_set_log, quorate_set_warning_fd};
 use library::status::{
     QUORATE_E_INTERNAL, QUORATE_E_WOULD_BLOCK, quorate_status_name, quorate_status_retryable,
     quorate_strerror,
@@ -74,4 +74,6 @@ fn log(given: &mut Given<'_>) {
     let level = given.one_of(&[1, 2, 3, 4, 5, 0, 6, -1, i32::MAX]);
     // SAFETY: the function never reads its context.
     is_ok(unsafe { quorate_set_log(function, std::ptr::null_mut(), level) });
+    // SAFETY: stderr stays open.
+    unsafe { quorate_set_warning_fd(if level == 1 { 2 } else { -1 }) };
 }

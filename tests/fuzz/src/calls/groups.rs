@@ -9,20 +9,27 @@ use library::answers::{
 };
 use library::batch::{
     quorate_batch_advance, quorate_batch_derived_id_at, quorate_batch_derived_id_for_at,
-    quorate_batch_free, quorate_batch_result_id_at, quorate_batch_topic_id_at,
+    quorate_batch_free, quorate_batch_release, quorate_batch_result_id_at,
+    quorate_batch_topic_id_at,
 };
 use library::consumer::quorate_consumer_commit;
-use library::group::{quorate_consumer_assignment, quorate_consumer_fetch, quorate_group_join};
+use library::group::{
+    quorate_consumer_ack_earlier, quorate_consumer_assignment, quorate_consumer_fetch,
+    quorate_group_join,
+};
 use library::group_admin::{
     quorate_group_alter, quorate_group_aside, quorate_group_create, quorate_group_delete,
-    quorate_group_describe, quorate_group_list, quorate_group_redrive,
+    quorate_group_describe, quorate_group_list, quorate_group_pause, quorate_group_redrive,
+    quorate_group_resume,
 };
+use library::group_jobs::{quorate_group_finish_job, quorate_group_jobs, quorate_group_retry_job};
 use library::group_moves::{
     quorate_group_replay, quorate_group_reset, quorate_group_reset_partition,
 };
 use library::group_parked::{
     quorate_group_aside_page, quorate_group_drop, quorate_group_redrive_dead_letters,
 };
+use library::message_id::quorate_message_id;
 use library::notices::{quorate_batch_notice, quorate_consumer_enable_notices};
 
 use crate::TOPIC;
@@ -93,6 +100,8 @@ pub fn answer(given: &mut Given<'_>) {
             // SAFETY: `taken` is writable.
             let status =
                 unsafe { quorate_consumer_fetch(consumer, index, given.timeout(), &raw mut taken) };
+            is_ok(quorate_batch_release(taken));
+            is_ok(quorate_consumer_ack_earlier(consumer));
             quorate_batch_free(taken);
             status
         }
@@ -115,6 +124,8 @@ pub fn answer(given: &mut Given<'_>) {
             let (author, out) = (c"billing".as_ptr(), id.as_mut_ptr());
             // SAFETY: as above, and the text is NUL-terminated.
             is_ok(unsafe { quorate_batch_derived_id_for_at(batch, index, author, 1, out) });
+            // SAFETY: as above, and the text has 8 bytes.
+            is_ok(unsafe { quorate_message_id(author.cast(), index % 8, out) });
             // SAFETY: as above.
             unsafe { quorate_batch_derived_id_at(batch, index, 1, id.as_mut_ptr()) }
         }
@@ -185,6 +196,12 @@ pub fn aside_page(given: &mut Given<'_>) {
         // SAFETY: the texts are NULL or NUL-terminated, `json` is NULL or writable.
         unsafe { quorate_group_aside_page(client, group, topic, after, limit, timeout, json) }
     });
+
+    let states = given.one_of(&[null(), c"running, parked".as_ptr(), after]);
+    call_for_text(given, |client, timeout, json| {
+        // SAFETY: the texts are NULL or NUL-terminated, `json` is NULL or writable.
+        unsafe { quorate_group_jobs(client, group, topic, states, after, limit, timeout, json) }
+    });
 }
 
 pub fn drop_or_move(given: &mut Given<'_>) {
@@ -197,6 +214,18 @@ pub fn drop_or_move(given: &mut Given<'_>) {
     let timeout = given.timeout();
     let mut count = 1;
     let out = &raw mut count;
+    let time = i64::from(dry_run / 4) - 2;
+    is_ok(match dry_run % 4 {
+        // SAFETY: the texts are NULL or NUL-terminated.
+        0 => unsafe { quorate_group_resume(client, group, timeout) },
+        // SAFETY: as above.
+        1 => unsafe { quorate_group_retry_job(client, group, records, timeout, null_mut()) },
+        // SAFETY: as above.
+        2 => unsafe { quorate_group_finish_job(client, group, records, timeout, null_mut()) },
+        // SAFETY: as above.
+        _ => unsafe { quorate_group_pause(client, group, time, timeout) },
+    });
+
     let status = if given.one_of(&[false, true]) {
         // SAFETY: the texts are NULL or NUL-terminated, `out` is writable.
         unsafe { quorate_group_drop(client, group, records, timeout, out) }

@@ -8,6 +8,7 @@ use library::abi::{
 };
 use library::atomic_batch::{quorate_producer_partition_of, quorate_producer_publish_atomic};
 use library::call::quorate_defer;
+use library::caller::{quorate_producer_add_failure, quorate_set_caller};
 use library::completions::{quorate_completions_free, quorate_completions_new};
 use library::producer::{
     quorate_producer_close, quorate_producer_event_fd, quorate_producer_flush,
@@ -185,7 +186,14 @@ fn set_callback(given: &mut Given<'_>) {
 
 fn flush(given: &mut Given<'_>) {
     let producer = choose(given, HandleKind::Producer);
-    is_ok(quorate_producer_flush(producer, given.timeout()));
+    let timeout = given.timeout();
+
+    // These arguments come from the timeout, so the corpus stays valid.
+    quorate_set_caller(timeout.unsigned_abs().into());
+    // SAFETY: the text is NUL-terminated.
+    is_ok(unsafe { quorate_producer_add_failure(producer, 1, timeout, c"refused".as_ptr()) });
+    is_ok(quorate_producer_flush(producer, timeout));
+    quorate_set_caller(0);
 }
 
 fn close(given: &mut Given<'_>) {
