@@ -1,9 +1,10 @@
 // quorate.hpp: C++ classes over quorate.h, for C++17 and later. Header-only.
 //
-// Each class owns one handle. It can be moved but not copied, and its destructor closes the handle.
+// A class with a handle can be moved but not copied, and its destructor closes the handle.
 // A failed call throws quorate::error. If there is no buffer space, report or record in time,
 // `try_send`, `poll` and `next` do not throw: their result shows it. Objects may be static or
 // thread_local. The destructors of clients, producers and groups wait at most 5 s for the brokers.
+// They warn of a loss on standard error; `close_checked` waits longer, and throws.
 
 #ifndef QUORATE_HPP
 #define QUORATE_HPP
@@ -30,8 +31,8 @@ namespace quorate {
 
 using milliseconds = std::chrono::milliseconds;
 
-// A timeout without a limit.
-inline constexpr milliseconds for_ever{-1};
+// A timeout without a limit. A negative one has expired, like the time until a past deadline.
+inline constexpr milliseconds for_ever = milliseconds::max();
 
 // The id of a message: a UUID in the byte order of its text.
 using message_id = std::array<std::uint8_t, 16>;
@@ -58,6 +59,8 @@ class error : public std::exception {
       : status_(status),
         outcome_(quorate_last_error_outcome()),
         text_(quorate_last_error()) {}
+  error(quorate_status_t status, std::uint8_t outcome, std::string text)
+      : status_(status), outcome_(outcome), text_(std::move(text)) {}
 
   const char *what() const noexcept override { return text_.c_str(); }
   // QUORATE_E_...
@@ -80,8 +83,21 @@ inline void check(quorate_status_t status) {
 
 inline std::int32_t count(milliseconds timeout) {
   constexpr auto most = milliseconds(0x7fffffff);
-  if (timeout < milliseconds(0)) return -1;
+  if (timeout == for_ever) return -1;
+  if (timeout < milliseconds(0)) return 0;
   return static_cast<std::int32_t>((timeout < most ? timeout : most).count());
+}
+
+// For a close, -1 ms is no limit, as in C: not waiting would lose messages.
+inline std::int32_t count_for_close(milliseconds timeout) {
+  return timeout == milliseconds(-1) ? -1 : count(timeout);
+}
+
+inline void check_report(const quorate_close_report_t &report) {
+  if (report.abandoned == 0) return;
+  throw error(QUORATE_E_CLOSED, QUORATE_OUTCOME_UNKNOWN,
+              "closed with " + std::to_string(report.abandoned) +
+                  " messages that have no receipt; they may be stored, so repeat them with ids");
 }
 
 inline bool nothing_yet(quorate_status_t status) {
@@ -148,7 +164,43 @@ inline std::string with_causes(const std::exception &failure) {
   return text;
 }
 
+// Selects everything that converts to a std::string_view, but is none.
+template <typename Text>
+using if_copied = std::enable_if_t<std::is_convertible_v<Text, std::string_view> &&
+                                       !std::is_same_v<std::decay_t<Text>, std::string_view>,
+                                   int>;
+
+// Copies of a message share its texts, which so keep their addresses.
+using shared_text = std::shared_ptr<const std::string>;
+
+inline shared_text shared(std::string &&text) {
+  return std::make_shared<std::string>(std::move(text));
+}
+template <typename Text>
+shared_text shared(Text &&text) {
+  const std::string_view view = std::forward<Text>(text);
+  return std::make_shared<std::string>(view);
+}
+
+// What a batch shares with its records and iterators.
+struct batch_state {
+  explicit batch_state(std::unique_ptr<quorate_batch_t, free_batch> &&taken)
+      : handle(std::move(taken)) {}
+
+  std::unique_ptr<quorate_batch_t, free_batch> handle;
+  // The program has not looked at the records from this index on.
+  std::atomic<std::size_t> seen{0};
+  int exceptions_before = std::uncaught_exceptions();
+};
+
 }  // namespace detail
+
+// The id of a name, such as an order number; see quorate_message_id.
+inline message_id id_of(std::string_view name) {
+  message_id id{};
+  detail::check(quorate_message_id(name.data(), name.size(), id.data()));
+  return id;
+}
 
 // A set of options: text values under `section.key`.
 class config {
@@ -179,33 +231,64 @@ class config {
   std::unique_ptr<quorate_config_t, detail::free_config> handle_;
 };
 
-// A message to publish. It borrows its parts, which must live until `send` or `publish` returns.
+// A message to publish. It owns the texts that it gets, except for a std::string_view: that costs
+// no copy, and its bytes must live until `send` or `publish` returns.
 class message {
  public:
   message() = default;
   explicit message(std::string_view payload) { this->payload(payload); }
+  template <typename Text, detail::if_copied<Text> = 0>
+  explicit message(Text &&payload) {
+    this->payload(std::forward<Text>(payload));
+  }
 
   message &payload(std::string_view bytes) {
     raw_.payload = bytes.data() == nullptr ? "" : bytes.data();
     raw_.payload_len = bytes.size();
     return *this;
   }
+  template <typename Text, detail::if_copied<Text> = 0>
+  message &payload(Text &&bytes) {
+    payload_ = detail::shared(std::forward<Text>(bytes));
+    return payload(std::string_view(*payload_));
+  }
   message &key(std::string_view bytes) {
     raw_.key = bytes.data() == nullptr ? "" : bytes.data();
     raw_.key_len = bytes.size();
     return *this;
   }
+  template <typename Text, detail::if_copied<Text> = 0>
+  message &key(Text &&bytes) {
+    key_ = detail::shared(std::forward<Text>(bytes));
+    return key(std::string_view(*key_));
+  }
   message &header(const char *name, std::string_view value) {
+    // The library refuses a null name.
+    if (name != nullptr) name = header_texts_.emplace_back(detail::shared(name))->c_str();
     headers_.push_back({name, value.data(), value.size()});
     return *this;
   }
-  message &id(const std::uint8_t (&bytes)[16]) {
+  template <typename Text, detail::if_copied<Text> = 0>
+  message &header(const char *name, Text &&value) {
+    header_texts_.push_back(detail::shared(std::forward<Text>(value)));
+    return header(name, std::string_view(*header_texts_.back()));
+  }
+  // Copies a temporary array.
+  message &id(const std::uint8_t (&&bytes)[16]) {
+    id_.emplace();
+    for (std::size_t i = 0; i < id_->size(); i++) (*id_)[i] = bytes[i];
+    return *this;
+  }
+  // Borrows a named array, so that each send has the id that the array holds then.
+  template <typename Byte,
+            std::enable_if_t<std::is_same_v<const Byte, const std::uint8_t>, int> = 0>
+  message &id(Byte (&bytes)[16]) {
     raw_.id = bytes;
     id_.reset();
     return *this;
   }
   // Copies a message_id, so it may be a temporary such as `record.result_id()`. It is a template
-  // so that a list in braces still selects the array above.
+  // so that a list in braces still selects an array.
   template <typename Id, std::enable_if_t<std::is_same_v<Id, message_id>, int> = 0>
   message &id(const Id &bytes) {
     id_ = bytes;
@@ -238,7 +321,7 @@ class message {
     return deliver_at_us((std::chrono::duration_cast<decltype(time)>(now) + time).count());
   }
 
-  // The structure for the C functions; valid until this message is changed.
+  // The structure for the C functions; valid until this message is changed or destroyed.
   quorate_message_t get() const noexcept {
     quorate_message_t raw = raw_;
     if (id_) raw.id = id_->data();
@@ -251,9 +334,13 @@ class message {
   quorate_message_t raw_ = QUORATE_MESSAGE_INIT;
   std::vector<quorate_header_t> headers_;
   std::optional<message_id> id_;
+  detail::shared_text payload_;
+  detail::shared_text key_;
+  std::vector<detail::shared_text> header_texts_;
 };
 
-// A record of a batch; valid as long as the batch lives.
+// A record of a batch. It keeps the batch's memory alive, unless it was made from a pointer of the
+// C functions. The views that it returns are valid as long as it or its batch lives.
 class record {
  public:
   explicit record(const quorate_record_t *raw) : raw_(raw) {}
@@ -312,6 +399,14 @@ class record {
   const quorate_record_t *get() const noexcept { return raw_; }
 
  private:
+  friend class batch;
+
+  record(const std::shared_ptr<detail::batch_state> &state, std::size_t index)
+      : record(state ? static_cast<const quorate_batch_t *>(state->handle.get()) : nullptr, index) {
+    state_ = state;
+    if (index >= state->seen) state->seen.store(index + 1, std::memory_order_relaxed);
+  }
+
   static std::string_view text(const void *bytes, std::size_t length) {
     return bytes == nullptr ? std::string_view()
                             : std::string_view(static_cast<const char *>(bytes), length);
@@ -320,6 +415,7 @@ class record {
   const quorate_record_t *raw_;
   const quorate_batch_t *batch_ = nullptr;
   std::size_t index_ = 0;
+  std::shared_ptr<detail::batch_state> state_;
 };
 
 // A batch of records.
@@ -327,8 +423,8 @@ class batch {
  public:
   class iterator {
    public:
-    iterator(const batch *owner, std::size_t at) : owner_(owner), at_(at) {}
-    record operator*() const { return (*owner_)[at_]; }
+    iterator(const batch *owner, std::size_t at) : state_(owner->state_), at_(at) {}
+    record operator*() const { return record(state_, at_); }
     iterator &operator++() {
       ++at_;
       return *this;
@@ -336,25 +432,46 @@ class batch {
     bool operator!=(const iterator &other) const { return at_ != other.at_; }
 
    private:
-    const batch *owner_;
+    std::shared_ptr<detail::batch_state> state_;
     std::size_t at_;
   };
 
   batch() = default;
-  explicit batch(quorate_batch_t *handle) : handle_(handle) {}
+  explicit batch(quorate_batch_t *handle) {
+    std::unique_ptr<quorate_batch_t, detail::free_batch> taken(handle);
+    if (taken) state_ = std::make_shared<detail::batch_state>(std::move(taken));
+  }
+  batch(batch &&) noexcept = default;
+  batch &operator=(batch &&other) noexcept {
+    batch replaced(std::move(other));
+    state_.swap(replaced.state_);
+    return *this;
+  }
+  ~batch() {
+    // A record that the program keeps must not hold up its group.
+    if (state_.use_count() > 1) quorate_batch_release(raw());
+  }
 
-  std::size_t size() const noexcept { return quorate_batch_len(handle_.get()); }
+  std::size_t size() const noexcept { return quorate_batch_len(raw()); }
   bool empty() const noexcept { return size() == 0; }
-  record operator[](std::size_t index) const { return record(handle_.get(), index); }
+  record operator[](std::size_t index) const { return record(state_, index); }
   iterator begin() const { return {this, 0}; }
-  iterator end() const { return {this, handle_ ? size() : 0}; }
-  quorate_batch_t *get() const noexcept { return handle_.get(); }
+  iterator end() const { return {this, state_ ? size() : 0}; }
+  quorate_batch_t *get() const noexcept {
+    // The C functions reach every record.
+    if (state_) state_->seen = SIZE_MAX;
+    return raw();
+  }
 
  private:
-  std::unique_ptr<quorate_batch_t, detail::free_batch> handle_;
+  friend class group_batch;
+
+  quorate_batch_t *raw() const noexcept { return state_ ? state_->handle.get() : nullptr; }
+
+  std::shared_ptr<detail::batch_state> state_;
 };
 
-// Publishes messages to one topic, in order. Thread-safe.
+// Publishes messages to one topic, in order. Thread-safe, apart from closing.
 class producer {
  public:
   explicit producer(quorate_producer_t *handle) : handle_(handle) {}
@@ -408,11 +525,15 @@ class producer {
   void flush(milliseconds timeout = for_ever) {
     detail::check(quorate_producer_flush(handle_.get(), detail::count(timeout)));
   }
+  // Waits for the results of all messages, and closes. The report counts those without a receipt.
   quorate_close_report_t close(milliseconds timeout) {
     quorate_close_report_t report{0, 0};
-    detail::check(quorate_producer_close(handle_.release(), detail::count(timeout), &report));
+    const auto limit = detail::count_for_close(timeout);
+    detail::check(quorate_producer_close(handle_.release(), limit, &report));
     return report;
   }
+  // As `close`, but throws if a message has no receipt and no earlier call has reported that.
+  void close_checked(milliseconds timeout = for_ever) { detail::check_report(close(timeout)); }
   std::uint64_t in_flight() const noexcept { return quorate_producer_in_flight(handle_.get()); }
   int event_fd() const { return quorate_producer_event_fd(handle_.get()); }
   quorate_producer_t *get() const noexcept { return handle_.get(); }
@@ -456,32 +577,57 @@ class consumer {
 };
 
 // Records of a consumer group. Destroying it counts a failed attempt for each one without an
-// answer. An answer returns false if it came too late, so that the record is delivered again.
+// answer; if an exception destroys it, only up to the last record that the program has looked at.
+// An answer returns false if it came too late, so that the record is delivered again.
 class group_batch : public batch {
  public:
   using batch::batch;
 
+  group_batch() = default;
+  group_batch(group_batch &&) noexcept = default;
+  group_batch &operator=(group_batch &&) noexcept = default;
+  ~group_batch() {
+    if (!state_ || std::uncaught_exceptions() <= state_->exceptions_before) return;
+
+    // In order, so that no other thread gets a later record before the failure is known. These
+    // calls fail only for a record that has an answer, or is delivered again anyway.
+    const std::size_t seen = state_->seen;
+    for (std::size_t i = 0, count = size(); i < count; i++) {
+      if (!is_owned(i)) continue;
+      // Without any failure there would be no backoff.
+      if (i < seen || i == 0) {
+        quorate_batch_nack_because_at(raw(), i, "an exception ended the work on its batch", -1);
+      } else {
+        quorate_batch_requeue_at(raw(), i);
+      }
+    }
+  }
+
   // Acknowledges all unanswered records.
-  bool ack() { return get() == nullptr || detail::counted(quorate_batch_ack(get())); }
-  bool ack(std::size_t index) { return detail::counted(quorate_batch_ack_at(get(), index)); }
+  bool ack() { return raw() == nullptr || detail::counted(quorate_batch_ack(raw())); }
+  bool ack(std::size_t index) { return detail::counted(quorate_batch_ack_at(raw(), index)); }
   // As `ack`, and waits until a majority of the brokers has stored it.
   bool ack_wait(milliseconds timeout = for_ever) {
-    return get() == nullptr || detail::counted(quorate_batch_ack_wait(get(), detail::count(timeout)));
+    return raw() == nullptr || detail::counted(quorate_batch_ack_wait(raw(), detail::count(timeout)));
   }
   // The record is delivered again after `delay`; without one, after the group's backoff.
   bool nack(std::size_t index, const char *why, std::optional<milliseconds> delay = std::nullopt) {
     const std::int64_t wait = !delay ? -1 : delay->count() < 0 ? 0 : delay->count();
-    return detail::counted(quorate_batch_nack_because_at(get(), index, why, wait));
+    return detail::counted(quorate_batch_nack_because_at(raw(), index, why, wait));
   }
   // The record can never be handled, and is parked.
   bool reject(std::size_t index, const char *why) {
-    return detail::counted(quorate_batch_reject_at(get(), index, why));
+    return detail::counted(quorate_batch_reject_at(raw(), index, why));
+  }
+  // Gives the record back without counting an attempt, for a program that is shutting down.
+  bool requeue(std::size_t index) {
+    return detail::counted(quorate_batch_requeue_at(raw(), index));
   }
   // Extends the record's lease: restarts "group.handle_timeout_ms".
-  bool extend(std::size_t index) { return detail::counted(quorate_batch_extend_at(get(), index)); }
+  bool extend(std::size_t index) { return detail::counted(quorate_batch_extend_at(raw(), index)); }
   // Whether an answer would still count.
   bool is_owned(std::size_t index) const noexcept {
-    return quorate_batch_is_owned_at(get(), index) != 0;
+    return quorate_batch_is_owned_at(raw(), index) != 0;
   }
 };
 
@@ -491,7 +637,7 @@ class reject : public std::runtime_error {
   using std::runtime_error::runtime_error;
 };
 
-// A member of a consumer group. Thread-safe, apart from `on_notice`, `close` and `leave`.
+// A member of a consumer group. Thread-safe, apart from `on_notice`, closing and leaving.
 class group {
  public:
   using listener = std::function<void(const quorate_notice_t &)>;
@@ -526,7 +672,7 @@ class group {
       if (one.get() == nullptr) continue;
       try {
         static_assert(std::is_void_v<decltype(handler(one[0]))>,
-                      "a handler returns nothing; it fails by throwing an exception");
+                      "a handler returns nothing: it waits for its futures, and fails by throwing");
         handler(one[0]);
       } catch (const reject &why) {
         one.reject(0, detail::with_causes(why).c_str());
@@ -547,17 +693,25 @@ class group {
     return detail::taken(json);
   }
   void close(milliseconds timeout = for_ever) {
-    detail::check(quorate_consumer_close(handle_.release(), detail::count(timeout)));
+    detail::check(quorate_consumer_close(handle_.release(), detail::count_for_close(timeout)));
   }
   // As `close`, but a named member also releases its partitions.
   void leave(milliseconds timeout = for_ever) {
-    detail::check(quorate_consumer_leave(handle_.release(), detail::count(timeout)));
+    detail::check(quorate_consumer_leave(handle_.release(), detail::count_for_close(timeout)));
   }
+  // As `close`, but throws if the last acknowledgements are not confirmed.
+  void close_checked(milliseconds timeout = for_ever) { end_checked(false, timeout); }
+  // As `leave`, but throws if the last acknowledgements are not confirmed.
+  void leave_checked(milliseconds timeout = for_ever) { end_checked(true, timeout); }
   std::uint64_t lag() const noexcept { return quorate_consumer_lag(get()); }
   int event_fd() const { return quorate_consumer_event_fd(get()); }
   quorate_consumer_t *get() const noexcept { return handle_.get(); }
 
  private:
+  void end_checked(bool leaves, milliseconds timeout) {
+    const auto limit = detail::count_for_close(timeout);
+    detail::check(quorate_consumer_close_checked(handle_.release(), leaves, limit));
+  }
   template <typename Call>
   group_batch take(Call call) {
     for (;;) {
@@ -661,8 +815,8 @@ class spool {
   std::unique_ptr<quorate_spool_t, detail::close_spool> handle_;
 };
 
-// A client of one cluster. Thread-safe. Declare it before its producers and consumers, so that it
-// is destroyed after them.
+// A client of one cluster. Thread-safe, apart from closing. Declare it before its producers and
+// consumers, so that it is destroyed after them.
 class client {
  public:
   // Connects with the options of the current context and the environment.
@@ -744,6 +898,15 @@ class client {
     detail::check(quorate_next_event(handle_.get(), detail::count(timeout), &json));
     return detail::taken(json);
   }
+  // Waits for the results of all messages, and closes. The report counts those without a receipt.
+  quorate_close_report_t close(milliseconds timeout) {
+    quorate_close_report_t report{0, 0};
+    const auto limit = detail::count_for_close(timeout);
+    detail::check(quorate_close(handle_.release(), limit, &report));
+    return report;
+  }
+  // As `close`, but throws if a message has no receipt and no earlier call has reported that.
+  void close_checked(milliseconds timeout = for_ever) { detail::check_report(close(timeout)); }
   quorate_client_t *get() const noexcept { return handle_.get(); }
 
  private:

@@ -71,6 +71,44 @@ fn cpp_group_answers_for_its_handler() {
 }
 
 #[quorate_tests::test]
+fn cpp_values_own_what_they_need() {
+    if CXX.works("the ownership of C++ values") {
+        run_cpp_program("ownership", CXX.sanitizers("ownership"));
+    }
+}
+
+#[quorate_tests::test]
+fn jobs_are_listed_and_changed_and_groups_paused() {
+    run_sanitized("operating");
+}
+
+#[quorate_tests::test]
+fn losses_reach_stderr_unless_that_is_turned_off() {
+    let broker = TestBroker::new();
+    let dir = support::scratch();
+    // Plain, because the program exits with open handles.
+    let program = program("warnings", &[], &dir);
+
+    for (way, level, lines) in [
+        ("flush", "", 0),
+        ("atexit", "", 0),
+        ("exit", "", usize::from(cfg!(target_os = "linux"))),
+        ("exit", "off", 0),
+        ("expire", "", 5),
+        ("expire", "warn", 6),
+        ("silent", "", 0),
+    ] {
+        let mut command = broker.command(&program);
+        let output = command.arg(way).env("QUORATE_LOG", level).output().unwrap();
+
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success(), "{way}: {said}");
+        assert_eq!(said.lines().count(), lines, "{way} {level}: {said}");
+        assert_eq!(said.matches("not delivered").count(), lines, "{said}");
+    }
+}
+
+#[quorate_tests::test]
 fn patterns_expiry_deletion_and_positions_work() {
     run_sanitized("topics");
 }

@@ -135,6 +135,67 @@ static void publish_together(quorate::client &client) {
   CHECK(receipts.at(1).offset == 1 && receipts.at(1).partition == producer.partition_of("k"));
 }
 
+template <typename Call>
+static quorate_status_t status_of(Call call) {
+  try {
+    call();
+  } catch (const quorate::error &failure) {
+    return failure.status();
+  }
+  return QUORATE_OK;
+}
+
+static void make_ids() {
+  CHECK(quorate::id_of(std::string(200, 'x')) ==
+        quorate::id_of("a4820d40-cb19-5c7e-8ef3-e16d7d1d063a"));
+  CHECK(quorate::id_of(std::string(200, 'x'))[0] == 0xa4);
+  IS(status_of([] { quorate::id_of(""); }), QUORATE_E_INVALID_ARGUMENT);
+}
+
+static void wait_after_the_deadline(quorate::client &client) {
+  auto consumer = client.subscribe("orders");
+  for (const auto left : {-1ms, -50ms}) CHECK(consumer.next(1, left).empty());
+}
+
+static void throw_within_a_batch(quorate::client &client, const char *order) {
+  client.producer(order).publish_atomic(std::vector(5, quorate::message("job")));
+  auto group = client.group(order, {order}, {{"group.order", order}});
+  try {
+    auto batch = group.next(5);
+    CHECK(batch.size() == 5 && batch.ack(0) && batch.requeue(4));
+    throw std::runtime_error(std::string(batch[1].payload()));
+  } catch (const std::runtime_error &) {
+  }
+
+  for (std::uint64_t offset = 1; offset < 5; offset++) {
+    auto batch = group.next();
+    CHECK(batch[0].attempt() == (batch[0].offset() == 1 ? 2u : 1u) && batch.ack());
+    CHECK(strcmp(order, "none") == 0 || batch[0].offset() == offset);
+  }
+  group.leave_checked();
+}
+
+static void close_after_losses() {
+  quorate::client client;
+  auto group = client.group("late", {"orders"},
+                            {{"group.order", "none"}, {"group.handle_timeout_ms", "1s"}});
+  auto late = group.next();
+  while (late.is_owned(0)) std::this_thread::sleep_for(10ms);
+  CHECK(!late.ack());
+  IS(status_of([&] { group.close_checked(); }), QUORATE_E_STALE_GENERATION);
+
+  const auto losing = [&] {
+    auto producer = client.producer(
+        "orders", {{"producer.linger_us", "10m"}, {"producer.delivery_timeout_ms", "50"}});
+    producer.send(quorate::message("expires"));
+    while (producer.in_flight() > 0) std::this_thread::sleep_for(10ms);
+    return producer;
+  };
+  IS(status_of([&] { losing().close_checked(); }), QUORATE_E_CLOSED);
+  const auto open = losing();
+  IS(status_of([&] { client.close_checked(); }), QUORATE_E_CLOSED);
+}
+
 int main() {
   quorate::client client;
   client.ping();
@@ -145,4 +206,9 @@ int main() {
   look_up(client);
   publish_together(client);
   spool_readings(client);
+  make_ids();
+  wait_after_the_deadline(client);
+  for (const char *order : {"none", "partition"}) throw_within_a_batch(client, order);
+  close_after_losses();
+  client.close_checked();
 }
