@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import itertools
 import os
 import signal
 import socket
+import uuid
 from collections.abc import Iterator
 from unittest import mock
 
 import pytest
 
+from quorate import blocking
 from quorate.testing.blocking import Cluster
 
 # A shell that runs the tests in the background ignores SIGINT, and Python leaves that as it is.
@@ -25,13 +26,16 @@ def cluster() -> Iterator[Cluster]:
             yield cluster
 
 
-_numbers = itertools.count(1)
+@pytest.fixture
+def client(cluster: Cluster) -> Iterator[blocking.Client]:
+    with blocking.Client() as client:
+        yield client
 
 
 @pytest.fixture
 def topic(cluster: Cluster) -> str:
-    """The name of a topic that no other test uses."""
-    return f"topic-{next(_numbers)}"
+    """The name of a topic that no other test uses. A similar name would cause a warning."""
+    return f"topic-{uuid.uuid4().hex}"
 
 
 @pytest.fixture

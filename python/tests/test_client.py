@@ -269,7 +269,8 @@ asyncio.run(main())
 """
     ended = _run(program, "-W", "always::ResourceWarning")
     assert (ended.returncode, ended.stdout) == (0, "0\n")
-    assert f"ResourceWarning: unclosed <quorate.Producer '{topic}', open>" in ended.stderr
+    # It had all its receipts, and its client could have closed it.
+    assert "quorate.Producer" not in ended.stderr
     assert "ResourceWarning: unclosed <quorate.Client, open>" in ended.stderr
 
 

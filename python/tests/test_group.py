@@ -143,12 +143,19 @@ def test_run_keeps_the_order_of_each_partition(
             assert [partition["lag"] for partition in described["partitions"]] == [0] * 4
 
     asyncio.run(asyncio.wait_for(main(), 60))
-    assert caplog.messages == [f"{topic}/{n}@2 failed at attempt 1" for n in _partitions(caplog)]
+    assert _logged(caplog, topic) == [
+        f"{topic}/{n}@2 failed at attempt 1" for n in _partitions(caplog, topic)
+    ]
 
 
-def _partitions(caplog: pytest.LogCaptureFixture) -> list[str]:
+def _logged(caplog: pytest.LogCaptureFixture, topic: str) -> list[str]:
+    """Leaves out late warnings about the clients of other tests."""
+    return [message for message in caplog.messages if topic in message]
+
+
+def _partitions(caplog: pytest.LogCaptureFixture, topic: str) -> list[str]:
     """The partitions that the messages name, each once."""
-    named = [message.split("/")[1].split("@")[0] for message in caplog.messages]
+    named = [message.split("/")[1].split("@")[0] for message in _logged(caplog, topic)]
     assert sorted(named) == ["0", "1", "2", "3"]
     return named
 
@@ -188,7 +195,7 @@ def test_work_queue_runs_handlers_at_once(
             assert partition["aside"] == 1
 
     asyncio.run(main())
-    (message,) = caplog.messages
+    (message,) = _logged(caplog, topic)
     assert message == f"{topic}/0@5 failed at attempt 1"
 
 
@@ -274,4 +281,4 @@ def test_member_is_told_what_it_inherits(topic: str, caplog: pytest.LogCaptureFi
 
     caplog.set_level("INFO", "quorate")
     asyncio.run(main())
-    assert caplog.messages == [f"group {topic}: group.order = none is inherited"]
+    assert _logged(caplog, topic) == [f"group {topic}: group.order = none is inherited"]

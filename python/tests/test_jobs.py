@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 import copy
 import itertools
+import logging
 import os
 import pickle
 import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from datetime import datetime, timedelta, timezone
+from multiprocessing.pool import ThreadPool
 from pathlib import Path
 from typing import Any
 
@@ -25,12 +27,6 @@ from quorate.testing.blocking import Cluster
 
 ORDERS = ["partition", "none", "key"]
 WAIT = 30
-
-
-@pytest.fixture
-def client(cluster: Cluster) -> Iterator[blocking.Client]:
-    with blocking.Client() as client:
-        yield client
 
 
 def _publish(client: blocking.Client, topic: str, *jobs: str) -> None:
@@ -127,6 +123,117 @@ def test_handler_that_would_not_run_is_refused(client: blocking.Client, topic: s
         client.group(topic, [topic], on_revoked=coroutine)
     # Only the lambda had to be called.
     assert _attempts(client, topic, 1) == {"job": 2}
+
+
+@pytest.mark.parametrize("face", ["blocking", "asyncio"])
+def test_run_waits_for_the_future_of_a_pool(client: blocking.Client, topic: str, face: str) -> None:
+    def work(job: quorate.GroupRecord, stop: Callable[[], None]) -> None:
+        if job.text() == "bad":
+            stop()
+            raise OSError("the disk is full")
+
+    async def main() -> None:
+        async with quorate.Client() as own, own.group(topic, [topic]) as group:
+            await group.run(lambda job: pool.submit(work, job, group.stop))
+
+    _publish(client, topic, "good", "bad")
+    with ThreadPoolExecutor(1) as pool:
+        if face == "asyncio":
+            asyncio.run(main())
+        else:
+            with client.group(topic, [topic]) as member:
+                member.run(lambda job: pool.submit(work, job, member.stop))
+
+    assert _attempts(client, topic, 1) == {"bad": 2}
+
+
+def test_run_refuses_work_that_has_only_begun(client: blocking.Client, topic: str) -> None:
+    def refuse(work: object) -> None:
+        with client.group(topic, [topic], retry_backoff_ms=1) as group:
+            with pytest.raises(TypeError, match="has not done its work"):
+                group.run(lambda _: work)
+
+    _publish(client, topic, "job")
+    ended = threading.Event()
+    with ThreadPool(1) as pool, subprocess.Popen("cat", stdin=subprocess.PIPE) as process:
+        for work in (
+            [Future[None]()],
+            pool.apply_async(ended.wait),
+            process,
+            threading.main_thread(),
+        ):
+            refuse(work)
+        ended.set()
+
+    assert _attempts(client, topic, 1) == {"job": 5}
+
+
+def test_with_record_answers_in_every_way(client: blocking.Client, topic: str) -> None:
+    def consume(error: BaseException) -> None:
+        with client.group(topic, [topic], order="none") as group:
+            jobs = [_take(group) for _ in range(3)]
+            with jobs[0]:
+                pass
+            with jobs[1]:
+                raise quorate.Reject("no price")
+            unrelated = _take(group)
+            assert unrelated.is_owned
+            with jobs[2]:
+                raise error
+
+    for error, attempt in (OSError(), 2), (SystemExit(0), 1), (KeyboardInterrupt(), 1):
+        _publish(client, topic, "good", "rejected", "raises", "unrelated")
+        with pytest.raises(type(error)):
+            consume(error)
+        assert _attempts(client, topic, 2) == {"raises": attempt, "unrelated": 1}
+
+    assert [one["reason"] for one in client.admin.list_aside(topic)["records"]] == ["no price"] * 3
+
+
+@pytest.mark.parametrize(("status", "attempt"), [(0, 1), (1, 2)])
+def test_only_a_failing_exit_counts_in_a_loop(
+    client: blocking.Client, topic: str, status: int, attempt: int
+) -> None:
+    def consume() -> None:
+        with client.group(topic, [topic]) as group:
+            for _ in group:
+                sys.exit(status)
+
+    _publish(client, topic, "job")
+    with pytest.raises(SystemExit):
+        consume()
+
+    assert _attempts(client, topic, 1) == {"job": attempt}
+
+
+def test_stop_acknowledges_the_last_record_on_next(client: blocking.Client, topic: str) -> None:
+    _publish(client, topic, "finished", "later")
+    with client.group(topic, [topic], commit="on_next") as group:
+        for _ in group:
+            group.stop()
+
+    assert _attempts(client, topic, 1) == {"later": 1}
+
+
+def test_hung_handler_does_not_hold_a_retried_job(client: blocking.Client, topic: str) -> None:
+    async def main() -> None:
+        starts: asyncio.Queue[str] = asyncio.Queue()
+
+        async def hang(job: quorate.GroupRecord) -> None:
+            starts.put_nowait(job.text())
+            await asyncio.Event().wait()
+
+        async with quorate.Client() as own, own.group(topic, [topic]) as group:
+            running = asyncio.ensure_future(group.run(hang, parallel=3))
+            assert await starts.get() == "hangs"
+            await own.admin.retry_job(topic, f"{topic}/0@0")
+            assert await starts.get() == "hangs"
+            await own.admin.finish_job(topic, f"{topic}/0@0")
+            assert await starts.get() == "next"
+            running.cancel()
+
+    _publish(client, topic, "hangs", "next")
+    asyncio.run(asyncio.wait_for(main(), WAIT))
 
 
 def test_run_ignores_on_next_and_needs_one_member(cluster: Cluster, topic: str) -> None:
@@ -375,14 +482,14 @@ def test_missing_topic_is_logged(client: blocking.Client, topic: str) -> None:
     logged = threading.Event()
 
     def note(line: Any) -> bool:
-        if f"the topic {topic} does not exist" in line.getMessage():
+        if topic in line.getMessage() and "once it is created" in line.getMessage():
             logged.set()
         return True
 
-    quorate._handlers.logger.addFilter(note)
+    logging.getLogger("quorate").addFilter(note)
     with client.group(topic, [topic]):
         assert logged.wait(WAIT)
-    quorate._handlers.logger.removeFilter(note)
+    logging.getLogger("quorate").removeFilter(note)
 
 
 def test_notices_come_around_the_records(client: blocking.Client, topic: str) -> None:
@@ -514,10 +621,11 @@ def test_missing_dead_letter_is_logged(
     client.admin.create_topic(f"{topic}.failed", storage="compacted")
     with client.group(topic, [topic], dead_letter=f"{topic}.failed") as group:
         _take(group).reject("why " * 100)
-    (message,) = caplog.messages
-    assert f"parked without a copy in {topic}.failed" in message
+    (message,) = (line for line in caplog.messages if "parked without a copy" in line)
+    assert f"{topic}.failed" in message
     (parked,) = client.admin.list_aside(topic)["records"]
-    assert f"...; no copy in {topic}.failed: " in parked["reason"]
+    assert "..." in parked["reason"]
+    assert f"; no copy in {topic}.failed: " in parked["reason"]
     assert any(event["event"] == "dead_letter_failed" for event in client.events())
 
 

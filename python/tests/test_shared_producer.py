@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 
@@ -15,8 +16,11 @@ from quorate.testing import Cluster
 _MISSING = 7
 
 
+@pytest.mark.parametrize("other_sends", [False, True])
 @pytest.mark.parametrize("in_own_task", [False, True])
-def test_flush_of_another_task_hides_no_failure(topic: str, in_own_task: bool) -> None:
+def test_flush_of_another_task_hides_no_failure(
+    topic: str, in_own_task: bool, other_sends: bool
+) -> None:
     async def flush_and_recover(producer: quorate.Producer) -> None:
         with pytest.raises(quorate.Error, match="UnknownPartition"):
             await (asyncio.ensure_future(producer.flush()) if in_own_task else producer.flush())
@@ -24,7 +28,8 @@ def test_flush_of_another_task_hides_no_failure(topic: str, in_own_task: bool) -
         await producer.flush()
 
     async def other(producer: quorate.Producer) -> None:
-        await producer.send("stored")
+        if other_sends:
+            await producer.send("stored")
         await flush_and_recover(producer)
 
     async def main() -> None:
@@ -37,19 +42,24 @@ def test_flush_of_another_task_hides_no_failure(topic: str, in_own_task: bool) -
     asyncio.run(main())
 
 
-def test_task_that_flushes_for_its_creator_gets_its_failure(topic: str) -> None:
-    async def finish(producer: quorate.Producer) -> None:
-        await producer.flush()
-
+def test_tasks_of_one_batch_each_hear_of_their_own(topic: str) -> None:
     async def main() -> None:
+        flushed = asyncio.Event()
+
+        async def send_and_flush(partition: int) -> None:
+            producer.send("a", partition=partition).cancel()
+            await flushed.wait()
+            await producer.flush()
+
         async with quorate.Client() as client, client.producer(topic) as producer:
-            unrelated = asyncio.ensure_future(finish(producer))
-            producer.send("lost", partition=_MISSING).cancel()
+            tasks = map(send_and_flush, [0, _MISSING, 0, _MISSING])
+            results = asyncio.gather(*tasks, return_exceptions=True)
+            await asyncio.sleep(0)
             with pytest.raises(quorate.Error, match="UnknownPartition"):
-                await unrelated
-            with pytest.raises(quorate.Error, match="UnknownPartition"):
-                await asyncio.ensure_future(finish(producer))
-            await asyncio.ensure_future(finish(producer))
+                await producer.flush()
+            flushed.set()
+
+            assert [isinstance(one, quorate.Error) for one in await results] == [False, True] * 2
 
     asyncio.run(main())
 
@@ -111,3 +121,11 @@ def test_close_fails_all_flushes_that_wait() -> None:
                     await flush
 
     asyncio.run(main())
+
+
+def test_flush_can_be_mocked_like_any_coroutine_method() -> None:
+    producer = mock.create_autospec(quorate.Producer, instance=True)
+
+    asyncio.run(producer.flush())
+
+    producer.flush.assert_awaited_once_with()

@@ -7,6 +7,7 @@ import gc
 import inspect
 import os
 import select
+import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Iterator
 from contextlib import asynccontextmanager, suppress
@@ -437,6 +438,17 @@ def test_unavailable_topic_delays_no_other_topic() -> None:
     asyncio.run(main())
 
 
+def test_dropped_producers_deliver_and_then_close(topic: str) -> None:
+    async def main() -> None:
+        async with quorate.Client() as client:
+            await client.publish(topic, "first")
+            async with _leaving_nothing():
+                sent = [(await client.producer(topic)).send("a") for _ in range(5)]
+                assert len(await asyncio.gather(*sent)) == 5
+
+    asyncio.run(main())
+
+
 def test_waiting_generators_share_one_thread(topic: str) -> None:
     async def main() -> None:
         async with quorate.Client() as client, client.producer(topic) as producer:
@@ -444,13 +456,13 @@ def test_waiting_generators_share_one_thread(topic: str) -> None:
             started: set[str] = set()
 
             def messages() -> Iterator[str]:
-                started.update(set(os.listdir("/proc/self/task")) - threads)
+                started.update(one.name for one in threading.enumerate())
                 yield from ["x"] * 2
                 # A thread that is ending may overlap with its successor.
                 assert len(set(os.listdir("/proc/self/task")) - threads) <= 2
 
             await asyncio.gather(*(producer.send_many(messages()) for _ in range(100)))
-            assert started
+            assert "quorate" in started
 
     asyncio.run(main())
 

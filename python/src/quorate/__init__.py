@@ -30,8 +30,7 @@ from quorate._errors import (
     UnknownTopicError,
 )
 from quorate._group import Group
-from quorate._group_record import GroupRecord, PartitionNotice
-from quorate._handlers import Reject
+from quorate._group_record import GroupRecord, PartitionNotice, Reject
 from quorate._library import version
 from quorate._message import Message, message_id
 from quorate._position import SubscriptionPosition

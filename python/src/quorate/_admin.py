@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import ctypes
 import json
+import math
+from collections.abc import Iterable
 from contextlib import ExitStack
 from typing import Any
 
 from quorate import _arguments, _errors, _options
-from quorate._arguments import flag, optional_text, text
+from quorate._arguments import Duration, flag, optional_text, text
 from quorate._base_client import BaseClient
 from quorate._calls import Call
 from quorate._library import quick
@@ -110,18 +112,83 @@ class Admin:
         """The brokers and their health."""
         return await self._json(quick.quorate_cluster_status)
 
-    async def create_group(self, /, group: str, **options: _options.Value | None) -> Json:
+    async def create_group(
+        self,
+        /,
+        group: str,
+        *,
+        start: _options.Position | None = None,
+        **options: _options.Value | None,
+    ) -> Json:
         """Creates a consumer group before its first member joins. Returns its settings.
 
         Args:
             group: its name. A group that exists with these settings is left as it is.
+            start: where the group begins, which is the option `group.from`.
             options: those of the section `group` that all members share, such as `order="none"`.
         """
+        if start is not None:
+            options["from"] = _options.position(start)
         return await self._configure_group(quick.quorate_group_create, group, options)
 
     async def alter_group(self, /, group: str, **options: _options.Value | None) -> Json:
         """Changes the named settings of a consumer group, such as `retry_attempts_max=3`."""
         return await self._configure_group(quick.quorate_group_alter, group, options)
+
+    async def pause_group(self, group: str, time: Duration | None = None) -> None:
+        """Pauses a consumer group for `time` seconds, or until `resume_group`.
+
+        Running jobs finish, the brokers give out no further ones, and no attempt is used.
+        """
+        time_ms = -1 if time is None else math.ceil(_arguments.seconds(time, "time") * 1000)
+        await self._run(quick.quorate_group_pause, text(group, "group"), time_ms, -1)
+
+    async def resume_group(self, group: str) -> None:
+        """Ends the pause of a consumer group."""
+        await self._run(quick.quorate_group_resume, text(group, "group"), -1)
+
+    async def list_jobs(
+        self,
+        group: str,
+        *,
+        topic: str | None = None,
+        states: str | Iterable[str] = (),
+        after: str | None = None,
+        limit: int = 100,
+    ) -> Json:
+        """A page of the unfinished records of a consumer group, oldest first, under `jobs`.
+
+        If the page lacks some partitions, its key `incomplete` says why.
+
+        Args:
+            group: its name.
+            topic: only the records of this topic.
+            states: only these of `running`, `retrying`, `delayed` and `parked`.
+            after: `next` of the previous page.
+            limit: the maximum number of records in the page.
+        """
+        return await self._json(
+            quick.quorate_group_jobs,
+            text(group, "group"),
+            optional_text(topic, "topic"),
+            text(_options.as_text(states), "states") or None,
+            optional_text(after, "after"),
+            _arguments.count(limit, "limit"),
+        )
+
+    async def retry_job(self, group: str, record: str) -> Json:
+        """Makes an unfinished record, such as `jobs/0@17`, due now. `was` is its earlier state.
+
+        A running record is taken from its member, whose handler is not interrupted. Raises
+        `PreconditionFailedError` if the record is done.
+        """
+        function = quick.quorate_group_retry_job
+        return await self._json(function, text(group, "group"), text(record, "record"))
+
+    async def finish_job(self, group: str, record: str) -> Json:
+        """Marks an unfinished record as done. Returns and raises as `retry_job` does."""
+        function = quick.quorate_group_finish_job
+        return await self._json(function, text(group, "group"), text(record, "record"))
 
     async def list_aside(
         self, group: str, *, topic: str | None = None, after: str | None = None, limit: int = 1024
@@ -221,7 +288,8 @@ class Admin:
     async def redrive_dead_letters(self, group: str, *, dry_run: bool = False) -> int:
         """Publishes the dead letters of a group to the topics that they came from, each once.
 
-        Returns their number. Other groups of these topics get the copies too.
+        Returns their number. Other groups skip the copies. Subscribers get them, and so do
+        members with a client of version 0.6 or older, and groups of a compacted topic.
         """
         function = quick.quorate_group_redrive_dead_letters
         return await self._count(function, text(group, "group"), flag(dry_run, "dry_run"))

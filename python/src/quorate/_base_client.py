@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ctypes
 import json
-import logging
 import weakref
 from collections import OrderedDict, deque
 from typing import Any
@@ -26,13 +25,13 @@ class BaseClient(Resource):
     def __init__(self) -> None:
         super().__init__()
         self._children: weakref.WeakSet[Resource] = weakref.WeakSet()
-        # Events that a group has read before the program has asked for them.
+        # Events that a producer has read before the program has asked for them.
         self._events: deque[dict[str, Any]] = deque(maxlen=_EVENTS_MAX)
         # The errors of the latest `delivery_failed` events, by partition, code and outcome.
         self._causes: OrderedDict[tuple[str, str, str], dict[str, Any]] = OrderedDict()
 
     def _read_events(self) -> None:
-        """Takes the events that have arrived, so that they are logged. For any thread."""
+        """Takes the events that have arrived."""
         text = ctypes.c_void_p()
         while quick.quorate_next_event(self._handle, 0, ctypes.byref(text)) == _abi.OK:
             self._add_event(text)
@@ -60,13 +59,6 @@ class BaseClient(Resource):
             self._causes[key] = error
             if len(self._causes) > _EVENTS_MAX:
                 self._causes.popitem(last=False)
-        elif event["event"] == "dead_letter_failed":
-            logging.getLogger("quorate").warning(
-                "group %s: a record was parked without a copy in %s: %s",
-                event["group"],
-                event["topic"],
-                event["error"]["message"],
-            )
 
 
 class ClientResource(Resource):

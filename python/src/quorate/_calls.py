@@ -42,7 +42,7 @@ class Call:
         try:
             status = _errors.check(_start(queue.handle, self._id, function, arguments))
         except BaseException:
-            self._cancel()
+            self.cancel()
             raise
         if status != _abi.PENDING:
             self._end()
@@ -61,7 +61,7 @@ class Call:
             except BaseException:
                 del self._waiters[waiter]
                 if not self._waiters:
-                    self._cancel()
+                    self.cancel()
                 raise
             del self._waiters[waiter]
         # The task does not pause between this and its use of the result, so no cancellation can
@@ -81,7 +81,7 @@ class Call:
         """Cancels the call, unless it has ended. The waiting tasks raise the error."""
         if self._queue is not None:
             self._error = error
-            self._cancel()
+            self.cancel()
             self._complete()
 
     def _complete(self) -> None:
@@ -93,7 +93,8 @@ class Call:
         if notify is not None:
             notify()
 
-    def _cancel(self) -> None:
+    def cancel(self) -> None:
+        """For a call that no task awaits. Does nothing if it has ended."""
         if self._queue is not None:
             # Fails if the call has not started, or in a forked child. Then nothing is left to do.
             quick.quorate_completions_cancel(self._queue.handle, self._id)

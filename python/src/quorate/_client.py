@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-import logging
 import math
 import time
 import warnings
@@ -12,7 +11,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal
 
-from quorate import _abi, _arguments, _options
+from quorate import _abi, _arguments, _log, _options
 from quorate._admin import Admin, Json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient
@@ -113,6 +112,7 @@ class Client(BaseClient):
         await Call(quick.quorate_ping, self._check(), limit)
 
     def _start_open(self, out: object) -> Call:
+        _log.start()
         with _options.client_config(self._context, self._options) as config:
             return Call(quick.quorate_connect, config.handle, -1, out)
 
@@ -263,6 +263,7 @@ class Client(BaseClient):
         name: str,
         topics: Sequence[str],
         *,
+        start: Position | None = None,
         on_assigned: Listener | None = None,
         on_revoked: Listener | None = None,
         **options: Value | None,
@@ -272,12 +273,13 @@ class Client(BaseClient):
         Args:
             name: the group. The first member creates it.
             topics: their names; `*` matches any characters.
+            start: where a new group begins, which is the option `group.from`.
             on_assigned: called with a `PartitionNotice` before the first record of a partition.
             on_revoked: called before a partition goes to another member, or after it was lost.
                 Both are called while the program asks for records, and never in a work queue.
             options: those of the section `group`, such as `order="none"` for a work queue.
         """
-        named = _options.of_section("group", options)
+        named = _range("group", start, None, options)
         return Group(self, name, topics, named, (on_assigned, on_revoked))
 
     def events(self) -> AsyncIterator[Json]:
@@ -323,7 +325,7 @@ class Client(BaseClient):
         # Each message has its delivery timeout, which a quota extends.
         await self.close(INTERRUPTED_SECONDS if interrupted else math.inf)
 
-    async def close(self, timeout: float = CLOSE_SECONDS) -> None:
+    async def close(self, timeout: Duration = CLOSE_SECONDS) -> None:
         """Closes the groups, producers and subscriptions that are open, then the connections.
 
         Waits at most `timeout` seconds for the receipts of messages that were sent, also by a
@@ -353,9 +355,10 @@ class Client(BaseClient):
         report = _abi.CloseReport()
         await Call(quick.quorate_close, handle, rest_ms, ctypes.byref(report))
         if report.abandoned:
-            logging.getLogger("quorate").warning(
+            _log.logger.warning(
                 "the client was closed with %d messages that have no receipt", report.abandoned
             )
+        await _log.flush()
 
     def _release_children(self) -> int | None:
         """Closes everything but the connections, without waiting. Returns the client's handle."""

@@ -162,13 +162,18 @@ def error(
     return instance
 
 
+def status_of(code: str) -> int:
+    """The status of a code such as `QRT-0201`."""
+    return -int(code.removeprefix("QRT-"), 16)
+
+
 def last_error() -> Error:
     """The error of this thread's last failed call."""
     text: bytes = quick.quorate_last_error()
     # "QRT-0201 NotLeader: message (help: advice)", cut after 511 bytes.
     start, _, message = text.decode(errors="replace").partition(": ")
     message, _, help = message.partition(" (help: ")
-    status = -int(start[len("QRT-") :].split(" ")[0], 16)
+    status = status_of(start.split(" ")[0])
     if status == _abi.E_FORKED:
         return forked()
     outcome = OUTCOMES.get(quick.quorate_last_error_outcome(), "unknown")

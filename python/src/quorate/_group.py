@@ -5,26 +5,33 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import sys
-import threading
-import time
 import weakref
-from collections import defaultdict, deque
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from time import monotonic
 from types import FrameType
 from typing import Any, Callable, Generic, Union
 
-from quorate import _abi, _arguments, _errors, _handlers, _options
-from quorate._admin import Admin, Json, call_json
+from quorate import _abi, _arguments, _errors, _handlers, _log, _options
+from quorate._admin import Json, call_json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
+from quorate._caller import current_caller, lend, numbering, set_caller
 from quorate._calls import Call, close_in_background
-from quorate._failures import waiting_task
-from quorate._group_record import GroupRecord, PartitionNotice, PendingBatch, R
-from quorate._handlers import logger
+from quorate._group_record import (
+    GroupRecord,
+    PartitionNotice,
+    PendingBatch,
+    R,
+    has_failed_its_record,
+    is_failure,
+)
 from quorate._iterators import AsyncSteps
 from quorate._library import quick
+from quorate._log import logger
 from quorate._poller import Poller
+from quorate._time_slice import TimeSlice
 from quorate._unanswered import nack_if_skipped, record_of_failure
 
 Handler = Callable[[GroupRecord], Union[Awaitable[object], object]]
@@ -34,20 +41,17 @@ Listener = Callable[[PartitionNotice], Union[Awaitable[object], object]]
 BATCH_RECORDS = 100
 # The library leaves a group within this time, or finishes that in the background.
 _CLOSE_MS = 5000
-# After this many records, the task yields to the event loop.
-_RECORDS_PER_TURN = 50
 # An exception drops unrelated records while it unwinds to the end of `with`. So a dropped record
 # counts as failed only when the program asks for the next one, or after this delay.
 _DROP_SECONDS = 0.5
-# How often a busy member looks for events that have to be logged.
-_EVENTS_SECONDS = 0.5
 
 
 class Group(ClientResource):
     """A member of a consumer group. `Client.group` creates it.
 
-    Iterate it with `async for` and answer each record, or pass a handler to `run`. An exception
-    that leaves `async with` counts as a failed attempt of the record that was being handled.
+    Pass a handler to `run`, or iterate it with `async for` and handle each record in a block
+    `with record:`. An exception that leaves `async with` counts as a failed attempt of the record
+    that was being handled.
     """
 
     _kind = "group"
@@ -70,8 +74,7 @@ class Group(ClientResource):
         self._on_assigned, self._on_revoked = listeners
         self._check_listeners(awaited=True)
         self._poller: Poller | None = None
-        self._taken = 0
-        self._events_due = 0.0
+        self._slice = TimeSlice()
         self._stopped = False
         # The batch that the program got last, until it asks for the next one.
         self._latest: Callable[[], PendingBatch | None] | None = None
@@ -80,9 +83,6 @@ class Group(ClientResource):
         # Batches that the program has dropped without an answer.
         self._dropped: deque[int] = deque()
         self._release_dropped_on_close = False
-        self._topic_check: asyncio.Future[None] | None = None
-        # The tasks and threads whose next commit raises a loss that another one has got.
-        self._untold: weakref.WeakKeyDictionary[object, _errors.Error] = weakref.WeakKeyDictionary()
 
     def _name(self) -> str:
         return repr(self.name)
@@ -104,13 +104,10 @@ class Group(ClientResource):
         super()._opened(handle)
         if self._on_assigned is not None or self._on_revoked is not None:
             _errors.check(quick.quorate_consumer_enable_notices(handle))
-        self._poller = Poller(quick.quorate_consumer_event_fd(handle))
+        self._poller = Poller(quick.quorate_consumer_event_fd(handle), self._slice)
         if self._stopped:
             self._poller.close()
         _log_inherited(self.name, handle)
-        self._topic_check = asyncio.ensure_future(
-            _check_topics(self._client, self.name, self.topics)
-        )
 
     # Taking records
 
@@ -168,16 +165,18 @@ class Group(ClientResource):
         if self._poller is None:
             await self._ensure_open()
             assert self._poller is not None
-        self._taken += 1
-        if self._taken % _RECORDS_PER_TURN == 0:
-            await asyncio.sleep(0)
+        caller = 0 if count is None else current_caller(Group.next.__code__)
+        if monotonic() >= self._slice.end:
+            await self._slice.renew()
         if self._poller.closed:
+            if count is not None and self._handle is not None:
+                set_caller(caller)
+                _errors.check(quick.quorate_consumer_ack_earlier(self._handle))
             return None
         if self._unconfirmed_notice is not None:
             batch, self._unconfirmed_notice = self._unconfirmed_notice, None
             return batch
         consumer = self._check()
-        self._log_events()
         taken = ctypes.c_void_p()
         out = ctypes.byref(taken)
         # Without a time to wait, the brokers are still asked once.
@@ -190,25 +189,20 @@ class Group(ClientResource):
                 status = quick.quorate_consumer_fetch(consumer, count, 0, out)
             else:
                 status = quick.quorate_consumer_next(consumer, count, 0, out)
-            if status == _abi.E_WOULD_BLOCK:
-                self._client._read_events()
-            elif status == _abi.END:
+            if status == _abi.END:
                 raise _errors.error(_abi.E_WAIT_TIMEOUT, "no record is waiting")
             return int(status)
 
+        # With `commit="on_next"`, the first attempt acknowledges.
+        set_caller(caller)
         await self._poller.call(take, None if asks_once else timeout)
         if taken.value is None:
             return None
+
         batch = PendingBatch(self, taken.value)
         if count is not None:
             self._latest = weakref.ref(batch)
         return batch
-
-    def _log_events(self) -> None:
-        """Logs missing dead letters while the program never has to wait for records."""
-        if (now := time.monotonic()) >= self._events_due:
-            self._events_due = now + _EVENTS_SECONDS
-            self._client._read_events()
 
     def _drop(self, batch: int) -> None:
         """Called by a destructor, in any thread."""
@@ -252,7 +246,8 @@ class Group(ClientResource):
 
         A record is done when the handler returns, unless it has answered the record itself. If the
         handler raises an exception, that is the reason of a failed attempt, and the record is
-        redelivered after the group's backoff; after `Reject`, it is parked.
+        redelivered after the group's backoff; after `Reject`, it is parked. If it returns the
+        future of a pool, the result of that future counts.
 
         Unless the group is a work queue, the records of a partition are handled one after the
         other. Each call of `handler` starts with a copy of the caller's context variables. If the
@@ -261,6 +256,7 @@ class Group(ClientResource):
         """
         _handlers.check(handler, "the handler", awaited=True)
         ending = asyncio.Event()
+        caller = current_caller(Group.run.__code__)
 
         async def handle(record: GroupRecord) -> None:
             try:
@@ -279,6 +275,7 @@ class Group(ClientResource):
                 _handlers.fail(record, error)
                 raise
             else:
+                lend(caller)
                 _handlers.succeed(record, result)
 
         parallel = _arguments.count(parallel, "parallel")
@@ -296,7 +293,15 @@ class Group(ClientResource):
         await self._ensure_open()
         ordered = self._assignment_json()["order"] == "partition"
         # A handler may still run after it has answered, when the next record is already available.
-        partition_locks: defaultdict[tuple[str, int], asyncio.Lock] = defaultdict(asyncio.Lock)
+        partition_locks: dict[tuple[str, int], tuple[asyncio.Lock, PendingBatch]] = {}
+
+        def lock_for(record: GroupRecord) -> asyncio.Lock:
+            partition = record.topic, record.partition
+            earlier = partition_locks.get(partition)
+            # An earlier record without an answer was taken from its handler, which may hang.
+            lock = earlier[0] if earlier and earlier[1].answerer else asyncio.Lock()
+            partition_locks[partition] = lock, record._batch
+            return lock
 
         async def work_on(batch: PendingBatch) -> None:
             if not batch.unanswered:
@@ -305,10 +310,14 @@ class Group(ClientResource):
             try:
                 if not ordered:
                     return await handle(record)
-                async with partition_locks[record.topic, record.partition]:
-                    return await handle(record)
+
+                lock = lock_for(record)
+                waits = lock.locked()
+                async with lock:
+                    if not waits or (record.is_owned and not self._stopped):
+                        await handle(record)
             finally:
-                # Only a cancellation or an interrupt leaves a record without an answer.
+                # Its handler was cancelled or interrupted, or has not started.
                 if not record.is_answered:
                     record._requeue()
 
@@ -347,33 +356,21 @@ class Group(ClientResource):
 
     # The member's state
 
+    @numbering
     async def commit(self) -> None:
         """Waits until a majority of the brokers has stored which records were acknowledged.
 
         Needed only with the option `commit="manual"`, or to be certain. Raises if an
-        acknowledgement was lost with its partition or session, also before this call: once in
-        each task or thread, whichever commits first.
+        acknowledgement was lost with its partition or session, also before this call. A loss is
+        raised by the next commit of the member, and also by the next commit of each task or thread
+        that has answered a record.
         """
-        await self._commit(asyncio.current_task())
+        await self._commit(current_caller(Group.commit.__code__))
 
-    async def _commit(self, caller: object) -> None:
+    async def _commit(self, caller: int) -> None:
         await self._ensure_open()
-        try:
-            await Call(quick.quorate_consumer_commit, self._check(), -1)
-        except _errors.Error as error:
-            # The library sees one thread. Noting who answers would slow down every `ack`.
-            for other in (caller, *asyncio.all_tasks(), *threading.enumerate()):
-                self._untold[other] = error.copy(error.outcome)
-            self._tell(caller)
-            raise
-        if (untold := self._tell(caller)) is not None:
-            raise untold
-
-    def _tell(self, caller: object) -> _errors.Error | None:
-        """Removes and returns the loss that a caller has not got yet."""
-        own = self._untold.pop(caller, None)
-        waiter = waiting_task(caller, list(self._untold))
-        return own if waiter is caller else self._tell(waiter)
+        set_caller(caller)
+        await Call(quick.quorate_consumer_commit, self._check(), -1)
 
     @property
     def lag(self) -> int:
@@ -400,8 +397,7 @@ class Group(ClientResource):
     # Closing
 
     def _record_failure(self, error: BaseException) -> None:
-        # An interrupt or a cancellation does not count against a record.
-        if not isinstance(error, (Exception, SystemExit)):
+        if not is_failure(error) or has_failed_its_record(error):
             self._release_dropped_on_close = True
             return
         if self._handle is None:
@@ -434,11 +430,13 @@ class Group(ClientResource):
     async def _end(self, *, leave: bool) -> None:
         with self._ending() as handle:
             if handle is not None:
+                set_caller(current_caller(Group.close.__code__))
                 try:
                     await Call(quick.quorate_consumer_close_checked, handle, leave, _CLOSE_MS)
                 except _errors.Error as error:
                     text = "group %s: closed, but acknowledgements may not be stored: %s"
                     logger.warning(text, self.name, error)
+        await _log.flush()
 
     def _release(self) -> None:
         with self._ending() as handle:
@@ -456,14 +454,11 @@ class Group(ClientResource):
             self._poller.close()
         if not self._release_dropped_on_close:
             self._fail_dropped()
-        if self._topic_check is not None:
-            self._topic_check.cancel()
         try:
             yield handle
         finally:
             self._unconfirmed_notice = None
             self._fail_dropped()
-            self._client._read_events()
 
     def __del__(self) -> None:
         self._release_unclosed(_close)
@@ -478,7 +473,6 @@ class RecordLoop(Generic[R]):
         self._kind = kind
         # The last record, if there is one. The thread that pops it may advance its batch.
         self._latest: list[R] = []
-        self._steps = 0
 
     def _leave_unanswered(self, caller: FrameType) -> None:
         with suppress(IndexError):
@@ -525,33 +519,18 @@ class _Iteration(RecordLoop[GroupRecord]):
         return self._next()
 
     async def _next(self) -> GroupRecord:
-        self._steps += 1
-        if self._steps % _RECORDS_PER_TURN == 0:
-            self._group._log_events()
-            await asyncio.sleep(0)
+        if monotonic() >= self._group._slice.end:
+            await self._group._slice.renew()
         return self._advance() or self._keep(await self._group.__anext__())
 
 
 def _log_inherited(group: str, handle: int) -> None:
     """Logs the settings that a new member inherits from its group."""
     for setting in call_json(quick.quorate_consumer_assignment, handle)["inherited"]:
-        text = f"group {group}: group.{setting['name']} = {setting['value']}"
-        if reason := setting.get("ignored_because"):
-            logger.warning("%s has no effect for this member: %s", text, reason)
-        else:
-            logger.info("%s is inherited", text)
-
-
-async def _check_topics(client: BaseClient, group: str, topics: Sequence[str]) -> None:
-    """Warns of topics that do not exist, since the member waits for them."""
-    for topic in topics:
-        try:
-            if "*" not in topic:
-                await Admin(client).describe_topic(topic)
-        except _errors.UnknownTopicError:
-            logger.warning("group %s: the topic %s does not exist; waiting for it", group, topic)
-        except _errors.Error as error:
-            logger.debug("group %s: could not look up the topic %s: %s", group, topic, error)
+        # The library warns of those that have no effect.
+        if not setting.get("ignored_because"):
+            text = "group %s: group.%s = %s is inherited"
+            logger.info(text, group, setting["name"], setting["value"])
 
 
 def _close(handle: int) -> None:

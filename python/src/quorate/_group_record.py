@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import ctypes
 import math
+import sys
 from contextlib import suppress
 from typing import Any, Callable, Literal, NamedTuple, Protocol, TypeVar
 from uuid import UUID
 
 from quorate import _abi, _arguments, _errors
 from quorate._arguments import Duration
+from quorate._caller import current_caller, set_caller
 from quorate._calls import Call
 from quorate._library import quick
 from quorate._records import Record, Texts, decode, decode_one
@@ -24,11 +26,32 @@ _CHANGES: dict[int, Change] = {
     _abi.PARTITION_LOST: "lost",
 }
 
+# The attribute of an exception that `with record:` has counted as an attempt.
+_COUNTED = "_quorate_counted"
+
 _ack_at: Callable[[int, int], int] = quick.quorate_batch_ack_at
 # A copy without declared arguments, whose conversion would take as long as the call. The library
 # refuses the handle of a batch that was freed.
 _advance = quick["quorate_batch_advance"]
 _advance.restype = ctypes.c_void_p
+
+
+class Reject(Exception):
+    """Raised in a handler or in `with record:`: the record can never be handled and is parked."""
+
+
+def is_failure(error: BaseException) -> bool:
+    """Whether an exception counts as an attempt, unlike an interrupt, a cancellation or exit 0."""
+    if isinstance(error, SystemExit):
+        return error.code not in (None, 0)
+    return isinstance(error, Exception)
+
+
+def has_failed_its_record(error: BaseException) -> bool:
+    """Whether an exception, or the first of a group, has left `with record:`."""
+    if sys.version_info >= (3, 11) and isinstance(error, BaseExceptionGroup):  # noqa: F821
+        return has_failed_its_record(error.exceptions[0])
+    return _COUNTED in vars(error)
 
 
 class PartitionNotice(NamedTuple):
@@ -62,6 +85,7 @@ class PendingBatch:
         "_last",
         "_pointer",
         "_texts",
+        "answerer",
         "group",
         "handle",
         "is_kept",
@@ -74,6 +98,8 @@ class PendingBatch:
         self.unanswered = set(range(quick.quorate_batch_len(handle)))
         # Whether a loop keeps the batch after its last answer, to advance it.
         self.is_kept = False
+        # The caller that has begun the latest answer; 0 before the first.
+        self.answerer = 0
         self._last = len(self.unanswered) - 1
         self._texts = Texts()
         self._pointer = ctypes.c_void_p(handle)
@@ -119,12 +145,18 @@ class PendingBatch:
 
     def answer(self, index: int, function: Callable[..., int], *arguments: object) -> bool:
         """Answers a record with a function of the library. Returns whether that was in time."""
+        self.note_answerer(current_caller())
         handle = self.handle
         status = _abi.E_STALE_GENERATION if handle is None else function(handle, index, *arguments)
         try:
             return _is_in_time(status)
         finally:
             self.note_answer(index)
+
+    def note_answerer(self, caller: int) -> None:
+        """Precedes an answer. From then on, a lost answer fails the next commit of the caller."""
+        self.answerer = caller
+        set_caller(caller)
 
     def note_answer(self, index: int) -> None:
         """Frees the batch after its last answer."""
@@ -173,6 +205,9 @@ def _reason(why: str | BaseException) -> bytes:
 class GroupRecord(Record):
     """A record of a consumer group, which the program has to answer.
 
+    `with record:` answers at the end of the block, unless the block has done so. It acknowledges,
+    or parks the record after `Reject`. Any other exception is a failed attempt, and is raised on.
+
     Without an answer, the group delivers it again once the program has dropped it. Its answers
     may come from any thread. Pickling turns it into a plain `Record`, since only this process can
     answer.
@@ -202,6 +237,8 @@ class GroupRecord(Record):
         batch, index = self._batch, self._index
         if self._is_acking or index not in batch.unanswered or batch.handle is None:
             return self._open().answer(index, _ack_at)
+        if (caller := current_caller()) != batch.answerer:
+            batch.note_answerer(caller)
         status = _ack_at(batch.handle, index)
         batch.unanswered.discard(index)
         try:
@@ -252,6 +289,7 @@ class GroupRecord(Record):
             if batch.handle is None:
                 message = f"the answer came too late; {self.place} is delivered again"
                 raise _errors.error(_abi.E_STALE_GENERATION, message)
+            batch.note_answerer(current_caller(GroupRecord.ack_wait.__code__))
             await Call(quick.quorate_batch_ack_wait_at, batch.handle, self._index, -1)
         finally:
             batch.note_answer(self._index)
@@ -266,6 +304,27 @@ class GroupRecord(Record):
         """Whether an answer would still count. If not, a long handler may give up."""
         self._batch.group._refuse_if_inherited()
         return bool(quick.quorate_batch_is_owned_at(self._batch.handle, self._index))
+
+    def __enter__(self: R) -> R:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool | None:
+        if self.is_answered:
+            return isinstance(error, Reject)
+
+        if error is None:
+            self.ack()
+        elif isinstance(error, Reject):
+            self.reject(str(error))
+        else:
+            # These would hide the program's exception, and need no answer from here.
+            with suppress(_errors.ClosedError, _errors.ForkedError):
+                if is_failure(error):
+                    vars(error)[_COUNTED] = True
+                    self.nack(why=error)
+                else:
+                    self._requeue()
+        return isinstance(error, Reject)
 
     def _requeue(self) -> None:
         """Gives the record back without counting an attempt."""

@@ -2,25 +2,33 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
-import logging
 import os
 import sys
 import traceback
 import types
 from collections.abc import Coroutine, Generator
+from concurrent.futures import Future
 from contextlib import AbstractContextManager, suppress
 from contextvars import copy_context
-from typing import Any
+from typing import Any, Callable
 
 from quorate import _arguments
-from quorate._group_record import GroupRecord
+from quorate._group_record import GroupRecord, Reject
+from quorate._log import logger
 
-logger = logging.getLogger("quorate")
-
-
-class Reject(Exception):
-    """Raised by a handler of `Group.run`: the record can never be handled and is parked."""
+# The modules and classes of work that goes on elsewhere, and how to ask whether it has ended.
+_BACKGROUND_WORK: list[tuple[str, str, Callable[[Any], object]]] = [
+    ("asyncio", "Future", lambda work: work.done()),
+    ("concurrent.futures", "Future", lambda work: work.done() and not work.exception()),
+    ("gevent", "Greenlet", lambda work: work.successful()),
+    ("multiprocessing.pool", "ApplyResult", lambda work: work.ready() and work.successful()),
+    ("multiprocessing.process", "BaseProcess", lambda work: not work.is_alive()),
+    ("subprocess", "Popen", lambda work: work.returncode is not None),
+    ("threading", "Thread", lambda work: not work.is_alive()),
+    ("types", "CoroutineType", lambda work: work.cr_frame is None),
+]
 
 
 def check(function: object, what: str, *, awaited: bool) -> None:
@@ -35,12 +43,28 @@ def check(function: object, what: str, *, awaited: bool) -> None:
 
 def check_result(result: object, what: str) -> None:
     """As `check`, for a function that wraps another one, such as a lambda or a decorator."""
+    if result is None:
+        return
+
     if inspect.iscoroutine(result):
         result.close()
     if inspect.isawaitable(result):
         raise _coroutine(what)
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise _generator(what)
+
+    if isinstance(result, map):
+        raise TypeError(f"{what} returns a map, whose function has not run; pass it to `list`")
+
+    if isinstance(result, dict):
+        result = [*result, *result.values()]
+    parts = result if isinstance(result, (list, tuple, set)) else [result]
+    for module, name, has_ended in _BACKGROUND_WORK:
+        kind = getattr(sys.modules.get(module), name, ())
+        if any(isinstance(part, kind) and not has_ended(part) for part in parts):
+            raise TypeError(
+                f"{what} returns a {name} that has not done its work; wait for it there"
+            )
 
 
 def _generator(what: str) -> TypeError:
@@ -55,8 +79,15 @@ def _coroutine(what: str) -> TypeError:
 
 
 async def awaited(result: object) -> object:
-    """The result of a function that may be a coroutine function."""
-    return await result if inspect.isawaitable(result) else result
+    """The result of a function that may be a coroutine function, or return a pool's future."""
+    if inspect.isawaitable(result):
+        result = await result
+    return await asyncio.wrap_future(result) if isinstance(result, Future) else result
+
+
+def waited(result: object) -> object:
+    """As `awaited`, for the blocking client."""
+    return result.result() if isinstance(result, Future) else result
 
 
 @types.coroutine
@@ -102,13 +133,17 @@ def succeed(record: GroupRecord, result: object) -> None:
     """Answers for a handler that has returned. Raises TypeError if it has not done its work."""
     if record.is_answered:
         return
+    if isinstance(result, Reject):
+        fail(record, result)
+        return
+
     try:
         check_result(result, "the handler")
     except TypeError as error:
         record.nack(why=error)
         raise
-    if not record.ack():
-        logger.warning("%s was handled too late, and is delivered again", record.place)
+    # The library warns if this comes too late.
+    record.ack()
 
 
 def fail(record: GroupRecord, error: BaseException) -> None:

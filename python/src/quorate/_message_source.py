@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import threading
-import time
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -13,9 +11,7 @@ from typing import Callable
 from quorate import _abi, _arguments, _errors
 from quorate._message import Columns, Data, Encoded, Message, encode
 from quorate._send_batch import BYTES_MAX, MESSAGES_MAX, OVERHEAD_BYTES, BulkSend, Chunk
-
-# How long buffered messages linger while the iterable blocks.
-_PAUSE_SECONDS = 0.01
+from quorate._watcher import watcher
 
 
 class MessageSource:
@@ -30,13 +26,15 @@ class MessageSource:
         self._taken: deque[Encoded] = deque()
         self._send: Callable[[], object] | None = None
         # Held by the watcher thread while it sends on behalf of the thread blocked in `fill`.
-        self.lock = threading.RLock()
+        self._lock = threading.RLock()
+        self._is_filling = False
         self.batches: list[BulkSend] = []
 
     def fill(self) -> bool:
         """Takes messages for one call of the library. Returns False at the end of the iterable."""
         if self._send is not None:
-            _watcher.add(self)
+            self._is_filling = True
+            watcher.add(self._send_while_filling)
         try:
             return self._fill()
         except BaseException:
@@ -45,8 +43,9 @@ class MessageSource:
                 self._taken.clear()
             raise
         finally:
-            with self.lock:
-                _watcher.filling.discard(self)
+            with self._lock:
+                self._is_filling = False
+                watcher.discard(self._send_while_filling)
 
     def _fill(self) -> bool:
         append, size = self._taken.append, 0
@@ -91,39 +90,7 @@ class MessageSource:
         finally:
             self._send = None
 
-
-class _Watcher:
-    """One thread for all sources, which runs only while one of them is in `fill`."""
-
-    def __init__(self) -> None:
-        self.reset()
-
-    def reset(self) -> None:
-        """Also for a forked child, which does not have the thread."""
-        self.filling: set[MessageSource] = set()
-        self._lock = threading.Lock()
-        self._thread: threading.Thread | None = None
-
-    def add(self, source: MessageSource) -> None:
+    def _send_while_filling(self) -> None:
         with self._lock:
-            self.filling.add(source)
-            if self._thread is None or not self._thread.is_alive():
-                self._thread = threading.Thread(target=self._watch, name="quorate", daemon=True)
-                self._thread.start()
-
-    def _watch(self) -> None:
-        while True:
-            time.sleep(_PAUSE_SECONDS)
-            with self._lock:
-                sources = self.filling.copy()
-                if not sources:
-                    self._thread = None
-                    return
-            for source in sources:
-                with source.lock:
-                    if source in self.filling and source._send is not None:
-                        source._send()
-
-
-_watcher = _Watcher()
-os.register_at_fork(after_in_child=_watcher.reset)
+            if self._is_filling and self._send is not None:
+                self._send()

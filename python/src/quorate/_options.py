@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from typing import Union
 
 from quorate import _arguments, _errors
@@ -19,6 +20,7 @@ Value = Union[
     int,
     float,
     bool,
+    timedelta,
     "os.PathLike[str]",
     SubscriptionPosition,
     Iterable[Union[str, int]],
@@ -38,6 +40,8 @@ def as_text(value: Value) -> str:
         return value
     if isinstance(value, bool):
         return "true" if value else "false"
+    if isinstance(value, timedelta):
+        return f"{value // timedelta(microseconds=1)}us"
     if isinstance(value, (int, float, SubscriptionPosition)):
         return str(value)
     if isinstance(value, os.PathLike):
@@ -47,7 +51,7 @@ def as_text(value: Value) -> str:
     # Iterating a mapping would leave out its values.
     if isinstance(value, Iterable) and not isinstance(value, Mapping):
         return ",".join(map(_part, value))
-    raise _arguments.wrong_type("an option", "text, a number or a list", value)
+    raise _arguments.wrong_type("an option", "text, a number, a timedelta or a list", value)
 
 
 def _pem(value: Value, key: str) -> bytes:
@@ -95,6 +99,9 @@ class Config:
         """Sets options. Raises the library's error for the first wrong name or value."""
         for key, value in options.items():
             name = _arguments.text(key, "the name of an option")
+            # A computed time such as `2.5 * 1000`.
+            if isinstance(value, float) and key.endswith(("_ms", "_us")) and 0 <= value < math.inf:
+                value = math.ceil(round(value, 6))
             text = (
                 _pem(value, key) if key.endswith("_pem") else _arguments.text(as_text(value), key)
             )

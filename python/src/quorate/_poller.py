@@ -10,12 +10,14 @@ from typing import Callable
 
 from quorate import _abi, _errors
 from quorate._library import quick
+from quorate._time_slice import TimeSlice
 
 
 class Poller:
     """Retries a non-blocking call of the library whenever an event descriptor is readable."""
 
-    def __init__(self, event_fd: int) -> None:
+    def __init__(self, event_fd: int, time_slice: TimeSlice | None = None) -> None:
+        self._slice = time_slice
         self._event_fd = _errors.check(event_fd)
         self._loop = asyncio.get_running_loop()
         self._process = os.getpid()
@@ -34,6 +36,9 @@ class Poller:
             if deadline is not None and self._loop.time() >= deadline:
                 raise _errors.error(_abi.E_WAIT_TIMEOUT, f"nothing arrived within {timeout} s")
             await self._wait(deadline)
+            # Another task may have blocked the loop since this one was woken.
+            if self._slice is not None:
+                await self._slice.renew()
         return False
 
     async def batch(self, consumer: int, count: int, timeout: float | None) -> int | None:

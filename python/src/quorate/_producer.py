@@ -3,27 +3,33 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import ctypes
-import logging
 import math
 import struct
+import sys
 import threading
+import weakref
 from array import array
 from collections import deque
 from collections.abc import Iterable
+from contextlib import suppress
 from datetime import datetime
+from time import monotonic
 from typing import Callable, Literal, NamedTuple, overload
 
 from quorate import _abi, _arguments, _errors, _options
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient, ClientResource
+from quorate._caller import current_caller, numbering, set_caller
 from quorate._calls import Call, close_in_background
 from quorate._errors import Error, Outcome
-from quorate._failures import Caller, Failures, current_caller
 from quorate._library import quick
+from quorate._log import logger
 from quorate._message import Data, Headers, Id, Message, as_bytes, encode, encode_common
 from quorate._message_source import MessageSource
 from quorate._records import LEVELS, Receipt, receipt
+from quorate._report_reader import ReportReader
 from quorate._resource import CLOSE_SECONDS, INTERRUPTED_SECONDS
 from quorate._send_batch import (
     MESSAGES_MAX,
@@ -34,6 +40,8 @@ from quorate._send_batch import (
     SendBatch,
     SingleSends,
 )
+from quorate._time_slice import TimeSlice
+from quorate._watcher import PAUSE_SECONDS, watcher
 
 _REPORTS_MAX = 2048
 _REPORT = struct.Struct(_abi.DELIVERY_FORMAT)
@@ -80,13 +88,17 @@ class Producer(ClientResource):
         self._since_pause = 0
         self._space: asyncio.Future[None] | None = None
         self._retry: asyncio.TimerHandle | None = None
-        self._failures = Failures()
+        self._slice = TimeSlice()
+        self._submitted_at = 0.0
+        # For the close report: all failed messages, and those whose error no call has got.
+        self._failed = 0
+        self._abandoned = 0
         # Whether the reports that are being processed have an error.
         self._reports_have_error = False
         self._reports = ctypes.create_string_buffer(_REPORTS_MAX * _REPORT.size)
         self._reports_at = ctypes.addressof(self._reports)
-        self._event_fd = -1
-        # Held by `send`, and by the thread that sends while an iterable blocks the event loop.
+        self._reader: ReportReader | None = None
+        # Guards the queue, from which the watcher sends while the program blocks the event loop.
         self._sending = threading.RLock()
 
     def _name(self) -> str:
@@ -99,8 +111,9 @@ class Producer(ClientResource):
 
     def _opened(self, handle: int) -> None:
         super()._opened(handle)
-        self._event_fd = _errors.check(quick.quorate_producer_event_fd(handle))
-        asyncio.get_running_loop().add_reader(self._event_fd, self._take_reports)
+        event_fd = _errors.check(quick.quorate_producer_event_fd(handle))
+        self._reader = ReportReader(event_fd, self._take_reports)
+        _producers.add(self)
 
     # Sending
 
@@ -120,7 +133,7 @@ class Producer(ClientResource):
         """Sends a message, whose place in the order is fixed when this returns.
 
         Await the result for the receipt, at once or later: any number of messages may be in flight.
-        If the waiting task is cancelled, the message is still sent.
+        It is also sent if the waiting task is cancelled, or the program blocks the event loop.
 
         Args:
             value: the content. None with a key is a tombstone, which deletes the key.
@@ -155,10 +168,10 @@ class Producer(ClientResource):
                 singles = self._singles = SingleSends(loop)
                 self._enqueue(singles)
                 # Messages that are sent before the loop continues go to the library together.
-                loop.call_soon(self._submit_singles, singles)
+                loop.call_soon(self._submit)
             if (task := asyncio.current_task(loop)) is not singles.latest_task:
                 singles.latest_task = task
-                singles.callers.add(current_caller())
+                singles.callers.append((singles.count, current_caller()))
             future: asyncio.Future[Receipt] = loop.create_future()
             if singles.add(message, future) == MESSAGES_MAX:
                 self._submit()
@@ -196,13 +209,8 @@ class Producer(ClientResource):
         caller = current_caller(Producer.send_many.__code__)
 
         def send_for_blocked_loop() -> None:
-            with self._sending:
-                self._singles = None
-                self._enqueue_taken(source, caller)
-                # The loop deals with full buffers, refusals and atomic batches when it resumes.
-                while self._queue and not isinstance(self._queue[0][1], AtomicSend):
-                    if self._offer() != _abi.OK:
-                        break
+            self._enqueue_taken(source, caller)
+            self._submit_for_blocked_loop()
 
         try:
             with source.watched(send_for_blocked_loop):
@@ -263,12 +271,12 @@ class Producer(ClientResource):
         _errors.check(status)
         return out.value
 
-    def _send_taken(self, source: MessageSource, caller: Caller) -> None:
+    def _send_taken(self, source: MessageSource, caller: int) -> None:
         self._check()
         self._enqueue_taken(source, caller)
         self._submit()
 
-    def _enqueue_taken(self, source: MessageSource, caller: Caller) -> None:
+    def _enqueue_taken(self, source: MessageSource, caller: int) -> None:
         assert self._loop is not None
         if (chunk := source.take()) is not None:
             source.batches.append(BulkSend(self._loop, chunk, caller))
@@ -278,8 +286,8 @@ class Producer(ClientResource):
         """Leaves the failures of a call that returns no results to `flush` and `close`."""
         for batch in batches:
             batch.is_detached = True
-            failed = sum(isinstance(result, Error) for result in batch.results)
-            self._failures.add_unread(failed, batch.callers)
+            if not self._closed:
+                self._abandoned += sum(isinstance(result, Error) for result in batch.results)
 
     async def _results(self, batches: Iterable[BulkSend]) -> list[Receipt | Error]:
         results: list[Receipt | Error] = []
@@ -300,6 +308,8 @@ class Producer(ClientResource):
             # Lets other tasks run, and the loop process delivery reports.
             self._since_pause = 0
             await asyncio.sleep(0)
+        elif monotonic() >= self._slice.end:
+            await self._slice.renew()
 
     async def _wait_for_space(self) -> None:
         """Waits until the library has accepted all messages that were sent."""
@@ -308,27 +318,33 @@ class Producer(ClientResource):
                 self._space = asyncio.get_running_loop().create_future()
             await asyncio.shield(self._space)
 
+    @numbering
     async def flush(self) -> None:
         """Waits until all messages that were sent have a result.
 
-        Raises the error of a failed message. A task or thread learns of its own messages, whoever
-        has flushed meanwhile. Any other failure is raised until a flush has raised it.
-        A cancelled flush leaves the failures for the next one.
+        A failure is raised by the next flush of the producer, and also by the next flush of each
+        task or thread whose message it may concern. A cancelled flush does not count.
         """
-        handle = self._check()
-        failures, caller = self._failures, current_caller(Producer.flush.__code__)
-        failure, failed_before = failures.pending(caller), failures.count
+        self._check()
+        caller = current_caller(Producer.flush.__code__)
         self._submit()
         await self._wait_for_space()
-        # Makes the library send its incomplete batches now, if `producer.linger_us` is set.
-        quick.quorate_producer_flush(handle, 0)
-        for batch in list(self._batches.values()):
-            await asyncio.shield(batch.done)
-        if failure is None and failures.count > failed_before:
-            failure = failures.pending(caller) or failures.latest
-        if failure is not None:
-            failures.note_raised(caller)
-            raise failure.copy(failure.outcome)
+        if self._handle is None:
+            raise _errors.closed(self._kind).copy("unknown")
+
+        set_caller(caller)
+        flushing = Call(quick.quorate_producer_flush, self._handle, -1)
+        try:
+            # Before the call is finished, after which a cancellation would lose its failure.
+            for batch in list(self._batches.values()):
+                await asyncio.shield(batch.done)
+            await flushing
+        except Error:
+            if not self._closed:
+                self._abandoned = 0
+            raise
+        finally:
+            flushing.cancel()
 
     @property
     def in_flight(self) -> int:
@@ -339,14 +355,19 @@ class Producer(ClientResource):
     # Between the queue and the library
 
     def _enqueue(self, batch: SendBatch) -> None:
-        if self._singles is not batch:
-            self._singles = None
-        self._last_number += 1
-        self._batches[self._last_number] = batch
-        self._queue.append((self._last_number, batch))
+        assert self._reader is not None
+        self._reader.kept = self
+        with self._sending:
+            if self._singles is not batch:
+                self._singles = None
+            self._last_number += 1
+            self._batches[self._last_number] = batch
+            self._queue.append((self._last_number, batch))
+            watcher.add(self._submit_for_blocked_loop)
 
     def _refuse_if_full(self) -> None:
-        waiting_bytes = sum(batch.bytes for _, batch in self._queue)
+        with self._sending:
+            waiting_bytes = sum(batch.bytes for _, batch in self._queue)
         if waiting_bytes > _QUEUED_BYTES_MAX:
             raise _errors.error(
                 _abi.E_WOULD_BLOCK,
@@ -354,37 +375,70 @@ class Producer(ClientResource):
                 help="await producer.drain() between messages",
             )
 
-    def _submit_singles(self, singles: SingleSends) -> None:
-        if self._singles is singles:
-            self._singles = None
-        self._submit()
-
     def _submit(self) -> None:
         """Passes the queue to the library, as far as its buffers have space."""
-        self._singles = None
+        assert self._loop is not None
+        self._submitted_at = monotonic()
         if self._retry is not None:
             self._retry.cancel()
             self._retry = None
-        while self._queue and self._handle is not None:
-            number, batch = self._queue[0]
-            if isinstance(batch, AtomicSend):
-                status = self._offer_atomic(number, batch)
-            else:
-                status = self._offer()
-            if status == _abi.E_WOULD_BLOCK:
-                assert self._loop is not None
-                self._retry = self._loop.call_later(_SPACE_RETRY_SECONDS, self._submit)
-                return
-            if status < 0:
-                # The message was refused; those after it may be accepted.
-                refused, error = batch.accepted, _errors.last_error()
-                if batch.advance(1):
-                    self._queue.popleft()
-                self._record_errors(batch, refused, [error])
-                self._settle(number, refused, [error])
+
+        with self._sending:
+            self._singles = None
+            while self._queue and self._handle is not None:
+                number, batch = self._queue[0]
+                if isinstance(batch, AtomicSend):
+                    status = self._offer_atomic(number, batch)
+                else:
+                    status = self._offer()
+                if status == _abi.E_WOULD_BLOCK:
+                    self._retry = self._loop.call_later(_SPACE_RETRY_SECONDS, self._submit)
+                    return
+                if status < 0:
+                    self._fail(*self._skip_refused())
+            watcher.discard(self._submit_for_blocked_loop)
+
         if self._space is not None and not self._space.done():
             self._space.set_result(None)
         self._space = None
+
+    def _submit_for_blocked_loop(self) -> None:
+        """As `_submit`, in the watcher's thread, which must leave all futures to the loop."""
+        assert self._loop is not None
+        if monotonic() - self._submitted_at < PAUSE_SECONDS:
+            return
+
+        with self._sending:
+            self._singles = None
+            while self._queue and not isinstance(self._queue[0][1], AtomicSend):
+                status = self._offer()
+                if status == _abi.E_WOULD_BLOCK:
+                    return
+                if status < 0:
+                    # If the loop has ended, only the library's warning reports the message.
+                    with suppress(RuntimeError):
+                        self._loop.call_soon_threadsafe(self._fail, *self._skip_refused())
+
+            # The loop retries an atomic batch, and the messages behind it need the watcher then.
+            if not self._queue or self._loop.is_closed():
+                watcher.discard(self._submit_for_blocked_loop)
+
+    def _skip_refused(self) -> tuple[int, int, list[Result]]:
+        """Advances past the message that `_offer` stopped at. Returns the arguments of `_fail`."""
+        error = _errors.last_error()
+        self._add_refusal(1, error)
+
+        number, batch = self._queue[0]
+        index = batch.accepted
+        if batch.advance(1):
+            self._queue.popleft()
+        return number, index, [error]
+
+    def _add_refusal(self, count: int, error: Error) -> None:
+        """Makes `flush` raise for messages that the library has not accepted."""
+        status = _errors.status_of(error.code)
+        text = error.message.encode()
+        _errors.check(quick.quorate_producer_add_failure(self._handle, count, status, text))
 
     def _offer(self) -> int:
         """Passes the first messages of the queue to the library, and returns its status."""
@@ -393,6 +447,7 @@ class Producer(ClientResource):
         first = (number << _INDEX_BITS) + batch.accepted
         tags = array("Q", range(first, first + count))
         accepted = ctypes.c_size_t()
+        set_caller(batch.callers[0][1])
         status: int = quick.quorate_producer_send_batch(
             self._handle, address, count, tags.buffer_info()[0], ctypes.byref(accepted), 0
         )
@@ -404,41 +459,47 @@ class Producer(ClientResource):
     def _offer_atomic(self, number: int, batch: AtomicSend) -> int:
         """As `_offer`, but settles a batch that is refused."""
 
-        def fail(error: Error, *, is_recorded: bool) -> None:
-            errors: list[Result] = [error.copy(error.outcome)] * batch.count
-            if is_recorded:
-                self._record_errors(batch, 0, errors)
-            self._settle(number, 0, errors)
+        def errors(error: Error) -> list[Result]:
+            return [error.copy(error.outcome)] * batch.count
 
         def finish() -> None:
             try:
                 self._settle(number, 0, batch.finish(self.topic))
             except Error as error:
-                fail(error, is_recorded=True)
+                self._fail(number, 0, errors(error))
 
         assert self._handle is not None
+        set_caller(batch.callers[0][1])
         try:
             batch.start(self._handle, finish)
         except _errors.BufferFullError:
             return _abi.E_WOULD_BLOCK
         except Error as error:
             # The batch was never accepted, so it fails no flush if its call raises the refusal.
-            fail(error, is_recorded=batch.is_detached or self._closed)
+            if batch.is_detached:
+                self._add_refusal(batch.count, error)
+            self._fail(number, 0, errors(error))
         self._queue.popleft()
         return _abi.OK
 
-    def _record_errors(self, batch: SendBatch, index: int, results: list[Result]) -> None:
-        """Must precede `_settle`, which ends the waiting for these results."""
-        errors = {at: one for at, one in enumerate(results, index) if isinstance(one, Error)}
-        if errors:
-            self._failures.add(errors[min(errors)], len(errors), batch.callers)
-            self._failures.add_unread(sum(not batch.is_awaited(at) for at in errors), batch.callers)
+    def _fail(self, number: int, index: int, results: list[Result]) -> None:
+        """As `_settle`, for results that may have errors."""
+        # A close may have overtaken a refusal in the watcher's thread.
+        if (batch := self._batches.get(number)) is None:
+            return
+
+        failed = [at for at, one in enumerate(results, index) if isinstance(one, Error)]
+        self._failed += len(failed)
+        self._abandoned += sum(self._closed or not batch.is_awaited(at) for at in failed)
+        self._settle(number, index, results)
 
     def _settle(self, number: int, index: int, results: list[Result]) -> None:
         batch = self._batches[number]
         batch.settle(index, results)
         if batch.unsettled == 0:
             del self._batches[number]
+            if not self._batches and self._reader is not None:
+                self._reader.kept = None
 
     def _take_reports(self) -> None:
         """Called when the library has results."""
@@ -460,6 +521,7 @@ class Producer(ClientResource):
             )
         ]
         tags = reports.cast("B").cast("Q")[:: _REPORT.size // 8].tolist()
+        settle = self._fail if self._reports_have_error else self._settle
         at = 0
         while at < count:
             tag = tags[at]
@@ -470,9 +532,7 @@ class Producer(ClientResource):
                 end = at + 1
                 while end < count and tags[end] - tag == end - at:
                     end += 1
-            if self._reports_have_error:
-                self._record_errors(self._batches[number], index, results[at:end])
-            self._settle(number, index, results[at:end])
+            settle(number, index, results[at:end])
             at = end
         if self._queue:
             self._submit()
@@ -501,7 +561,7 @@ class Producer(ClientResource):
         # Each message has its delivery timeout, which a quota extends.
         await self.close(INTERRUPTED_SECONDS if interrupted else math.inf)
 
-    async def close(self, timeout: float = CLOSE_SECONDS) -> CloseReport:
+    async def close(self, timeout: Duration = CLOSE_SECONDS) -> CloseReport:
         """Waits at most `timeout` seconds for the results of all messages, then frees the producer.
 
         Messages without a result fail with the outcome `unknown`. Abandoned messages are logged,
@@ -515,26 +575,33 @@ class Producer(ClientResource):
         handle = self._handle
         if asyncio.get_running_loop() is not self._loop:
             raise self._other_loop()
-        self._singles = None
-        failures = self._failures
-        failures.note_close(current_caller(Producer.close.__code__))
-        before, failed_before = self.in_flight, failures.count
+        caller = current_caller(Producer.close.__code__)
+        in_flight = self.in_flight
+        failed_before = self._failed
+
         # New messages are refused from here on.
         self._closed = True
         waiting_for = [batch.done for batch in self._batches.values()]
         try:
             if waiting_for:
                 self._submit()
-                quick.quorate_producer_flush(handle, 0)
+                # Ends the lingering. A flush that is cancelled takes no failure from another one.
+                Call(quick.quorate_producer_flush, handle, -1).cancel()
                 await asyncio.wait(waiting_for, timeout=limit)
         except BaseException:
             self._release()
             raise
-        await Call(quick.quorate_producer_close, self._abandon(), 0, None)
-        return CloseReport(before - (failures.count - failed_before), failures.abandoned)
+
+        closing = self._abandon()
+        report = _abi.CloseReport()
+        set_caller(caller)
+        await Call(quick.quorate_producer_close, closing, 0, ctypes.byref(report))
+        # The library also counts this caller's failures that the flush of another has raised.
+        self._abandoned = max(self._abandoned, report.abandoned)
+        return CloseReport(in_flight - (self._failed - failed_before), self._abandoned)
 
     def _closed_report(self) -> CloseReport:
-        return CloseReport(0, 0 if self._is_inherited() else self._failures.abandoned)
+        return CloseReport(0, 0 if self._is_inherited() else self._abandoned)
 
     def _release(self) -> None:
         if (handle := self._abandon()) is not None:
@@ -542,39 +609,67 @@ class Producer(ClientResource):
 
     def _abandon(self) -> int | None:
         """Fails the messages without a result. Returns the handle, unless it is closed."""
-        handle = self._take_handle()
-        self._stop(lambda outcome: _errors.closed(self._kind).copy(outcome))
-        if handle is not None and self._failures.abandoned:
-            logging.getLogger("quorate").warning(
-                "the producer for %s was closed with %d messages that have no receipt: %s",
-                self.topic,
-                self._failures.abandoned,
-                self._failures.latest,
-            )
+        with self._sending:
+            handle = self._take_handle()
+            self._stop(lambda outcome: _errors.closed(self._kind).copy(outcome))
+
+        if handle is not None and self._abandoned:
+            text = "the producer for %s was closed with %d messages that have no receipt"
+            logger.warning(text, self.topic, self._abandoned)
         return handle
 
     def _stop(self, failure: Callable[[Outcome], Error]) -> None:
         """Stops everything that needs the handle, and fails the messages without a result."""
-        # After the close, the number may belong to another descriptor.
-        event_fd, self._event_fd = self._event_fd, -1
-        if event_fd >= 0 and self._loop is not None and not self._loop.is_closed():
-            self._loop.remove_reader(event_fd)
+        if self._reader is not None:
+            self._reader.stop()
         if self._retry is not None:
             self._retry.cancel()
             self._retry = None
-        self._handle = None
-        self._queue.clear()
+        with self._sending:
+            self._handle = None
+            self._queue.clear()
+            watcher.discard(self._submit_for_blocked_loop)
+
         batches, self._batches = self._batches, {}
-        self._failures.note_close()
         for batch in batches.values():
-            error = failure("unknown" if batch.accepted else "not_applied")
-            self._failures.add(error, batch.unsettled, batch.callers)
+            self._failed += batch.unsettled
+            self._abandoned += batch.unsettled
             batch.fail(lambda accepted: failure("unknown" if accepted else "not_applied"))
         if self._space is not None and not self._space.done():
             self._space.set_result(None)
 
+    def _warn_if_unconfirmed(self) -> None:
+        """For a producer that ends without a close."""
+        if self._handle is None or self._is_inherited():
+            return
+
+        queued = sum(batch.count - batch.accepted for _, batch in self._queue.copy())
+        if count := queued + quick.quorate_producer_in_flight(self._handle):
+            logger.warning(
+                "%d messages for %s were not delivered, or not confirmed, before their producer "
+                "ended; close it, or use `async with`",
+                count,
+                self.topic,
+            )
+
     def __del__(self) -> None:
-        self._release_unclosed(_close)
+        handle = getattr(self, "_handle", None)
+        if handle is None or self._is_inherited() or sys.is_finalizing():
+            return
+
+        # It has messages in flight only if its event loop has ended.
+        self._warn_if_unconfirmed()
+        assert self._reader is not None
+        self._reader.stop_then(lambda: _close(handle))
+
+
+_producers: weakref.WeakSet[Producer] = weakref.WeakSet()
+
+
+@atexit.register
+def _warn_at_exit() -> None:
+    for producer in list(_producers):
+        producer._warn_if_unconfirmed()
 
 
 def receipts(results: list[Result]) -> list[Receipt]:

@@ -116,8 +116,26 @@ class Record(NamedTuple):
 
     def _derived_id(self, number: int, *author: str) -> UUID:
         number = _arguments.integer(number, "number", 0, 2**32 - 1)
-        place = (self.topic, self.partition, self.offset, self.hlc, number, *author)
-        return message_id("\n".join(map(str, place)))
+        return message_id("\n".join((self._identity(), str(number), *author)))
+
+    def _identity(self) -> str:
+        """The text from which ids are made. A redriven dead letter has that of its original."""
+        # Programs copy headers, so they count only on the record whose topic and id they name.
+        named = self._header_text("quorate-redrive").rpartition(" ")[0]
+        if named and self.id is not None and named == f"{self.topic} {self.id}":
+            original = self._header_text("quorate-original").split(" ", 3)
+            if original[0] == self.topic:
+                return "\n".join(original)
+
+        return f"{self.topic}\n{self.partition}\n{self.offset}\n{self.hlc}"
+
+    def _header_text(self, name: str) -> str:
+        """Empty if there is no such header, or it is not UTF-8."""
+        value = next((value for key, value in self.headers if key == name), None)
+        try:
+            return (value or b"").decode()
+        except UnicodeDecodeError:
+            return ""
 
     @property
     def timestamp(self) -> datetime:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import struct
+from collections import deque
 from typing import Callable, NamedTuple, Union
 
 from quorate import _abi
 from quorate._calls import Call
 from quorate._errors import Error
-from quorate._failures import Caller
 from quorate._library import quick
 from quorate._message import Columns, Encoded, Packed
 from quorate._records import Receipt, receipt
@@ -57,8 +57,8 @@ class SendBatch:
         self.accepted = 0
         # How many have no result.
         self.unsettled = len(chunk.messages.values)
-        # Those that have sent the messages.
-        self.callers: set[Caller] = set()
+        # Where the messages of each caller begin, and its number. The first sent the next message.
+        self.callers: deque[tuple[int, int]] = deque()
         # Set when all have a result.
         self.done: asyncio.Future[None] = loop.create_future()
 
@@ -68,7 +68,7 @@ class SendBatch:
         raise NotImplementedError
 
     def packed(self) -> tuple[int, int]:
-        """The address and the number of the next messages for the library."""
+        """The address and the number of the next messages for the library, all of one caller."""
         packed = self._packed
         if packed is None or self.accepted == self._packed_from + packed.count:
             chunk = self._messages.part(self.accepted, self.accepted + MESSAGES_MAX)
@@ -78,11 +78,16 @@ class SendBatch:
             packed = self._packed = Packed(chunk)
             self._packed_from = self.accepted
         first = self.accepted - self._packed_from
-        return packed.address(first), packed.count - first
+        count = packed.count - first
+        if len(self.callers) > 1:
+            count = min(count, self.callers[1][0] - self.accepted)
+        return packed.address(first), count
 
     def advance(self, count: int) -> bool:
         """Advances past messages that were accepted or refused. Returns whether none are left."""
         self.accepted += count
+        if len(self.callers) > 1 and self.callers[1][0] == self.accepted:
+            self.callers.popleft()
         if self.accepted < len(self._messages.values):
             return False
         # The library has copied them.
@@ -162,9 +167,9 @@ class BulkSend(SendBatch):
 
     __slots__ = ("is_detached", "results")
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, chunk: Chunk, caller: Caller) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, chunk: Chunk, caller: int) -> None:
         super().__init__(loop, chunk)
-        self.callers.add(caller)
+        self.callers.append((0, caller))
         # Whether the call has ended without returning the results.
         self.is_detached = False
         self.results: list[Result | None] = [None] * len(chunk.messages.values)
@@ -189,7 +194,7 @@ class AtomicSend(BulkSend):
     __slots__ = ("_call", "_expect_end", "_receipts")
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, chunk: Chunk, caller: Caller, expect_end: int
+        self, loop: asyncio.AbstractEventLoop, chunk: Chunk, caller: int, expect_end: int
     ) -> None:
         super().__init__(loop, chunk, caller)
         self._expect_end = expect_end

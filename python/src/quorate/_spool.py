@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 
-from quorate import _abi, _arguments, _errors, _options
+from quorate import _abi, _arguments, _errors, _log, _options
 from quorate._admin import Json, take_json
 from quorate._arguments import Duration
 from quorate._calls import Call, close_in_background
@@ -113,6 +113,7 @@ class Spool(Resource):
                 self._handle = self._opened_handle.value
 
     def _start_open(self, out: object) -> Call:
+        _log.start()
         names = _arguments.text(self._directory, "directory"), _arguments.text(self.topic, "topic")
         with _options.client_config(self._context, self._options) as config:
             return Call(quick.quorate_spool_open, config.handle, *names, out)
@@ -197,6 +198,7 @@ class Spool(Resource):
         handle = self._take_handle()
         if handle is not None:
             await Call(quick.quorate_spool_close, handle)
+            await _log.flush()
 
     def _release(self) -> None:
         if (handle := self._take_handle()) is not None:

@@ -6,6 +6,7 @@ import asyncio
 import ctypes
 from collections.abc import AsyncIterator, Generator
 from contextlib import suppress
+from time import monotonic
 from typing import Any, NamedTuple
 
 from quorate import _abi, _arguments, _errors, _options
@@ -17,6 +18,7 @@ from quorate._library import quick
 from quorate._poller import Poller
 from quorate._position import SubscriptionPosition
 from quorate._records import Record, decode, take_records
+from quorate._time_slice import TimeSlice
 
 # The maximum number of records taken at once; decoding them delays the event loop.
 RECORDS_MAX = 1000
@@ -39,6 +41,7 @@ class Subscription(ClientResource):
         self._client = client
         self._options = options
         self._poller: Poller | None = None
+        self._slice = TimeSlice()
         # Records that were taken from the library, last one first.
         self._prefetched: list[Record] = []
 
@@ -52,13 +55,16 @@ class Subscription(ClientResource):
 
     def _opened(self, handle: int) -> None:
         super()._opened(handle)
-        self._poller = Poller(quick.quorate_consumer_event_fd(handle))
+        self._poller = Poller(quick.quorate_consumer_event_fd(handle), self._slice)
 
     def __aiter__(self) -> Subscription:
         return self
 
     async def __anext__(self) -> Record:
-        record = self._prefetched.pop() if self._prefetched else await self.next()
+        if self._prefetched and monotonic() < self._slice.end:
+            return self._prefetched.pop()
+
+        record = await self.next()
         if record is None:
             raise StopAsyncIteration
         return record
@@ -70,6 +76,8 @@ class Subscription(ClientResource):
         records are missing; call it again to continue.
         """
         limit = _arguments.time_limit(timeout)
+        if monotonic() >= self._slice.end:
+            await self._slice.renew()
         if not self._prefetched:
             records = await self._take(RECORDS_MAX, limit)
             # Another task may have taken records meanwhile, which are before these.
@@ -81,6 +89,7 @@ class Subscription(ClientResource):
         count = _arguments.count(max, "max")
 
         async def step() -> list[Record] | None:
+            await self._slice.renew()
             return pop_up_to(self._prefetched, count) or await self._take(count, None) or None
 
         return AsyncSteps(step)
@@ -97,6 +106,8 @@ class Subscription(ClientResource):
         batch = await self._poller.batch(self._handle or 0, max, timeout)
         if batch is None:
             return []
+
+        self._slice.begin()
         try:
             return decode(batch)
         finally:
@@ -208,9 +219,12 @@ class Read:
         options: dict[str, _options.Value] | None = self._options
         # The rest of the current page, last record first.
         records: list[Record] = []
+        time_slice = TimeSlice()
 
         async def step() -> Record | None:
             nonlocal options
+            if monotonic() >= time_slice.end:
+                await time_slice.renew()
             while not records and (asked := options) is not None:
                 page = await self._page(asked)
                 # Another task may have read this page meanwhile.

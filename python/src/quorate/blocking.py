@@ -14,9 +14,8 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-import threading
 from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from contextvars import copy_context
 from datetime import datetime
 from typing import Any, Callable, Literal, TypeVar, overload
@@ -36,9 +35,10 @@ from quorate import (
 )
 from quorate._arguments import Duration
 from quorate._blocking_resource import _attribute, _Resource, _waiting
+from quorate._caller import current_caller, lend, this_thread
 from quorate._errors import Error
-from quorate._failures import Caller, lend
 from quorate._group_record import PartitionNotice, PendingBatch
+from quorate._handler_threads import HandlerThreads
 from quorate._iterators import Steps
 from quorate._message import Data, Headers, Id, Message
 from quorate._message_source import MessageSource
@@ -136,6 +136,7 @@ class Client(_Resource):
         name: str,
         topics: Sequence[str],
         *,
+        start: Position | None = None,
         on_assigned: Callable[[PartitionNotice], object] | None = None,
         on_revoked: Callable[[PartitionNotice], object] | None = None,
         **options: Value | None,
@@ -145,7 +146,7 @@ class Client(_Resource):
         The callbacks run in the thread that asks for records, or in a thread of `Group.run`.
         """
         inner = self._inner.group(
-            name, topics, on_assigned=on_assigned, on_revoked=on_revoked, **options
+            name, topics, start=start, on_assigned=on_assigned, on_revoked=on_revoked, **options
         )
         inner._check_listeners(awaited=False)
         return Group(self._portal, inner)
@@ -165,7 +166,7 @@ class Client(_Resource):
 
         return Steps(lambda: self._call(take()))
 
-    def close(self, timeout: float = CLOSE_SECONDS) -> None:
+    def close(self, timeout: Duration = CLOSE_SECONDS) -> None:
         """Closes everything that is open; see `quorate.Client.close`."""
         if self._needs_close():
             self._close_with(self._inner.close(timeout))
@@ -174,14 +175,6 @@ class Client(_Resource):
         self._call(closing)
         self._portal.stop()
         self._portal.join()
-
-
-class _ThreadState(threading.local):
-    def __init__(self) -> None:
-        self.caller = Caller()
-
-
-_this_thread = _ThreadState()
 
 
 class Producer(_Resource):
@@ -197,7 +190,7 @@ class Producer(_Resource):
     def _call(self, work: Coroutine[Any, Any, T]) -> T:
         # The call's task starts with a copy of this context.
         context = copy_context()
-        context.run(lend, _this_thread.caller)
+        context.run(lend, this_thread.caller)
         return context.run(self._portal.call, work)
 
     def send(
@@ -247,7 +240,7 @@ class Producer(_Resource):
         self, messages: Iterable[Message | Data], *, return_exceptions: bool = False
     ) -> list[Receipt] | list[Receipt | Error]:
         """Sends messages in order and waits for receipts; see `quorate.Producer.send_many`."""
-        inner, caller = self._inner, _this_thread.caller
+        inner, caller = self._inner, this_thread.caller
         source = MessageSource(messages)
         inner._open_handle()
 
@@ -290,7 +283,7 @@ class Producer(_Resource):
         inner = self._inner
         return super()._needs_close() or not (inner._handle is None or inner._is_inherited())
 
-    def close(self, timeout: float = CLOSE_SECONDS) -> _producer.CloseReport:
+    def close(self, timeout: Duration = CLOSE_SECONDS) -> _producer.CloseReport:
         """Waits for receipts and frees the producer; see `quorate.Producer.close`."""
         if not self._needs_close():
             return self._inner._closed_report()
@@ -442,7 +435,9 @@ class GroupRecord(_group_record.GroupRecord):
 
     def ack_wait(self) -> None:  # type: ignore[override]
         """Acknowledges the record, and waits until a majority of the brokers has stored that."""
-        self._portal.call(super().ack_wait())
+        context = copy_context()
+        context.run(lend, current_caller())
+        context.run(self._portal.call, super().ack_wait())
 
     _portal: Portal
 
@@ -499,8 +494,10 @@ class Group(_Resource):
     def _take(self, count: int, timeout: float | None) -> PendingBatch | None:
         # The loop's task may outlive this call, and must not keep the records then.
         taken: list[PendingBatch | None] = []
+        caller = current_caller()
 
         async def take() -> None:
+            lend(caller)
             taken.append(await self._inner._take(count, timeout))
 
         self._call(take())
@@ -508,7 +505,8 @@ class Group(_Resource):
 
     def _notify(self, batch: PendingBatch) -> None:
         with self._inner._confirming(batch):
-            _handlers.check_result(self._inner._call_listener(batch), "the callback")
+            returned = _handlers.waited(self._inner._call_listener(batch))
+            _handlers.check_result(returned, "the callback")
 
     def _own(self, batch: PendingBatch) -> list[GroupRecord]:
         records = batch.records(GroupRecord)
@@ -526,18 +524,20 @@ class Group(_Resource):
         parallel = _arguments.count(parallel, "parallel")
         # The exceptions that end the run. An asyncio future cannot carry every exception.
         failures: list[BaseException] = []
+        caller = current_caller()
         context = copy_context()
 
         def handle(record: GroupRecord) -> None:
             record._portal = self._portal
             try:
                 with _handlers.ForkBoundary():
-                    returned = handler(record)
+                    returned = _handlers.waited(handler(record))
             except BaseException as error:
                 _handlers.fail(record, error)
                 if not isinstance(error, (Exception, asyncio.CancelledError)):
                     raise
             else:
+                lend(caller)
                 _handlers.succeed(record, returned)
 
         def in_thread(function: Callable[[T], None]) -> Callable[[T], asyncio.Future[None]]:
@@ -548,13 +548,13 @@ class Group(_Resource):
                     failures.append(error)
                     self.stop()
 
-            return lambda argument: self._portal.loop.run_in_executor(threads, call, argument)
+            return lambda argument: asyncio.wrap_future(threads.submit(lambda: call(argument)))
 
         async def run() -> None:
             handling, notifying = in_thread(handle), in_thread(self._notify)
             await self._inner._run(GroupRecord, handling, notifying, parallel, asyncio.Event())
 
-        with ThreadPoolExecutor(parallel, thread_name_prefix="quorate-handler") as threads:
+        with closing(HandlerThreads()) as threads:
             running = self._portal.start(run())
             try:
                 result(running)
@@ -572,7 +572,7 @@ class Group(_Resource):
 
     def commit(self) -> None:
         """Waits until the acknowledgements are stored; see `quorate.Group.commit`."""
-        self._call(self._inner._commit(threading.current_thread()))
+        self._call(self._inner._commit(current_caller()))
 
     def leave(self) -> None:
         """As `close`, but a named member also releases its partitions."""
@@ -593,9 +593,6 @@ class _Iteration(_group.RecordLoop[GroupRecord]):
     def __next__(self) -> GroupRecord:
         if any(record._batch.unanswered for record in self._latest[:]):
             self._leave_unanswered(sys._getframe(1))
-        self._steps += 1
-        if self._steps % _group._RECORDS_PER_TURN == 0:
-            self._group._log_events()
         record = self._advance() or self._keep(next(self._blocking))
         record._portal = self._blocking._portal
         return record
@@ -622,6 +619,11 @@ class Admin:
     redrive_group = _waiting(_admin.Admin.redrive_group)
     create_group = _waiting(_admin.Admin.create_group)
     alter_group = _waiting(_admin.Admin.alter_group)
+    pause_group = _waiting(_admin.Admin.pause_group)
+    resume_group = _waiting(_admin.Admin.resume_group)
+    list_jobs = _waiting(_admin.Admin.list_jobs)
+    retry_job = _waiting(_admin.Admin.retry_job)
+    finish_job = _waiting(_admin.Admin.finish_job)
     list_aside = _waiting(_admin.Admin.list_aside)
     drop_aside = _waiting(_admin.Admin.drop_aside)
     redrive_dead_letters = _waiting(_admin.Admin.redrive_dead_letters)

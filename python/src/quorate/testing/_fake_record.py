@@ -88,6 +88,9 @@ class FakeRecord(GroupRecord):
     def is_owned(self) -> bool:
         return self.answer is None
 
+    def _requeue(self) -> None:
+        """An interrupt leaves the record without an answer."""
+
     def _keep(self, answer: Answer, why: str | BaseException | None, delay: float | None) -> bool:
         if self.is_answered:
             message = f"the record {self.place} was answered before"
