@@ -4,6 +4,7 @@
 //! The runtime has a thread of its own, so every answer is given from a thread outside of it.
 
 mod outage_driver;
+mod program_driver;
 mod spool_driver;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,10 @@ struct Driver {
 }
 
 fn main() -> Result<()> {
+    if std::env::args().nth(1).as_deref() == Some("--program") {
+        return program_driver::run();
+    }
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -30,12 +30,13 @@ from runner.outage_play import (
 )
 from runner.play import Play
 from runner.process import Failure, Process
+from runner.program_play import LANGUAGES, ProgramPlay, ProgramScenario, load_program_scenarios
 from runner.scenario import ROOT, SUITE, Client, Scenario, gaps, load_clients, load_scenarios
 from runner.spool_client import CommandSpool, LibrarySpool, Open
 from runner.spool_play import CLIENTS, SpoolPlay, SpoolScenario, load_spool_scenarios
 
 Start = Callable[[Joining], Member]
-AnyScenario = Scenario | SpoolScenario | OutageScenario
+AnyScenario = Scenario | SpoolScenario | OutageScenario | ProgramScenario
 
 MEMORY = Path("/dev/shm")
 BUILD = "cargo build --workspace --lib --bin quorate --example conformance-driver"
@@ -46,7 +47,7 @@ def parse_arguments(clients: list[Client]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/conformance/run", description=__doc__)
     add = parser.add_argument
     add("filters", nargs="*", metavar="TEXT", help="only scenarios whose FILE/NAME/ORDER has this")
-    names = {*(each.name for each in clients), *CLIENTS}
+    names = {*(each.name for each in clients), *CLIENTS, *LANGUAGES}
     add("--client", action="append", choices=sorted(names), help="only this one")
     add("--broker", type=Path, default=debug / "quorate", help="the program `quorate`")
     add("--library", type=Path, default=debug / "libquorate.so", help="for C and Python")
@@ -67,11 +68,16 @@ def built(path: Path) -> Path:
 
 def compile_driver(name: str, arguments: argparse.Namespace, directory: Path, *flags: str) -> Path:
     # The name under which a program looks for the library.
-    library, driver = directory / "libquorate.so.0", directory / name
+    library, driver = directory / "libquorate.so.0", directory / name.replace(".", "_")
     if not library.exists():
         library.symlink_to(built(arguments.library))
-    command = [os.environ.get("CC", "cc"), "-std=c11", "-Wall", "-Wextra", "-Werror", *flags]
-    command += [f"-I{ROOT}/include", f"{SUITE}/drivers/{name}.c", str(library)]
+
+    if name.endswith(".cpp"):
+        command = [os.environ.get("CXX", "c++"), "-std=c++17", "-pthread"]
+    else:
+        command = [os.environ.get("CC", "cc"), "-std=c11"]
+    command += ["-Wall", "-Wextra", "-Werror", *flags]
+    command += [f"-I{ROOT}/include", f"{SUITE}/drivers/{name}", str(library)]
     subprocess.run([*command, "-o", driver], check=True)
     return driver
 
@@ -91,21 +97,26 @@ def python_environment(arguments: argparse.Namespace, directory: Path) -> dict[s
 def prepare_driver(
     kind: str, client: str, arguments: argparse.Namespace, directory: Path
 ) -> tuple[list[object], dict[str, str]]:
-    """Builds a library's driver for spools or outages. Returns its command and its variables."""
+    """Builds a driver for spools, outages or programs. Returns its command and its variables."""
     match client:
         case "rust":
             return [built(arguments.rust_driver), f"--{kind}"], {}
-        case "c":
+        case "node":
+            subprocess.run([ROOT / "node/build.sh"], check=True)
+            return ["node", ROOT / f"node/build/{kind}-driver.js"], {}
+        case "c" | "cpp":
             sanitized = "-fsanitize=address,undefined", "-fno-sanitize-recover=all"
-            driver = compile_driver(f"{kind}_driver", arguments, directory, *sanitized)
+            driver = compile_driver(f"{kind}_driver.{client}", arguments, directory, *sanitized)
             return [driver], {"LD_LIBRARY_PATH": str(directory)}
         case _:
             script = SUITE / f"drivers/{kind}_driver.py"
             return [sys.executable, script, client], python_environment(arguments, directory)
 
 
-def prepare_outage(client: str, arguments: argparse.Namespace, directory: Path) -> StartDriver:
-    driver, own = prepare_driver("outage", client, arguments, directory)
+def prepare_process(
+    kind: str, client: str, arguments: argparse.Namespace, directory: Path
+) -> StartDriver:
+    driver, own = prepare_driver(kind, client, arguments, directory)
     return lambda words, environment: Process([*driver, *words], {**environment, **own})
 
 
@@ -127,7 +138,7 @@ def prepare(client: str, arguments: argparse.Namespace, directory: Path) -> Star
         case "rust":
             return partial(LibraryMember, [built(arguments.rust_driver)], {})
         case "c":
-            driver = compile_driver("driver", arguments, directory, "-pthread")
+            driver = compile_driver("driver.c", arguments, directory, "-pthread")
             return partial(LibraryMember, [driver], {"LD_LIBRARY_PATH": str(directory)})
         case "asyncio" | "blocking":
             python = [sys.executable, SUITE / "drivers/driver.py", client]
@@ -157,7 +168,9 @@ def play_all(plays: list[tuple[AnyScenario, str]], arguments: argparse.Namespace
         of_spools = {client for it, client in plays if isinstance(it, SpoolScenario)}
         of_groups = {client for it, client in plays if isinstance(it, Scenario)}
         of_outages = {client for it, client in plays if isinstance(it, OutageScenario)}
-        drivers = {client: prepare_outage(client, arguments, directory) for client in of_outages}
+        of_programs = {client for it, client in plays if isinstance(it, ProgramScenario)}
+        drivers = {it: prepare_process("outage", it, arguments, directory) for it in of_outages}
+        programs = {it: prepare_process("program", it, arguments, directory) for it in of_programs}
         opens = {client: prepare_spool(client, arguments, directory) for client in of_spools}
         starts = {client: prepare(client, arguments, directory) for client in of_groups}
         quorate = built(arguments.broker)
@@ -176,11 +189,16 @@ def play_all(plays: list[tuple[AnyScenario, str]], arguments: argparse.Namespace
                 if isinstance(scenario, OutageScenario):
                     if scenario.own_cluster:
                         cluster = Cluster(quorate, data / str(number), 1, "100ms")
+                elif isinstance(scenario, ProgramScenario):
+                    if scenario.own_cluster:
+                        cluster = Cluster(quorate, data / str(number), 1)
                 elif scenario.brokers > 1:
                     respawn = "100ms" if isinstance(scenario, SpoolScenario) else "0"
                     cluster = Cluster(quorate, data / str(number), scenario.brokers, respawn)
                 if isinstance(scenario, OutageScenario):
                     OutagePlay(cluster, drivers[client], data / f"outage-{number}").run(scenario)
+                elif isinstance(scenario, ProgramScenario):
+                    ProgramPlay(cluster, programs[client], f"p{number}").run(scenario, client)
                 elif isinstance(scenario, SpoolScenario):
                     spool = data / f"spool-{number}"
                     SpoolPlay(cluster, opens[client], spool, full=arguments.full).run(scenario)
@@ -236,6 +254,13 @@ def main() -> int:
         if any(text in str(scenario) for text in arguments.filters or [""])
         for client in CLIENTS
         if client in (arguments.client or CLIENTS)
+    ]
+    plays += [
+        (scenario, client)
+        for scenario in load_program_scenarios()
+        if any(text in str(scenario) for text in arguments.filters or [""])
+        for client in LANGUAGES
+        if client in (arguments.client or LANGUAGES) and client not in scenario.lacking
     ]
     # First, because they mostly wait.
     plays[:0] = [

@@ -13,6 +13,9 @@ from runner.member import Answer, Delivery, Joining, Member
 from runner.process import DEADLINE_S, Ended, Failure
 from runner.websocket import WebSocket
 
+# The error for an answer that comes too late.
+STALE_GENERATION = "QRT-0706"
+
 # The gateway may share one member among callers with equal arguments; these make them differ.
 _holds_ms = itertools.count(600_000)
 
@@ -120,8 +123,12 @@ class SocketMember(Member):
     def join(self) -> None:
         shared = dict(self._joining.settings)
         most = int(shared.pop("in_flight_max", self._joining.holds))
+        request = {"group": self._joining.group, "topics": self._joining.topics, "max": most}
+        if limit := shared.pop("handle_timeout_ms", None):
+            request |= {"handle_timeout_ms": int(limit), "resume": []}
+
         _create_group(self._joining, shared)
-        self._request("join", group=self._joining.group, topics=self._joining.topics, max=most)
+        self._request("join", **request)
 
     def take(self, seconds: float) -> Delivery | None:
         if self._events:
@@ -130,13 +137,20 @@ class SocketMember(Member):
             event = json.loads(text)
         else:
             return None
+        if event.get("msg") == "lost":
+            return self.take(seconds)
         if event["type"] != "event":
             raise (Ended if event["type"] == "error" else Failure)(json.dumps(event))
         message = event["message"]
         return Delivery.from_json({**event, **message, "value": message["payload"]})
 
     def answer(self, delivery: Delivery, answer: Answer) -> bool:
-        self._request("settle", **_settlement(delivery, answer))
+        try:
+            self._request("settle", **_settlement(delivery, answer))
+        except Ended as refusal:
+            if STALE_GENERATION not in str(refusal):
+                raise
+            return False
         return True
 
     def stop(self) -> None:

@@ -4,6 +4,7 @@ import os
 from itertools import groupby
 
 from runner.outage_play import LIBRARIES, load_outage_scenarios
+from runner.program_play import LANGUAGES, load_program_scenarios
 from runner.scenario import ROOT, Client, Scenario
 from runner.spool_play import CLIENTS, load_spool_scenarios
 
@@ -14,6 +15,16 @@ OUTAGES = (
     " spool. After the outage, each of them continues.\nOnly those in the last column may end"
     " instead; their next call then fails with the cause, and the program opens them again."
 )
+
+
+def _programs() -> list[str]:
+    lines = ["", "## Programs", ""]
+    lines += [f"These scenarios run small programs in {', '.join(LANGUAGES.values())}.", ""]
+    lines += ["| scenario | except in |", "|---|---|"]
+    for each in load_program_scenarios():
+        exceptions = "; ".join(f"{LANGUAGES[name]}: {why}" for name, why in each.lacking.items())
+        lines += [f"| {each.says} | {exceptions} |"]
+    return lines
 
 
 def _tables(scenarios: list[Scenario], clients: list[Client]) -> str:
@@ -55,6 +66,7 @@ def _tables(scenarios: list[Scenario], clients: list[Client]) -> str:
         lacks = {what for client in having for what, why in client.lacks.items() if why == reason}
         listed = ", ".join(what if " " in what else f"`{what}`" for what in sorted(lacks))
         lines += [f"| {number} | {titles} | {reason} | {listed} |"]
+    lines += _programs()
     lines += ["", "## Spools", "", "The HTTP gateway has no [spool](../guides/spool.md)."]
     lines += [f"These scenarios are played through {', '.join(CLIENTS.values())}:", ""]
     lines += [f"* {each.says}." for each in load_spool_scenarios()]

@@ -127,6 +127,24 @@ class Play:
     def do_redrive(self, group: str) -> None:
         self._gateway.call("POST", f"groups/{group}/redrive", {})
 
+    def do_redrive_dead_letter(self, value: str) -> None:
+        self._operate("redrive", self._group, "--dead-letters")
+
+        original = self._published[value]
+        path = f"topics/{original.topic}/records?partition={original.partition}&last_n=1"
+        self._published[value] = Delivery.from_json(self._gateway.insist("GET", path)["records"][0])
+
+    def do_pause_group(self, group: str) -> None:
+        self._operate("pause", group)
+
+    def do_resume_group(self, group: str) -> None:
+        self._operate("resume", group)
+
+    def _operate(self, *arguments: str) -> None:
+        done = self._cluster.run("group", *arguments)
+        if done.returncode != 0:
+            raise Failure(done.stderr)
+
     def do_reset(self, to: str) -> None:
         self._gateway.call("POST", f"groups/{self._group}/reset", {"to": to})
 
