@@ -19,12 +19,13 @@ export function checkHandler(handler: Handler<RunningJob>): void {
 }
 
 /**
- * Waits for the handler and for an array of promises that it returns, and throws their failure.
+ * Waits for the handler and for a collection of promises that it returns, and throws their failure.
  * Returns an error if the handler has returned work that cannot be awaited.
  */
 export async function callHandler(handler: Handler<RunningJob>, job: RunningJob): Promise<TypeError | undefined> {
   const returned = await handler(job);
-  const results = Array.isArray(returned) ? await awaitAll(returned) : [returned];
+  const parts = partsOf(returned);
+  const results = parts ? await awaitAll(parts.flat()) : [returned];
 
   for (const result of results) {
     if (result instanceof Retry || result instanceof Reject) throw result;
@@ -32,6 +33,16 @@ export async function callHandler(handler: Handler<RunningJob>, job: RunningJob)
 
     const work = unfinishedWork(result);
     if (work) return new TypeError(`the handler has returned ${work}; ${ADVICE}`);
+  }
+  return undefined;
+}
+
+/** The values of an array, a set, or a map, and the promises of a plain object. */
+function partsOf(result: unknown): unknown[] | undefined {
+  if (Array.isArray(result) || result instanceof Set || result instanceof Map) return [...(result as { values(): Iterable<unknown> }).values()];
+  if (typeof result === 'object' && result !== null && Object.getPrototypeOf(result) === Object.prototype) {
+    // Its other values, such as a timer in a program's state, are no work of this job.
+    return Object.values(result).filter(types.isPromise);
   }
   return undefined;
 }

@@ -58,6 +58,8 @@ const SILENCE_CHECK_MS = 1_000;
 const BLOCKED_MAX_MS = 30_000;
 /** The jobs that wait for their handlers are extended so often within their time limit. */
 const EXTENSIONS_PER_LIMIT = 20;
+/** Jobs that are still arriving are extended so often within their time limit. */
+const ARRIVAL_CHECKS_PER_LIMIT = 4;
 
 /** The handlers and answers of one `run`. Those of jobs with leases outlive a connection. */
 export class Member {
@@ -85,6 +87,8 @@ export class Member {
   /** Runs while the member has no connection. */
   #leaseTimer: NodeJS.Timeout | undefined;
   #silentMs = 0;
+  /** The bytes that had been read at the last message that was no job. */
+  #readAtReply = 0;
   readonly #finished = new AbortController();
   readonly #unwatch: (() => void) | undefined;
   readonly #unwatchExit = onExit(() => {
@@ -121,17 +125,20 @@ export class Member {
     const renewing = this.gateways.credentials.isRenewable ? this.#keepRenewing(connection.token) : undefined;
     const leaseMs = connection.reply.lease_ms;
     const watching = leaseMs === undefined ? undefined : this.#watch(connection.socket, leaseMs);
+    const extending = this.limits.limitMs > 0 ? this.#extendArriving(connection.socket) : undefined;
 
     try {
       for (const id of this.#requests.keys()) this.#send(id);
       this.#advance();
       for await (const message of connection.messages) {
+        if (message.type !== 'event') this.#readAtReply = connection.socket.bytesRead;
         this.#receive(message);
         this.#advance();
       }
     } finally {
       clearInterval(renewing);
       clearInterval(watching);
+      clearInterval(extending);
       await this.#disconnect(leaseMs);
     }
   }
@@ -153,6 +160,18 @@ export class Member {
       else if (isSilent) socket.ping();
     };
     return setInterval(look, SILENCE_CHECK_MS).unref();
+  }
+
+  /** The time that jobs spend on a narrow link must not count against their limit. */
+  #extendArriving(socket: WebSocket): NodeJS.Timeout {
+    let { bytesRead } = socket;
+
+    const look = (): void => {
+      const isReceiving = socket.bytesRead !== bytesRead && socket.bytesRead !== this.#readAtReply;
+      ({ bytesRead } = socket);
+      if (isReceiving) void this.#extend({ extend_except: [...this.#running.keys()] });
+    };
+    return setInterval(look, this.limits.limitMs / ARRIVAL_CHECKS_PER_LIMIT).unref();
   }
 
   #checkLoop(): void {
@@ -301,14 +320,14 @@ export class Member {
 
     this.#unstartedExtendedAt = performance.now();
     // The gateway reports each job that is lost by itself.
-    void this.#extend([...this.#unstarted]);
+    void this.#extend({ extend: [...this.#unstarted] });
   }
 
-  async #extend(receipts: string[]): Promise<boolean> {
+  async #extend(jobs: { extend: string[] } | { extend_except: string[] }): Promise<boolean> {
     if (!this.#connection) return true;
 
     const id = `extend-${++this.#lastExtension}`;
-    this.#request(id, { type: 'settle', extend: receipts });
+    this.#request(id, { type: 'settle', ...jobs });
     return new Promise((resolve) => this.#extensions.set(id, resolve));
   }
 
@@ -322,7 +341,7 @@ export class Member {
       check('the number of a result', number, UINT32);
       return messageId(`${seed ?? this.#refuseId('resultIdOf', '0.7')}\n${number}\n${this.work.group}`);
     };
-    const extend = async (): Promise<boolean> => !signal.aborted && this.#running.has(receipt) && this.#extend([receipt]);
+    const extend = async (): Promise<boolean> => !signal.aborted && this.#running.has(receipt) && this.#extend({ extend: [receipt] });
     // Not enumerable, so that a copy of the job can go to a worker thread.
     return Object.defineProperties(job, { resultIdOf: { value: resultIdOf }, extend: { value: extend } }) as RunningJob;
   }

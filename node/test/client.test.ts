@@ -741,6 +741,45 @@ test('wait for other handlers does not count against the limit', async () => {
   assert.deepEqual(jobs.map(({ attempt }) => attempt), Array(60).fill(1));
 });
 
+test('time on a narrow link does not count against the limit', async (t) => {
+  await createTopic('narrow', { partitions: 1 });
+  await client.publish('narrow', numbers(4).map(() => ({ value: 'x'.repeat(50_000) })));
+  const { hostname: host, port } = new URL(gateways[0] ?? '');
+  const relay = createServer((near) => {
+    const far = createConnection({ host, port: Number(port) });
+    near.on('error', () => far.destroy()).pipe(far);
+    const trickle = async (): Promise<void> => {
+      for await (const chunk of far as AsyncIterable<Buffer>) {
+        for (let at = 0; at < chunk.length; at += 2_000) await sleep(50, near.write(chunk.subarray(at, at + 2_000)));
+      }
+    };
+    trickle().then(() => near.end(), () => near.destroy());
+  });
+  await once(relay.listen(0, host), 'listening');
+  t.after(() => relay.close());
+  const warnings: Error[] = [];
+  const worker = connect({ gateways: [`https://${host}:${(relay.address() as AddressInfo).port}`], onWarning: (warning) => warnings.push(warning) });
+  const attempts: number[] = [];
+  const stop = new AbortController();
+
+  const settings = { order: 'none', handle_timeout_ms: 3_000 } as const;
+  await worker.run('narrow', ['narrow'], (job) => attempts.push(job.attempt) === 4 && stop.abort(), { parallel: 4, settings, signal: stop.signal });
+
+  assert.deepEqual({ attempts, warnings }, { attempts: [1, 1, 1, 1], warnings: [] });
+});
+
+test('promise in a returned collection fails its job', async () => {
+  await createTopic('collected');
+  await client.publish('collected', { value: 'job' });
+  const failing = (): Promise<never> => Promise.reject(new Retry(1));
+  const stop = new AbortController();
+  const handlers = [() => ({ a: failing() }), () => new Set([failing()]), () => [[failing()]], () => stop.abort()];
+
+  await client.run('collected', ['collected'], () => handlers.shift()?.(), { signal: stop.signal });
+
+  assert.equal(handlers.length, 0);
+});
+
 test('warning names an event loop that was blocked too long', async (t) => {
   const { url, server } = await standIn(t, () => 0);
   server.on('upgrade', (_, socket) => serveSocket(socket, [{ type: 'ack' }]));

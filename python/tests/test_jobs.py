@@ -158,6 +158,8 @@ def test_run_refuses_work_that_has_only_begun(client: blocking.Client, topic: st
     with ThreadPool(1) as pool, subprocess.Popen("cat", stdin=subprocess.PIPE) as process:
         for work in (
             [Future[None]()],
+            {"thumbnail": Future[None]()},
+            map(str, "lazy"),
             pool.apply_async(ended.wait),
             process,
             threading.main_thread(),
@@ -165,7 +167,19 @@ def test_run_refuses_work_that_has_only_begun(client: blocking.Client, topic: st
             refuse(work)
         ended.set()
 
-    assert _attempts(client, topic, 1) == {"job": 5}
+    assert _attempts(client, topic, 1) == {"job": 7}
+
+
+def test_returned_reject_parks_the_job(client: blocking.Client, topic: str) -> None:
+    def refuse(_: object) -> Exception:
+        group.stop()
+        return quorate.Reject("it has no size")
+
+    _publish(client, topic, "job")
+    with client.group(topic, [topic]) as group:
+        group.run(refuse)
+
+    assert [job["state"] for job in client.admin.list_jobs(topic)["jobs"]] == ["parked"]
 
 
 def test_with_record_answers_in_every_way(client: blocking.Client, topic: str) -> None:

@@ -411,6 +411,19 @@ impl JoinedGroups {
         Ok(())
     }
 
+    /// Restarts the time limits of all other records. Each loss has a message of its own.
+    pub(super) fn extend_except(&mut self, receipts: Vec<String>) {
+        let excepted = BTreeSet::from_iter(receipts);
+
+        for joined in &mut self.all {
+            let mut others: Vec<_> = joined.records.keys().cloned().collect();
+            others.retain(|receipt| !excepted.contains(receipt));
+            for receipt in others {
+                joined.extend(&receipt);
+            }
+        }
+    }
+
     /// Settles records. Has no effect unless all receipts are valid.
     pub(super) fn settle(
         &mut self,

@@ -213,7 +213,14 @@ impl PendingRequests {
                 let (app, caller) = (app.clone(), caller.clone());
                 Box::pin(async move { renew(&caller, &token, &app).await.map(Started::Renewed) })
             }
-            Request::Settle { answers, requeue } => {
+            Request::Settle {
+                answers,
+                requeue,
+                extend_except,
+            } => {
+                if let Some(receipts) = extend_except {
+                    subscribers.groups.extend_except(receipts);
+                }
                 self.settling.push(PendingSettle {
                     stored: subscribers.groups.settle(&answers, &requeue)?,
                     request: id.clone(),

@@ -47,6 +47,7 @@ pub(super) enum Request {
     Settle {
         answers: Settle,
         requeue: Vec<String>,
+        extend_except: Option<Vec<String>>,
     },
     Renew {
         token: String,
@@ -180,6 +181,8 @@ pub(crate) struct RequestFields {
     /// Receipts of records that the client still works on.
     #[serde(default, deserialize_with = "null_as_default")]
     extend: Vec<String>,
+    /// Extends all records but those with these receipts, and so those that are still on their way.
+    extend_except: Option<Vec<String>>,
     /// Receipts of records that the client gives back. No attempt is counted for them.
     #[serde(default, deserialize_with = "null_as_default")]
     requeue: Vec<String>,
@@ -274,6 +277,7 @@ impl RequestFields {
             }),
             "settle" => Ok(Request::Settle {
                 requeue: std::mem::take(&mut self.requeue),
+                extend_except: self.extend_except.take(),
                 answers: self.settle()?,
             }),
             "renew" => Ok(Request::Renew {

@@ -54,7 +54,7 @@ def check_result(result: object, what: str) -> None:
         raise _generator(what)
 
     if isinstance(result, map):
-        raise TypeError(f"{what} returns a map, whose function has not run; pass it to `list`")
+        raise TypeError(f"{what} returns a map that has not done its work; pass it to `list`")
 
     if isinstance(result, dict):
         result = [*result, *result.values()]

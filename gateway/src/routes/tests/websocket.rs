@@ -23,7 +23,7 @@ const REQUESTS: [&str; 9] = [
     "type=join request_id? group topics from? max? one_per_partition? raw? name? resume? create? \
      handle_timeout_ms?",
     "type=leave request_id? group",
-    "type=settle request_id? ack:array? nack? reject? extend? requeue?",
+    "type=settle request_id? ack:array? nack? reject? extend? extend_except? requeue?",
     "type=ping request_id?",
     "type=stop request_id? group requeue?",
     "type=renew request_id? token",
